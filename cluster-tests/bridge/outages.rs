@@ -70,3 +70,33 @@ async fn a_wrong_password_is_one_log_line_and_a_reload_mends_it() {
     extension.write(&text.replace("not-the-password", PASSWORD));
     assert_eq!(far.text().await, "kept");
 }
+
+#[tokio::test]
+async fn retained_messages_are_sent_again_except_one_that_ends_the_connection() {
+    const COUNT: usize = 600;
+    let mut remote = Mosquitto::new("log_type all\nmax_packet_size 1000", "");
+    let topics = topic("t/#", "PUB", "<preserve-retained>true</preserve-retained>");
+    let (node, extension) = start(
+        remote.port(),
+        "<mqtt><version>3.1.1</version></mqtt>",
+        &topics.replace("t/#", "other"),
+        "<resend-retained>true</resend-retained>",
+    );
+    let mut near = connect(node.mqtt(), "near").await;
+    near.publish_retained("t/large", &[b'x'; 2_000], AtLeastOnce).await;
+    for number in 0..COUNT {
+        near.publish_retained(&format!("t/{number}"), b"x", AtLeastOnce).await;
+    }
+    let text = std::fs::read_to_string(extension.folder.join("conf/config.xml")).unwrap();
+    extension.write(&text.replace("<filter>other<", "<filter>t/#<"));
+    for round in 1..=2 {
+        wait_left_out(&node, CONNECTOR, "refused", round);
+        wait::until("all other messages have arrived", SOON * 2, || {
+            let log = remote.log();
+            let topics: std::collections::HashSet<_> = log.split('\'').filter(|part| part.starts_with("t/")).collect();
+            (topics.len() == COUNT).then_some(())
+        });
+        remote.kill();
+        remote.start();
+    }
+}

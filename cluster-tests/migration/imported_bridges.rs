@@ -141,12 +141,47 @@ async fn clients_use_the_dollar_topics_that_a_bridge_names() {
     }
 }
 
+#[tokio::test]
+async fn a_remote_broker_that_has_lost_its_retained_messages_gets_them_again() {
+    let _permit = acquire(Weight::Node);
+    for broker in brokers() {
+        let mut remote = Mosquitto::new("log_type all", "");
+        let topics = "topic config/# out 1\ntopic # both 0 here/ there/\ntopic end out 1";
+        let (mut near, _daemon, _site) = start(broker, &remote, topics).await;
+        near.subscribe(STATE, AtLeastOnce).await;
+        wait_state(&mut near, "1").await;
+        let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+        far.subscribe("end", AtLeastOnce).await;
+        for topic in ["config/kept", "config/changed", "here/a", "local"] {
+            near.publish_retained(topic, b"old", AtLeastOnce).await;
+        }
+        near.publish("end", b"x", AtLeastOnce).await;
+        far.message().await;
+        remote.kill();
+        wait_state(&mut near, "0").await;
+        near.publish_retained("config/changed", b"new", AtLeastOnce).await;
+        remote.start();
+        wait::until("the retained messages have arrived", SOON * 2, || {
+            let log = remote.log();
+            (log.contains("'config/kept'") && log.contains("'there/a'") && log.contains("'config/changed'")).then_some(())
+        });
+        let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+        far.subscribe("#", AtLeastOnce).await;
+        let mut retained = std::collections::BTreeSet::new();
+        while retained.len() < 3 {
+            let message = far.message().await;
+            retained.insert(format!("{} {}", message.topic, String::from_utf8_lossy(&message.payload)));
+        }
+        assert_eq!(Vec::from_iter(retained), ["config/changed new", "config/kept old", "there/a old"], "{broker:?}");
+    }
+}
+
 #[test]
 fn the_import_names_a_topic_line_that_behaves_differently() {
     let site = Site::new();
     for (line, code, text) in [
         ("topic $dropped/# out 1", 2, "is disconnected"),
-        ("topic things/+/shadow/update out 1 \"\" $aws/", 0, "not again at each connect"),
+        ("topic a both 1", 0, "is not sent back"),
         ("topic $SYS/# in", 0, "incoming messages are dropped"),
         ("topic a in 2", 0, "QoS 2 is bridged as QoS 1"),
     ] {

@@ -54,6 +54,7 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, output: &mut 
         (false, true) => "keep",
     };
     bridge.set("offline-messages", offline);
+    bridge.set("resend-retained", true);
     Some(bridge)
 }
 
@@ -177,8 +178,8 @@ fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, boo
     if qos == "2" {
         output.note(line, "QoS 2 is bridged as QoS 1, so a lost connection can repeat a message");
     }
-    if goes_out {
-        output.note(line, "retained messages are sent when they are published, and not again at each connect");
+    if goes_out && comes_in {
+        output.note(line, "a retained message that came from the remote broker is not sent back to it at a connect");
     }
 }
 

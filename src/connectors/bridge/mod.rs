@@ -11,6 +11,7 @@ mod lenient;
 mod link;
 mod mark;
 mod refusal;
+mod resend;
 mod settings;
 #[cfg(test)]
 mod settings_test;

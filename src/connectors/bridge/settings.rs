@@ -47,6 +47,7 @@ pub(super) struct Bridge {
     pub local_notification_topic: Option<String>,
     pub max_queue_size: u32,
     pub offline: Offline,
+    pub resend_retained: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -128,6 +129,7 @@ impl ExtensionFile for BridgeSettings {
                 Rule::number(&at("max-queue-size"), 1..=U32_MAX, "The most messages that wait for the remote broker.")
                     .default(1_000_000),
                 Rule::choice(&at("offline-messages"), OFFLINE, "What becomes of messages from before the present connection."),
+                Rule::flag(&at("resend-retained"), false, "Sends the retained messages of the outgoing topics at each connect."),
                 Rule::any(&at("internal"), "No effect.")
                     .notice(Level::Warning, "has no effect; a bridge has one connection")
                     .hivemq(),
@@ -258,6 +260,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         local_notification_topic,
         max_queue_size,
         offline,
+        resend_retained: view.flag("resend-retained"),
     })
 }
 

@@ -19,6 +19,7 @@ use super::forwarding::{Forwarding, Held};
 use super::job::Job;
 use super::link::{Link, State};
 use super::refusal::Discouraged;
+use super::resend::{Resend, Source};
 use super::settings::Bridge;
 
 const SUBACK_WAIT: Duration = Duration::from_secs(10);
@@ -26,6 +27,10 @@ const SUBACK_WAIT: Duration = Duration::from_secs(10);
 const IMPAIRED_FOR: Duration = Duration::from_secs(30);
 /// The longest time for which a full subscriber of the local notification delays the bridge.
 const NOTIFICATION_WAIT: Duration = Duration::from_secs(2);
+/// The time for which retained messages delay the result of a write.
+const RESEND_WITHIN: Duration = Duration::from_secs(1);
+/// The pause before a connection that ended during a retained message is replaced.
+const RESEND_RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct BridgeSink {
     bridge: Arc<Bridge>,
@@ -37,6 +42,9 @@ pub(super) struct BridgeSink {
     discouraged: Discouraged,
     /// The last position of the writes that a message may have made fail.
     failed_through: u64,
+    /// The last position of the writes that have succeeded.
+    written_through: u64,
+    resend: Resend,
     cause: Option<Cause>,
     skipped: Vec<Skipped>,
 }
@@ -62,6 +70,8 @@ impl BridgeSink {
             notified: None,
             discouraged,
             failed_through: 0,
+            written_through: 0,
+            resend: Resend::new(),
             cause: None,
             skipped: Vec::new(),
         }
@@ -81,7 +91,9 @@ impl BridgeSink {
             Some(link) => link,
             None => {
                 self.notify(false).await;
-                self.open().await.map_err(Failure::new)?
+                let opened = Box::pin(self.open()).await;
+                self.resend.reconnected(opened.is_ok());
+                opened.map_err(Failure::new)?
             }
         };
         self.notify(true).await;
@@ -123,11 +135,59 @@ impl BridgeSink {
         }
         Ok(Running { forwarding, jobs, state, since: Instant::now(), opened_ms, _task: task })
     }
+
+    /// Sends batches of retained messages, until queued messages wait or the time is over.
+    async fn resend_retained(&mut self, within: Duration) {
+        let (began, source) = (Instant::now(), Source::new(self.client.clone(), Arc::clone(&self.bridge)));
+        while let Some(link) = &self.link
+            && let Some(batch) = self.resend.next_batch(&source, link.opened_ms, self.written_through).await
+        {
+            let (mut packets, mut verdicts, now_ms) = (VecDeque::new(), Vec::with_capacity(batch.len()), clock::wall_ms());
+            let mut left_out = Vec::new();
+            for (index, message) in batch.iter().enumerate() {
+                verdicts.push(match link.forwarding.outbound(message, now_ms) {
+                    Ok(packet) => {
+                        packets.push_back((index, packet));
+                        Verdict::Retry
+                    }
+                    Err(Held::InvalidTopic) => invalid_topic(),
+                    Err(held) => {
+                        let (reason, detail) = held.explain();
+                        left_out.push((reason, format!("{detail} (topic {:?})", message.topic)));
+                        Verdict::Done
+                    }
+                });
+            }
+            let (reply, outcome) = oneshot::channel();
+            _ = link.jobs.send(Job::new(packets, verdicts, reply)).await;
+            let Ok(outcome) = outcome.await else { return };
+            let has_ended = outcome.failure.is_some() && matches!(*link.state.borrow(), State::Ended(_));
+            let delivered = outcome.verdicts.iter().filter(|verdict| **verdict == Verdict::Done).count() - left_out.len();
+            left_out.extend(self.resend.record(&outcome.verdicts, outcome.failure.as_ref(), has_ended));
+            if let Some(reporter) = self.reporter.get() {
+                reporter.delivered(delivered as u64);
+                left_out.into_iter().for_each(|(reason, detail)| reporter.left_out(reason, 1, detail));
+            }
+            if has_ended {
+                sleep(RESEND_RECONNECT_PAUSE).await;
+                // The next write or check reports a failure.
+                _ = self.link().await;
+            }
+            if began.elapsed() >= within || source.next_queued(self.written_through).is_some() {
+                return;
+            }
+        }
+    }
+}
+
+fn invalid_topic() -> Verdict {
+    Verdict::Rejected { reason: DropReason::InternalError, detail: "the remote topic would be empty or too long".to_owned() }
 }
 
 impl Sink for BridgeSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
         let failed_through = self.failed_through;
+        self.resend.supersede(batch);
         let link = match self.link().await {
             Ok(link) => link,
             Err(failure) => {
@@ -153,10 +213,7 @@ impl Sink for BridgeSink {
                     packets.push_back((index, packet));
                     Verdict::Retry
                 }
-                Err(Held::InvalidTopic) => Verdict::Rejected {
-                    reason: DropReason::InternalError,
-                    detail: "the remote topic would be empty or too long".to_owned(),
-                },
+                Err(Held::InvalidTopic) => invalid_topic(),
                 Err(held) => {
                     let (reason, detail) = held.explain();
                     skipped.push((index, reason, detail));
@@ -183,6 +240,10 @@ impl Sink for BridgeSink {
         (self.skipped, self.cause) = (skipped, cause);
         // The failure is reported with the result.
         self.link.take_if(|link| failure.is_some() && matches!(*link.state.borrow(), State::Ended(_)));
+        if failure.is_none() && self.bridge.resend_retained {
+            self.written_through = batch.last().map_or(0, |item| item.id.position).max(self.written_through);
+            Box::pin(self.resend_retained(RESEND_WITHIN)).await;
+        }
         Written { verdicts: outcome.verdicts, failure: failure.map(Failure::new) }
     }
 
@@ -208,6 +269,9 @@ impl Sink for BridgeSink {
             Ok(link) => link.state.borrow().clone(),
             Err(failure) => return Some(Err(failure)),
         };
+        if self.bridge.resend_retained {
+            Box::pin(self.resend_retained(Duration::MAX)).await;
+        }
         let State::Impaired(reason) = state else { return Some(Ok(())) };
         // A failed check would hold up the outgoing messages.
         self.reporter.get().into_iter().for_each(|reporter| reporter.failing(&reason));
