@@ -100,3 +100,30 @@ async fn retained_messages_are_sent_again_except_one_that_ends_the_connection() 
         remote.start();
     }
 }
+
+#[tokio::test]
+async fn an_mqtt_3_bridge_subscribes_only_to_what_its_session_lacks() {
+    let mut remote = Mosquitto::new("log_type all", "");
+    let topics = [topic("cmd/#", "SUB", ""), topic("old/#", "SUB", "")].concat();
+    let (mut node, extension) = start(remote.port(), "<mqtt><version>3.1.1</version></mqtt>", &topics, "");
+    let count = |remote: &Mosquitto, packet: &str| remote.log().matches(&format!("Received {packet} from b-")).count();
+    wait_running(&node, CONNECTOR);
+    for _ in 0..2 {
+        node.kill();
+        node.start();
+        wait_running(&node, CONNECTOR);
+    }
+    assert_eq!(count(&remote, "SUBSCRIBE"), 2);
+
+    let text = std::fs::read_to_string(extension.folder.join("conf/config.xml")).unwrap();
+    extension.write(&text.replace("old/#", "new/#"));
+    wait::until("the removed filter is unsubscribed", SOON, || (count(&remote, "UNSUBSCRIBE") == 1).then_some(()));
+    assert_eq!(count(&remote, "SUBSCRIBE"), 3);
+
+    remote.kill();
+    remote.start();
+    wait::until("the new session has both filters", SOON, || (count(&remote, "SUBSCRIBE") == 2).then_some(()));
+    let mut near = subscriber(node.mqtt(), "cmd/#").await;
+    connect(remote.address, "far").await.publish("cmd/door", b"open", AtLeastOnce).await;
+    assert_eq!(near.text().await, "open");
+}

@@ -176,6 +176,30 @@ async fn a_remote_broker_that_has_lost_its_retained_messages_gets_them_again() {
     }
 }
 
+#[tokio::test]
+async fn a_remote_retained_message_comes_in_once_while_the_session_lasts() {
+    let _permit = acquire(Weight::Node);
+    for broker in brokers() {
+        let remote = Mosquitto::new("log_type all", "");
+        let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+        let (mut near, _daemon, _site) = start(broker, &remote, "topic cmd/# in 1").await;
+        near.subscribe("cmd/#", AtLeastOnce).await;
+        wait::until("the bridge has subscribed", SOON, || remote.log().contains("Sending SUBACK").then_some(()));
+        far.publish_retained("cmd/door", b"open", AtLeastOnce).await;
+        assert_eq!(near.text().await, "open", "{broker:?}");
+        wait::until("the bridge has acknowledged", SOON, || remote.log().contains("Received PUBACK from edge").then_some(()));
+
+        // A takeover of the session ends the bridge's connection.
+        Client::connect(remote.address, &Options::v3("edge").clean_start(false)).await.closed().await;
+        // Mosquitto's own bridge subscribes at each connect, and so repeats the command.
+        if matches!(broker, Broker::Mosquitto) {
+            assert_eq!(near.text().await, "open");
+        }
+        far.publish("cmd/end", b"end", AtLeastOnce).await;
+        assert_eq!(near.text().await, "end", "{broker:?}");
+    }
+}
+
 #[test]
 fn the_import_names_a_topic_line_that_behaves_differently() {
     let site = Site::new();

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -46,8 +47,9 @@ enum Refusal {
     Other(String),
 }
 
-/// Tries the addresses in order. The error names each address with its failure.
-pub(super) async fn connect(forwarding: &Forwarding) -> Result<Connected, String> {
+/// Tries the addresses in order. The error names each address with its failure. `unanswered`
+/// counts the CONNECT packets without a CONNACK, each of which may have created a session.
+pub(super) async fn connect(forwarding: &Forwarding, unanswered: &AtomicU32) -> Result<Connected, String> {
     let remote = &forwarding.bridge.remote;
     let tls = tls_connector(remote).await?;
     let mut failures = Vec::new();
@@ -57,7 +59,7 @@ pub(super) async fn connect(forwarding: &Forwarding) -> Result<Connected, String
             let (address, tls) = (&address, tls.as_ref());
             Box::pin(tokio::time::timeout(TIMEOUT, async move {
                 let stream = open(remote, host, *port, address, tls).await.map_err(Refusal::Other)?;
-                log_in(stream, forwarding, address, as_bridge).await
+                log_in(stream, forwarding, address, as_bridge, unanswered).await
             }))
         };
         let as_bridge = remote.try_private && !remote.version.is_v5();
@@ -142,11 +144,13 @@ async fn log_in(
     forwarding: &Forwarding,
     address: &str,
     as_bridge: bool,
+    unanswered: &AtomicU32,
 ) -> Result<Connected, Refusal> {
     let version = forwarding.bridge.remote.version;
     let closed = |error: io::Error| {
         Refusal::Protocol(format!("closed before CONNACK ({error}); check the port, TLS and the MQTT version"))
     };
+    unanswered.fetch_add(1, Ordering::Relaxed);
     stream.write_all(&connect_packet(forwarding, as_bridge)).await.map_err(closed)?;
     stream.flush().await.map_err(closed)?;
     let mut input = BytesMut::new();
@@ -165,6 +169,7 @@ async fn log_in(
             return Err(closed(io::ErrorKind::UnexpectedEof.into()));
         }
     };
+    unanswered.fetch_sub(1, Ordering::Relaxed);
     let refused = |advice: &str| format!("the broker refused the connection: {}{advice}", connack.reason_code.name());
     match connack.reason_code {
         ReasonCode::UnsupportedProtocolVersion => Err(Refusal::Protocol(refused("; change <version>"))),

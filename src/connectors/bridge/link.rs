@@ -9,15 +9,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use bytestring::ByteString;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
-use troupemq_mqtt::packet::{
-    ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, RetainHandling, Suback, Subscribe, SubscriptionOptions,
-    SubscriptionRequest,
-};
+use troupemq_mqtt::packet::{ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, Subscribe, Unsubscribe};
 use troupemq_mqtt::{Message, Origin, Packet, QoS, ReasonCode, UserProperties, codec};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{Cause, LeftOut, PublishError, Publisher, Reporter, origin};
@@ -28,6 +24,7 @@ use super::forwarding::Forwarding;
 use super::job::Job;
 use super::lenient::{self, Decoded};
 use super::refusal;
+use super::subscriptions::Changes;
 use crate::bridging::ingress::publish_all;
 
 /// Unacknowledged messages towards a broker that announces no Receive Maximum, and towards any.
@@ -82,8 +79,11 @@ pub(super) struct Link {
     /// When a message was last sent or acknowledged.
     progressed_at: Instant,
     unanswered_pings: u32,
-    /// The filter of each unacknowledged SUBSCRIBE.
+    /// The filter of each unacknowledged SUBSCRIBE and UNSUBSCRIBE.
     subscribing: HashMap<PacketId, String>,
+    refused_filters: Vec<String>,
+    /// Gets the refused filters when all are answered.
+    subscribed: Option<oneshot::Sender<Vec<String>>>,
     copies: Copies,
     inbox: Vec<Received>,
     inbox_bytes: usize,
@@ -99,6 +99,7 @@ impl Link {
         publisher: Publisher,
         reporter: Arc<OnceLock<Reporter>>,
         state: watch::Sender<State>,
+        subscribed: oneshot::Sender<Vec<String>>,
     ) -> Self {
         Self {
             origin: origin(&forwarding.bridge.connector_name()),
@@ -114,6 +115,8 @@ impl Link {
             progressed_at: Instant::now(),
             unanswered_pings: 0,
             subscribing: HashMap::new(),
+            refused_filters: Vec::new(),
+            subscribed: Some(subscribed),
             copies: Copies::default(),
             inbox: Vec::new(),
             inbox_bytes: 0,
@@ -123,10 +126,10 @@ impl Link {
     }
 
     /// Serves the connection until it fails.
-    pub async fn run(mut self, connected: Connected, mut jobs: mpsc::Receiver<Job>) {
+    pub async fn run(mut self, connected: Connected, changes: Changes, mut jobs: mpsc::Receiver<Job>) {
         let address = connected.address.clone();
         let mut storing = None;
-        let Err(reason) = self.serve(connected, &mut jobs, &mut storing).await else { return };
+        let Err(reason) = self.serve(connected, changes, &mut jobs, &mut storing).await else { return };
         self.discard_inbox();
         // The batch may hold QoS 0 messages, which do not come again.
         let stored = OptionFuture::from(storing.map(|storing| timeout(REFUSAL_PAUSE, storing))).await;
@@ -141,13 +144,14 @@ impl Link {
     async fn serve(
         &mut self,
         connected: Connected,
+        changes: Changes,
         jobs: &mut mpsc::Receiver<Job>,
         storing: &mut Option<BoxFuture<'static, Stored>>,
     ) -> Result<(), String> {
         let Connected { stream, mut input, connack, .. } = connected;
         let (mut reader, mut writer) = tokio::io::split(stream);
         self.limits = connack.properties;
-        self.greet();
+        self.greet(changes);
         let keep_alive_s = self.limits.server_keep_alive.unwrap_or(self.forwarding.bridge.remote.keep_alive_s);
         let period = if keep_alive_s == 0 { PING_DEFAULT } else { Duration::from_secs(keep_alive_s.into()) };
         let mut pings = interval_at(Instant::now() + period, period);
@@ -238,23 +242,9 @@ impl Link {
     }
 
     /// Subscribes, with one packet per filter, because some brokers limit the filters in a packet.
-    fn greet(&mut self) {
+    fn greet(&mut self, changes: Changes) {
         let bridge = Arc::clone(&self.forwarding.bridge);
-        let mut subscriptions: Vec<SubscriptionRequest> = Vec::new();
-        for route in &bridge.inbound {
-            let options = SubscriptionOptions {
-                qos: route.max_qos,
-                // [MQTT-3.8.3-4]
-                no_local: route.share.is_none(),
-                retain_as_published: true,
-                retain_handling: RetainHandling::SendIfNew,
-            };
-            let filter = ByteString::from(route.subscription());
-            match subscriptions.iter_mut().find(|known| known.filter == filter) {
-                Some(known) => known.options.qos = known.options.qos.max(options.qos),
-                None => subscriptions.push(SubscriptionRequest { filter, options }),
-            }
-        }
+        let Changes { subscribe: subscriptions, unsubscribe } = changes;
         let may_identify = subscriptions.len() > 1 && self.limits.subscription_identifiers_available != Some(false);
         for request in subscriptions {
             // A shared subscription gets only some messages, so equal ones need not be copies.
@@ -269,6 +259,11 @@ impl Link {
             };
             self.send(&Packet::Subscribe(Box::new(subscribe)));
         }
+        for filter in unsubscribe {
+            let (packet_id, filters) = (self.next_id(), vec![filter.as_str().into()]);
+            self.subscribing.insert(packet_id, filter);
+            self.send(&Packet::Unsubscribe(Box::new(Unsubscribe { packet_id, user_properties: UserProperties::new(), filters })));
+        }
         if let Some(topic) = &bridge.notification_topic {
             let (topic, payload, properties) = (topic.as_str().into(), Bytes::from_static(b"1"), PublishProperties::default());
             self.publish(
@@ -276,9 +271,7 @@ impl Link {
                 Publish { dup: false, qos: QoS::AtLeastOnce, retain: true, topic, packet_id: None, properties, payload },
             );
         }
-        if self.subscribing.is_empty() {
-            self.state.send_replace(State::Up);
-        }
+        self.report_if_subscribed();
     }
 
     fn handle_input(&mut self, input: &mut BytesMut) -> Result<(), String> {
@@ -311,7 +304,10 @@ impl Link {
             }
             // A session that another client left behind may hold QoS 2 messages.
             Packet::Pubrel(ack) => self.send(&Packet::Pubcomp(PublishAck::new(ack.packet_id, ReasonCode::Success))),
-            Packet::Suback(suback) => self.subscribed(&suback),
+            Packet::Suback(suback) => {
+                self.subscription_answered(suback.packet_id, suback.reason_codes.iter().copied().find(|code| code.is_error()));
+            }
+            Packet::Unsuback(unsuback) => self.subscription_answered(unsuback.packet_id, None),
             Packet::Pingresp => {
                 self.unanswered_pings = self.unanswered_pings.saturating_sub(1);
                 if let Some(job) = self.job.as_mut().filter(|_| self.unanswered_pings == 0) {
@@ -334,15 +330,24 @@ impl Link {
         Ok(())
     }
 
-    fn subscribed(&mut self, suback: &Suback) {
-        let Some(filter) = self.subscribing.remove(&suback.packet_id) else { return };
-        if let Some(code) = suback.reason_codes.iter().find(|code| code.is_error()) {
+    /// Handles a SUBACK, with its failure if it has one, or an UNSUBACK.
+    fn subscription_answered(&mut self, packet_id: PacketId, failure: Option<ReasonCode>) {
+        let Some(filter) = self.subscribing.remove(&packet_id) else { return };
+        if let Some(code) = failure {
             let reason =
                 format!("the remote broker refused the subscription to {filter}: {}; check the user's permissions", code.name());
             self.impair(reason);
-        } else if self.subscribing.is_empty() && *self.state.borrow() == State::Subscribing {
+            self.refused_filters.push(filter);
+        }
+        self.report_if_subscribed();
+    }
+
+    fn report_if_subscribed(&mut self) {
+        let Some(reply) = self.subscribed.take_if(|_| self.subscribing.is_empty()) else { return };
+        if *self.state.borrow() == State::Subscribing {
             self.state.send_replace(State::Up);
         }
+        _ = reply.send(std::mem::take(&mut self.refused_filters));
     }
 
     /// Reports at once, because the sink is not checked while it has messages to write.

@@ -16,6 +16,7 @@ mod settings;
 #[cfg(test)]
 mod settings_test;
 mod sink;
+mod subscriptions;
 mod topics;
 
 use std::collections::HashMap;

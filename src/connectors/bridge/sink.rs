@@ -1,6 +1,7 @@
 //! Connects a bridge on the node that runs it, and hands the queued messages to its link.
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use super::link::{Link, State};
 use super::refusal::Discouraged;
 use super::resend::{Resend, Source};
 use super::settings::Bridge;
+use super::subscriptions::Subscriptions;
 
 const SUBACK_WAIT: Duration = Duration::from_secs(10);
 /// A link whose subscription was refused is replaced after this time, in order to try again.
@@ -37,6 +39,7 @@ pub(super) struct BridgeSink {
     client: InternalClient,
     reporter: Arc<OnceLock<Reporter>>,
     link: Option<Running>,
+    subscriptions: Subscriptions,
     /// Whether the last stored local notification says "connected".
     notified: Option<bool>,
     discouraged: Discouraged,
@@ -63,6 +66,7 @@ impl BridgeSink {
     pub fn new(bridge: Arc<Bridge>, client: InternalClient, reporter: Arc<OnceLock<Reporter>>) -> Self {
         let discouraged = Discouraged::new(bridge.remote.version);
         Self {
+            subscriptions: Subscriptions::new(client.clone(), Arc::clone(&bridge)),
             bridge,
             client,
             reporter,
@@ -113,7 +117,7 @@ impl BridgeSink {
         self.notified = matches!(timeout(NOTIFICATION_WAIT, publisher.publish(message)).await, Ok(Ok(_))).then_some(is_connected);
     }
 
-    async fn open(&self) -> Result<Running, String> {
+    async fn open(&mut self) -> Result<Running, String> {
         // Retained messages come only once, so the node must be able to store them.
         let node = self.client.node();
         while !node.accepts_messages() {
@@ -121,14 +125,24 @@ impl BridgeSink {
         }
         let cluster_id = node.cluster().and_then(|cluster| cluster.status().cluster_id).unwrap_or_default();
         let forwarding = Arc::new(Forwarding::new(Arc::clone(&self.bridge), &cluster_id));
+        self.subscriptions.before_connect().await?;
         let opened_ms = clock::wall_ms();
-        let connected = connect(&forwarding).await?;
+        let unanswered = AtomicU32::new(0);
+        let connected = connect(&forwarding, &unanswered).await;
+        if unanswered.into_inner() > 0 {
+            self.subscriptions.forget();
+        }
+        let connected = connected?;
         tracing::debug!(connector = self.bridge.connector_name(), address = connected.address, "the bridge is connected");
-        let ((jobs, queued), (report, mut state)) = (mpsc::channel(1), watch::channel(State::Subscribing));
-        let link = Link::new(Arc::clone(&forwarding), self.client.publisher(), Arc::clone(&self.reporter), report);
-        let task = AbortOnDropHandle::new(tokio::spawn(link.run(connected, queued)));
-        if timeout(SUBACK_WAIT, state.wait_for(|state| *state != State::Subscribing)).await.is_err() {
-            return Err("the remote broker does not answer SUBSCRIBE".to_owned());
+        let changes = self.subscriptions.connected(&connected.address, connected.connack.session_present);
+        let ((jobs, queued), (report, state)) = (mpsc::channel(1), watch::channel(State::Subscribing));
+        let (subscribed, refused) = oneshot::channel();
+        let link = Link::new(Arc::clone(&forwarding), self.client.publisher(), Arc::clone(&self.reporter), report, subscribed);
+        let task = AbortOnDropHandle::new(tokio::spawn(link.run(connected, changes, queued)));
+        let refused =
+            timeout(SUBACK_WAIT, refused).await.map_err(|_| "the remote broker does not answer SUBSCRIBE".to_owned())?;
+        if let Ok(refused) = refused {
+            self.subscriptions.answered(&refused).await;
         }
         if let State::Ended(reason) = &*state.borrow() {
             return Err(reason.clone());
