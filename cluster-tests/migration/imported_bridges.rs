@@ -1,10 +1,13 @@
 //! The same bridge and clients, on Mosquitto and on a node with the imported configuration.
 
-use troupemq_mqtt::QoS::AtLeastOnce;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
+use troupemq_mqtt::codec;
 
 use super::site::{Daemon, Site, assert_says, local};
 use crate::bridge::mosquitto::Mosquitto;
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, Options, publish};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::ports::reserve;
 use crate::harness::script::interop_skipped;
@@ -30,8 +33,12 @@ fn configure(site: &Site, port: u16, remote: u16, bridge: &str) {
 
 /// Starts the broker with a bridge to `remote`, and connects a client to it.
 async fn start(broker: Broker, remote: &Mosquitto, bridge: &str) -> (Client, Daemon, Site) {
+    start_at(broker, remote.port(), bridge).await
+}
+
+async fn start_at(broker: Broker, remote: u16, bridge: &str) -> (Client, Daemon, Site) {
     let (site, port) = (Site::new(), reserve());
-    configure(&site, port, remote.port(), bridge);
+    configure(&site, port, remote, bridge);
     let daemon = match broker {
         Broker::Mosquitto => site.start_server("mosquitto", "mosquitto -c mosquitto.conf", port),
         Broker::Imported => {
@@ -200,6 +207,87 @@ async fn a_remote_retained_message_comes_in_once_while_the_session_lasts() {
     }
 }
 
+#[tokio::test]
+async fn qos_2_messages_cross_with_qos_2_and_in_order() {
+    let _permit = acquire(Weight::Node);
+    for (broker, version) in brokers().flat_map(|broker| [(broker, "mqttv311"), (broker, "mqttv50")]) {
+        let remote = Mosquitto::new("log_type all", "");
+        let topics = format!("topic up out 2\ntopic down in 2\nbridge_protocol_version {version}");
+        let (mut near, _daemon, _site) = start(broker, &remote, &topics).await;
+        wait::until("the bridge has subscribed", SOON, || remote.log().contains("Sending SUBACK").then_some(()));
+        let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+        far.subscribe("up", ExactlyOnce).await;
+        near.subscribe("down", ExactlyOnce).await;
+        // More messages than the bridge has Packet Identifiers for QoS 2.
+        for number in 0..25 {
+            let payload = number.to_string();
+            near.publish("up", payload.as_bytes(), ExactlyOnce).await;
+            far.publish("down", payload.as_bytes(), ExactlyOnce).await;
+            for got in [far.message().await, near.message().await] {
+                assert_eq!((got.qos, &got.payload[..]), (ExactlyOnce, payload.as_bytes()), "{broker:?} {version}");
+            }
+        }
+    }
+}
+
+/// A proxy that closes the connection instead of passing on the first packet that begins with `first_byte`, in either direction.
+async fn proxy_that_loses(first_byte: u8, remote: u16) -> u16 {
+    let listener = TcpListener::bind(local(0)).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        let mut lost = Some(first_byte);
+        while let Ok((mut near, _)) = listener.accept().await {
+            let mut far = TcpStream::connect(local(remote)).await.unwrap();
+            let (mut up, mut down) = (Vec::new(), Vec::new());
+            'connection: loop {
+                let (read, is_up) = tokio::select! {
+                    read = near.read_buf(&mut up) => (read, true),
+                    read = far.read_buf(&mut down) => (read, false),
+                };
+                if !read.is_ok_and(|count| count > 0) {
+                    break;
+                }
+                let (input, to) = if is_up { (&mut up, &mut far) } else { (&mut down, &mut near) };
+                while let Some(frame) =
+                    codec::frame(input, codec::MAX_PACKET_SIZE).unwrap().filter(|frame| frame.total_len() <= input.len())
+                {
+                    let packet: Vec<u8> = input.drain(..frame.total_len()).collect();
+                    if lost.take_if(|byte| *byte == frame.first_byte).is_some() || to.write_all(&packet).await.is_err() {
+                        break 'connection;
+                    }
+                }
+            }
+        }
+    });
+    port
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_connection_repeats_no_qos_2_message() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    // PUBREC, PUBREL and PUBCOMP.
+    for (direction, lost) in ["out", "in"].into_iter().flat_map(|direction| [0x50, 0x62, 0x70].map(|lost| (direction, lost))) {
+        let remote = Mosquitto::new("log_type all", "");
+        let port = proxy_that_loses(lost, remote.port()).await;
+        let (near, _daemon, _site) = start_at(Broker::Imported, port, &format!("topic t {direction} 2\ntopic other in 0")).await;
+        wait::until("the bridge has subscribed", SOON, || remote.log().contains("Sending SUBACK").then_some(()));
+        let far = Client::connect(remote.address, &Options::v3("far")).await;
+        let (mut from, mut to) = if direction == "out" { (near, far) } else { (far, near) };
+        to.subscribe("t", ExactlyOnce).await;
+        for payload in ["1", "2", "3"] {
+            from.try_publish(publish("t", payload.as_bytes(), ExactlyOnce)).await.unwrap();
+        }
+        wait::until("the bridge has reconnected", SOON * 2, || (remote.log().matches(" as edge ").count() > 1).then_some(()));
+        from.publish("t", b"end", ExactlyOnce).await;
+        for payload in ["1", "2", "3", "end"] {
+            assert_eq!(to.text().await, payload, "{direction} {lost:#x}");
+        }
+    }
+}
+
 #[test]
 fn the_import_names_a_topic_line_that_behaves_differently() {
     let site = Site::new();
@@ -207,7 +295,6 @@ fn the_import_names_a_topic_line_that_behaves_differently() {
         ("topic $dropped/# out 1", 2, "is disconnected"),
         ("topic a both 1", 0, "is not sent back"),
         ("topic $SYS/# in", 0, "incoming messages are dropped"),
-        ("topic a in 2", 0, "QoS 2 is bridged as QoS 1"),
     ] {
         configure(&site, 1883, 1884, line);
         assert_says(&site.try_shell(IMPORT), code, &["mosquitto.conf:8: topic: ", text]);

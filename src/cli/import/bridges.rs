@@ -151,7 +151,7 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
         output.error(line, "invalid value; allowed: PATTERN [out|in|both [0|1|2 [LOCAL-PREFIX REMOTE-PREFIX]]]");
     }
     let local = [word(3), word(0)].map(Option::unwrap_or_default).concat();
-    report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), qos, output);
+    report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), output);
     let element = |mode: &&str| {
         let mut topic = Xml::new("topic");
         let shared = shared.as_deref().filter(|_| *mode == "SUB");
@@ -167,16 +167,13 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
 }
 
 /// Names what Mosquitto does for a `topic` line and the bridge does not. `local` is the filter on this broker.
-fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), qos: &str, output: &mut Output) {
+fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), output: &mut Output) {
     if goes_out && is_brokers_own(local) && !local.starts_with("$SYS/") {
         let message = "the broker uses this topic itself, so a client that publishes to it is disconnected; \
                        use another local topic, and put the $ level into the remote prefix";
         output.error(line, message);
     } else if comes_in && is_brokers_own(local) {
         output.skip(line, "the broker uses this local topic itself, so incoming messages are dropped; add a local prefix");
-    }
-    if qos == "2" {
-        output.note(line, "QoS 2 is bridged as QoS 1, so a lost connection can repeat a message");
     }
     if goes_out && comes_in {
         output.note(line, "a retained message that came from the remote broker is not sent back to it at a connect");

@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use tokio::sync::oneshot;
-use troupemq_mqtt::ReasonCode;
 use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{QoS, ReasonCode};
 use troupemq_server::consumer::{Cause, Verdict};
 
 use super::refusal;
@@ -15,6 +15,8 @@ use super::refusal;
 pub(super) struct Job {
     /// The unsent packets, each with its index in the batch.
     packets: VecDeque<(usize, Publish)>,
+    /// The queue position for each index. Empty if the messages are not from the queue.
+    positions: Vec<u64>,
     unacknowledged: usize,
     /// The QoS 0 messages that no answer has followed yet.
     unconfirmed: VecDeque<usize>,
@@ -31,10 +33,16 @@ pub(super) struct Outcome {
 }
 
 impl Job {
-    pub fn new(packets: VecDeque<(usize, Publish)>, verdicts: Vec<Verdict>, reply: oneshot::Sender<Outcome>) -> Self {
+    pub fn new(
+        packets: VecDeque<(usize, Publish)>,
+        positions: Vec<u64>,
+        verdicts: Vec<Verdict>,
+        reply: oneshot::Sender<Outcome>,
+    ) -> Self {
         let outcome = Outcome { verdicts, failure: None };
         Self {
             packets,
+            positions,
             unacknowledged: 0,
             unconfirmed: VecDeque::new(),
             ends_with_qos_0: false,
@@ -42,6 +50,15 @@ impl Job {
             outcome,
             reply,
         }
+    }
+
+    /// The queue position and the QoS of the next packet.
+    pub fn peek(&self) -> Option<(Option<u64>, QoS)> {
+        self.packets.front().map(|(index, publish)| (self.position(*index), publish.qos))
+    }
+
+    pub fn position(&self, index: usize) -> Option<u64> {
+        self.positions.get(index).copied()
     }
 
     pub fn next_packet(&mut self) -> Option<(usize, Publish)> {

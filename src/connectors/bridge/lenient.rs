@@ -11,6 +11,7 @@ use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, topic_name};
 
 const PUBLISH: u8 = 3;
 const PUBACK: u8 = 4;
+const PUBREC: u8 = 5;
 
 #[derive(Debug)]
 pub(super) enum Decoded {
@@ -34,13 +35,14 @@ pub(super) fn decode(frame: Frame, packet: &Bytes, version: ProtocolVersion) -> 
     let mut body = Fields(packet.slice(frame.header_len..));
     match frame.first_byte >> 4 {
         PUBLISH => Ok(publish(frame.first_byte, body, version, error)),
-        PUBACK => {
+        kind @ (PUBACK | PUBREC) => {
             let packet_id = body.packet_id().ok_or(error)?;
             let code = match body.array() {
                 Some([code @ 0x80..=0xff]) => ReasonCode::from_byte(code).unwrap_or(ReasonCode::UnspecifiedError),
                 _ => ReasonCode::Success,
             };
-            Ok(Decoded::Packet(Packet::Puback(PublishAck::new(packet_id, code))))
+            let ack = PublishAck::new(packet_id, code);
+            Ok(Decoded::Packet(if kind == PUBACK { Packet::Puback(ack) } else { Packet::Pubrec(ack) }))
         }
         _ => Err(error),
     }
@@ -65,7 +67,7 @@ fn publish(flags: u8, mut body: Fields, version: ProtocolVersion, error: DecodeE
     };
     let (mut block, mut properties) = (Fields(block), PublishProperties::default());
     while read_property(&mut block, &mut properties).is_some() {}
-    let publish = Publish { dup: false, qos, retain: flags & 1 == 1, topic, packet_id, properties, payload: body.0 };
+    let publish = Publish { dup: flags & 8 != 0, qos, retain: flags & 1 == 1, topic, packet_id, properties, payload: body.0 };
     Decoded::Repaired(Box::new(publish), error)
 }
 

@@ -1,8 +1,6 @@
 //! One MQTT connection to the remote broker, after CONNACK.
 //!
-//! Outgoing messages use QoS 1 at most. QoS 2 would need packet identifiers that survive a failover:
-//! a reused identifier makes the remote broker discard a new message as a duplicate. An incoming
-//! message is acknowledged when it is stored, so the remote session holds it until then.
+//! An incoming message is acknowledged when it is stored, so the remote session holds it until then.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -14,12 +12,13 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 use troupemq_mqtt::packet::{ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, Subscribe, Unsubscribe};
-use troupemq_mqtt::{Message, Origin, Packet, QoS, ReasonCode, UserProperties, codec};
+use troupemq_mqtt::{Message, Origin, Packet, ProtocolVersion, QoS, ReasonCode, UserProperties, codec};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{Cause, LeftOut, PublishError, Publisher, Reporter, origin};
 
 use super::connect::{Connected, next_frame};
 use super::copies::{self, Copies};
+use super::exchanges::{self, Incoming, Shared, Step};
 use super::forwarding::Forwarding;
 use super::job::Job;
 use super::lenient::{self, Decoded};
@@ -61,11 +60,14 @@ struct Received {
     /// `None` if the message is not forwarded.
     message: Option<Message>,
     acknowledgement: Option<Packet>,
+    /// Set for QoS 2.
+    incoming: Option<Incoming>,
 }
 
 pub(super) struct Link {
     forwarding: Arc<Forwarding>,
     reporter: Arc<OnceLock<Reporter>>,
+    exchanges: Shared,
     state: watch::Sender<State>,
     limits: ConnackProperties,
     origin: Origin,
@@ -74,7 +76,7 @@ pub(super) struct Link {
     job: Option<Job>,
     /// What the end of the connection says about the messages in flight.
     ending: Cause,
-    /// The batch index of each unacknowledged packet, or `None` for the notification.
+    /// The batch index of each unacknowledged packet, or `None` for the notification and for a PUBREL outside the batch.
     in_flight: HashMap<PacketId, Option<usize>>,
     /// When a message was last sent or acknowledged.
     progressed_at: Instant,
@@ -98,6 +100,7 @@ impl Link {
         forwarding: Arc<Forwarding>,
         publisher: Publisher,
         reporter: Arc<OnceLock<Reporter>>,
+        exchanges: Shared,
         state: watch::Sender<State>,
         subscribed: oneshot::Sender<Vec<String>>,
     ) -> Self {
@@ -105,6 +108,7 @@ impl Link {
             origin: origin(&forwarding.bridge.connector_name()),
             forwarding,
             reporter,
+            exchanges,
             state,
             limits: ConnackProperties::default(),
             output: BytesMut::new(),
@@ -148,9 +152,16 @@ impl Link {
         jobs: &mut mpsc::Receiver<Job>,
         storing: &mut Option<BoxFuture<'static, Stored>>,
     ) -> Result<(), String> {
-        let Connected { stream, mut input, connack, .. } = connected;
+        let Connected { stream, mut input, connack, address } = connected;
         let (mut reader, mut writer) = tokio::io::split(stream);
+        let bridge = &self.forwarding.bridge;
+        // MQTT 3.1 does not say whether the session is present.
+        let is_resumed =
+            connack.session_present || (bridge.remote.version == ProtocolVersion::V3_1 && !bridge.remote.clean_start);
         self.limits = connack.properties;
+        let sends_qos_2 = bridge.sends_qos_2() && self.maximum_qos() == QoS::ExactlyOnce;
+        self.exchanges.lock().connected(&address, is_resumed, sends_qos_2);
+        self.send_releases();
         self.greet(changes);
         let keep_alive_s = self.limits.server_keep_alive.unwrap_or(self.forwarding.bridge.remote.keep_alive_s);
         let period = if keep_alive_s == 0 { PING_DEFAULT } else { Duration::from_secs(keep_alive_s.into()) };
@@ -266,10 +277,9 @@ impl Link {
         }
         if let Some(topic) = &bridge.notification_topic {
             let (topic, payload, properties) = (topic.as_str().into(), Bytes::from_static(b"1"), PublishProperties::default());
-            self.publish(
-                None,
-                Publish { dup: false, qos: QoS::AtLeastOnce, retain: true, topic, packet_id: None, properties, payload },
-            );
+            // Mosquitto discards a QoS 1 message while the session holds its limit of QoS 2 messages.
+            let qos = if self.exchanges.lock().has_interrupted() { QoS::AtMostOnce } else { QoS::AtLeastOnce };
+            self.publish(None, Publish { dup: false, qos, retain: true, topic, packet_id: None, properties, payload });
         }
         self.report_if_subscribed();
     }
@@ -286,7 +296,7 @@ impl Link {
                 }
                 Decoded::Unusable { topic, qos, packet_id, error } => {
                     self.left_out(LeftOut::Invalid, &format!("an incoming message is invalid: {error}"), &topic);
-                    self.add_to_inbox(None, qos, packet_id);
+                    self.add_to_inbox(None, qos, packet_id, None);
                 }
             }
         }
@@ -296,14 +306,28 @@ impl Link {
     fn handle(&mut self, packet: Packet) -> Result<(), String> {
         match packet {
             Packet::Publish(publish) => self.receive(*publish),
-            Packet::Puback(ack) => {
+            Packet::Puback(ack) if exchanges::IDS.contains(&ack.packet_id.get()) => {
+                return Err("the remote broker answers a QoS 2 message with PUBACK; set <max-qos> to 1".to_owned());
+            }
+            Packet::Puback(ack) => self.answered(ack.packet_id, ack.reason_code),
+            Packet::Pubrec(ack) => {
                 self.progressed_at = Instant::now();
-                if let (Some(Some(index)), Some(job)) = (self.in_flight.remove(&ack.packet_id), &mut self.job) {
-                    job.acknowledged(index, ack.reason_code);
+                let is_refused = self.exchanges.lock().is_refused_by(ack.packet_id, ack.reason_code);
+                if is_refused {
+                    self.answered(ack.packet_id, ack.reason_code);
                 }
             }
-            // A session that another client left behind may hold QoS 2 messages.
-            Packet::Pubrel(ack) => self.send(&Packet::Pubcomp(PublishAck::new(ack.packet_id, ReasonCode::Success))),
+            Packet::Pubcomp(ack) => {
+                // "Packet Identifier not found" means that an earlier PUBREL has arrived.
+                let is_complete = self.exchanges.lock().complete(ack.packet_id);
+                if is_complete {
+                    self.answered(ack.packet_id, ReasonCode::Success);
+                }
+            }
+            Packet::Pubrel(ack) => {
+                self.exchanges.lock().release_incoming(ack.packet_id);
+                self.send(&Packet::Pubcomp(PublishAck::new(ack.packet_id, ReasonCode::Success)));
+            }
             Packet::Suback(suback) => {
                 self.subscription_answered(suback.packet_id, suback.reason_codes.iter().copied().find(|code| code.is_error()));
             }
@@ -328,6 +352,14 @@ impl Link {
             _ => return Err("the remote broker sent an unexpected packet".to_owned()),
         }
         Ok(())
+    }
+
+    /// Handles the last answer to an outgoing message.
+    fn answered(&mut self, packet_id: PacketId, code: ReasonCode) {
+        self.progressed_at = Instant::now();
+        if let (Some(Some(index)), Some(job)) = (self.in_flight.remove(&packet_id), &mut self.job) {
+            job.acknowledged(index, code);
+        }
     }
 
     /// Handles a SUBACK, with its failure if it has one, or an UNSUBACK.
@@ -358,23 +390,56 @@ impl Link {
 
     fn send_job(&mut self) {
         let window = self.limits.receive_maximum.unwrap_or(WINDOW_DEFAULT).clamp(1, WINDOW_MAX);
+        // An MQTT 3 broker announces no limit, and Mosquitto acknowledges and discards the messages above its own.
+        let held_max = if self.forwarding.bridge.remote.version.is_v5() { usize::from(window) } else { 1 };
+        self.send_releases();
         while self.in_flight.len() < usize::from(window)
             && self.output.len() < OUTPUT_BYTES_MAX
-            && let Some((index, publish)) = self.job.as_mut().and_then(Job::next_packet)
+            && let Some((position, qos)) = self.job.as_ref().and_then(Job::peek)
         {
-            self.publish(Some(index), publish);
+            let qos = qos.min(self.maximum_qos());
+            // After a lost connection, an earlier QoS 1 message would need the room of the interrupted exchange.
+            if qos == QoS::ExactlyOnce && self.in_flight.keys().any(|id| !exchanges::IDS.contains(&id.get())) {
+                break;
+            }
+            let step = self.exchanges.lock().step(position, qos, held_max);
+            let Some(job) = self.job.as_mut().filter(|_| step != Step::Wait) else { break };
+            let Some((index, publish)) = job.next_packet() else { break };
+            match step {
+                Step::Wait => {}
+                Step::Skip => job.answered(index, ReasonCode::Success),
+                Step::Send => self.publish(Some(index), publish),
+                Step::Begin(id) => self.publish(Some(index), Publish { packet_id: Some(id), ..publish }),
+                Step::Repeat(id) => self.publish(Some(index), Publish { packet_id: Some(id), dup: true, ..publish }),
+            }
         }
+        self.send_releases();
         if self.job.as_mut().is_some_and(Job::take_ping) {
             self.ping();
         }
     }
 
+    fn send_releases(&mut self) {
+        let ids = self.exchanges.lock().take_releases();
+        for id in ids {
+            self.send(&Packet::Pubrel(PublishAck::new(id, ReasonCode::Success)));
+            self.progressed_at = Instant::now();
+            self.in_flight.entry(id).or_default();
+        }
+    }
+
+    fn maximum_qos(&self) -> QoS {
+        self.limits.maximum_qos.unwrap_or(QoS::ExactlyOnce)
+    }
+
+    /// A QoS 2 message comes with its Packet Identifier.
     fn publish(&mut self, index: Option<usize>, mut publish: Publish) {
         let remote = &self.forwarding.bridge.remote;
         let (version, limit) = (remote.version, self.limits.maximum_packet_size.into_iter().chain(remote.max_packet_size).min());
-        publish.qos = publish.qos.min(self.limits.maximum_qos.unwrap_or(QoS::AtLeastOnce));
+        publish.qos = publish.qos.min(self.maximum_qos());
         publish.retain &= self.limits.retain_available != Some(false);
-        let packet_id = (publish.qos != QoS::AtMostOnce).then(|| self.next_id());
+        let exchange_id = publish.packet_id;
+        let packet_id = exchange_id.or_else(|| (publish.qos != QoS::AtMostOnce).then(|| self.next_id()));
         let packet = Packet::Publish(Box::new(Publish { packet_id, ..publish }));
         // The length is 0 for a packet above the protocol's limit.
         let len = codec::encoded_len(&packet, version);
@@ -389,26 +454,31 @@ impl Link {
         self.in_flight.extend(packet_id.map(|packet_id| (packet_id, index)));
         if let Some((job, index)) = self.job.as_mut().zip(index) {
             job.sent(index, packet_id.is_some());
+            if let Some(id) = exchange_id {
+                self.exchanges.lock().sent(id, job.position(index));
+            }
         }
     }
 
     fn receive(&mut self, mut publish: Publish) {
         let identifiers = std::mem::take(&mut publish.properties.subscription_identifiers);
         let (topic, qos, packet_id) = (publish.topic.clone(), publish.qos, publish.packet_id);
+        let incoming = Incoming::of(&publish);
+        let is_repeated = incoming.is_some_and(|incoming| self.exchanges.lock().is_repeated(incoming, publish.dup));
         let message = self.forwarding.inbound(publish, self.origin.clone(), clock::wall_ms());
         if let Err(held) = message {
             let (reason, detail) = held.explain();
             self.left_out(reason, detail, &topic);
         }
         let message = message.ok().filter(|message| !self.copies.is_copy(message, &identifiers));
-        self.add_to_inbox(message, qos, packet_id);
+        self.add_to_inbox(message.filter(|_| !is_repeated), qos, packet_id, incoming);
     }
 
-    fn add_to_inbox(&mut self, message: Option<Message>, qos: QoS, packet_id: Option<PacketId>) {
+    fn add_to_inbox(&mut self, message: Option<Message>, qos: QoS, packet_id: Option<PacketId>, incoming: Option<Incoming>) {
         let kind = if qos == QoS::ExactlyOnce { Packet::Pubrec } else { Packet::Puback };
         let acknowledgement = packet_id.map(|id| kind(PublishAck::new(id, ReasonCode::Success)));
         self.inbox_bytes += message.as_ref().map_or(size_of::<Received>(), Message::size_bytes);
-        self.inbox.push(Received { message, acknowledgement });
+        self.inbox.push(Received { message, acknowledgement, incoming });
         if self.refusal.is_some() {
             self.discard_inbox();
         }
@@ -448,7 +518,12 @@ impl Link {
         self.publisher = Some(publisher);
         let mut results = results.into_iter();
         for received in received {
-            match received.message.as_ref().map(|message| (results.next().unwrap_or(Err(PublishError::Unavailable)), message)) {
+            let result =
+                received.message.as_ref().map(|message| (results.next().unwrap_or(Err(PublishError::Unavailable)), message));
+            if let Some(incoming) = received.incoming.filter(|_| matches!(result, None | Some((Ok(()), _)))) {
+                self.exchanges.lock().mark_stored(incoming);
+            }
+            match result {
                 None => {}
                 Some((Ok(()), _)) => self.reporter.get().into_iter().for_each(|reporter| reporter.delivered(1)),
                 Some((Err(PublishError::Invalid(reason)), message)) => self.left_out(LeftOut::Refused, reason, &message.topic),
@@ -474,7 +549,7 @@ impl Link {
 
     fn next_id(&mut self) -> PacketId {
         loop {
-            self.last_id = self.last_id.checked_add(1).unwrap_or(PacketId::MIN);
+            self.last_id = self.last_id.checked_add(1).filter(|id| !exchanges::IDS.contains(&id.get())).unwrap_or(PacketId::MIN);
             if !self.in_flight.contains_key(&self.last_id) && !self.subscribing.contains_key(&self.last_id) {
                 return self.last_id;
             }

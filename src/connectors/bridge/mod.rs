@@ -5,6 +5,7 @@
 
 mod connect;
 mod copies;
+mod exchanges;
 mod forwarding;
 mod job;
 mod lenient;
@@ -23,6 +24,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use troupemq_mqtt::QoS;
 use troupemq_server::consumer::{Consumer, ConsumerSpec};
 use troupemq_server::service::{ServiceContext, StartError};
 use xxhash_rust::xxh3::xxh3_64;
@@ -31,6 +33,7 @@ use crate::bridging::reload::{self, Bridges};
 use settings::Bridge;
 pub use settings::BridgeSettings;
 use sink::BridgeSink;
+use topics::Route;
 
 /// Starts the configured bridges, and follows the changes of their file.
 pub fn start(context: &ServiceContext) -> Result<(), StartError> {
@@ -77,11 +80,22 @@ impl Bridges for Running {
     }
 
     fn fingerprint(settings: &BridgeSettings) -> u64 {
+        // Older releases read QoS 2 as QoS 1, and must get the same hash for the same file.
+        let capped = |routes: &[Route]| -> Vec<Route> {
+            routes.iter().map(|route| Route { max_qos: route.max_qos.min(QoS::AtLeastOnce), ..route.clone() }).collect()
+        };
         let describe = |bridge: &Bridge| {
             let remote = &bridge.remote;
             format!(
                 "{:?}",
-                (&bridge.name, &remote.addresses, &remote.client_id, remote.version, &bridge.outbound, &bridge.inbound)
+                (
+                    &bridge.name,
+                    &remote.addresses,
+                    &remote.client_id,
+                    remote.version,
+                    capped(&bridge.outbound),
+                    capped(&bridge.inbound)
+                )
             )
         };
         settings.bridges.iter().fold(0, |hash, bridge| hash ^ xxh3_64(describe(bridge).as_bytes()))

@@ -94,6 +94,10 @@ impl Offline {
 }
 
 impl Bridge {
+    pub fn sends_qos_2(&self) -> bool {
+        self.outbound.iter().any(|route| route.max_qos == QoS::ExactlyOnce)
+    }
+
     /// The name of the bridge among all connectors.
     pub fn connector_name(&self) -> String {
         format!("bridge/{}", self.name)
@@ -199,7 +203,7 @@ fn topic_rules(base: &str) -> Vec<Rule> {
         Rule::text(&at("destination"), "The topic on the other side, with placeholders for levels.").default("{#}").hivemq(),
         Rule::text(&at("local-prefix"), "Precedes the topics on this broker.").if_absent("none"),
         Rule::text(&at("remote-prefix"), "Precedes the topics on the remote broker.").if_absent("none"),
-        Rule::number(&at("max-qos"), 0..=2, "The highest QoS. QoS 2 is bridged as QoS 1.").default(1),
+        Rule::number(&at("max-qos"), 0..=2, "The highest QoS.").default(1),
         Rule::flag(&at("preserve-retained"), false, "Keeps the RETAIN flag.").hivemq(),
         Rule::group(&at("custom-user-properties/user-property"), "A user property to add.").repeated().hivemq(),
         Rule::text(&at("custom-user-properties/user-property/key"), "Its name.").if_absent("required").hivemq(),
@@ -360,7 +364,7 @@ fn route(view: &View<'_>, bridge: &str, prefixes: [&str; 2]) -> Option<Route> {
         source_prefix: source_prefix.to_owned(),
         destination: destination(view, bridge)?,
         destination_prefix: destination_prefix.to_owned(),
-        max_qos: if view.get::<u8>("max-qos") == 0 { QoS::AtMostOnce } else { QoS::AtLeastOnce },
+        max_qos: QoS::from_bits(view.get("max-qos")).unwrap_or(QoS::AtLeastOnce),
         preserve_retained: view.flag("preserve-retained"),
         user_properties,
     })

@@ -16,6 +16,7 @@ use troupemq_server::consumer::{Cause, Failure, Item, LeftOut, Reporter, Sink, S
 use troupemq_server::internal_client::InternalClient;
 
 use super::connect::connect;
+use super::exchanges::Shared;
 use super::forwarding::{Forwarding, Held};
 use super::job::Job;
 use super::link::{Link, State};
@@ -40,6 +41,7 @@ pub(super) struct BridgeSink {
     reporter: Arc<OnceLock<Reporter>>,
     link: Option<Running>,
     subscriptions: Subscriptions,
+    exchanges: Shared,
     /// Whether the last stored local notification says "connected".
     notified: Option<bool>,
     discouraged: Discouraged,
@@ -71,6 +73,7 @@ impl BridgeSink {
             client,
             reporter,
             link: None,
+            exchanges: Shared::default(),
             notified: None,
             discouraged,
             failed_through: 0,
@@ -137,7 +140,14 @@ impl BridgeSink {
         let changes = self.subscriptions.connected(&connected.address, connected.connack.session_present);
         let ((jobs, queued), (report, state)) = (mpsc::channel(1), watch::channel(State::Subscribing));
         let (subscribed, refused) = oneshot::channel();
-        let link = Link::new(Arc::clone(&forwarding), self.client.publisher(), Arc::clone(&self.reporter), report, subscribed);
+        let link = Link::new(
+            Arc::clone(&forwarding),
+            self.client.publisher(),
+            Arc::clone(&self.reporter),
+            self.exchanges.clone(),
+            report,
+            subscribed,
+        );
         let task = AbortOnDropHandle::new(tokio::spawn(link.run(connected, changes, queued)));
         let refused =
             timeout(SUBACK_WAIT, refused).await.map_err(|_| "the remote broker does not answer SUBSCRIBE".to_owned())?;
@@ -173,7 +183,7 @@ impl BridgeSink {
                 });
             }
             let (reply, outcome) = oneshot::channel();
-            _ = link.jobs.send(Job::new(packets, verdicts, reply)).await;
+            _ = link.jobs.send(Job::new(packets, Vec::new(), verdicts, reply)).await;
             let Ok(outcome) = outcome.await else { return };
             let has_ended = outcome.failure.is_some() && matches!(*link.state.borrow(), State::Ended(_));
             let delivered = outcome.verdicts.iter().filter(|verdict| **verdict == Verdict::Done).count() - left_out.len();
@@ -202,6 +212,12 @@ impl Sink for BridgeSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
         let failed_through = self.failed_through;
         self.resend.supersede(batch);
+        let exchanges = self.exchanges.clone();
+        if let Some(first) = batch.first().map(|item| item.id.position).filter(|_| self.bridge.sends_qos_2()) {
+            // A message that keeps failing can stay queued before the batch.
+            let queued = Source::new(self.client.clone(), Arc::clone(&self.bridge)).next_queued(0);
+            exchanges.lock().forget_before(queued.unwrap_or(first).min(first));
+        }
         let link = match self.link().await {
             Ok(link) => link,
             Err(failure) => {
@@ -211,6 +227,8 @@ impl Sink for BridgeSink {
         };
         let (mut packets, mut verdicts, now_ms) = (VecDeque::new(), Vec::with_capacity(batch.len()), clock::wall_ms());
         let mut skipped = Vec::new();
+        // A QoS 1 message needs room in the remote session, which an interrupted exchange may occupy.
+        let may_raise_qos = batch.len() > 1 && !exchanges.lock().has_interrupted();
         for (index, item) in batch.iter().enumerate() {
             verdicts.push(match link.forwarding.outbound(&item.message, now_ms) {
                 Ok(packet)
@@ -220,9 +238,9 @@ impl Sink for BridgeSink {
                     Verdict::Done
                 }
                 Ok(mut packet) => {
-                    if item.id.position <= failed_through && batch.len() > 1 {
+                    if item.id.position <= failed_through && may_raise_qos {
                         // The acknowledgements show how far the remote broker gets.
-                        packet.qos = QoS::AtLeastOnce;
+                        packet.qos = packet.qos.max(QoS::AtLeastOnce);
                     }
                     packets.push_back((index, packet));
                     Verdict::Retry
@@ -235,9 +253,10 @@ impl Sink for BridgeSink {
                 }
             });
         }
+        let positions = batch.iter().map(|item| item.id.position).collect();
         let (reply, outcome) = oneshot::channel();
         // If the link has ended, the reply is dropped.
-        _ = link.jobs.send(Job::new(packets, verdicts, reply)).await;
+        _ = link.jobs.send(Job::new(packets, positions, verdicts, reply)).await;
         let Ok(outcome) = outcome.await else {
             return Written::failed(Failure::new("the connection to the remote broker ended"));
         };
