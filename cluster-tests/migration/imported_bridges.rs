@@ -294,9 +294,15 @@ fn the_import_names_a_topic_line_that_behaves_differently() {
     for (line, code, text) in [
         ("topic $dropped/# out 1", 2, "is disconnected"),
         ("topic a both 1", 0, "is not sent back"),
+        ("topic a in 2", 0, "repeats them at each connect"),
         ("topic $SYS/# in", 0, "incoming messages are dropped"),
     ] {
         configure(&site, 1883, 1884, line);
         assert_says(&site.try_shell(IMPORT), code, &["mosquitto.conf:8: topic: ", text]);
+    }
+    for lines in ["topic a out 2", "topic a in 2\ncleansession true", "topic a in 2\nbridge_protocol_version mqttv31"] {
+        configure(&site, 1883, 1884, lines);
+        let finished = site.try_shell(IMPORT);
+        assert!(finished.code == Some(0) && !finished.stderr.contains(": topic: "), "{lines}: {finished:?}");
     }
 }

@@ -31,14 +31,17 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, output: &mut 
     let name = head.value.split_whitespace().collect::<Vec<_>>().join("-");
     let addresses = options.take(&["address", "addresses"]).map(|line| addresses(&line, output)).unwrap_or_default();
     let retain = options.flag("bridge_outgoing_retain", output).unwrap_or(true);
-    let topics: Vec<_> = options.take_all(&["topic"]).iter().flat_map(|line| topic(line, retain, output)).collect();
+    let is_clean = options.flag("cleansession", output).unwrap_or_default();
+    // With MQTT 3.1, the bridge subscribes at each connect too.
+    let version = options.0.iter().rfind(|line| line.name == "bridge_protocol_version");
+    let resumes = !is_clean && version.is_none_or(|line| line.value.split_whitespace().next() != Some("mqttv31"));
+    let topics: Vec<_> = options.take_all(&["topic"]).iter().flat_map(|line| topic(line, retain, resumes, output)).collect();
     if name.is_empty() || addresses.is_empty() || topics.is_empty() {
         output.error(head, "a bridge needs a name, an address and a topic; add the missing one");
     }
     let client_id = options.take(&["remote_clientid", "clientid"]).map_or_else(|| default_client_id(&name), |line| line.value);
 
     let mut remote = Xml::with("remote-broker", [Xml::with("connection", addresses)]);
-    let is_clean = options.flag("cleansession", output).unwrap_or_default();
     protocol(options, is_clean, &mut remote, output);
     let mut login = Xml::with("mqtt-simple-authentication", [Xml::text("client-identifier", &client_id)]);
     login.set_some("username", options.take(&["remote_username", "username"]).map(|line| line.value));
@@ -129,8 +132,9 @@ fn notifications(head: &Line, options: &mut Options, client_id: &str, bridge: &m
     }
 }
 
-/// Converts `topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`.
-fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
+/// Converts `topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`. `resumes` says whether
+/// the bridge keeps its subscriptions from one connection to the next.
+fn topic(line: &Line, retain_outgoing: bool, resumes: bool, output: &mut Output) -> Vec<Xml> {
     let words = words(&line.value);
     // As in Mosquitto, a comment may follow the QoS.
     let used = words.iter().skip(3).position(|word| word.starts_with('#')).map_or(words.len(), |comment| comment + 3);
@@ -151,7 +155,7 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
         output.error(line, "invalid value; allowed: PATTERN [out|in|both [0|1|2 [LOCAL-PREFIX REMOTE-PREFIX]]]");
     }
     let local = [word(3), word(0)].map(Option::unwrap_or_default).concat();
-    report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), output);
+    report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), resumes, output);
     let element = |mode: &&str| {
         let mut topic = Xml::new("topic");
         let shared = shared.as_deref().filter(|_| *mode == "SUB");
@@ -167,13 +171,18 @@ fn topic(line: &Line, retain_outgoing: bool, output: &mut Output) -> Vec<Xml> {
 }
 
 /// Names what Mosquitto does for a `topic` line and the bridge does not. `local` is the filter on this broker.
-fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), output: &mut Output) {
+fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), resumes: bool, output: &mut Output) {
     if goes_out && is_brokers_own(local) && !local.starts_with("$SYS/") {
         let message = "the broker uses this topic itself, so a client that publishes to it is disconnected; \
                        use another local topic, and put the $ level into the remote prefix";
         output.error(line, message);
     } else if comes_in && is_brokers_own(local) {
         output.skip(line, "the broker uses this local topic itself, so incoming messages are dropped; add a local prefix");
+    }
+    if comes_in && resumes {
+        let message = "remote retained messages come in once for each remote session, \
+                       whereas Mosquitto subscribes again and repeats them at each connect";
+        output.note(line, message);
     }
     if goes_out && comes_in {
         output.note(line, "a retained message that came from the remote broker is not sent back to it at a connect");
