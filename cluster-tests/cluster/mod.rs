@@ -23,6 +23,7 @@ mod restart;
 mod retained;
 mod routing;
 mod shared;
+mod shared_acl;
 mod storm;
 mod takeover;
 mod upgrade;

@@ -143,7 +143,10 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     admin.publish_retained("home/safe/code", b"1234", QoS::AtLeastOnce).await;
     let mut ann = Client::connect(broker, &login("ann", Options::v5)).await;
     ann.subscribe("home/#", QoS::AtLeastOnce).await;
-    assert!(ann.subscribe("$share/g/home/#", QoS::AtLeastOnce).await.is_error());
+    assert!(!ann.subscribe("$share/g/home/+/code", QoS::AtLeastOnce).await.is_error());
+    for refused in ["$share/g/#", "$share/g/home/safe/+"] {
+        assert!(ann.subscribe(refused, QoS::AtLeastOnce).await.is_error(), "{refused}");
+    }
     ann.nothing().await;
     site.shell(
         "cd troupemq-config/conf; printf 'user ann\\ntopic deny home/hall/#\\n' >> acl; mosquitto_passwd -b passwd fay fay-word",

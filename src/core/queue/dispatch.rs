@@ -5,7 +5,8 @@
 //! its in-flight entries go to other members at once.
 //!
 //! Entries are dispatched lowest first, so a returned entry is always lower than any entry not yet
-//! dispatched. One ordered set therefore puts returned entries first.
+//! dispatched. One ordered set therefore puts returned entries first. The exception is an entry that
+//! `dispatch_if` skips: later entries overtake it, but only on their way to other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,6 +28,8 @@ pub struct Dispatcher {
     /// Entries that wait for a member, with their sizes.
     waiting: BTreeMap<u64, usize>,
     waiting_bytes: usize,
+    /// Entries that no member with free capacity was allowed to take, with their sizes.
+    skipped: BTreeMap<u64, usize>,
     in_flight: BTreeMap<u64, MemberKey>,
     members: BTreeMap<MemberKey, MemberState>,
     /// Members that can take an entry, the next one first.
@@ -84,6 +87,9 @@ impl Dispatcher {
             self.in_flight.remove(seq);
             self.wait(*seq, *bytes);
         }
+        for (seq, bytes) in std::mem::take(&mut self.skipped) {
+            self.wait(seq, bytes);
+        }
         for (key, window) in now {
             let member = self.members.entry(key).or_insert_with(|| MemberState { limit: window, ..MemberState::default() });
             if member.window != window {
@@ -123,23 +129,55 @@ impl Dispatcher {
     ///
     /// A member that returned an entry is skipped until it finishes another or `retry` is called.
     pub fn dispatch(&mut self, through: u64) -> Vec<Dispatched> {
+        self.dispatch_if(through, |_, _| true)
+    }
+
+    /// Like `dispatch`, but an entry goes only to a member that `may_take` accepts. If no such member
+    /// has free capacity, the entry is skipped, and each later call tries it again.
+    #[doc(hidden)]
+    pub fn dispatch_if(&mut self, through: u64, mut may_take: impl FnMut(u64, MemberKey) -> bool) -> Vec<Dispatched> {
         let mut dispatched = Vec::new();
-        while let Some((&seq, &bytes)) = self.waiting.first_key_value()
+        let mut after = 0;
+        while !self.ready.is_empty()
+            && let Some((seq, bytes)) = self.next_entry(after)
             && seq <= through
-            && let Some(&(.., key)) = self.ready.first()
         {
-            let Some(member) = self.members.get_mut(&key) else { break };
-            self.waiting.pop_first();
+            after = seq;
+            self.remove_undispatched(seq);
+            let Some(key) = self.ready.iter().map(|rank| rank.2).find(|key| may_take(seq, *key)) else {
+                self.skipped.insert(seq, bytes);
+                continue;
+            };
+            let Some(member) = self.members.get_mut(&key) else {
+                self.wait(seq, bytes);
+                break;
+            };
             self.turn += 1;
             member.turn = self.turn;
             member.held.insert(seq, bytes);
             member.held_bytes += bytes;
-            self.waiting_bytes -= bytes;
             self.in_flight.insert(seq, key);
             self.rank(key);
             dispatched.push(Dispatched { seq, member: key });
         }
         dispatched
+    }
+
+    /// The lowest entry that is waiting, or is skipped and above `after`, with its size.
+    fn next_entry(&self, after: u64) -> Option<(u64, usize)> {
+        let skipped = self.skipped.range((Bound::Excluded(after), Bound::Unbounded)).next();
+        skipped.into_iter().chain(self.waiting.first_key_value()).map(|(seq, bytes)| (*seq, *bytes)).min()
+    }
+
+    fn remove_undispatched(&mut self, seq: u64) {
+        self.waiting_bytes -= self.waiting.remove(&seq).unwrap_or(0);
+        self.skipped.remove(&seq);
+    }
+
+    /// The skipped entries and their sizes, in order. They do not count as waiting.
+    #[doc(hidden)]
+    pub fn skipped(&self) -> impl DoubleEndedIterator<Item = (u64, usize)> + ExactSizeIterator {
+        self.skipped.iter().map(|(seq, bytes)| (*seq, *bytes))
     }
 
     /// Removes an entry that a member finished, or that expired or was discarded from the queue.
@@ -154,7 +192,7 @@ impl Dispatcher {
                 }
                 self.rank(key);
             }
-            None => self.waiting_bytes -= self.waiting.remove(&seq).unwrap_or(0),
+            None => self.remove_undispatched(seq),
         }
     }
 
@@ -229,9 +267,10 @@ impl Dispatcher {
     }
 
     /// The `seq` that covers the next `count` undispatched entries, including entries not yet
-    /// queued. It is never below an in-flight entry.
+    /// queued. It is never below an entry that is in flight or skipped.
     pub fn reach(&self, count: usize) -> u64 {
         let held = self.in_flight.last_key_value().map_or(0, |(seq, _)| *seq);
+        let held = held.max(self.skipped.last_key_value().map_or(0, |(seq, _)| *seq));
         let to_come = count.saturating_sub(self.waiting.len()) as u64;
         let last = match count.checked_sub(1) {
             _ if to_come > 0 => self.offered.saturating_add(to_come),
@@ -245,9 +284,9 @@ impl Dispatcher {
         !self.members.is_empty()
     }
 
-    /// Whether no entry is waiting or in flight.
+    /// Whether no entry is waiting, skipped or in flight.
     pub fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.in_flight.is_empty()
+        self.waiting.is_empty() && self.skipped.is_empty() && self.in_flight.is_empty()
     }
 
     /// Removes an entry from the in-flight set. The caller must rank its member again.

@@ -37,6 +37,24 @@ fn entries_go_in_turn_to_members_with_equally_many() {
 }
 
 #[test]
+fn a_skipped_entry_waits_for_its_member_and_does_not_stop_later_entries() {
+    // Only member 1 may take the entries 1 to 3.
+    let restricted = |dispatcher: &mut Dispatcher| -> Vec<(u64, u64)> {
+        let dispatched = dispatcher.dispatch_if(u64::MAX, |seq, key| seq > 3 || key == member(1));
+        dispatched.iter().map(|d| (d.seq, d.member.0)).collect()
+    };
+    let mut dispatcher = group(&[(1, 1), (2, 2)], 4);
+    assert_eq!(restricted(&mut dispatcher), [(1, 1), (4, 2)]);
+    assert_eq!((dispatcher.waiting(), dispatcher.skipped().len()), (0, 2));
+    dispatcher.done(1);
+    dispatcher.done(4);
+    assert_eq!((dispatcher.reach(0), dispatcher.is_idle()), (3, false));
+    assert_eq!(restricted(&mut dispatcher), [(2, 1)]);
+    dispatcher.set_members(&[]);
+    assert_eq!((dispatcher.waiting(), dispatcher.skipped().len()), (2, 0));
+}
+
+#[test]
 fn nothing_behind_the_number_given_is_handed_out() {
     let mut dispatcher = group(&[(1, 10)], 6);
     assert_eq!(dispatcher.dispatch(0), []);

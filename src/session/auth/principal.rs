@@ -166,9 +166,13 @@ impl Principal {
     }
 
     /// Like [`Self::may_subscribe`], for a caller that checks each message with [`Self::may_receive`].
-    /// A Mosquitto ACL then allows any subscription that cannot take messages from other clients.
+    /// A Mosquitto ACL then allows any subscription that is not shared. A shared one takes messages from
+    /// other clients, so it needs one rule that allows its whole filter.
     pub fn may_subscribe_filtered(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
-        (self.acl.is_some() && asked.share.is_none()) || self.may_subscribe(asked, qos)
+        match &self.acl {
+            Some(acl) => asked.share.is_none() || acl.covers(&asked.filter),
+            None => self.may_subscribe(asked, qos),
+        }
     }
 
     /// Whether a message that matches one of the client's subscriptions may be delivered.

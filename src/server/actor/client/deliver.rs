@@ -121,6 +121,7 @@ impl Client {
             if self.has_grammar() && self.discard_if_overdue(&delivery) {
                 continue;
             }
+            let Some(delivery) = self.still_readable(delivery) else { continue };
             let kept = kept(&delivery);
             if !self.send(delivery) {
                 if let Some(kept) = kept {

@@ -205,10 +205,7 @@ impl Client {
                 return Some(delivery);
             }
             if delivery.qos != QoS::AtMostOnce {
-                shared::refuse(self.local.node(), group, *seq, self.connection);
-                if let Some(extras) = self.extras.existing() {
-                    extras.shared.release(group, *seq);
-                }
+                self.return_to_group(group, *seq);
                 return None;
             }
         } else {
@@ -218,6 +215,27 @@ impl Client {
             }
         }
         self.prevent(&delivery)
+    }
+
+    /// Returns a delayed delivery, unless a reload of the ACL has forbidden it meanwhile. A message of
+    /// a shared subscription then returns to its group. It cannot circulate, because `allowed` drops it
+    /// if it comes back. Deliveries with KubeMQ's grammar no longer have the topics that the ACL names.
+    pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+        if self.has_grammar() || self.principal.may_receive(&delivery.message.topic) {
+            return Some(delivery);
+        }
+        if let Source::Share { group, seq } = &delivery.source {
+            self.return_to_group(group, *seq);
+            return None;
+        }
+        self.prevent(&delivery)
+    }
+
+    fn return_to_group(&mut self, group: &GroupId, seq: u64) {
+        shared::refuse(self.local.node(), group, seq, self.connection);
+        if let Some(extras) = self.extras.existing() {
+            extras.shared.release(group, seq);
+        }
     }
 
     fn prevent(&mut self, delivery: &Delivery) -> Option<Delivery> {

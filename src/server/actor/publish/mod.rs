@@ -37,6 +37,7 @@ use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
 use admission::{Admission, Request, Reservations, admit};
+pub(crate) use readable::Readers;
 pub use readable::matches;
 
 /// Resolves when a message is stored as durably as its QoS requires.
@@ -265,7 +266,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
     if members.is_empty() {
         return false; // as in HiveMQ, QoS 0 for offline members is neither queued nor counted
     }
-    let Some(member) = node.routing.next_of(&found.group, &members) else { return false };
+    let Some(member) = readable::next_reader(node, found, &members, message) else { return false };
     let Some(connection) = member.route.state().connection else { return false };
     let retain = message.retain && member.options.retain_as_published;
     let subscription_ids: SubscriptionIds = member.identifier.into_iter().collect();

@@ -1,15 +1,22 @@
-//! Keeps a message out of the replicated queues of clients that may not read it.
+//! Keeps a message out of the replicated queues of clients that may not read it, and finds the
+//! members of a shared subscription that may.
 //!
 //! A Mosquitto ACL grants any subscription. Forbidden messages would fill an offline client's queue
 //! and displace the others. The client actor still checks each delivery, because the ACL or the user
 //! of a session can change.
 
+use std::sync::Arc;
+
+use ahash::AHashMap;
+use bytestring::ByteString;
+
 use super::is_stored_for;
 use crate::actor::context::ServerContext;
 use crate::auth::mosquitto::SessionAcls;
 use crate::mqtt::Message;
-use crate::replica::{ShardId, consumer};
-use crate::routing::{ClientMatch, Matches};
+use crate::replica::{ShardId, State, consumer};
+use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
+use crate::signal::ConnectionFacts;
 
 /// Matches a message against the routing table, and leaves out the queues that an ACL closes to it.
 /// It may read the replicas, so a hook of the cluster must not call it.
@@ -28,4 +35,43 @@ fn is_denied(node: &ServerContext, acls: &SessionAcls, message: &Message, found:
     }
     let facts = || node.cluster()?.read(ShardId(found.route.shard), |state| Some(state.session(client)?.facts.clone()))?;
     facts().is_some_and(|facts| acls.denies(&facts, &message.topic))
+}
+
+/// Applies the ACLs to the members of a group. It reads each session once, so it must not outlive a turn.
+pub(crate) struct Readers<'a> {
+    node: &'a ServerContext,
+    acls: &'a SessionAcls,
+    facts: AHashMap<ByteString, Option<Arc<ConnectionFacts>>>,
+}
+
+impl<'a> Readers<'a> {
+    /// Returns `None` if the node has no ACL that applies to stored sessions.
+    pub(crate) fn of(node: &'a ServerContext) -> Option<Self> {
+        let acls = node.auth_service()?.session_acls()?;
+        Some(Self { node, acls, facts: AHashMap::new() })
+    }
+
+    pub(crate) fn may_read(&mut self, member: &Member, message: &Message) -> bool {
+        let (node, acls, client) = (self.node, self.acls, &member.route.client);
+        if consumer::is_internal(client) {
+            return true;
+        }
+        let read = |state: &State| Some(Arc::clone(&state.session(client)?.facts));
+        let facts = self.facts.entry(client.clone());
+        let facts = facts.or_insert_with(|| node.cluster()?.read(ShardId(member.route.shard), read)?);
+        facts.as_deref().is_none_or(|facts| !acls.denies(facts, &message.topic))
+    }
+}
+
+/// Chooses the member for a QoS 0 message, round-robin. If none may read the message, the chosen
+/// member's client actor drops and reports it. It may read the replicas, so a hook of the cluster
+/// must not call it.
+pub(super) fn next_reader(node: &ServerContext, found: &GroupMatch, members: &[Member], message: &Message) -> Option<Member> {
+    let next = node.routing.next_of(&found.group, members)?;
+    let Some(mut readers) = Readers::of(node) else { return Some(next.clone()) };
+    if readers.may_read(next, message) {
+        return Some(next.clone());
+    }
+    let allowed: Vec<Member> = members.iter().filter(|member| readers.may_read(member, message)).cloned().collect();
+    Some(node.routing.next_of(&found.group, &allowed).unwrap_or(next).clone())
 }

@@ -10,6 +10,7 @@ mod assign;
 pub mod declared;
 mod offered;
 mod prefetch;
+mod readers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use crate::telemetry::RateLimited;
 
 use assign::Moving;
 use offered::Offered;
+use readers::SKIPPED_MAX;
 
 /// The window of a member at QoS 0. No member's window is lowered below it for the sake of the others.
 const MEMBER_WINDOW: u32 = 50;
@@ -382,7 +384,12 @@ impl SharedSubscription {
     fn may_read_ahead(&self) -> bool {
         self.dispatcher.waiting() < AHEAD_MAX
             && self.dispatcher.waiting_bytes() < AHEAD_BYTES_MAX
-            && self.entries.bytes() < self.node.resources().budget_share(BUDGET_PARTS).max(2 * Dispatcher::MEMBER_BYTES_MAX)
+            && self.dispatcher.skipped().len() < SKIPPED_MAX
+            && self.entries.bytes() < self.offered_bytes_max()
+    }
+
+    fn offered_bytes_max(&self) -> usize {
+        self.node.resources().budget_share(BUDGET_PARTS).max(2 * Dispatcher::MEMBER_BYTES_MAX)
     }
 
     fn read_ahead(&mut self, ctx: &mut Context<Self>) {
@@ -435,7 +442,7 @@ impl SharedSubscription {
         let version = self.node.cluster().map_or(0, |cluster| cluster.cluster_version());
         let mut refused = None;
         let (mut assignments, mut busy) = (Vec::new(), AHashSet::new());
-        for handed in self.dispatcher.dispatch(through) {
+        for handed in self.choose_members(through) {
             let Some(message) = self.entries.message(handed.seq) else {
                 if self.entries.contains(handed.seq) {
                     self.finish(handed.seq, QueueStep::Completed);

@@ -42,6 +42,12 @@ impl AclGrant {
         })
     }
 
+    /// Whether the first rule that covers all of `asked` allows reading. Narrower `deny` rules are left
+    /// to the check of each message.
+    pub(crate) fn covers(&self, asked: &str) -> bool {
+        self.subject().decide(&self.policy, Access::Read, |_, filter| topic_filter::covers(filter, asked))
+    }
+
     fn subject(&self) -> Subject<'_> {
         Subject { user_name: self.user_name.as_deref(), client_id: &self.client_id }
     }

@@ -1,0 +1,82 @@
+//! Gives each message of a group to a member whose Mosquitto ACL allows it, so that a member with
+//! fewer permissions does not use up the messages of the others.
+//!
+//! The dispatcher skips an entry that no member with free capacity may read, and continues with the
+//! next. The entry waits for a member that may read it, or is dropped if the group has none. The
+//! client actor checks each delivery again, and drops what it must not send.
+
+use std::sync::Arc;
+
+use crate::actor::mailbox::inbox::Mailbox;
+use crate::actor::mailbox::messages::GroupItem;
+use crate::actor::publish::Readers;
+use crate::queue::Dispatched;
+use crate::replica::State;
+use crate::replica::command::QueueStep;
+use crate::signal::DropReason;
+
+use super::{SharedSubscription, submit_steps};
+
+/// With this many skipped entries, the dispatcher reads no further ones.
+pub(super) const SKIPPED_MAX: usize = 1024;
+
+impl SharedSubscription {
+    /// Assigns the entries up to `through` to members that may read them.
+    pub(super) fn choose_members(&mut self, through: u64) -> Vec<Dispatched> {
+        let node = Arc::clone(&self.node);
+        let Some(mut readers) = Readers::of(&node) else { return self.dispatcher.dispatch(through) };
+        self.forget_purged();
+        let skipped_before = self.dispatcher.skipped().len();
+        let (entries, members) = (&self.entries, &self.members);
+        let dispatched = self.dispatcher.dispatch_if(through, |seq, key| {
+            entries.message(seq).zip(members.get(&key)).is_none_or(|(message, member)| readers.may_read(member, &message))
+        });
+        let has_skipped = self.dispatcher.skipped().len() > skipped_before;
+        let unreadable = self.unreadable(&mut readers);
+        if has_skipped || !unreadable.is_empty() {
+            // No member acknowledges these entries, so nothing else starts the next read and reservation.
+            Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
+        }
+        unreadable.iter().for_each(|seq| self.forget(*seq));
+        let dropped = QueueStep::Dropped(DropReason::ExtensionPreventedOutbound);
+        submit_steps(&node, &self.group, unreadable.into_iter().map(|seq| (seq, dropped)).collect());
+        dispatched
+    }
+
+    /// Forgets skipped entries that have left the queue.
+    fn forget_purged(&mut self) {
+        let Some(cluster) = self.node.cluster().filter(|_| self.dispatcher.skipped().len() > 0) else { return };
+        let read = |state: &State| state.missing_in_group(&self.group, self.dispatcher.skipped().map(|(seq, _)| seq));
+        let missing = cluster.read(self.shard, read).unwrap_or_default();
+        missing.into_iter().for_each(|seq| self.forget(seq));
+    }
+
+    /// The skipped entries to drop: those that no member may read, and the oldest of those that only
+    /// offline members may read. The latter get half of each limit, so that they never stop the group.
+    fn unreadable(&self, readers: &mut Readers<'_>) -> Vec<u64> {
+        // A routing table that lags may lack the member that can read an entry.
+        if self.dispatcher.skipped().len() == 0 || !self.node.knows_subscriptions() {
+            return Vec::new();
+        }
+        let all = self.node.routing.members(&self.group);
+        let count_max = (self.node.settings.queue.max_queue_size as usize).min(SKIPPED_MAX) / 2;
+        let bytes_max = self.offered_bytes_max() / 2;
+        let (mut kept, mut kept_bytes) = (0, 0);
+        let mut unreadable = Vec::new();
+        for (seq, bytes) in self.dispatcher.skipped().rev() {
+            let Some(message) = self.entries.message(seq) else { continue };
+            if self.members.values().any(|member| readers.may_read(member, &message)) {
+                continue;
+            }
+            let fits = kept < count_max && kept_bytes + bytes <= bytes_max;
+            if fits && all.iter().any(|member| readers.may_read(member, &message)) {
+                kept += 1;
+                kept_bytes += bytes;
+            } else {
+                unreadable.push(seq);
+            }
+        }
+        unreadable.reverse();
+        unreadable
+    }
+}
