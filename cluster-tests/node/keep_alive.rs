@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Gone, Options, publish};
@@ -65,6 +66,43 @@ async fn each_policy_answers_connect_as_its_broker_was_seen_to() {
             }
         }
     }
+}
+
+/// Rewrites `<keep-alive>`, sends SIGHUP, and returns the new log once it contains `expected`.
+fn reload(node: &mut Node, keep_alive: &str, expected: &str) -> String {
+    let before = node.stderr().len();
+    node.config.mqtt = format!("<keep-alive>{keep_alive}</keep-alive>");
+    std::fs::write(node.data().with_file_name("config.xml"), node.config.xml()).unwrap();
+    node.signal(Signal::HUP);
+    wait::until(expected, SOON, || Some(node.stderr()[before..].to_owned()).filter(|log| log.contains(expected)))
+}
+
+#[tokio::test]
+async fn sighup_reloads_the_keep_alive_settings_for_new_connections() {
+    const APPLIED: &str = "no other setting has changed";
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    node.log = Some("info");
+    node.start();
+    let mut earlier = Client::connect(node.mqtt(), &Options::v5("earlier").keep_alive(600)).await;
+
+    let log = reload(&mut node, "<max-keep-alive>1</max-keep-alive><multiplier>2</multiplier>", APPLIED);
+    assert!(log.contains("mqtt/keep-alive/max-keep-alive: changed from 65535 s to 1 s"), "{log}");
+    let since = Instant::now();
+    let mut later = Client::connect(node.mqtt(), &Options::v5("later").keep_alive(600)).await;
+    closed_after(&mut later, since, Duration::from_secs(2)).await;
+    earlier.ping().await;
+
+    let log = reload(&mut node, "<policy>mosquitto</policy><max-keep-alive>10</max-keep-alive>", APPLIED);
+    assert!(log.contains("changed from 1 s to 10 s") && log.contains("changed from hivemq to mosquitto"), "{log}");
+    assert_eq!(probe(&node, ProtocolVersion::V3_1_1, 30).await, Answer::Refused);
+
+    let log = reload(&mut node, "<policy>emqx</policy><max-keep-alive>20</max-keep-alive>", "keeping the running one");
+    assert!(log.contains("does not apply to the policy emqx"), "{log}");
+    assert_eq!(probe(&node, ProtocolVersion::V5, 30).await, Answer::Told(10));
+
+    reload(&mut node, "", APPLIED);
+    assert_eq!(probe(&node, ProtocolVersion::V5, 30).await, Answer::Own);
 }
 
 /// Waits for the close, and asserts that it came at least `patience` after `since`. Take `since`

@@ -55,8 +55,9 @@ Start a node with `troupemq start --config config.xml`. Without `--config`, it r
 ```
 
 `troupemq config check config.xml` validates a file and prints the effective settings. It reports file, line and element for everything that is
-invalid, replaced, ignored or unknown, and exits with status 2 if a node would not start. A node reads `config.xml` once, at startup. It reloads
-TLS stores, credentials and JWT keys when they change.
+invalid, replaced, ignored or unknown, and exits with status 2 if a node would not start. A node reads `config.xml` at startup. SIGHUP reloads
+`mqtt/keep-alive` and the access settings of the REST API; all other changes need a restart. A node reloads TLS stores, credentials and JWT keys
+when they change.
 
 * **Elements** may appear in any order, once each unless marked *repeatable*. Names follow HiveMQ 4, so HiveMQ files load unchanged. An unknown
   element is ignored with a warning. A known element in the wrong place is an error if only one place allows it, because its setting would be lost.

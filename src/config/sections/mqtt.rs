@@ -95,7 +95,7 @@ const PACKET_SIZE_MAX: i64 = 268_435_460;
 const CLIENT_ID: &str = "${{clientid}}";
 
 pub(super) fn section() -> Section {
-    Section::new("mqtt", "MQTT", "Protocol features and limits. MQTT 5 clients learn about them in CONNACK.")
+    Section::new("mqtt", "MQTT", "Protocol features and limits. MQTT 5 clients learn about them in CONNACK. SIGHUP reloads `keep-alive` for new connections.")
         .rules(limit_rules().into_iter().map(Rule::hivemq))
         .rules(keep_alive::rules())
         .rules(topic_alias_rules())

@@ -1,44 +1,58 @@
 //! Handles SIGHUP: reloads what can change in a running node, and logs what needs a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::actor::ServerContext;
 use crate::config::settings::RestApiSettings;
 use crate::config::{self, Config};
 use crate::edge::rest::Access;
 use crate::service::ServiceContext;
 
 /// The settings that a reload applies, as `config check` names them.
-const RELOADED: [&str; 2] = ["rest-api/auth/", "rest-api/allowed-hosts/"];
+const RELOADED: [&str; 3] = ["rest-api/auth/", "rest-api/allowed-hosts/", KEEP_ALIVE];
+const KEEP_ALIVE: &str = "mqtt/keep-alive/";
 
 pub(super) fn start(context: &ServiceContext, access: Arc<Access>) {
     let (running, file): (_, Option<PathBuf>) = (Arc::clone(context.config()), context.config_file().map(Path::to_owned));
+    let node = Arc::clone(context.node());
+    let mut keep_alive = keep_alive_values(&running.render());
     let mut reloads = context.reloads();
     actix_rt::spawn(context.stopping().run_until_cancelled_owned(async move {
         while reloads.changed().await.is_ok() {
             tracing::info!("received SIGHUP; reloading credentials, keys, certificates and the files of extensions");
             troupemq_server::reload::request();
             if let Some(file) = file.clone() {
-                let (running, access) = (Arc::clone(&running), Arc::clone(&access));
-                let _ = actix_rt::task::spawn_blocking(move || reload(&file, &running, &access)).await;
+                let (running, access, node) = (Arc::clone(&running), Arc::clone(&access), Arc::clone(&node));
+                let before = keep_alive.clone();
+                let reloading = actix_rt::task::spawn_blocking(move || reload(&file, &running, &access, &node, &before));
+                if let Ok(Some(now)) = reloading.await {
+                    keep_alive = now;
+                }
             }
         }
     }));
 }
 
-fn reload(file: &Path, running: &Config, access: &Access) {
+/// Setting names and their values, as `config check` prints them.
+type Values = BTreeMap<String, String>;
+
+/// Takes the Keep Alive settings that are in effect. Returns the new ones, or `None` if the file is invalid.
+fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, keep_alive: &Values) -> Option<Values> {
     let loaded = match crate::cli::sections::schema().load(file, config::process_env) {
         Ok(loaded) => loaded,
         Err(errors) => {
             errors.errors.iter().for_each(|error| tracing::error!("{error}"));
-            return tracing::error!(file = %file.display(), "the configuration is invalid; keeping the running one");
+            tracing::error!(file = %file.display(), "the configuration is invalid; keeping the running one");
+            return None;
         }
     };
     // Without its settings, a listener that is still open would serve loopback without a login.
     if loaded.section::<RestApiSettings>().is_some_and(|api| api.enabled && access.reload(api.access.clone())) {
         tracing::info!("reloaded the users, tokens and hosts of the REST API");
     }
+    let keep_alive = reload_keep_alive(&loaded, node, keep_alive);
     let mut changed = changed_names(&running.render(), &loaded.render());
     // Secrets are masked in the text.
     let (before, now) = (&running.loaded.settings, &loaded.loaded.settings);
@@ -52,6 +66,30 @@ fn reload(file: &Path, running: &Config, access: &Access) {
     } else {
         tracing::warn!(settings = changed.join(", "), "reloaded the configuration; these changes need a restart");
     }
+    Some(keep_alive)
+}
+
+/// Applies `<mqtt><keep-alive>` to new connections, logs the changes, and returns the new values.
+fn reload_keep_alive(config: &Config, node: &ServerContext, before: &Values) -> Values {
+    // As at the start, a maximum that is out of range is replaced, and an unknown element is ignored.
+    for warning in config.loaded.warnings.iter().filter(|warning| warning.path.starts_with("mqtt/keep-alive")) {
+        tracing::warn!("{warning}");
+    }
+    node.set_keep_alive(&config.loaded.settings.mqtt.keep_alive);
+    let now = keep_alive_values(&config.render());
+    let names: BTreeSet<&String> = before.keys().chain(now.keys()).collect();
+    for name in names {
+        let [old, new] = [before, &now].map(|values| values.get(name).map_or("none", String::as_str));
+        if old != new {
+            tracing::info!("reloaded {name}: changed from {old} to {new} for new connections");
+        }
+    }
+    now
+}
+
+fn keep_alive_values(text: &str) -> Values {
+    let of_keep_alive = settings(text).into_iter().filter(|(name, _)| name.starts_with(KEEP_ALIVE));
+    of_keep_alive.map(|(name, values)| (name, values.join(", "))).collect()
 }
 
 /// The names of the settings that differ between two outputs of `config check`, and are not reloaded.

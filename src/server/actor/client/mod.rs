@@ -201,7 +201,7 @@ impl Client {
     pub fn start_with_kubemq_grammar(local: Rc<Local>, transport: Box<dyn Transport>, accepted: Accepted) {
         let Some(patterns) = local.node().patterns.get() else { return };
         let mut client = Self::new(&local, transport, accepted);
-        let machine = Machine::new(patterns.session_settings(), client.now);
+        let machine = Machine::new(local.node().with_current_keep_alive(patterns.session_settings()), client.now);
         client.machine = machine.acknowledging_before_close().with_kubemq_grammar(patterns.grammar());
         client.launch();
     }
@@ -218,7 +218,7 @@ impl Client {
         let connection = node.new_connection(local.arbiter());
         let now = clock::now();
         let queue_len_max = u16::try_from(node.settings.queue.max_queue_size).unwrap_or(u16::MAX);
-        let machine = Machine::new(Arc::clone(&node.settings.session), now)
+        let machine = Machine::new(node.session_settings(), now)
             .acknowledging_before_close()
             .with_announced_window_max(node.resources().max_in_flight.unwrap_or(queue_len_max));
         Self {

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use actix_rt::ArbiterHandle;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use crate::actor::auth::AuthService;
 use crate::actor::flow::congestion::{Congestion, Transit};
@@ -37,6 +37,7 @@ use crate::actor::flow::throttle::Throttle;
 use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
 use crate::actor::mailbox::patterns::PatternsSlot;
 use crate::cluster::Cluster;
+use crate::config::settings::KeepAliveSettings;
 use crate::mqtt::GroupId;
 use crate::queue::QueueLimits;
 use crate::replica::{Command, ConnectionRef, NodeId, Position, ShardId};
@@ -132,6 +133,8 @@ pub struct ServerContext {
     pub connections: AtomicU64,
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
+    /// `settings.session` with the Keep Alive settings of the last reload.
+    session: RwLock<Arc<SessionSettings>>,
     /// `None` if all clients are accepted.
     auth_service: Option<Arc<AuthService>>,
     cluster: OnceLock<Cluster>,
@@ -159,6 +162,7 @@ impl ServerContext {
             bridged_topics: bridged_topics::BridgedTopics::default(),
             calls: Calls::default(),
             live: LiveSubscribers::default(),
+            session: RwLock::new(Arc::clone(&settings.session)),
             settings,
             routing: Table::new(),
             metrics,
@@ -210,6 +214,32 @@ impl ServerContext {
     pub fn with_flapping_detector(mut self, guard: FlappingDetector) -> Self {
         self.guard = guard;
         self
+    }
+
+    /// Replaces the Keep Alive settings for new connections.
+    #[doc(hidden)]
+    pub fn set_keep_alive(&self, keep_alive: &KeepAliveSettings) {
+        *self.session.write() = Arc::new(SessionSettings {
+            keep_alive_policy: keep_alive.policy,
+            keep_alive_multiplier_milli: keep_alive.multiplier_milli,
+            ..SessionSettings::clone(&self.settings.session)
+        });
+    }
+
+    /// The settings for a new connection.
+    pub(crate) fn session_settings(&self) -> Arc<SessionSettings> {
+        Arc::clone(&self.session.read())
+    }
+
+    /// Applies the current Keep Alive settings to a listener's own settings.
+    pub(crate) fn with_current_keep_alive(&self, mut own: Arc<SessionSettings>) -> Arc<SessionSettings> {
+        let current = self.session_settings();
+        let keep_alive = (current.keep_alive_policy, current.keep_alive_multiplier_milli);
+        if (own.keep_alive_policy, own.keep_alive_multiplier_milli) != keep_alive {
+            let copy = Arc::make_mut(&mut own);
+            (copy.keep_alive_policy, copy.keep_alive_multiplier_milli) = keep_alive;
+        }
+        own
     }
 
     pub fn auth_service(&self) -> Option<&Arc<AuthService>> {
