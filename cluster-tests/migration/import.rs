@@ -267,6 +267,18 @@ fn debians_file_alone_gives_an_open_broker_on_loopback() {
 }
 
 #[test]
+fn new_connections_have_the_limits_of_mosquitto() {
+    let site = Site::new();
+    site.make_server_keys();
+    site.put("mosquitto.conf", "listener 8883 127.0.0.1\nallow_anonymous true\ncertfile server.crt\nkeyfile server.key\n");
+    site.shell(IMPORT);
+    let xml: String = site.read(IMPORTED).split_whitespace().collect();
+    for setting in ["<connect-overload-protection><enabled>false<", "<no-connect-idle-timeout>90000<", "<handshake-timeout>0<"] {
+        assert!(xml.contains(setting), "{setting}: {xml}");
+    }
+}
+
+#[test]
 fn a_listener_that_admits_nobody_and_a_widened_option_get_a_warning() {
     let site = Site::new();
     site.put("mosquitto.conf", "port 1883\n");

@@ -9,6 +9,14 @@ use crate::config::Level;
 /// Added to `message_size_limit`, which counts the payload only, for the topic and the properties.
 const HEADER_ALLOWANCE: i64 = 1024;
 const PACKET_SIZE_MAX: i64 = 268_435_460;
+/// Mosquitto's default for `max_queued_messages`.
+const QUEUED_DEFAULT: i64 = 1000;
+/// Mosquitto's default for `max_inflight_messages`.
+const IN_FLIGHT_DEFAULT: i64 = 20;
+/// The node's default Receive Maximum.
+const RECEIVE_MAXIMUM: i64 = 1024;
+/// Mosquitto waits for CONNECT for 1.5 times a Keep Alive of 60 s.
+const CONNECT_TIMEOUT_MS: u32 = 90_000;
 
 pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xml, output: &mut Output) {
     root.set_some("security/allow-empty-client-id/enabled", allows_empty_client_id(source, listeners, output));
@@ -20,11 +28,15 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     root.set_some("sys-topics/interval", (sys_interval_s > 0).then_some(sys_interval_s.min(86_400)));
     // 0 means no limit.
     let or_max = |max: i64| move |value: i64| if value > 0 { value.min(max) } else { max };
-    let queued = global.number("max_queued_messages", output);
-    root.set_some("mqtt/queued-messages/max-queue-size", queued.map(or_max(i32::MAX.into())));
+    let queued = global.number("max_queued_messages", output).map_or(QUEUED_DEFAULT, or_max(i32::MAX.into()));
+    let in_flight = global.number("max_inflight_messages", output).map(or_max(u16::MAX.into()));
+    // Mosquitto queues in addition to the window, and a node counts the window as part of the queue.
+    let raised_window = in_flight.filter(|window| *window > IN_FLIGHT_DEFAULT).unwrap_or_default();
+    root.set("mqtt/queued-messages/max-queue-size", queued + raised_window);
     root.set("mqtt/queued-messages/backpressure", "off");
-    let in_flight = global.number("max_inflight_messages", output);
-    root.set_some("mqtt/queued-messages/max-in-flight", in_flight.map(or_max(u16::MAX.into())));
+    root.set_some("mqtt/queued-messages/max-in-flight", in_flight);
+    // A lower value would disconnect the publishers that ignore it, which Mosquitto serves.
+    root.set_some("mqtt/receive-maximum/server-receive-maximum", in_flight.filter(|window| *window > RECEIVE_MAXIMUM));
     root.set("mqtt/keep-alive/policy", "mosquitto");
     root.set_some("mqtt/keep-alive/max-keep-alive", global.number("max_keepalive", output).filter(|max_s| *max_s > 0));
     let payload = global.take(&["message_size_limit"]).and_then(|line| {
@@ -43,11 +55,13 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     let blocks = listeners.len().max(1);
     let connections = connections.map(|limit| limit.saturating_mul(i64::try_from(blocks).unwrap_or(i64::MAX)));
     root.set_some("restrictions/max-connections", total.into_iter().chain(connections).min());
+    root.set("restrictions/no-connect-idle-timeout", CONNECT_TIMEOUT_MS);
     root.set_some("mqtt/quality-of-service/max-qos", common(source, listeners, &["max_qos", "maximum_qos"], output));
     match common(source, listeners, &["max_topic_alias"], output).unwrap_or(10) {
         0 => root.set("mqtt/topic-alias/enabled", false),
         aliases => root.set("mqtt/topic-alias/max-per-client", aliases),
     }
+    root.set("mqtt/topic-alias/to-clients/enabled", false);
 }
 
 /// An empty client id is refused on all listeners if one of them refuses it.

@@ -70,7 +70,10 @@ fn local_only() -> Listener {
 }
 
 fn socket(element: &'static str, port: u16, address: IpAddr) -> (String, Xml) {
-    (format!("{element}-{port}"), Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address)]))
+    let mut xml = Xml::with(element, [Xml::text("port", port), Xml::text("bind-address", address)]);
+    // Mosquitto does not limit the rate of new connections.
+    xml.set("connect-overload-protection/enabled", false);
+    (format!("{element}-{port}"), xml)
 }
 
 fn loopback() -> Vec<IpAddr> {
@@ -205,6 +208,8 @@ fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, 
             }
         }
     }
+    // As in Mosquitto, the time limit for CONNECT includes the handshake.
+    tls.set("handshake-timeout", 0);
     minimum_version(options.take(&["tls_version"]), &mut tls, output);
     cipher_suites(options, &mut tls, output);
     Some((tls, required))
