@@ -279,6 +279,21 @@ fn new_connections_have_the_limits_of_mosquitto() {
 }
 
 #[test]
+fn a_listener_option_with_another_scope_than_in_mosquitto_is_named() {
+    let site = Site::new();
+    for (config, text) in [
+        ("max_connections 5\n", "mosquitto.conf:1: max_connections: Mosquitto opens port 1883"),
+        (
+            "listener 1883 127.0.0.1\nmax_connections 5\nlistener 1884 127.0.0.1\nmax_connections 5\n",
+            "mosquitto.conf:4: max_connections: a node has one limit",
+        ),
+    ] {
+        site.put("mosquitto.conf", config);
+        assert_says(&site.try_shell(IMPORT), 0, &[text]);
+    }
+}
+
+#[test]
 fn a_listener_that_admits_nobody_and_a_widened_option_get_a_warning() {
     let site = Site::new();
     site.put("mosquitto.conf", "port 1883\n");

@@ -47,6 +47,8 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["queue_qos0_messages"], "QoS 0 messages are not queued for offline clients"),
     (&["upgrade_outgoing_qos"], "a message is never delivered above its own QoS"),
     (&["allow_duplicate_messages"], "overlapping subscriptions get a message once"),
+    (&["auto_id_prefix"], "assigned client ids start with tmq_"),
+    (&["check_retain_source"], "the publisher of a retained message is not checked again on delivery"),
     (&["set_tcp_nodelay"], "TCP_NODELAY is always on"),
     (&["http_dir"], "WebSocket listeners serve no files"),
     (&["include_dir"], "Mosquitto ignores it in an included file too"),

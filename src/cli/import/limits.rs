@@ -12,9 +12,9 @@ const PACKET_SIZE_MAX: i64 = 268_435_460;
 /// Mosquitto's default for `max_queued_messages`.
 const QUEUED_DEFAULT: i64 = 1000;
 /// Mosquitto's default for `max_inflight_messages`.
-const IN_FLIGHT_DEFAULT: i64 = 20;
+pub(super) const IN_FLIGHT_DEFAULT: i64 = 20;
 /// The node's default Receive Maximum.
-const RECEIVE_MAXIMUM: i64 = 1024;
+pub(super) const RECEIVE_MAXIMUM: i64 = 1024;
 /// Mosquitto waits for CONNECT for 1.5 times a Keep Alive of 60 s.
 const CONNECT_TIMEOUT_MS: u32 = 90_000;
 
@@ -41,7 +41,11 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     root.set_some("mqtt/keep-alive/max-keep-alive", global.number("max_keepalive", output).filter(|max_s| *max_s > 0));
     let payload = global.take(&["message_size_limit"]).and_then(|line| {
         let limit = line.parse::<i64>("an integer", output).filter(|limit| *limit > 0)?;
-        output.note(&line, &format!("becomes a limit on packets, with {HEADER_ALLOWANCE} more bytes for topic and properties"));
+        let message = format!(
+            "becomes a limit on packets, with {HEADER_ALLOWANCE} more bytes for topic and properties; \
+             a larger packet closes the connection"
+        );
+        output.note(&line, &message);
         Some(limit.saturating_add(HEADER_ALLOWANCE))
     });
     let packet = global.number("max_packet_size", output).into_iter().chain(payload).map(or_max(PACKET_SIZE_MAX)).min();
@@ -51,6 +55,14 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
 
     let mut total = global.take_all(&["global_max_connections"]);
     let total = total.pop().and_then(|line| line.parse::<i64>("an integer", output)).filter(|limit| *limit > 0);
+    if listeners.len() > 1 {
+        for listener in listeners {
+            let line = listener.options(source).0.iter().rfind(|line| line.name == "max_connections");
+            if let Some(line) = line.filter(|line| !line.value.starts_with(['-', '0'])) {
+                output.note(line, "a node has one limit for all listeners together, so one listener can accept more");
+            }
+        }
+    }
     let connections = common(source, listeners, &["max_connections"], output).filter(|limit| *limit > 0);
     let blocks = listeners.len().max(1);
     let connections = connections.map(|limit| limit.saturating_mul(i64::try_from(blocks).unwrap_or(i64::MAX)));

@@ -1,10 +1,12 @@
 //! `troupemq config import`: converts a Mosquitto configuration.
 //!
 //! `source` reads the lines and groups them by scope. Each converter takes the lines that it carries
-//! over, and `leftover` reports the rest, so no line is dropped silently.
+//! over, and `leftover` reports the rest, so no line is dropped silently. `differences` names what
+//! clients still see differently.
 
 mod access;
 mod bridges;
+mod differences;
 mod leftover;
 mod limits;
 mod listeners;
@@ -74,6 +76,7 @@ pub fn run(arguments: &ImportArgs) -> ExitCode {
 }
 
 fn convert(file: &Path, mut source: Source, output: &mut Output) {
+    differences::report(file, &source, output);
     let listeners = listeners::convert(&mut source, output);
     // A config.xml without listeners would open port 1883 on all interfaces.
     if listeners.is_empty() && !output.has_errors() {

@@ -1,0 +1,148 @@
+//! Names what clients see differently although an option is carried over, or because of a default.
+
+use std::path::Path;
+
+use super::limits::{IN_FLIGHT_DEFAULT, RECEIVE_MAXIMUM};
+use super::output::Output;
+use super::source::{Line, Source};
+use crate::config::{Diagnostic, Level};
+
+/// The values of an option that have a difference.
+#[derive(Clone, Copy)]
+enum When {
+    /// No line sets the option.
+    Absent,
+    Set,
+    /// The value is in this inclusive range. `false` is 0.
+    Between(i64, i64),
+}
+
+use When::{Absent, Between, Set};
+
+const POSITIVE: When = Between(1, i64::MAX);
+const ZERO: When = Between(0, 0);
+const REFUSED_WILL: &str = "an MQTT 3 client whose will is not allowed gets return code 5 before the connection closes";
+const REFUSED_CONNECTION: &str =
+    "a client above the limit gets a CONNACK with 0x97, or return code 5, before the connection closes";
+
+const OF_OPTIONS: &[(&str, &[When], &str)] = &[
+    ("acl_file", &[Set], "the publisher of a retained message is not checked again on delivery, unlike with check_retain_source"),
+    (
+        "allow_duplicate_messages",
+        &[Absent],
+        "overlapping subscriptions get a message once, with their highest QoS; \
+         Mosquitto sends MQTT 5 clients a copy for each, and MQTT 3 clients the QoS of the first match",
+    ),
+    ("allow_zero_length_clientid", &[ZERO], "an MQTT 5 client without an id is refused with 0x85 instead of 0x80"),
+    ("auto_id_prefix", &[Absent], "assigned client ids start with tmq_ instead of auto-"),
+    ("enable_proxy_protocol", &[Set], "a connection without a PROXY header is served too"),
+    ("global_max_connections", &[POSITIVE], REFUSED_CONNECTION),
+    ("max_connections", &[POSITIVE], REFUSED_CONNECTION),
+    (
+        "max_inflight_messages",
+        &[Absent],
+        "a subscriber that announces no Receive Maximum gets up to 50 unacknowledged messages instead of 20",
+    ),
+    ("max_inflight_messages", &[POSITIVE], "the limit also applies to MQTT 5 subscribers that announce a larger Receive Maximum"),
+    (
+        "max_inflight_messages",
+        &[Absent, Between(1, RECEIVE_MAXIMUM - 1)],
+        "CONNACK announces a Receive Maximum of 1,024, and a publisher that exceeds it is disconnected",
+    ),
+    (
+        "max_inflight_messages",
+        &[ZERO, Between(IN_FLIGHT_DEFAULT + 1, i64::MAX)],
+        "the window is added to the queue limit, so an offline session keeps that many more messages",
+    ),
+    ("max_inflight_messages", &[ZERO, Between(32_768, i64::MAX)], "a window has at most 32,767 messages"),
+    (
+        "max_keepalive",
+        &[POSITIVE],
+        "an MQTT 3 client with a larger Keep Alive or with 0 is refused, as in Mosquitto 2.0.12 and later",
+    ),
+    ("max_packet_size", &[POSITIVE], "the limit includes the length field, so the largest packet is 1 to 4 bytes smaller"),
+    ("max_qos", &[Between(0, 1)], REFUSED_WILL),
+    ("maximum_qos", &[Between(0, 1)], REFUSED_WILL),
+    ("max_queued_bytes", &[Absent], "queues also have limits in bytes; see <resources>"),
+    (
+        "max_queued_messages",
+        &[Absent, POSITIVE],
+        "unacknowledged messages count towards the limit, so a connected subscriber's queue can be full earlier",
+    ),
+    ("persistent_client_expiration", &[Set], "an MQTT 5 client that asks for a longer session gets this limit in CONNACK"),
+    ("retain_available", &[ZERO], REFUSED_WILL),
+    ("sys_interval", &[Absent, POSITIVE], "$SYS topics have QoS 0, and some are not published; see docs/sys-topics.md"),
+];
+
+/// Differences that no option of Mosquitto changes.
+const OF_ALL: &[&str] = &[
+    "a client that publishes to a topic with a leading $ is disconnected, unless a bridge names it",
+    "an offline member of a shared subscription gets no share of its messages",
+    "a connection's will is also published when a new connection resumes its session",
+];
+
+/// Options for which Mosquitto opens port 1883 on all interfaces, if they precede the first `listener` line.
+const OPEN_DEFAULT_LISTENER: &[&str] = &[
+    "cafile",
+    "capath",
+    "certfile",
+    "ciphers",
+    "ciphers_tls1.3",
+    "keyfile",
+    "max_connections",
+    "max_qos",
+    "maximum_qos",
+    "password_file",
+    "protocol",
+    "socket_domain",
+];
+
+/// Must run before the converters take the lines.
+pub(super) fn report(file: &Path, source: &Source, output: &mut Output) {
+    let of_file = |message: &str| Diagnostic::new(Level::Info, file.display().to_string(), 0, message);
+    let listeners = source.listeners.iter().map(|block| &block.options);
+    let scopes: Vec<_> = [&source.global, &source.default_listener].into_iter().chain(listeners).collect();
+    for (option, cases, text) in OF_OPTIONS {
+        let lines: Vec<&Line> = scopes.iter().filter_map(|scope| scope.0.iter().rfind(|line| line.name == *option)).collect();
+        if lines.is_empty() && cases.iter().any(|case| matches!(case, Absent)) {
+            output.report(of_file(&format!("{option} (default): {text}")));
+        }
+        for line in lines.into_iter().filter(|line| cases.iter().any(|case| case.includes(line))) {
+            output.note(line, text);
+        }
+    }
+    for text in OF_ALL {
+        output.report(of_file(&format!("unlike in Mosquitto, {text}")));
+    }
+    report_default_listener(&source.default_listener.0, output);
+}
+
+fn report_default_listener(lines: &[Line], output: &mut Output) {
+    if lines.iter().any(|line| matches!(line.name.as_str(), "port" | "bind_address")) {
+        return;
+    }
+    let has_default_value = |line: &Line| {
+        let value = line.value.split_whitespace().next().unwrap_or_default();
+        matches!((line.name.as_str(), value), ("max_connections", "-1") | ("max_qos" | "maximum_qos", "2") | ("protocol", "mqtt"))
+    };
+    if let Some(line) = lines.iter().find(|line| OPEN_DEFAULT_LISTENER.contains(&line.name.as_str()) && !has_default_value(line))
+    {
+        let message = "Mosquitto opens port 1883 on all interfaces for this line, and the node does not; \
+                       to open it, put `listener 1883` above the line";
+        output.report(line.diagnostic(Level::Warning, message));
+    }
+}
+
+impl When {
+    fn includes(self, line: &Line) -> bool {
+        let value = match line.value.split_whitespace().next().unwrap_or_default() {
+            "false" => Some(0),
+            word => word.parse::<i64>().ok(),
+        };
+        match self {
+            Self::Absent => false,
+            Self::Set => true,
+            Self::Between(min, max) => value.is_some_and(|value| (min..=max).contains(&value)),
+        }
+    }
+}
