@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
 
+use super::interfaces;
 use super::output::Output;
 use super::source::{self, Block, Line, Options, Source};
 use super::xml::Xml;
@@ -152,11 +153,14 @@ fn addresses(head: &Line, host: &str, domain: &str, websocket: bool, output: &mu
         return vec![address];
     }
     // Mosquitto also takes the name of an interface for a WebSocket listener.
-    let mut found: Vec<IpAddr> = if websocket && matches!(host, "lo" | "lo0") {
-        loopback()
-    } else {
-        (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
+    let mut found: Vec<IpAddr> = match (websocket, host) {
+        (false, _) => Vec::new(),
+        (true, "lo" | "lo0") => loopback(),
+        (true, _) => interfaces::addresses(host).into_iter().map(IpAddr::V4).collect(),
     };
+    if found.is_empty() {
+        found.extend((host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()));
+    }
     found.retain(|address| match address {
         IpAddr::V4(_) => domain != "ipv6",
         // A link-local address needs a zone, which `<bind-address>` cannot hold.

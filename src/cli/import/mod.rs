@@ -7,6 +7,7 @@
 mod access;
 mod bridges;
 mod differences;
+mod interfaces;
 mod leftover;
 mod limits;
 mod listeners;
