@@ -2,6 +2,7 @@
 //! and `keytool`, and the peers are the real HAProxy and Mosquitto.
 
 mod bridges;
+mod differential;
 mod hivemq;
 mod import;
 mod imported_bridges;

@@ -1,0 +1,74 @@
+//! Either broker, with the files that a row refers to.
+
+use std::fs;
+
+use crate::harness::ports::reserve;
+use crate::harness::{SOON, wait};
+use crate::migration::site::{Daemon, Site};
+
+pub const IMPORT: &str = "troupemq config import mosquitto.conf --force";
+
+const ACL: &str = "topic #\ntopic deny jobs/secret\nuser ann\ntopic #\n";
+/// Revokes `revoked.crt`, and puts the CA into the directory `cas`.
+const REVOKE: &str = "printf '[ca]\\ndefault_ca=own\\n[own]\\ndatabase=index\\ncrlnumber=number\\ndefault_md=sha256\\n' > ca.cnf
+    touch index; echo 01 > number
+    openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -revoke revoked.crt
+    openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key -gencrl -crldays 30 -out ca.crl
+    mkdir cas; cp ca.crt cas; openssl rehash cas";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Mosquitto,
+    Node,
+}
+
+/// Writes `mosquitto.conf` and its files, and returns the listener's port.
+pub fn prepare(config: &str) -> (Site, u16) {
+    let (site, port) = (Site::new(), reserve());
+    let listener = if config.contains("PORT") { "" } else { "listener PORT 127.0.0.1" };
+    let anonymous = if config.contains("allow_anonymous") { "" } else { "allow_anonymous true" };
+    site.put("mosquitto.conf", format!("user root\n{listener}\n{config}\n{anonymous}\n").replace("PORT", &port.to_string()));
+    site.put("acl", ACL);
+    site.put("conf.d/queue.conf", "max_queued_messages 2\n");
+    if config.contains("passwd") {
+        site.shell("mosquitto_passwd -b -c passwd ann word");
+    }
+    if config.contains("certfile") {
+        site.make_server_keys();
+        site.version_1("pump", "ca", 30);
+        site.version_1("revoked", "ca", 30);
+        site.shell(REVOKE);
+    }
+    (site, port)
+}
+
+pub struct Broker {
+    daemon: Daemon,
+    kind: Kind,
+    pub site: Site,
+    pub port: u16,
+}
+
+impl Broker {
+    pub fn start(kind: Kind, site: Site, port: u16) -> Self {
+        Self { daemon: spawn(kind, &site, port), kind, site, port }
+    }
+
+    /// Stops the broker with SIGTERM, on which Mosquitto saves its state, and starts it again.
+    pub fn restart(&mut self) {
+        let pid = self.daemon.pid();
+        self.site.shell(&format!("kill {pid}"));
+        wait::until("the broker has ended", SOON, || {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a child process");
+            (status.contains("(zombie)") && status.contains("Threads:\t1\n")).then_some(())
+        });
+        self.daemon = spawn(self.kind, &self.site, self.port);
+    }
+}
+
+fn spawn(kind: Kind, site: &Site, port: u16) -> Daemon {
+    match kind {
+        Kind::Mosquitto => site.start_server("mosquitto", "mosquitto -c mosquitto.conf", port),
+        Kind::Node => site.start_node("troupemq-config/conf/config.xml"),
+    }
+}
