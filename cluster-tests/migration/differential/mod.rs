@@ -91,3 +91,8 @@ async fn listener_options_behave_the_same_or_are_named() {
 async fn tls_options_behave_the_same_or_are_named() {
     compare(table::TLS).await;
 }
+
+#[tokio::test]
+async fn a_shared_subscription_with_a_denied_topic_behaves_the_same() {
+    compare(table::SHARED_WITH_DENY).await;
+}

@@ -9,7 +9,7 @@ use super::scripts::Script::{
 };
 use super::{Row, differs, same};
 
-pub(super) const ALL: &[&[Row]] = &[DEFAULTS, QUEUES, PROTOCOL, ACCESS, LISTENERS, TLS];
+pub(super) const ALL: &[&[Row]] = &[DEFAULTS, QUEUES, PROTOCOL, ACCESS, SHARED_WITH_DENY, LISTENERS, TLS];
 
 const WITHOUT_CERTIFICATE: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt -t a -m m -q 1";
 const PUMP: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert pump.crt --key pump.key -t a -m m -q 1";
@@ -177,6 +177,9 @@ pub(super) const ACCESS: &[Row] = &[
         checks: &[same(Login("device", "ann", "word"), "00 00"), same(Login("device", "", ""), "87 87")],
     },
 ];
+
+pub(super) const SHARED_WITH_DENY: &[Row] =
+    &[Row { config: "acl_file acl", checks: &[same(Jobs("$share/workers/jobs/+"), "01, jobs/1")] }];
 
 pub(super) const LISTENERS: &[Row] = &[
     Row { config: "port PORT\nbind_address 127.0.0.1\nsocket_domain ipv4", checks: &[same(Login("device", "", ""), "00 00")] },
