@@ -70,8 +70,49 @@ async function queries() {
   assert.deepEqual([response.executed, text(response)], [true, '42']);
 }
 
+async function multicast() {
+  const [sender, receiver] = [0, 1].map((node) => connect(kubemq.QueuesClient, node));
+  const sent = await sender.send({ channel: 'js.copy1;js.copy2;events_store:js.copy3', body: bytes('copy') });
+  assert.equal(sent.error, '');
+  const request = { channel: 'js.copy3', requestType: kubemq.EventStoreType.StartFromFirst };
+  const copies = [await first((callback) => connect(kubemq.EventsStoreClient, 2).subscribe(request, callback))];
+  for (const channel of ['js.copy1', 'js.copy2']) {
+    copies.push(...(await receiver.pull({ channel, maxNumberOfMessages: 10, waitTimeoutSeconds: 10 })).messages);
+  }
+  assert.deepEqual(
+    copies.map((copy) => [copy.channel, text(copy), copy.tags.get('X-KUBEMQ-ROUTED')]),
+    [3, 1, 2].map((number) => [`js.copy${number}`, 'copy', 'true']),
+  );
+}
+
+/** The SDK's `subscribe` resolves before the server has answered. */
+async function sendsStraightAfterSubscribing() {
+  const bodies = ['0', '1', '2', '3', '4', '5'];
+  for (let round = 0; round < 40; round++) {
+    const channel = `js.at-once.${round}`;
+    for (const Client of [kubemq.EventsClient, kubemq.EventsStoreClient]) {
+      const [client, received] = [connect(Client, round % 3), []];
+      const request = { channel, requestType: kubemq.EventStoreType.StartNewOnly };
+      await client.subscribe(request, (error, event) => received.push(error ? error.message : text(event)));
+      await Promise.all(bodies.map((body) => client.send({ channel, body: bytes(body) })));
+      const deadline = Date.now() + 20_000;
+      while (received.length < bodies.length && Date.now() < deadline) await sleep(2);
+      assert.deepEqual(received.sort(), bodies, `${Client.name} in round ${round}`);
+    }
+    for (const Client of [kubemq.CommandsClient, kubemq.QueriesClient]) {
+      const client = connect(Client, round % 3);
+      await client.subscribe({ channel }, (error, request) => {
+        assert.ifError(error);
+        const { id, replyChannel } = request;
+        client.response({ id, replyChannel, timestamp: Date.now(), executed: true, error: '', body: bytes('42') });
+      });
+      assert.ok((await client.send({ channel, body: bytes('?'), timeout: 20_000 })).executed);
+    }
+  }
+}
+
 async function main() {
-  for (const check of [events, store, queues, queries]) {
+  for (const check of [events, store, queues, queries, multicast, sendsStraightAfterSubscribing]) {
     await check();
     console.log(`ok ${check.name}`);
   }

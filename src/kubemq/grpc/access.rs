@@ -13,7 +13,7 @@ use troupemq_session::kubemq::{Pattern, channel};
 
 use super::checks::Failure;
 use super::service::Service;
-use super::subscribing::{SubscribeCall, Subscribing};
+use super::subscribing::Subscribing;
 use super::transport::Peer;
 
 /// The share name under which a caller without a group reads a queue.
@@ -26,7 +26,6 @@ pub(super) struct Access {
     credentials: Credentials,
     caller: Option<Caller>,
     subscribing: Subscribing,
-    has_sent: bool,
 }
 
 fn unauthenticated(reason: impl std::fmt::Display) -> Status {
@@ -56,21 +55,11 @@ impl Access {
             credentials.read_authorization(&String::from_utf8_lossy(value.as_encoded_bytes())).map_err(refused)?;
         }
         let subscribing = request.extensions().get::<Peer>().map(|peer| peer.subscribing.clone()).unwrap_or_default();
-        Ok(Self { service, credentials, caller: None, subscribing, has_sent: false })
-    }
-
-    /// Delays the later sends of the connection until the result is dropped.
-    pub(super) fn begin_subscribe(&self) -> SubscribeCall {
-        self.subscribing.begin()
+        Ok(Self { service, credentials, caller: None, subscribing })
     }
 
     /// Waits for the earlier subscribe calls of the connection.
     pub(super) async fn wait_for_subscriptions(&mut self) {
-        // Each call has its own task, and tokio runs the newest task first. Yielding lets a subscribe call
-        // that arrived in the same read begin.
-        if !std::mem::replace(&mut self.has_sent, true) {
-            tokio::task::yield_now().await;
-        }
         self.subscribing.wait().await;
     }
 

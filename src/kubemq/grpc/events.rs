@@ -106,7 +106,6 @@ pub(super) fn live(mut subscription: LiveSubscription) -> impl Stream<Item = Res
 
 /// Returns once the subscription is in effect on all nodes.
 pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> Result<Replies<proto::EventReceive>, Status> {
-    let _call = access.begin_subscribe();
     let permissions = access.login(&request.client_id).await?;
     let pattern = match request.subscribe_type_data() {
         SubscribeType::Events => Pattern::Events,

@@ -84,7 +84,6 @@ fn check(request: proto::Request) -> Result<(Pattern, Request), Failure> {
 
 /// Returns once the subscription is in effect on all nodes.
 pub(super) async fn subscribe(mut access: Access, request: proto::Subscribe) -> Result<Replies<proto::Request>, Status> {
-    let _call = access.begin_subscribe();
     let permissions = access.login(&request.client_id).await?;
     let (pattern, kind) = match request.subscribe_type_data() {
         SubscribeType::Commands => (Pattern::Commands, RequestType::Command),

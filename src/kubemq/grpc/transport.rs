@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use troupemq_server::listener::tls::reload::{PERIOD, Reloader};
@@ -27,7 +28,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::intake::Intake;
 use super::proto::{self, kubemq_server::KubemqServer};
 use super::service::Service;
-use super::subscribing::Subscribing;
+use super::subscribing::{Dispatch, Frames, Subscribing};
 use crate::patterns::Operations;
 use crate::settings::GrpcSettings;
 
@@ -72,19 +73,20 @@ pub(crate) fn start(context: &ServiceContext, operations: Arc<Operations>, setti
     let partial_bytes_max = context.node().settings.incomplete_bytes_max.max(2 * message_bytes_max);
     let service = KubemqServer::new(Service::start(context, operations, settings)).max_decoding_message_size(message_bytes_max);
     let service = Intake::new(service, partial_bytes_max);
-    let router = Server::builder()
+    let server = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE))
-        .add_service(service.with(reflection().build_v1().map_err(invalid)?))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE));
+    let routes = Routes::new(service.with(reflection().build_v1().map_err(invalid)?))
         .add_service(service.with(reflection().build_v1alpha().map_err(invalid)?))
-        .add_service(service);
+        .add_service(service)
+        .prepare();
 
     let ((opened, incoming), stopping) = (mpsc::channel(1), context.stopping());
     context.spawn(async move { stopping.run_until_cancelled(accept(listener, tls, connections_max, opened)).await });
     let (incoming, stopping) = (ReceiverStream::new(incoming).map(Ok::<_, io::Error>), context.stopping());
     context.spawn(async move {
-        if let Err(error) = router.serve_with_incoming_shutdown(incoming, stopping.cancelled()).await {
+        if let Err(error) = server.serve_with_incoming_shutdown(Dispatch(routes), incoming, stopping.cancelled()).await {
             tracing::error!(%address, %error, "the gRPC server failed");
         }
     });
@@ -132,7 +134,8 @@ async fn open(stream: TcpStream, address: SocketAddr, tls: Option<&Tls>, slot: O
         }
     };
     let preface = Some((PREFACE_BYTES, sleep(OPEN_TIMEOUT).boxed()));
-    Ok(Connection { stream, peer: Peer { address, certificate, subscribing: Subscribing::default() }, preface, _slot: slot })
+    let peer = Peer { address, certificate, subscribing: Subscribing::default() };
+    Ok(Connection { stream, peer, frames: Frames::new(), preface, _slot: slot })
 }
 
 /// The TLS configuration, which follows its files.
@@ -178,7 +181,7 @@ impl Tls {
 }
 
 /// The length of HTTP/2's connection preface.
-const PREFACE_BYTES: usize = 24;
+pub(super) const PREFACE_BYTES: usize = 24;
 
 trait Socket: AsyncRead + AsyncWrite + Send {}
 
@@ -188,6 +191,7 @@ impl<T: AsyncRead + AsyncWrite + Send> Socket for T {}
 struct Connection {
     stream: Pin<Box<dyn Socket>>,
     peer: Peer,
+    frames: Frames,
     /// The missing bytes of the preface, and their deadline. Keep-alive pings start only after it.
     preface: Option<(usize, BoxFuture<'static, ()>)>,
     _slot: OwnedSemaphorePermit,
@@ -205,6 +209,8 @@ impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = self.stream.as_mut().poll_read(cx, buffer);
+        let calls = self.frames.count_calls(buffer.filled().get(before..).unwrap_or_default());
+        self.peer.subscribing.receive(calls);
         if let Some((missing, deadline)) = &mut self.preface {
             *missing = missing.saturating_sub(buffer.filled().len() - before);
             if *missing == 0 {
