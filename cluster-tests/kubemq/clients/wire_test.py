@@ -227,6 +227,23 @@ class Transactions(Case):
         self.assertEqual([(one.Body, one.Attributes.ReceiveCount) for one in stream.ask(get).Messages], [(b"a", 1), (b"c", 1)])
         self.assertEqual(stream.finish(), [])
 
+    def test_a_closed_stream_takes_no_more_messages(self):
+        """kubemq-js 3.0.0 closes a stream in this way, and discards later replies."""
+        stub = self.stub()
+        get = pb.QueuesDownstreamRequest(ClientID="c", RequestTypeData=pb.Get, Channel=self.name, WaitTimeout=10_000)
+        for auto_ack in (True, False):
+            get.AutoAck = auto_ack
+            stream = Stream(stub.QueuesDownstream)
+            self.fill(stub, b"a")
+            got = stream.ask(get)
+            self.assertEqual([one.Body for one in got.Messages], [b"a"])
+            if not auto_ack:
+                stream.send(pb.QueuesDownstreamRequest(RequestTypeData=pb.AckAll, RefTransactionId=got.TransactionId))
+            stream.send(get)
+            for transaction in (got.TransactionId, ""):
+                stream.send(pb.QueuesDownstreamRequest(RequestTypeData=pb.CloseByClient, RefTransactionId=transaction))
+            self.assertEqual(stream.finish(), [])
+
     def test_a_settlement_needs_no_client_id_on_its_own_stream(self):
         stub = self.stub()
         self.fill(stub, b"a", b"b")

@@ -24,6 +24,7 @@ use super::proto::{
 };
 use super::queues::{RESPONSE_BYTES_MAX, check_reader};
 use super::service::next;
+use crate::patterns::channels::ChannelError;
 use crate::patterns::queue::{Receive, Received, Settlement, Transaction, TransactionId};
 
 /// Limits of one stream. Reading pauses while this many settlements have no outcome.
@@ -52,7 +53,8 @@ struct Downstream {
     receiver: String,
 }
 
-/// Runs until the client half-closes and all its requests are handled.
+/// Runs until the client half-closes and all its requests are handled. A half-close straight after
+/// `CloseByClient` cancels the waiting `Get` requests, because kubemq-js 3.0.0 then discards their replies.
 pub(super) async fn run(
     access: Access,
     mut requests: Streaming<Request>,
@@ -61,7 +63,7 @@ pub(super) async fn run(
     let (gets, settling) = (FuturesUnordered::new(), FuturesUnordered::new());
     let mut stream =
         Downstream { access, gets, settling, transactions: Vec::new(), prune_at: PRUNE_STEP, receiver: String::new() };
-    let mut is_open = true;
+    let (mut is_open, mut is_closing) = (true, false);
     loop {
         let (reply, opened) = tokio::select! {
             biased;
@@ -69,8 +71,16 @@ pub(super) async fn run(
             Some(outcome) = stream.gets.next() => outcome,
             request = next(&mut requests), if is_open && stream.settling.len() < SETTLING_MAX => {
                 match request? {
-                    Some(request) => stream.handle(request).await?,
-                    None => is_open = false,
+                    Some(request) => {
+                        is_closing = request.request_type_data() == Kind::CloseByClient;
+                        stream.handle(request).await?;
+                    }
+                    None => {
+                        is_open = false;
+                        if is_closing {
+                            stream.gets.clear();
+                        }
+                    }
                 }
                 continue;
             }
@@ -114,7 +124,7 @@ impl Downstream {
             Kind::Get => self.get(&permissions, request, reply.clone()),
             Kind::AckAll | Kind::AckRange => self.settle(&request, Settlement::Ack),
             Kind::NAckAll | Kind::NAckRange => self.settle(&request, Settlement::Reject),
-            Kind::CloseByClient => self.settle(&request, Settlement::Release),
+            Kind::CloseByClient => Ok(self.close(&request)),
             Kind::ReQueueAll | Kind::ReQueueRange => checks::queue(&request.re_queue_channel)
                 .and_then(|()| permissions.write(Pattern::Queues, &request.re_queue_channel))
                 .and_then(|()| self.settle(&request, Settlement::Requeue(request.re_queue_channel.as_str().into()))),
@@ -183,6 +193,19 @@ impl Downstream {
         };
         let settled = self.access.service.operations.channels.queues().settle(&id, &request.client_id, sequences, how);
         Ok(async { Ok(settled.await.map(|_| (None, None))?) }.boxed())
+    }
+
+    /// It is no error if nothing is open: kubemq-js 3.0.0 sends this request whenever it closes a stream.
+    fn close(&self, request: &Request) -> Pending {
+        let Ok(id) = request.ref_transaction_id.parse::<TransactionId>() else { return Box::pin(ready(Ok((None, None)))) };
+        let released =
+            self.access.service.operations.channels.queues().settle(&id, &request.client_id, None, Settlement::Release);
+        Box::pin(async move {
+            match released.await {
+                Ok(_) | Err(ChannelError::UnknownTransaction) => Ok((None, None)),
+                Err(error) => Err(Failure::from(error)),
+            }
+        })
     }
 
     fn describe(&self, request: &Request, reply: Response) -> Result<Pending, Failure> {
