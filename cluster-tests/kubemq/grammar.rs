@@ -175,7 +175,7 @@ async fn events_come_once_for_each_filter_and_meet_plain_listeners() {
     let mut copies = BTreeSet::new();
     for _ in 0..4 {
         let copy = me.message().await;
-        assert_eq!(copy.qos, QOS1);
+        assert_eq!(copy.qos, QOS0);
         copies.insert((copy.properties.subscription_identifiers[0], copy.topic.to_string()));
     }
     let expected = [(1, "events/a/b/c"), (2, "events/a/b/c"), (3, "events/a.b/c"), (4, "a/b/c")];
@@ -200,6 +200,25 @@ async fn events_come_once_for_each_filter_and_meet_plain_listeners() {
     }
     assert_eq!(topics(&mut slow, 60).await, [vec!["events/n"; 20], vec!["n"; 40]].concat());
     slow.nothing().await;
+}
+
+#[tokio::test]
+async fn an_event_has_the_lower_qos_of_its_publisher_and_its_subscription() {
+    let _permit = acquire(Weight::Node);
+    let node = single("");
+    let (mut me, mut sender) = (v5(&node, "me").await, v5(&node, "sender").await);
+    let mut plain = Client::connect(node.mqtt(), &Options::v5("plain")).await;
+    for granted in [QOS0, QOS1, QOS2] {
+        me.subscribe("events/q", granted).await;
+        plain.subscribe("events/q", granted).await;
+        for published in [QOS0, QOS1, QOS2] {
+            sender.publish("events/q", b"x", published).await;
+            assert_eq!([me.message().await.qos, plain.message().await.qos], [published.min(granted); 2]);
+        }
+    }
+    // This Will has QoS 1.
+    Client::connect(grammar_address(&node), &Options::v5("lost").will("events/q", "gone", 0)).await.reset();
+    assert_eq!(me.message().await.qos, QOS1);
 }
 
 #[tokio::test]

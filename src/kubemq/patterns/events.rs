@@ -34,7 +34,7 @@ pub fn is_mqtt_string(text: &str) -> bool {
 }
 
 fn to_message(channel: &str, content: Content) -> Message {
-    // An event has no QoS of its own, so each subscriber gets it at the QoS that it was granted.
+    // An event from gRPC has no QoS, so each subscriber gets it at the QoS that it was granted.
     let mut message = new_message(channel::topic(Pattern::Events, channel), content.body, QoS::ExactlyOnce, origin(GRPC_ORIGIN));
     let fits = |(name, value): &(ByteString, ByteString)| {
         is_mqtt_string(name) && is_mqtt_string(value) && name != METADATA_PROPERTY && name != ENCODED_PROPERTY

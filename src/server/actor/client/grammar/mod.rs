@@ -67,9 +67,7 @@ impl Client {
         }
         if let Some(will) = &mut registration.will {
             keep_last_of_each_name(&mut will.message.user_properties);
-            if channel::pattern_of(&will.message.topic) == Some(Pattern::Events) {
-                will.message.qos = QoS::ExactlyOnce;
-            } else {
+            if channel::pattern_of(&will.message.topic) != Some(Pattern::Events) {
                 will.message.topic = [WILL_PREFIX, &will.message.topic].concat().into();
                 (will.message.qos, will.message.message_expiry_interval) = (QoS::AtLeastOnce, None);
             }
@@ -139,8 +137,6 @@ impl Client {
         }
         keep_last_of_each_name(&mut changed.user_properties);
         if pattern == Pattern::Events {
-            // An event has no QoS of its own, so each subscriber gets it at the QoS that it was granted.
-            changed.qos = QoS::ExactlyOnce;
             self.note(Note::EventPublished(&message));
             return self.publish(PublishRequest { ticket, message, receive });
         }
