@@ -94,7 +94,9 @@ async fn retained_messages_are_sent_again_except_one_that_ends_the_connection() 
         wait::until("all other messages have arrived", SOON * 2, || {
             let log = remote.log();
             let topics: std::collections::HashSet<_> = log.split('\'').filter(|part| part.starts_with("t/")).collect();
-            (topics.len() == COUNT).then_some(())
+            // A restart before the bridge has replaced the connection would look like the message's fault.
+            let is_connected = log.rfind("Sending CONNACK") > log.rfind("oversize packet");
+            (topics.len() == COUNT && is_connected).then_some(())
         });
         remote.kill();
         remote.start();
