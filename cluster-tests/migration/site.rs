@@ -87,9 +87,14 @@ impl Site {
 
     /// Starts a node with this file and waits until it is ready.
     pub fn start_node(&self, config: &str) -> Daemon {
-        let mut node = self.spawn("node", &format!("\"$TROUPEMQ\" start --config {config} --data data"));
-        wait::until("the node is ready", WITHIN, || node.running_log().contains("started in").then_some(()));
-        node
+        self.start_until_logged("node", &format!("\"$TROUPEMQ\" start --config {config} --data data"), "started in")
+    }
+
+    /// Starts a server and waits until its log has the text.
+    pub fn start_until_logged(&self, name: &str, command: &str, text: &str) -> Daemon {
+        let mut server = self.spawn(name, command);
+        wait::until(&format!("{name} is ready"), WITHIN, || server.running_log().contains(text).then_some(()));
+        server
     }
 
     /// Starts a server and waits until it accepts connections on the port.

@@ -51,7 +51,7 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(kind: Kind, site: Site, port: u16) -> Self {
-        Self { daemon: spawn(kind, &site, port), kind, site, port }
+        Self { daemon: spawn(kind, &site), kind, site, port }
     }
 
     /// Stops the broker with SIGTERM, on which Mosquitto saves its state, and starts it again.
@@ -62,13 +62,14 @@ impl Broker {
             let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a child process");
             (status.contains("(zombie)") && status.contains("Threads:\t1\n")).then_some(())
         });
-        self.daemon = spawn(self.kind, &self.site, self.port);
+        self.daemon = spawn(self.kind, &self.site);
     }
 }
 
-fn spawn(kind: Kind, site: &Site, port: u16) -> Daemon {
+fn spawn(kind: Kind, site: &Site) -> Daemon {
     match kind {
-        Kind::Mosquitto => site.start_server("mosquitto", "mosquitto -c mosquitto.conf", port),
+        // Each closed connection raises the `max_connections` of Mosquitto 2.0.11 by one, so the port is not probed.
+        Kind::Mosquitto => site.start_until_logged("mosquitto", "mosquitto -c mosquitto.conf", " running"),
         Kind::Node => site.start_node("troupemq-config/conf/config.xml"),
     }
 }

@@ -198,9 +198,7 @@ async fn login(address: SocketAddr, id: &str, user: &str, password: &str) -> Str
 async fn third_connection(address: SocketAddr) -> String {
     let mut connected = Vec::new();
     for id in ["first", "second"] {
-        // The connection that probed the port may still count.
-        let attempt = async || Client::try_connect(address, &client(V5, id)).await.ok();
-        connected.push(wait::until_async("a connection is accepted", SOON, attempt).await);
+        connected.push(Client::connect(address, &client(V5, id)).await);
     }
     let code = admission(address, &client(V5, "third")).await;
     for mut earlier in connected {
