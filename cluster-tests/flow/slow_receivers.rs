@@ -17,6 +17,7 @@ use crate::harness::{SOON, wait};
 use crate::rest::api::{self, Api};
 
 const RELEASES: &str = "troupemq_backpressure_releases_total";
+const EARLY_DROPS: &str = "troupemq_backpressure_early_drops_total";
 const SHORT: &str = "<max-queue-size>100</max-queue-size>";
 
 /// Starts a subscriber that works on each message for `pause_ms`. It ends with the first `count` of them.
@@ -69,6 +70,51 @@ async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_on_one_
 async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |config| config.addons = true);
     watchers_overflow_alone(&trio.nodes.iter().collect::<Vec<_>>()).await;
+}
+
+/// Floods a watcher that has stopped reading. Each message must then arrive or be counted as dropped.
+async fn a_flood_is_dropped_early(nodes: &[&Node]) {
+    let (first, last) = (nodes[0], nodes[nodes.len() - 1]);
+    let dropped = || nodes.iter().map(|node| node.metric(DROPPED)).sum::<f64>();
+    for (options, filter) in
+        [(Options::v5("clean"), "t"), (Options::v5("stored").persistent(), "t"), (Options::v5("g"), "$share/g/t")]
+    {
+        let mut watcher = subscriber(last.mqtt(), &options, filter).await;
+        let (early_before, dropped_before, mut sent) = (first.metric(EARLY_DROPS), dropped(), 0.0);
+        wait::until_async("the publisher's node drops messages", SOON * 2, async || {
+            acknowledged(&mut burst(first.mqtt(), "t", 3_000).await).await;
+            sent += 3_000.0;
+            (first.metric(EARLY_DROPS) > early_before).then_some(())
+        })
+        .await;
+        for _ in 0..1_000 {
+            watcher.message().await;
+        }
+        wait::until("all other messages are counted", SOON, || (dropped() - dropped_before == sent - 1_000.0).then_some(()));
+        watcher.unsubscribe(filter).await;
+    }
+}
+
+#[tokio::test]
+async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_on_one_node() {
+    a_flood_is_dropped_early(&[&Node::ready(Config::default())]).await;
+}
+
+#[tokio::test]
+async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_nodes() {
+    let trio = Trio::ready_with(Weight::Cluster, |_| {});
+    a_flood_is_dropped_early(&trio.nodes.iter().collect::<Vec<_>>()).await;
+}
+
+#[tokio::test]
+async fn a_flood_reaches_a_queue_that_discards_its_oldest_messages_or_whose_drops_have_a_subscriber() {
+    for (strategy, reports) in [("discard-oldest", "other"), ("discard", "$dropped/t")] {
+        let node = Node::ready(Config { addons: true, ..queues(&format!("<strategy>{strategy}</strategy>")) });
+        let _watcher = subscriber(node.mqtt(), &Options::v5("watcher").persistent(), "t").await;
+        subscriber(node.mqtt(), &Options::v5("reports").persistent(), reports).await.disconnect().await;
+        acknowledged(&mut burst(node.mqtt(), "t", 8_000).await).await;
+        assert_eq!([RELEASES, EARLY_DROPS].map(|name| node.metric(name)), [1.0, 0.0], "{strategy}");
+    }
 }
 
 #[tokio::test]

@@ -60,6 +60,8 @@ pub struct NodeMetrics {
     pub backpressure_waiting_publishers: IntGaugeVec,
     #[doc(hidden)]
     pub backpressure_releases_total: IntCounter,
+    #[doc(hidden)]
+    pub backpressure_early_drops_total: IntCounter,
     link_up: IntGaugeVec,
     link_encrypted: IntGaugeVec,
     link_queue_bytes: IntGaugeVec,
@@ -142,6 +144,11 @@ impl NodeMetrics {
                 registry,
                 "backpressure_releases_total",
                 "Times that publishers stopped waiting for a full receiver, because it was too slow.",
+            )?,
+            backpressure_early_drops_total: counter(
+                registry,
+                "backpressure_early_drops_total",
+                "Messages that this node dropped for a full queue without sending them to it.",
             )?,
             quorum_margin: added(
                 registry,

@@ -15,6 +15,7 @@ use ahash::AHashMap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot};
 
+use super::overflow::{Occupancy, Overflow};
 use super::pace::{Grace, Pace};
 use crate::cluster::QueueReading;
 use crate::mqtt::GroupId;
@@ -127,7 +128,7 @@ impl Usage<'_> {
 }
 
 /// Identifies a receiver for as long as a monitor keeps its counter alive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ReceiverKey(usize);
 
 /// Resolves when the publisher should try again, with the number of messages that it may send ahead
@@ -154,6 +155,7 @@ struct Monitor {
     fill: u32,
     pace: Pace,
     grace: Grace,
+    overflow: Overflow,
     /// Waiting publishers, oldest first. Each gets the number of messages that it may send.
     waiting: VecDeque<oneshot::Sender<u32>>,
     /// The weight of the last message that had to wait.
@@ -270,6 +272,16 @@ impl ReceiverWindows {
         if let Some(monitor) = self.monitors.lock().get_mut(&usage.key()) {
             monitor.grace.release(for_ms);
         }
+    }
+
+    /// Whether a message for a released receiver is dropped on this node.
+    pub(crate) fn overflows(&self, usage: Usage<'_>, owner: RouteState, now_ms: u64) -> bool {
+        self.monitors.lock().get_mut(&usage.key()).is_some_and(|monitor| monitor.overflow.drops(owner, now_ms))
+    }
+
+    /// See [`Overflow::record`].
+    pub(crate) fn record_occupancy(&self, usage: Usage<'_>, reading: Option<Occupancy>, elapsed_ms: u64) -> bool {
+        self.monitors.lock().get_mut(&usage.key()).is_some_and(|monitor| monitor.overflow.record(reading, elapsed_ms))
     }
 
     /// Decides on one message, which `is_shared` if it has other receivers. Returns `None` if the receiver

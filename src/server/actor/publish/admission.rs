@@ -8,6 +8,7 @@ use bytestring::ByteString;
 
 use super::backpressure::{self, Offer};
 use super::is_stored_for;
+use super::overflowing::Overflowing;
 use super::retained_limits::{self, Capacity};
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
@@ -53,6 +54,7 @@ pub(crate) struct Reservations {
     pub(super) disk: Option<Charge>,
     /// Without it, the message is not retained.
     pub(super) retained: Option<Reserved>,
+    pub(super) overflowing: Overflowing,
 }
 
 /// Why a message is not routed.
@@ -76,15 +78,17 @@ impl Refusal {
 /// Applies backpressure and all limits to a message, and counts what they refuse.
 pub(crate) fn admit(node: &ServerContext, message: &Arc<Message>, matches: &Matches, request: Request<'_>) -> Admission {
     let Some(cluster) = node.cluster() else { return Admission::Accept(Reservations::default()) };
-    if let Some(wait) = request.offer.and_then(|offer| backpressure::check(offer, message, matches, request.exchange.is_some())) {
-        return Admission::Wait(wait);
-    }
+    let overflowing = match request.offer.map(|offer| backpressure::check(offer, message, matches, request.exchange.is_some())) {
+        Some(Err(wait)) => return Admission::Wait(wait),
+        Some(Ok(overflowing)) => overflowing,
+        None => Overflowing::default(),
+    };
     let is_resend = |(client, id): (&ByteString, PacketId)| {
         let has_id = |state: &State| state.session(client).is_some_and(|session| session.received.contains(&id.get()));
         cluster.read(node.shard_of(client), has_id) == Some(true)
     };
     let refusal = match reserve(node, cluster, message, matches, request) {
-        Ok(reservations) => return Admission::Accept(reservations),
+        Ok(reservations) => return Admission::Accept(Reservations { overflowing, ..reservations }),
         Err(_) if request.exchange.is_some_and(is_resend) => Refusal::AlreadyAccepted,
         Err(refusal) => refusal,
     };

@@ -17,6 +17,7 @@ use crate::mqtt::{Message, QoS};
 use crate::routing::Matches;
 
 use super::monitor;
+use super::overflowing::Overflowing;
 use super::probe::{self, Watched};
 
 /// How long the number of live nodes is cached.
@@ -34,11 +35,11 @@ pub(crate) struct Offer<'a> {
     pub(crate) behind: &'a [ReceiverKey],
 }
 
-/// Counts a message against its receivers' windows, or returns what it must wait for.
-pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_outbox: bool) -> Option<Wait> {
+/// Counts a message against its receivers' windows and returns those that have no place for it, or returns what it must wait for.
+pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_outbox: bool) -> Result<Overflowing, Wait> {
     let (node, mode) = (offer.node, offer.node.resources().backpressure);
     if message.qos == QoS::AtMostOnce || mode == Backpressure::Off {
-        return None;
+        return Ok(Overflowing::default());
     }
     let (windows, limits) = (&node.limits.windows, node.limits.windows.limits());
     let (unit, bytes, resources) = (unit(node), message.size_bytes() as u64, node.resources());
@@ -51,7 +52,7 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
         && has_room(Usage(only.route.routed()), unit)
     {
         Usage(only.route.routed()).add(unit, via_outbox);
-        return None;
+        return Ok(Overflowing::default());
     }
     let stored = unit.max(fraction(bytes, resources.queue_max_bytes));
     let in_memory =
@@ -68,7 +69,7 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
     let tight = tight_clients
         .map(|(route, weight)| (Watched::Client(Arc::clone(route)), weight))
         .chain(tight_groups.map(|(group, counter)| (Watched::Group((*group).clone(), Arc::clone(counter)), stored)));
-    let (mut full, mut slow, mut lagging) = (Vec::new(), None, 0);
+    let (mut full, mut slow, mut lagging, mut released) = (Vec::new(), None, 0, SmallVec::<[_; 2]>::new());
     let is_shared = matches.clients.len() + matches.groups.len() > 1;
     // Check all of them, so that their queues are read in parallel.
     for (receiver, weight) in tight {
@@ -77,16 +78,19 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
             Verdict::Admit => {}
             Verdict::Wait => full.push(receiver),
             Verdict::WaitIfAlone => (slow, lagging) = (Some(receiver), lagging + 1),
-            Verdict::Ignore => lagging += 1,
+            Verdict::Ignore => released.push(receiver),
         }
     }
-    if let Some(receiver) = full.first().or_else(|| slow.as_ref().filter(|_| connected(node, matches) <= lagging)) {
+    if let Some(receiver) =
+        full.first().or_else(|| slow.as_ref().filter(|_| connected(node, matches) <= lagging + released.len()))
+    {
         let others = if is_shared && mode == Backpressure::Auto { emptiest(node, matches) } else { Vec::new() };
-        return Some(windows.wait(receiver.usage(), full.iter().map(|receiver| receiver.usage().key()), &others));
+        return Err(windows.wait(receiver.usage(), full.iter().map(|receiver| receiver.usage().key()), &others));
     }
     clients.for_each(|(route, weight)| Usage(route.routed()).add(weight, via_outbox));
     groups.iter().for_each(|(_, counter)| Usage(counter).add(stored, via_outbox));
-    None
+    // The shard that consumes an outbox finds the receivers itself.
+    Ok(if via_outbox { Overflowing::default() } else { Overflowing::among(node, message, &released) })
 }
 
 /// The receivers of a message that are most likely to have room while it waits.

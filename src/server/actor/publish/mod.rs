@@ -6,6 +6,7 @@ pub(crate) mod backpressure;
 pub(crate) mod forward;
 mod monitor;
 pub mod outbox_consumer;
+mod overflowing;
 pub(crate) mod probe;
 mod readable;
 mod releases;
@@ -88,14 +89,17 @@ pub(crate) fn route(
     node: &ServerContext,
     message: &Arc<Message>,
     matches: &Matches,
-    Reservations { disk: charge, retained, may_queue }: Reservations,
+    Reservations { disk: charge, retained, may_queue, overflowing }: Reservations,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
     let code = code_of(matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
     let mut plan = Plan::default();
-    let clients = matches.clients.iter().filter(|found| plan.add_client(node, message, found)).count();
-    let groups = matches.groups.iter().filter(|found| plan.add_group(node, message, found)).count();
+    let clients =
+        matches.clients.iter().filter(|found| !overflowing.has_client(found) && plan.add_client(node, message, found)).count();
+    let groups =
+        matches.groups.iter().filter(|found| !overflowing.has_group(found) && plan.add_group(node, message, found)).count();
+    overflowing.report(node, message, matches, &plan.nodes);
     if topic_name::is_reserved(&message.topic) {
         node.renderer.enqueued(message, clients + groups);
     }

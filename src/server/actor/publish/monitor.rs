@@ -10,8 +10,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::probe::{self, Probed, Watched};
 use super::releases;
 use crate::actor::context::ServerContext;
+use crate::actor::flow::overflow::{self, Occupancy};
 use crate::actor::flow::pace::{Pace, Progress};
 use crate::actor::flow::receiver_window::{FULL, Next, Sample, Status};
+use crate::actor::mailbox::clock;
 use crate::config::Backpressure;
 use crate::telemetry::RateLimited;
 
@@ -40,13 +42,17 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
     let mut report = Report { node: &node, receiver: &receiver, last: Status::default(), is_logged: false, series: None };
     let (mut progress, mut read_at) = (Progress::default(), Instant::now());
     let (mut pause_ms, mut waited_ms, mut announce_at) = (PAUSE_MIN_MS, 0, read_at);
+    let mut is_overflowing = false;
     releases::listen(&node);
     loop {
         let (seen, via_outbox) = usage.begin_reading();
-        let catch_up = !report.last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS);
+        let catch_up = is_overflowing || (!report.last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS));
+        let (requested_ms, owner, mut occupancy) = (clock::now().mono_ms, receiver.state(), None);
         let (fill, pace, elapsed_ms) = match probe::read(&node, &receiver, catch_up, via_outbox).await {
             Probed::Gone => return windows.stop(usage),
             Probed::Reading(reading) => {
+                let limit = report.last.is_released.then(|| probe::discards_beyond(&node, &receiver)).flatten();
+                occupancy = limit.map(|limit| Occupancy { messages: reading.messages, limit, requested_ms, owner });
                 let has_moved = progress.observe(reading, waited_ms, unit);
                 pause_ms = if has_moved { PAUSE_MIN_MS } else { (pause_ms * 2).min(PAUSE_MAX_MS) };
                 let pace = match progress.pace {
@@ -70,6 +76,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         // At such a rate, the commits of a replicated queue set its pace, and not the client.
         let uses_grace = !progress.is_fast(elapsed_ms) || receiver.shard(&node).is_none();
         let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms, uses_grace }, unit);
+        let is_flooded = windows.record_occupancy(usage, occupancy.filter(|_| catch_up), elapsed_ms);
+        is_overflowing = is_flooded && occupancy.and_then(Occupancy::room).is_some();
         report.update(windows.status(usage).unwrap_or_default());
         if report.last.release_ms > 0 && read_at >= announce_at {
             announce_at = read_at + Duration::from_millis(releases::INTERVAL_MS);
@@ -84,7 +92,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
             }
             Next::Later => {
                 let since = Instant::now();
-                let _ = timeout(Duration::from_millis(IDLE_PAUSE_MS), wanted.notified()).await;
+                let pause_ms = if is_overflowing { overflow::READ_INTERVAL_MS } else { IDLE_PAUSE_MS };
+                let _ = timeout(Duration::from_millis(pause_ms), wanted.notified()).await;
                 capped_ms(since)
             }
         };

@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Queue, QueueHead};
 use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State, consumer};
-use crate::routing::ClientRoute;
+use crate::routing::{ClientRoute, RouteState};
 
 use super::forward;
 
@@ -49,6 +49,14 @@ impl Watched {
         match self {
             Self::Client(route) => route.state().connection.is_some(),
             Self::Group(group, _) => has_connected_member(node, group),
+        }
+    }
+
+    /// A group has the default state.
+    pub(super) fn state(&self) -> RouteState {
+        match self {
+            Self::Client(route) => route.state(),
+            Self::Group(..) => RouteState::default(),
         }
     }
 
@@ -170,6 +178,22 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
         }),
     };
     node.cluster()?.read(receiver.shard(node)?, read)?
+}
+
+/// The limit of a receiver's queue, if the queue discards each new message beyond it.
+pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Option<u32> {
+    let head = |state: &State| {
+        let head = match receiver {
+            Watched::Client(route) => &state.session(&route.client)?.queue_head,
+            Watched::Group(group, _) => &state.group(group)?.queue_head,
+        };
+        Some((head.limit, head.discard_oldest))
+    };
+    let (limit, discards_oldest) = match receiver.shard(node) {
+        Some(shard) => node.cluster()?.read(shard, head)??,
+        None => (node.settings.queue.max_queue_size, node.settings.queue.discard_oldest),
+    };
+    (!discards_oldest && !node.resources().reject_when_full).then_some(limit)
 }
 
 /// Reads a local connection's in-memory queue, after everything that was posted to its hub so far.
