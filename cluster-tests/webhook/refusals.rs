@@ -49,6 +49,22 @@ async fn a_lone_message_that_hangs_is_kept_until_another_passes() {
 }
 
 #[tokio::test]
+async fn only_the_first_of_many_hanging_messages_costs_the_others_a_timeout() {
+    let _permit = acquire(Weight::Node);
+    let receiver = refusing(HANG);
+    let node = node_with(section(&receiver, "<timeout-ms>4000</timeout-ms>"));
+    publish_all(&node, "t", numbers(0..1)).await;
+    receiver.payloads(1);
+    // With three timeouts for each, the last good message would come after four minutes.
+    let rounds = (0..20).flat_map(|round| [vec!["bad".to_owned()], numbers(1 + round * 10..11 + round * 10)].concat());
+    publish_all(&node, "t", rounds.collect::<Vec<_>>()).await;
+    wait::until("all good messages have arrived", SOON * 3, || {
+        let arrived: std::collections::HashSet<_> = receiver.payloads(1).into_iter().collect();
+        (arrived.len() == 201).then_some(())
+    });
+}
+
+#[tokio::test]
 async fn an_outage_that_outlasts_the_search_drops_nothing() {
     let _permit = acquire(Weight::Node);
     let mut failures = 0..40;

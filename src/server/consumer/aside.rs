@@ -26,6 +26,8 @@ pub(super) struct Entry {
     /// The last pause before a retry.
     pub(super) pause: Duration,
     pub(super) score: Score,
+    /// It has missed a deadline while others passed.
+    pub(super) is_postponed: bool,
 }
 
 #[derive(Default)]
@@ -33,11 +35,20 @@ pub(super) struct Aside {
     entries: BTreeMap<u64, (Turn, Entry)>,
     unexplained: BTreeSet<u64>,
     due: BTreeSet<(Instant, u64)>,
+    postponed: u32,
 }
 
 impl Aside {
     pub(super) fn contains(&self, position: u64) -> bool {
         self.entries.contains_key(&position)
+    }
+
+    pub(super) fn is_unexplained(&self, position: u64) -> bool {
+        self.unexplained.contains(&position)
+    }
+
+    pub(super) fn postponed(&self) -> u32 {
+        self.postponed
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -54,6 +65,7 @@ impl Aside {
             Turn::AfterSuccess => self.unexplained.insert(position),
             Turn::Alone(at) | Turn::Together(at) => self.due.insert((at, position)),
         };
+        self.postponed += u32::from(entry.is_postponed);
         self.entries.insert(position, (turn, entry));
     }
 
@@ -63,6 +75,7 @@ impl Aside {
             Turn::AfterSuccess => self.unexplained.remove(&position),
             Turn::Alone(at) | Turn::Together(at) => self.due.remove(&(at, position)),
         };
+        self.postponed -= u32::from(entry.is_postponed);
         Some((turn, entry))
     }
 
@@ -88,9 +101,11 @@ impl Aside {
         if positions.is_empty() { due().take(1).collect() } else { positions }
     }
 
-    /// Removes the messages whose failures an outage explains. Returns whether there were any.
-    pub(super) fn release(&mut self) -> bool {
-        let stays = |(turn, entry): &(Turn, Entry)| matches!(turn, Turn::Together(_)) || entry.score.failed_between_successes();
+    /// Removes the messages whose failures an outage explains, and optionally the postponed ones. Returns whether there were any.
+    pub(super) fn release(&mut self, with_postponed: bool) -> bool {
+        let stays = |(turn, entry): &(Turn, Entry)| {
+            matches!(turn, Turn::Together(_)) || entry.score.failed_between_successes() || (entry.is_postponed && !with_postponed)
+        };
         let released: Vec<u64> = self.entries.iter().filter(|(_, entry)| !stays(entry)).map(|(position, _)| *position).collect();
         for position in &released {
             self.remove(*position);

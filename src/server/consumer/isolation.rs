@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::aside::{Aside, Entry, Turn};
 use super::batch_size::BatchSize;
+use super::deadline::Deadline;
 use super::evidence::{Evidence, Finding};
 use super::sink::Cause;
 
@@ -64,6 +65,8 @@ pub(super) struct Attempt {
     /// `None` if nothing failed. The sink may still have left messages for the next write.
     pub(super) cause: Option<Cause>,
     pub(super) took: Duration,
+    /// The write missed its [`Isolation::deadline`], which is the cause `TimedOut`.
+    pub(super) is_abandoned: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,6 +108,7 @@ pub(super) struct Isolation {
     pause: Duration,
     answers_in_order: bool,
     size: BatchSize,
+    deadline: Deadline,
     aside: Aside,
     evidence: Evidence,
     search: Option<Search>,
@@ -125,6 +129,7 @@ impl Isolation {
             pause: pause_range.0,
             answers_in_order,
             size: BatchSize::new(batch_messages_max.max(1)),
+            deadline: Deadline::default(),
             aside: Aside::default(),
             evidence: Evidence::default(),
             search: None,
@@ -154,6 +159,12 @@ impl Isolation {
         self.refused_at.is_some_and(|at| now < at + REFUSALS_EXPECTED_FOR)
     }
 
+    /// The time after which a write is abandoned. `retried` is the first position of a `Step::Retry`.
+    pub(super) fn deadline(&self, retried: Option<u64>, now: Instant) -> Option<Duration> {
+        let is_search = retried.is_none_or(|position| self.evidence.is_up() && self.aside.is_unexplained(position));
+        self.deadline.get(self.aside.postponed(), now).filter(|_| is_search && !self.answers_in_order)
+    }
+
     /// Returns the pause after a failure, and doubles the next.
     pub(super) fn back_off(&mut self) -> Duration {
         let next = (self.pause * 2).min(self.pause_range.1);
@@ -179,12 +190,16 @@ impl Isolation {
             (may_write, round_at) = (false, self.rounds.next_at);
         }
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        if is_due(self.aside.next_due()) && (!may_write || is_due(self.retry_at)) {
+        // With several postponed messages, retries would otherwise take all the time between two new messages.
+        let busy_until = self.deadline.busy_until().filter(|_| self.aside.postponed() > 1);
+        let allowed_at = busy_until.map(|until| self.retry_at.map_or(until, |at| at.min(until)));
+        let next_due = self.aside.next_due().map(|due| allowed_at.map_or(due, |at| at.max(due)));
+        if is_due(next_due) && (!may_write || is_due(self.retry_at)) {
             return Step::Retry(self.aside.due(now, self.size.limit()));
         }
         if !may_write {
             self.rounds.has_tried_oldest = false;
-            return Step::Wait(round_at.into_iter().chain(self.aside.next_due()).min());
+            return Step::Wait(round_at.into_iter().chain(next_due).min());
         }
         let Some(search) = &self.search else { return Step::Write { messages: self.size.limit(), through: u64::MAX } };
         // If the first half has passed, the second would fail as a whole.
@@ -208,6 +223,7 @@ impl Isolation {
     /// Records the result of a `Step::Write`.
     pub(super) fn written(&mut self, attempt: &Attempt, now: Instant) -> Decision {
         self.retry_at.get_or_insert(now);
+        self.measure(attempt, now);
         let unfinished: Vec<&Tried> = attempt.messages.iter().filter(|tried| tried.fate == Fate::Unfinished).collect();
         let last_passed = attempt.messages.iter().rfind(|tried| tried.fate == Fate::Passed).map(|tried| tried.position);
         let (Some(cause), Some(first), Some(last)) = (attempt.cause, unfinished.first(), unfinished.last()) else {
@@ -231,6 +247,17 @@ impl Isolation {
         }
         self.search = Some(Search { through: last.position, messages: unfinished.len(), cause });
         self.failed(attempt, cause, unfinished.len(), now)
+    }
+
+    fn measure(&mut self, attempt: &Attempt, now: Instant) {
+        match attempt.cause {
+            None if attempt.messages.iter().any(|tried| tried.fate == Fate::Passed) => self.deadline.passed(attempt.took, now),
+            Some(Cause::TimedOut) if !attempt.is_abandoned => {
+                self.deadline.timed_out(attempt.took, now);
+                self.retry_at = Some(now + attempt.took * NEW_PER_RETRY);
+            }
+            _ => {}
+        }
     }
 
     fn finished(&mut self, attempt: &Attempt, has_passed: bool, now: Instant) {
@@ -308,6 +335,7 @@ impl Isolation {
     /// Records the result of a `Step::Retry`.
     pub(super) fn retried(&mut self, attempt: &Attempt, now: Instant) -> Decision {
         let mut decision = Decision::Continue;
+        self.measure(attempt, now);
         for tried in &attempt.messages {
             let Some((turn, entry)) = self.aside.remove(tried.position) else { continue };
             let is_deferred = matches!(turn, Turn::Together(_));
@@ -318,12 +346,23 @@ impl Isolation {
                 (Fate::Passed, _) if !is_deferred => {
                     self.recovery(now);
                     self.success(now);
+                    if entry.is_postponed {
+                        self.deadline.end();
+                    }
                     // The end of a refusal of this one message says nothing about the others.
-                    if !entry.score.failed_between_successes() && self.aside.release() {
+                    if !entry.score.failed_between_successes() && self.aside.release(entry.is_postponed) {
                         (self.search, decision) = (None, Decision::Rewind);
                     }
                 }
                 (Fate::Passed | Fate::LeftOut, _) => {}
+                (Fate::Unfinished, _) if attempt.is_abandoned => {
+                    self.refused_at = Some(now);
+                    self.aside.insert(
+                        tried.position,
+                        Turn::Alone(now + self.pause_range.0),
+                        Entry { is_postponed: true, ..entry },
+                    );
+                }
                 (Fate::Unfinished, None) => self.aside.insert(tried.position, turn, entry),
                 (Fate::Unfinished, Some(cause)) if is_deferred || cause == Cause::Deferred => {
                     self.defer(tried.position, entry, now);

@@ -38,11 +38,14 @@ fn run(messages: u64, interval_ms: u64, mut system: impl FnMut(&[u64], &Run) -> 
                 continue;
             }
         };
+        let deadline_ms = isolation.deadline(batch.first().copied().filter(|_| is_retry), at(run.now_ms)).map_or(u64::MAX, ms);
         let (cause, took_ms) = system(&batch, &run);
+        let is_abandoned = took_ms > deadline_ms;
+        let (cause, took_ms) = if is_abandoned { (Some(Cause::TimedOut), deadline_ms) } else { (cause, took_ms) };
         (run.writes, run.now_ms) = (run.writes + 1, run.now_ms + took_ms);
         let fate = if cause.is_none() { Fate::Passed } else { Fate::Unfinished };
         let messages = batch.iter().map(|&position| Tried { position, received_at_ms: 0, fate }).collect();
-        let attempt = Attempt { messages, cause, took: Duration::from_millis(took_ms) };
+        let attempt = Attempt { messages, cause, took: Duration::from_millis(took_ms), is_abandoned };
         match if is_retry { isolation.retried(&attempt, at(run.now_ms)) } else { isolation.written(&attempt, at(run.now_ms)) } {
             Decision::Pause => (run.pauses, run.now_ms) = (run.pauses + 1, run.now_ms + ms(isolation.back_off())),
             Decision::Drop => run.dropped.extend(queue.take(&batch[0])),
@@ -137,5 +140,42 @@ fn a_slow_system_clears_its_backlog_at_nearly_its_own_rate() {
         });
         assert!(run.passed.len() == 1_000 && run.passed.is_sorted());
         assert!(run.now_ms < 1_200 * per_message_ms + 40 * per_write_ms, "{} ms", run.now_ms);
+    }
+}
+
+#[test]
+fn one_hanging_message_in_a_hundred_leaves_the_others_their_rate() {
+    for (messages, hanging) in [(3_000, 30), (30_000, 300)] {
+        let run = run(messages, 10, |batch, _| fails(Cause::TimedOut, batch.iter().any(|n| n % 100 == 50)));
+        assert!(run.passed.len() as u64 == messages - hanging && run.passed.is_sorted());
+        assert!(run.last_passed_ms * 8 < messages * 10 * 10, "{} ms for {messages}", run.last_passed_ms);
+        assert!(run.dropped.iter().all(|n| n % 100 == 50));
+    }
+    assert_eq!(run(500, 10, |batch, _| fails(Cause::TimedOut, batch.iter().any(|n| n % 100 == 50))).dropped.len(), 5);
+}
+
+#[test]
+fn a_slow_message_is_postponed_after_a_timeout_but_never_dropped() {
+    for (slow_ms, hanging) in [(100, 1), (2_000, 1), (14_000, 1), (2_000, 10)] {
+        let hangs = |n: &u64| n % 100 == 50 && n / 100 < hanging;
+        let run = run(2_000, 10, |batch, _| match (batch.iter().any(hangs), batch.iter().any(|n| n % 100 == 0)) {
+            (false, true) => (None, slow_ms),
+            (hangs, _) => fails(Cause::TimedOut, hangs),
+        });
+        assert_eq!(run.dropped, (1..=2_000).filter(hangs).collect(), "{slow_ms} ms");
+        assert_eq!(run.passed.len() as u64, 2_000 - hanging, "{slow_ms} ms");
+    }
+}
+
+#[test]
+fn a_system_that_hangs_for_all_messages_and_then_is_slower_keeps_their_order() {
+    for (end_ms, later_ms) in (1..40).flat_map(|end| [2, 300, 3_000].map(|later_ms| (end * 3_700, later_ms))) {
+        let run = run(200, 100, |_, run| match run.now_ms {
+            ..2_000 => (None, 2),
+            now_ms if now_ms < end_ms => fails(Cause::TimedOut, true),
+            _ => (None, later_ms),
+        });
+        let overtaking = run.passed.windows(2).filter(|pair| pair[0] > pair[1]).count();
+        assert!(run.passed.len() == 200 && overtaking <= 1, "{end_ms}, {later_ms}: {:?}", run.passed);
     }
 }

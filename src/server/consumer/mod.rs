@@ -10,6 +10,7 @@ mod aside;
 mod backlog;
 mod batch_size;
 mod checkpoint;
+mod deadline;
 mod durable;
 mod evidence;
 mod isolation;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::durable::{self, ConsumerSpec, Control, submit};
 use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried};
@@ -216,11 +216,16 @@ impl Runner<'_> {
             return self.acknowledge(progress, steps).await;
         }
         let began = Instant::now();
-        let writing = async { (sink.write(&batch).await, began.elapsed()) };
+        let deadline = progress.isolation.deadline(batch.first().map(|item| item.id.position).filter(|_| is_retry), began);
+        let writing = async { (timeout(deadline.unwrap_or(Duration::MAX), sink.write(&batch)).await, began.elapsed()) };
         let ((written, took), ()) = tokio::join!(writing, progress.reader.fill(progress.isolation.aside()));
+        let is_abandoned = written.is_err();
+        let written =
+            written.unwrap_or_else(|_| Written::failed(Failure::new("after a timeout, a write took much longer than usual")));
         let messages = self.record(&batch, &written, &sink.take_skipped(), &mut steps);
         let unfinished = messages.iter().filter(|tried| tried.fate == Fate::Unfinished).count();
-        let attempt = Attempt { messages, cause: sink.take_cause(), took };
+        let cause = if is_abandoned { Some(Cause::TimedOut) } else { sink.take_cause() };
+        let attempt = Attempt { messages, cause, took, is_abandoned };
         let decision = if attempt.cause.is_none() && (unfinished == batch.len() || (unfinished > 0 && written.failure.is_some()))
         {
             progress.isolation.outage();

@@ -61,7 +61,8 @@ pub enum Cause {
     Outage,
     /// A timeout that no single message causes. Writes get smaller.
     Slow,
-    /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`.
+    /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`. Unless the sink
+    /// answers in order, the futures of later writes may be dropped before they finish.
     TimedOut,
     /// A message or an outage. A message that keeps failing while others pass is dropped.
     Unclear,
