@@ -245,6 +245,17 @@ $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-
 alert-rules: ## Generate the Kubernetes alert rules from config/monitoring/alerts.yml
 	TROUPEMQ_WRITE_ALERT_RULES=1 $(CARGO) test --workspace --test cluster-tests node::monitoring::the_alert_rules_for_kubernetes
 
+# An mdbook on the PATH is used as it is. The build fails on a broken link, and on a page that docs/SUMMARY.md lacks.
+.PHONY: docs
+docs: ## Build the manual as a searchable site in target/docs/site
+	@package=mdbook=0.5.2; folder=$(CURDIR)/$(TEST_PROGRAMS)/mdbook; PATH="$$PATH:$$folder/bin"; \
+	if ! command -v mdbook >/dev/null; then \
+	  conda=$$($(CONDA)) || { echo "docs: mdbook is missing; install it (cargo install mdbook --locked) or micromamba" >&2; exit 1; }; \
+	  echo "docs needs: $$package in $(TEST_PROGRAMS)"; \
+	  $$conda create -q -y -p $$folder --override-channels -c conda-forge $$package >/dev/null || { rm -rf $$folder; exit 1; }; \
+	fi; \
+	python3 docs/build_site.py
+
 fmt: ## Format the source
 	$(CARGO) fmt --all
 
