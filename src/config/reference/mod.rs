@@ -59,7 +59,8 @@ invalid, replaced, ignored or unknown, and exits with status 2 if a node would n
 `mqtt/keep-alive` and the access settings of the REST API; all other changes need a restart. A node reloads TLS stores, credentials and JWT keys
 when they change.
 
-* **Elements** may appear in any order, once each unless marked *repeatable*. Names follow HiveMQ 4, so HiveMQ files load unchanged. An unknown
+* **Elements** may appear in any order, once each unless marked *repeatable*. Names follow HiveMQ 4, so most HiveMQ files load unchanged;
+  [migrating.md](migrating.md#configurations-that-are-refused) lists those that are refused. An unknown
   element is ignored with a warning. A known element in the wrong place is an error if only one place allows it, because its setting would be lost.
   So is any misplaced element of TLS or authentication.
 * **Encoding.** A file may be UTF-8 or UTF-16, with or without a byte order mark, or in the encoding that its XML declaration names.
