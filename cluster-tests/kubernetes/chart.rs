@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::repository;
 
-use super::manifest::{Manifest, text};
+use super::manifest::{Manifest, element, text};
 use super::pod::contents;
 use super::sets::SETS;
 use super::tools::{NAMESPACE, RELEASE, Tools, chart, succeeded, tools};
@@ -41,6 +41,7 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ("replicas: three", "at '/replicas': got string, want integer"),
         ("listeners: {mqtt: {port: 70000}}", "at '/listeners/mqtt/port': maximum: got 70,000, want 65,535"),
         ("listeners: {websocket: {path: mqtt}}", "at '/listeners/websocket/path'"),
+        ("listeners: {connectRate: {perSecond: 0}}", "at '/listeners/connectRate/perSecond': minimum: got 0, want 1"),
         ("cluster: {secret: short}", "at '/cluster/secret'"),
         ("cluster: {secret: 'sixteen-characters<or-more'}", "at '/cluster/secret'"),
         ("tls: {clientAuthentication: MAYBE}", "'NONE', 'OPTIONAL', 'REQUIRED'"),
@@ -278,6 +279,39 @@ fn only_a_changed_configuration_changes_the_pods() {
     let pods: Vec<Value> = tools.objects(&texts).iter().map(|manifest| manifest.pod().clone()).collect();
     assert_eq!(pods[0], pods[1]);
     assert!(pods[0] != pods[2] && pods[0] != pods[3]);
+}
+
+#[test]
+fn the_default_connect_rate_follows_the_cpu_of_the_pod() {
+    let Some(tools) = tools("connect rate") else { return };
+    let _permit = acquire(Weight::Node);
+    let listeners = "tls: {enabled: true, only: false, secretName: x}\nkubemq: {mqtt: {enabled: true}}";
+    // The values, and the rates of the listeners without and with TLS.
+    let cases = [
+        ("", "500", "500"),
+        ("resources: null", "500", "500"),
+        ("resources: {requests: {cpu: 100m}}", "500", "500"),
+        ("resources: {requests: {cpu: 2500m}}", "2500", "1250"),
+        ("resources: {requests: {cpu: 2}}", "2000", "1000"),
+        ("resources: {requests: {cpu: '1.5'}}", "1500", "750"),
+        ("resources: {requests: {cpu: 0.7}}", "700", "500"),
+        ("resources: {requests: {cpu: 64}}", "8000", "4000"),
+        ("resources: {requests: {cpu: 2}, limits: {cpu: 4}}", "2000", "1000"),
+        ("resources: {requests: {cpu: null}, limits: {cpu: 4}}", "4000", "2000"),
+        ("resources: {requests: {cpu: 4}}\nauthentication: {existingSecret: x}", "500", "500"),
+        ("resources: {requests: {cpu: 4}}\nauthentication: {extraConfig: <jwt/>}", "500", "500"),
+        ("resources: {requests: {cpu: 4}}\nlisteners: {connectRate: {perSecond: 100}}", "100", "100"),
+        ("authentication: {existingSecret: x}\nlisteners: {connectRate: {perSecond: 1000000}}", "1000000", "1000000"),
+    ];
+    for (values, plain, tls) in cases {
+        let rendered = tools.template(&format!("{listeners}\n{values}"), &["--show-only", "templates/configmap.yaml"]);
+        let rendered = succeeded(values, rendered);
+        let limits: Vec<&str> = rendered.split("<connect-overload-protection>").skip(1).collect();
+        let rates: Vec<&str> = limits.iter().map(|limit| element(limit, "connect-rate")).collect();
+        // TCP and WebSocket, both again with TLS, and KubeMQ's MQTT listener.
+        assert_eq!(rates, [plain, plain, tls, tls, tls], "{values}");
+        assert!(limits.iter().all(|limit| element(limit, "connect-burst-size") == "1000"), "{values}");
+    }
 }
 
 const SOON: std::time::Duration = std::time::Duration::from_secs(30);

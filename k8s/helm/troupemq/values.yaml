@@ -45,8 +45,10 @@ listeners:
   connectRate:
     # -- Delays new connections that exceed the rate.
     enabled: true
-    # -- Connections per second, per listener and pod.
-    perSecond: 500
+    # -- Connections per second, per listener and pod. Null follows the CPU in `resources`, and is
+    # at least 500; see "Connect rate" in docs/kubernetes.md. With authentication.existingSecret or
+    # authentication.extraConfig, null means 500.
+    perSecond: null
     # -- Connections allowed in a burst.
     burst: 1000
 
@@ -374,7 +376,8 @@ persistence:
   whenScaled: Retain
 
 # -- No CPU limit, because a throttled node misses heartbeats. A node derives its memory budget
-# from the memory limit; see docs/limits.md.
+# from the memory limit; see docs/limits.md. The CPU request sets the default of
+# listeners.connectRate.perSecond.
 resources:
   requests:
     cpu: 500m

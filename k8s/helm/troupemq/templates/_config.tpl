@@ -1,9 +1,41 @@
+{{/* The pod's CPU request in millicores. Without a request, Kubernetes uses the limit. 0 if there is neither. */}}
+{{- define "troupemq.millicores" -}}
+{{- $resources := .Values.resources | default dict -}}
+{{- $cpu := ($resources.requests).cpu -}}
+{{- if kindIs "invalid" $cpu -}}
+{{- $cpu = ($resources.limits).cpu -}}
+{{- end -}}
+{{- $cpu = $cpu | default 0 | toString -}}
+{{- mulf (trimSuffix "m" $cpu | float64) (ternary 1 1000 (hasSuffix "m" $cpu)) | int -}}
+{{- end -}}
+
+{{/*
+A listener's connections per second. Takes the root and whether the listener has TLS. docs/sizing.md derives the rates
+per core. They do not depend on `replicas`, so that scaling restarts no pods. The chart cannot see what a login costs
+with your own users or authenticators, so those get the minimum.
+*/}}
+{{- define "troupemq.connectsPerSecond" -}}
+{{- $root := index . 0 -}}
+{{- $minimum := 500 -}}
+{{- if $root.Values.listeners.connectRate.perSecond -}}
+{{- $root.Values.listeners.connectRate.perSecond | int -}}
+{{- else if or $root.Values.authentication.existingSecret $root.Values.authentication.extraConfig -}}
+{{- $minimum -}}
+{{- else -}}
+{{- $perCore := ternary 500 1000 (index . 1) -}}
+{{- $millicores := min 8000 (include "troupemq.millicores" $root | int) -}}
+{{- max $minimum (div (mul $perCore $millicores) 1000) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes the root and whether the listener has TLS. */}}
 {{- define "troupemq.connectRate" -}}
+{{- $settings := (index . 0).Values.listeners.connectRate -}}
 <connect-overload-protection>
-    <enabled>{{ .Values.listeners.connectRate.enabled }}</enabled>
-    {{- if .Values.listeners.connectRate.enabled }}
-    <connect-rate>{{ .Values.listeners.connectRate.perSecond | int }}</connect-rate>
-    <connect-burst-size>{{ .Values.listeners.connectRate.burst | int }}</connect-burst-size>
+    <enabled>{{ $settings.enabled }}</enabled>
+    {{- if $settings.enabled }}
+    <connect-rate>{{ include "troupemq.connectsPerSecond" . }}</connect-rate>
+    <connect-burst-size>{{ $settings.burst | int }}</connect-burst-size>
     {{- end }}
 </connect-overload-protection>
 {{- end -}}
@@ -48,7 +80,7 @@
         <tcp-listener>
             <port>{{ .Values.listeners.mqtt.port }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
-            {{- include "troupemq.connectRate" . | nindent 12 }}
+            {{- include "troupemq.connectRate" (list . false) | nindent 12 }}
         </tcp-listener>
         {{- end }}
         {{- if .Values.listeners.websocket.enabled }}
@@ -56,7 +88,7 @@
             <port>{{ .Values.listeners.websocket.port }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
             <path>{{ .Values.listeners.websocket.path }}</path>
-            {{- include "troupemq.connectRate" . | nindent 12 }}
+            {{- include "troupemq.connectRate" (list . false) | nindent 12 }}
         </websocket-listener>
         {{- end }}
         {{- end }}
@@ -64,14 +96,14 @@
         <tls-tcp-listener>
             <port>{{ .Values.tls.mqttPort }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
-            {{- include "troupemq.connectRate" . | nindent 12 }}
+            {{- include "troupemq.connectRate" (list . true) | nindent 12 }}
             {{- include "troupemq.listenerTls" . | nindent 12 }}
         </tls-tcp-listener>
         <tls-websocket-listener>
             <port>{{ .Values.tls.websocketPort }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
             <path>{{ .Values.listeners.websocket.path }}</path>
-            {{- include "troupemq.connectRate" . | nindent 12 }}
+            {{- include "troupemq.connectRate" (list . true) | nindent 12 }}
             {{- include "troupemq.listenerTls" . | nindent 12 }}
         </tls-websocket-listener>
         {{- end }}

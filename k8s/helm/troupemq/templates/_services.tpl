@@ -140,7 +140,7 @@ lacked, so each is read with a default.
 {{- $element := ternary "tls-tcp-listener" "tcp-listener" .Values.tls.enabled -}}
 <{{ $element }}>
     {{- include "troupemq.serviceListener" (list . "kubemq-mqtt") | nindent 4 }}
-    {{- include "troupemq.connectRate" . | nindent 4 }}
+    {{- include "troupemq.connectRate" (list . .Values.tls.enabled) | nindent 4 }}
     <topic-grammar>kubemq</topic-grammar>
 </{{ $element }}>
 {{- end -}}
