@@ -68,6 +68,8 @@ fn clients_that_are_turned_away_come_back_until_they_are_in() {
         let turned_away = figure(&json, "turned_away");
         assert!(turned_away > 0.0, "{version}: nobody was turned away, which shows nothing");
         assert_eq!(node.metric(REFUSED) - before, turned_away, "{version}");
+        let notes = json["notes"].to_string();
+        assert_eq!(notes.contains("connect rate limit was the bottleneck"), version == "5", "{version}: {notes}");
     }
     // Without retries, a refused client counts as failed.
     let (code, json) = play(address, "connect --clients 60 --burst --hold 0");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::{Names, SETUP_WITHIN, client_numbers, conclude, forget, join_all};
+use super::{Names, SETUP_WITHIN, client_numbers, conclude, forget, join_all, rate_limit};
 use crate::client::{Client, Session};
 use crate::connection::Connection;
 use crate::counters::add;
@@ -103,13 +103,17 @@ fn report(plan: &ConnectPlan, report_resumed: bool, parts: Vec<WorkerResult>, ou
     let mut latency = Latency::new();
     let mut reasons: BTreeMap<String, u64> = BTreeMap::new();
     let (mut first_ns, mut last_ns, mut failed_attempts, mut resumed) = (u64::MAX, 0, 0, 0);
+    let mut connacks_ns = Vec::new();
+    let mut rate_refusals = 0;
     for part in parts {
+        rate_refusals += part.rate_refusals;
         failed_attempts += part.failed_attempts;
         resumed += part.resumed;
         for (began_ns, took_ns) in part.handshakes {
             latency.record(took_ns);
             first_ns = first_ns.min(began_ns);
             last_ns = last_ns.max(began_ns + took_ns);
+            connacks_ns.push(began_ns + took_ns);
         }
         part.reasons.into_iter().for_each(|(reason, count)| *reasons.entry(reason).or_default() += count);
     }
@@ -132,6 +136,9 @@ fn report(plan: &ConnectPlan, report_resumed: bool, parts: Vec<WorkerResult>, ou
     }
     outcome.add("elapsed_s", "from the first SYN to the last CONNACK", "s", elapsed);
     outcome.times.push(("connect", "SYN to CONNACK", times));
+    let mut since_first_ns: Vec<u64> = connacks_ns.into_iter().map(|at_ns| at_ns.saturating_sub(first_ns)).collect();
+    since_first_ns.sort_unstable();
+    outcome.notes.extend(rate_limit::bottleneck(rate_refusals, &since_first_ns));
     outcome.faults.extend(reasons.into_iter().map(|(reason, count)| format!("{count} clients: {reason}")));
 }
 
@@ -140,6 +147,7 @@ struct WorkerResult {
     /// Start time and duration of each handshake, in nanoseconds.
     handshakes: Vec<(u64, u64)>,
     failed_attempts: u64,
+    rate_refusals: u64,
     /// Clients that connected with a resumed TLS session.
     resumed: u64,
     /// Counts of the reasons for failed and lost connections.
@@ -158,6 +166,8 @@ struct Clients {
     outstanding: Cell<usize>,
     /// Connection attempts that failed and were retried.
     failed_attempts: Cell<u64>,
+    /// Connection attempts that the server refused because of its rate limit, retried or not.
+    rate_refusals: Cell<u64>,
     resumed: Cell<u64>,
 }
 
@@ -173,6 +183,7 @@ async fn work(plan: ConnectPlan, names: Arc<Names>, thread: Rc<Thread>, mut link
         held: RefCell::default(),
         outstanding: Cell::new(0),
         failed_attempts: Cell::new(0),
+        rate_refusals: Cell::new(0),
         resumed: Cell::new(0),
     });
     if group.names.target.resumes() {
@@ -196,6 +207,7 @@ async fn work(plan: ConnectPlan, names: Arc<Names>, thread: Rc<Thread>, mut link
     Ok(WorkerResult {
         handshakes: group.handshakes.take(),
         failed_attempts: group.failed_attempts.get(),
+        rate_refusals: group.rate_refusals.get(),
         resumed: group.resumed.get(),
         reasons: group.reasons.take(),
     })
@@ -272,7 +284,11 @@ impl Clients {
             expiry_s => Session::kept(expiry_s),
         };
         let opened = loop {
-            match (Client::open(&self.names.target, number, &id, &session).await, self.plan.retry) {
+            let attempt = Client::open(&self.names.target, number, &id, &session).await;
+            if attempt.as_ref().is_err_and(rate_limit::is_refusal) {
+                self.rate_refusals.set(self.rate_refusals.get() + 1);
+            }
+            match (attempt, self.plan.retry) {
                 (Err(failure), Some(pause)) if failure.is_transient() && !self.thread.is_finishing() => {
                     self.failed_attempts.set(self.failed_attempts.get() + 1);
                     tokio::time::sleep(pause + pause * spread(number) / (2 * SPREAD)).await;

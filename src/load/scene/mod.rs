@@ -4,6 +4,7 @@
 mod connect;
 mod flow;
 mod offline;
+mod rate_limit;
 mod replay;
 mod retained;
 mod rpc;
