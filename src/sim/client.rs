@@ -23,7 +23,7 @@ use super::payload;
 use super::pipe::Pipe;
 use super::workload::{Profile, Role, STATUS_PREFIX, probe_topic};
 
-const VERSION: ProtocolVersion = ProtocolVersion::V5;
+pub(super) const VERSION: ProtocolVersion = ProtocolVersion::V5;
 /// After this long without a response, a client tries another node.
 const RESPONSE_TIMEOUT_MS: u64 = 20_000;
 /// Session Expiry Interval of persistent sessions, seconds.
@@ -564,7 +564,7 @@ fn will_topic(profile: &Profile) -> String {
     format!("{}{}", if profile.role == Role::Device { STATUS_PREFIX } else { "w/" }, profile.id)
 }
 
-fn ack(packet_id: u16) -> PublishAck {
+pub(super) fn ack(packet_id: u16) -> PublishAck {
     PublishAck {
         packet_id: NonZeroU16::new(packet_id).unwrap_or(NonZeroU16::MIN),
         reason_code: ReasonCode::Success,
@@ -573,7 +573,7 @@ fn ack(packet_id: u16) -> PublishAck {
     }
 }
 
-fn subscribe(filters: &[(String, QoS)]) -> Subscribe {
+pub(super) fn subscribe(filters: &[(String, QoS)]) -> Subscribe {
     let options =
         |qos| SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };
     Subscribe {

@@ -32,6 +32,18 @@ pub struct Disk {
     states: Vec<Arc<Mutex<State>>>,
     generation: Arc<Mutex<u64>>,
     stall: Arc<Mutex<Stall>>,
+    written: Arc<Mutex<Written>>,
+}
+
+/// What was written to a disk.
+#[derive(Default, Clone, Copy)]
+pub struct Written {
+    /// Syncs of the logs that had something to write.
+    pub flushes: u64,
+    /// State records that were put or deleted.
+    pub records: u64,
+    /// Of log entries and state records.
+    pub bytes: u64,
 }
 
 #[derive(Default)]
@@ -47,6 +59,7 @@ struct HandleGuard {
     generation: Arc<Mutex<u64>>,
     number: u64,
     stall: Arc<Mutex<Stall>>,
+    written: Arc<Mutex<Written>>,
 }
 
 impl HandleGuard {
@@ -181,7 +194,13 @@ impl Disk {
             states: (0..groups).map(|_| Arc::default()).collect(),
             generation: Arc::default(),
             stall: Arc::default(),
+            written: Arc::default(),
         })
+    }
+
+    #[cfg(test)]
+    pub fn written(&self) -> Written {
+        *self.written.lock()
     }
 
     pub fn set_stalled(&self, is_stalled: bool) {
@@ -194,6 +213,7 @@ impl Disk {
 
     /// Syncs all changes to the logs, runs their flush callbacks and resumes the blocked calls.
     pub fn sync(&self) {
+        self.written.lock().flushes += u64::from(self.logs.iter().any(|log| !log.lock().waiting.is_empty()));
         for log in &self.logs {
             let waiting = {
                 let mut log = log.lock();
@@ -247,7 +267,12 @@ impl Disk {
     }
 
     fn guard(&self) -> HandleGuard {
-        HandleGuard { generation: Arc::clone(&self.generation), number: *self.generation.lock(), stall: Arc::clone(&self.stall) }
+        HandleGuard {
+            generation: Arc::clone(&self.generation),
+            number: *self.generation.lock(),
+            stall: Arc::clone(&self.stall),
+            written: Arc::clone(&self.written),
+        }
     }
 }
 
@@ -307,6 +332,7 @@ impl LogStore for LogHandle {
         {
             return Err(StorageError::Engine(format!("entry {first} does not follow {last}")));
         }
+        self.guard.written.lock().bytes += entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
         log.change(LogChange::Append(entries));
         log.waiting.push(flushed);
         Ok(())
@@ -395,6 +421,9 @@ impl StateStore for StateHandle {
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError> {
         self.guard.check()?;
         let mut state = self.state.lock();
+        let mut written = self.guard.written.lock();
+        written.records += changes.len() as u64;
+        written.bytes += changes.iter().map(|(key, value)| (key.len() + value.as_ref().map_or(0, Vec::len)) as u64).sum::<u64>();
         state.now.apply(changes.clone(), applied.clone());
         state.unsynced.push_back((changes, applied));
         if state.unsynced.len() > STATE_WRITES_UNSYNCED_MAX {

@@ -124,6 +124,8 @@ fn settings() -> Settings {
 }
 
 #[cfg(test)]
+mod counts;
+#[cfg(test)]
 mod move_test;
 #[cfg(test)]
 mod silence_test;

@@ -76,6 +76,7 @@ struct Inner {
     buffer: Box<[u8]>,
     pub bytes: u64,
     pub connects: u64,
+    frames: u64,
 }
 
 struct Dial {
@@ -99,6 +100,31 @@ struct Connection {
     /// Whether a node may have written to its end, or closed it, since the last read.
     readable: [Arc<Readable>; 2],
     reset: bool,
+    framing: [Framing; 2],
+}
+
+/// Finds the frames in one direction of a connection. Each starts with its length.
+#[derive(Default)]
+struct Framing {
+    length: Vec<u8>,
+    body_left: usize,
+}
+
+impl Framing {
+    fn count(&mut self, mut bytes: &[u8]) -> u64 {
+        let mut frames = 0;
+        loop {
+            let skipped = self.body_left.min(bytes.len());
+            self.body_left -= skipped;
+            let Some((byte, rest)) = bytes[skipped..].split_first() else { return frames };
+            self.length.push(*byte);
+            bytes = rest;
+            if let Ok(length) = self.length.as_slice().try_into() {
+                (self.body_left, frames) = (u32::from_le_bytes(length) as usize, frames + 1);
+                self.length.clear();
+            }
+        }
+    }
 }
 
 /// The waker of a read. It saves polling idle connections in every step.
@@ -136,6 +162,7 @@ impl Network {
             buffer: vec![0; READ_BYTES].into(),
             bytes: 0,
             connects: 0,
+            frames: 0,
         };
         Self { inner: RefCell::new(inner) }
     }
@@ -163,6 +190,12 @@ impl Network {
     pub fn totals(&self) -> (u64, u64) {
         let inner = self.inner.borrow();
         (inner.bytes, inner.connects)
+    }
+
+    /// The frames that the nodes have sent to each other.
+    #[cfg(test)]
+    pub fn frames(&self) -> u64 {
+        self.inner.borrow().frames
     }
 
     /// Removes a node's process. With `closes`, its kernel closes its connections. Otherwise its
@@ -283,6 +316,7 @@ impl Inner {
                 discarded,
                 readable: [(); 2].map(|()| Arc::new(Readable(true.into()))),
                 reset: false,
+                framing: Default::default(),
             });
         }
     }
@@ -309,6 +343,7 @@ impl Inner {
                         allowed -= bytes.len();
                         self.credits[at] = self.credits[at].saturating_sub(bytes.len());
                         self.bytes += bytes.len() as u64;
+                        self.frames += connection.framing[side].count(&bytes);
                         let after = connection.flights[side].back().map_or(0, |(due_ms, _)| *due_ms);
                         let due_ms = (self.now_ms + self.delay(direction)).max(after);
                         connection.flights[side].push_back((due_ms, bytes));

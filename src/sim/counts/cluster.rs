@@ -1,0 +1,105 @@
+//! A simulated cluster without faults, which advances by single milliseconds and counts its work.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::sim::pipe::Pipe;
+use crate::sim::test_kit::{NODES, WAIT_MS_MAX, balance};
+use crate::sim::world::World;
+use crate::sim::{Options, Scenario};
+
+/// Long enough for the state to be written.
+const SETTLE_MS: u64 = 2_000;
+/// No scenario takes longer.
+const END_MS: u64 = 120_000;
+
+pub(super) type Counts = BTreeMap<&'static str, u64>;
+
+pub(super) struct Counted {
+    world: World,
+    allocations: u64,
+}
+
+impl Counted {
+    /// Bytes take 1 ms between nodes, and each disk can flush once per millisecond.
+    pub(super) fn start(nodes: usize) -> Self {
+        let mut world = World::new(1, Scenario::Isolation, &Options { nodes, ..Options::default() });
+        for from in 0..nodes {
+            (world.nodes[from].drift_ppm, world.nodes[from].wall_ahead_ms) = (0, 0);
+            (0..nodes).for_each(|to| world.net.change_direction(from, to, |direction| direction.delay_ms = (1, 1)));
+        }
+        if nodes == NODES {
+            world = balance(world, crate::cluster::Protocol::default());
+        } else {
+            world.start_nodes();
+        }
+        assert_eq!(world.oracle.failure, None);
+        Self { world, allocations: 0 }
+    }
+
+    pub(super) fn accept(&mut self, node: usize) -> Rc<RefCell<Pipe>> {
+        let (World { nodes, net, .. }, mut pipe) = (&mut self.world, None);
+        self.allocations += allocation_counter::measure(|| pipe = nodes[node].accept(net, 1)).count_total;
+        pipe.unwrap()
+    }
+
+    pub(super) fn run_for(&mut self, ms: u64) {
+        let World { nodes, net, now_ms, .. } = &mut self.world;
+        for _ in 0..ms {
+            *now_ms += 1;
+            net.step(*now_ms, |_| true);
+            self.allocations +=
+                allocation_counter::measure(|| nodes.iter_mut().for_each(|node| node.turn(net, 1, *now_ms))).count_total;
+        }
+        assert!(*now_ms < WAIT_MS_MAX + END_MS, "the scenario does not end");
+    }
+
+    pub(super) fn run_until(&mut self, mut condition: impl FnMut() -> bool) {
+        while !condition() {
+            self.run_for(1);
+        }
+    }
+
+    /// The cost of `work`, without that of an idle cluster in the same time. `milliseconds` is its duration.
+    pub(super) fn count(&mut self, work: impl FnOnce(&mut Self)) -> Counts {
+        let mut took_ms = 0;
+        let mut counts = self.count_all(|cluster| {
+            let began_ms = cluster.world.now_ms;
+            work(cluster);
+            took_ms = cluster.world.now_ms - began_ms;
+            cluster.run_for(SETTLE_MS);
+        });
+        subtract(&mut counts, &self.count_all(|cluster| cluster.run_for(took_ms + SETTLE_MS)));
+        counts.insert("milliseconds", took_ms);
+        counts
+    }
+
+    /// The cost of everything that happens during `work`, after earlier work has ended.
+    pub(super) fn count_all(&mut self, work: impl FnOnce(&mut Self)) -> Counts {
+        self.run_for(SETTLE_MS);
+        let before = self.totals();
+        work(self);
+        let mut counts = self.totals();
+        subtract(&mut counts, &before);
+        counts
+    }
+
+    /// Entries count once, and everything else on each node.
+    fn totals(&self) -> Counts {
+        let nodes = &self.world.nodes;
+        let written: Vec<_> = nodes.iter().map(|node| node.disk.written()).collect();
+        Counts::from([
+            ("entries", nodes[0].groups().iter().map(|(_, applied, _)| applied).sum()),
+            ("flushes", written.iter().map(|written| written.flushes).sum()),
+            ("records", written.iter().map(|written| written.records).sum()),
+            ("bytes", written.iter().map(|written| written.bytes).sum()),
+            ("frames", self.world.net.frames()),
+            ("allocations", self.allocations),
+        ])
+    }
+}
+
+fn subtract(counts: &mut Counts, other: &Counts) {
+    counts.iter_mut().for_each(|(name, count)| *count = count.saturating_sub(other[name]));
+}
