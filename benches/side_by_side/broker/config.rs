@@ -45,6 +45,7 @@ pub fn troupemq(port: u16, http_port: u16) -> String {
         <queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>
     </mqtt>
     <persistence><mode>file</mode></persistence>
+    <event-log><enabled>false</enabled></event-log>
 {ADDONS}</hivemq>
 "
     )
