@@ -21,6 +21,7 @@ use crate::actor::publish::Stored;
 use crate::internal_client::InternalClient;
 use crate::mqtt::Message;
 use crate::replica::OutboxEvent;
+use crate::signal::namespace::{Namespace, chain};
 use crate::signal::{Lifecycle, Signal};
 use crate::telemetry::event_log::Event;
 use crate::telemetry::{EventLog, Metrics};
@@ -111,6 +112,21 @@ impl Renderer for AddonRenderer {
 
     fn count_unheard(&self, topic: &ByteString) {
         record_without_subscribers(&self.metrics, topic, 1, &self.settings);
+    }
+
+    fn count_without_subscribers(&self, signal: &Signal) -> bool {
+        let (namespace, is_enabled, message) = match signal {
+            Signal::Dead(dead) => (Namespace::Dead, self.settings.dead, &dead.message),
+            Signal::Dropped(dropped) => (Namespace::Dropped, self.settings.dropped, &dropped.message),
+            Signal::Expired(expired) => (Namespace::Expired, self.settings.expired, &expired.message),
+            Signal::Lifecycle(_) => return false,
+        };
+        let is_due = is_enabled && !chain(&message.topic).any(|passed| passed == namespace);
+        let Some(topic) = is_due.then(|| namespace.wrap(&message.topic)).flatten() else { return false };
+        record_rendered(&self.metrics, signal);
+        self.write(signal);
+        self.count_unheard(&topic);
+        true
     }
 
     fn count_unheard_lifecycle(&self, events: &mut dyn Iterator<Item = &Lifecycle>) {
@@ -205,6 +221,9 @@ impl Supervisor {
     fn handle_item(&self, item: BusItem) {
         let now_ms = crate::actor::mailbox::clock::wall_ms();
         match item {
+            BusItem::Local(signal) if !self.client.has_subscribers() && self.renderer.count_without_subscribers(&signal) => {
+                self.client.signal_handled(&signal);
+            }
             BusItem::Local(signal) => {
                 let stored = self.renderer.render(&signal, now_ms, true).and_then(|message| self.client.publish(&message));
                 match stored {
@@ -266,8 +285,51 @@ impl InboxHandler for Supervisor {
 mod tests {
     use super::*;
     use crate::addon::fixture::{all_on, facts, message};
-    use crate::mqtt::Origin;
-    use crate::signal::{ConnectionFacts, LifecycleEvent, RenderedOnce};
+    use crate::mqtt::{Origin, QoS};
+    use crate::signal::{ConnectionFacts, Dead, DropReason, Dropped, Expired, LifecycleEvent, Receiver, RenderedOnce};
+
+    /// The metrics after `way`, without those that describe the machine.
+    fn count(settings: AddonSettings, way: &dyn Fn(&AddonRenderer)) -> Vec<String> {
+        let metrics = Arc::new(Metrics::new().unwrap());
+        way(&AddonRenderer::new(settings, Arc::clone(&metrics)));
+        let counters = ["_messages_", "_publish_", "_topics_"];
+        metrics.encode().lines().filter(|line| counters.iter().any(|part| line.contains(part))).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_signal_without_subscribers_is_counted_as_if_its_messages_had_been_published() {
+        let (qos, reason, receiver) = (QoS::AtLeastOnce, DropReason::ClientMessageQueueFull, || Receiver::Client("c".into()));
+        let mut counted = 0;
+        for topic in ["t", "$dead/t", "$dropped/$expired/t", &"t".repeat(65_525), &"t".repeat(65_535)] {
+            let (message, rendered) = (|| Arc::new(message(topic)), RenderedOnce::default);
+            for signal in [
+                Signal::Dead(Dead { message: message(), at_ms: 0 }),
+                Signal::Dropped(Dropped {
+                    message: message(),
+                    qos,
+                    receiver: receiver(),
+                    reason,
+                    at_ms: 0,
+                    rendered: rendered(),
+                }),
+                Signal::Expired(Expired { message: message(), qos, receiver: receiver(), at_ms: 0, rendered: rendered() }),
+            ] {
+                let publish = |renderer: &AddonRenderer| {
+                    let mut next = renderer.render(&signal, 0, true);
+                    while let Some(message) = next {
+                        next = renderer.render(&Signal::Dead(Dead { message, at_ms: 0 }), 0, true);
+                    }
+                };
+                for dead in [true, false] {
+                    let (settings, is_counted) = (|| AddonSettings { dead, ..all_on() }, std::cell::Cell::new(false));
+                    let at_once = count(settings(), &|renderer| is_counted.set(renderer.count_without_subscribers(&signal)));
+                    assert_eq!(at_once, count(settings(), if is_counted.get() { &publish } else { &|_| {} }));
+                    counted += usize::from(is_counted.get());
+                }
+            }
+        }
+        assert_eq!(counted, 15);
+    }
 
     #[test]
     fn lifecycle_events_that_nobody_hears_are_counted_as_if_they_had_been_published() {
@@ -279,16 +341,8 @@ mod tests {
         };
         // Two ordinary ids, one that needs the full check, and two that form no valid topic.
         let events = [client("a"), client("b/+"), client(&"c".repeat(40_000)), client(&"/".repeat(30_000)), client("\0")];
-        let count = |way: &dyn Fn(&AddonRenderer)| {
-            let metrics = Arc::new(Metrics::new().unwrap());
-            way(&AddonRenderer::new(all_on(), Arc::clone(&metrics)));
-            // Leave out the metrics that describe the machine.
-            let counters = ["_messages_", "_publish_", "_topics_"];
-            let text = metrics.encode();
-            text.lines().filter(|line| counters.iter().any(|part| line.contains(part))).map(str::to_owned).collect::<Vec<_>>()
-        };
-        let at_once = count(&|renderer| renderer.count_unheard_lifecycle(&mut events.iter()));
-        let one_by_one = count(&|renderer| {
+        let at_once = count(all_on(), &|renderer| renderer.count_unheard_lifecycle(&mut events.iter()));
+        let one_by_one = count(all_on(), &|renderer| {
             for event in &events {
                 let topic = renderer.pass_over(event);
                 renderer.count_outbox(&OutboxEvent::Lifecycle(event.clone()), 0);

@@ -19,6 +19,12 @@ pub trait Renderer: Send + Sync + 'static {
     /// Counts a message without subscribers whose `$dead` message has none either. Called once in
     /// the cluster.
     fn count_unheard(&self, topic: &ByteString);
+    /// Counts a local signal, and its add-on messages as dead, without building them. Returns false
+    /// if it counted nothing, and the signal must be rendered.
+    #[doc(hidden)]
+    fn count_without_subscribers(&self, _signal: &Signal) -> bool {
+        false
+    }
     /// Like `render`, for an outbox event that is not addressed to one member. The message is
     /// rendered once per node.
     fn render_outbox(&self, event: &OutboxEvent, now_ms: u64) -> Option<Arc<Message>>;
