@@ -421,7 +421,9 @@ impl Storage {
     pub(super) fn memtable_bytes(&self) -> (u64, u64) {
         match &self.backend {
             Backend::File(files) => (files.logs.memtable_bytes(), files.states.memtable_bytes()),
-            Backend::Memory(_) | Backend::Simulated(_) => (0, 0),
+            Backend::Memory(_) => (0, 0),
+            #[cfg(feature = "sim")]
+            Backend::Simulated(_) => (0, 0),
         }
     }
 
