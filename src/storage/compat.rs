@@ -2,7 +2,7 @@
 
 use crate::{Storage, StorageError};
 
-pub use crate::recover::IdentityPolicy as Who;
+pub use crate::offline::recover::IdentityPolicy as Who;
 
 impl Storage {
     #[doc(hidden)]

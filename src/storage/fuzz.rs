@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use super::journal_check::{Proof, proof_within};
-use super::record::{seal, unseal};
+use crate::engine::journal_check::{Proof, proof_within};
+use crate::engine::record::{seal, unseal};
 use troupemq_core::draw::Draw;
 use troupemq_core::replica::{ShardId, State};
 

@@ -58,36 +58,21 @@
 
 use troupemq_telemetry as telemetry;
 
-pub mod access;
-mod ballast;
-pub mod check;
-mod committer;
 mod compat;
 mod directory;
 mod engine;
-pub mod error;
 mod file_log;
 mod file_state;
-mod flushed_mark;
-mod folder;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
-pub mod identity;
-mod idle;
-mod journal_check;
-mod journal_reset;
-pub mod log;
-mod log_index;
-mod log_segments;
-mod long_key;
+mod interface;
 mod memory;
-mod pacing;
-mod record;
-pub mod recover;
-pub mod space;
-pub mod state;
-pub mod stats;
+mod offline;
 pub mod store;
+
+pub use directory::{access, identity};
+pub use interface::{error, log, space, state, stats};
+pub use offline::{check, recover};
 
 pub use error::StorageError;
 pub use identity::Identity;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::Bytes;
 
-use super::log::Flushed;
 use super::*;
+use crate::interface::log::Flushed;
 
 mod damage;
 mod engine_alone;

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::directory::Directory;
-use super::error::{DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE};
-use super::file_log::FileLogs;
-use super::file_state::FileStates;
-use super::flushed_mark::{self, FlushedMark};
-use super::identity::{ClosedAt, IdentityFile, Stored};
-use super::memory::Memory;
-use super::space::{DiskSpace, Volume, free_bytes};
-use super::stats::{Health, StorageStats};
-use super::{Identity, LogStore, StateStore, StorageError, access, ballast, file_log, file_state, journal_reset};
+use crate::directory::identity::{ClosedAt, Identity, IdentityFile, Stored};
+use crate::directory::{Directory, access, ballast};
+use crate::engine::journal_reset;
+use crate::file_log::flushed_mark::{self, FlushedMark};
+use crate::file_log::{self, FileLogs};
+use crate::file_state::{self, FileStates};
+use crate::interface::error::{DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, StorageError};
+use crate::interface::log::LogStore;
+use crate::interface::space::{DiskSpace, Volume, free_bytes};
+use crate::interface::state::StateStore;
+use crate::interface::stats::{Health, StorageStats};
+use crate::memory::Memory;
 use crate::telemetry::Histogram;
 
 /// `persistence/mode`.

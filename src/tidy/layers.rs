@@ -1,4 +1,4 @@
-//! Checks the layer order inside the two largest crates: a module imports only from lower layers.
+//! Checks the layer order inside crates: a module imports only from lower layers.
 
 use super::source::{self, Source};
 
@@ -37,6 +37,13 @@ fn imports_are_found_in_paths_and_in_lists() {
     let code = "use crate::{a::{X, Y}, b}; use super::super::c::Z; use super::own; fn f() { crate::d::g() }";
     assert_eq!(imported(code, "crate::"), ["a", "b", "d"]);
     assert_eq!(imported(code, "super::super::"), ["c"]);
+}
+
+#[test]
+fn storage_folders_import_only_from_lower_layers() {
+    let layers = ["interface", "memory", "engine", "file_log", "file_state", "directory", "store", "offline", "compat lib"];
+    // Public modules re-export their old names from `compat`.
+    check("storage", "crate::", &layers, &["compat", "telemetry"]);
 }
 
 fn check(folder: &str, prefix: &str, layers: &[&str], below: &[&str]) {

@@ -3,7 +3,7 @@
 use fjall::Readable;
 
 use super::{FileStates, RESERVED, long_key, place, unseal};
-use crate::StorageError;
+use crate::interface::error::StorageError;
 
 impl FileStates {
     /// Reads all records of a group, reports each damaged one, and returns the number of readable

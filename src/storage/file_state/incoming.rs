@@ -8,11 +8,10 @@ use std::sync::Arc;
 use fjall::PersistMode;
 
 use super::{APPLIED_KEY, Engine, Generation, Shared, check_record, keyspace_name, place, put};
-use crate::StorageError;
-use crate::committer::closed;
 use crate::engine;
-use crate::space::fits;
-use crate::state::{Incoming, Reads};
+use crate::interface::error::{StorageError, closed};
+use crate::interface::space::fits;
+use crate::interface::state::{Incoming, Reads};
 
 /// Free space that a snapshot leaves for the other groups.
 const SPARE_BYTES: u64 = 2 * 1024 * 1024;

@@ -6,8 +6,9 @@
 //! read the result.
 
 use super::FileStates;
-use crate::space::fits;
-use crate::{StateStore, StorageError};
+use crate::interface::error::StorageError;
+use crate::interface::space::fits;
+use crate::interface::state::StateStore;
 
 /// A larger shard would delay the start. It works as before, and is migrated at a later start or
 /// when it receives a snapshot.

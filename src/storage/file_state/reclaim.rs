@@ -10,10 +10,9 @@ use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
 use super::{Engine, FileStates, Generation, Shared};
-use crate::committer::closed;
-use crate::engine::{self, BLOB_BYTES_MIN};
-use crate::space::Usage;
-use crate::{StorageError, journal_reset};
+use crate::engine::{self, BLOB_BYTES_MIN, journal_reset};
+use crate::interface::error::{StorageError, closed};
+use crate::interface::space::Usage;
 
 const MIB: u64 = 1024 * 1024;
 /// An idle compaction needs at least this many deleted records, or `DELETED_BYTES_MIN` of them.

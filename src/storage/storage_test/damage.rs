@@ -1,6 +1,8 @@
 //! Tests that damage on disk is detected and located.
 
 use super::*;
+use crate::engine::record;
+use crate::file_log::{committer, flushed_mark};
 
 /// Group 1 has 60 entries and a vote, group 2's state 60 records; in the journals.
 fn filled(dir: &Path) {

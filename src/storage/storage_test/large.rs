@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::reclaim::noise;
 use super::*;
+use crate::engine::{journal_check, journal_reset, record};
 
 const MIB: u64 = 1024 * 1024;
 

@@ -1,6 +1,7 @@
 //! Tests of a member whose log lost flushed entries in a crash.
 
 use super::*;
+use crate::file_log::log_segments;
 
 fn open_member(path: &Path) -> Result<Storage, StorageError> {
     Storage::open_clustered(path, Mode::File, NODE, SHARDS, 1000)

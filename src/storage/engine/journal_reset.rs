@@ -14,15 +14,17 @@ use std::time::{Duration, Instant};
 use fjall::Database;
 use parking_lot::RwLock;
 
+use super::folder;
 use super::journal_check::{Proof, journals};
-use super::stats::{BLOCK_BYTES, Health};
-use super::{StorageError, engine, folder};
+use crate::engine;
+use crate::interface::error::StorageError;
+use crate::interface::stats::{BLOCK_BYTES, Health};
 
 /// How long other threads are blocked while the current users finish.
 const USERS_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The engine handles of one database.
-pub(super) trait Handles: Clone {
+pub(crate) trait Handles: Clone {
     fn db(&self) -> &Database;
     /// Shared by all clones. A keyspace handle must not outlive the clone that it came from.
     fn users(&self) -> &Arc<()>;
@@ -33,14 +35,14 @@ pub(super) trait Handles: Clone {
 }
 
 /// The disk space that the journals in `dir` take.
-pub(super) fn journal_bytes(dir: &Path) -> u64 {
+pub(crate) fn journal_bytes(dir: &Path) -> u64 {
     let journals = journals(dir).unwrap_or_default();
     journals.iter().filter_map(|(_, path)| fs::metadata(path).ok()).map(|file| file.blocks() * BLOCK_BYTES).sum()
 }
 
 /// Resets the journals of the database in `slot`. Returns false and keeps them if the database is
 /// busy or its memtables do not fit on the disk. A failure to reopen it poisons the storage.
-pub(super) fn reset<H: Handles>(
+pub(crate) fn reset<H: Handles>(
     slot: &RwLock<Option<H>>,
     dir: &Path,
     health: &Health,
@@ -75,7 +77,7 @@ pub(super) fn reset<H: Handles>(
 /// Resets the journals of a database before it is opened, if they take more space than is free. The
 /// engine resumes its compactions at once, and they would fail on a full volume. This is best effort,
 /// because opening the database reports any fault.
-pub(super) fn reset_if_full(dir: &Path, proof: Proof, closed: bool, free_bytes: u64) {
+pub(crate) fn reset_if_full(dir: &Path, proof: Proof, closed: bool, free_bytes: u64) {
     if journal_bytes(dir) <= free_bytes {
         return;
     }

@@ -7,7 +7,8 @@ use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use super::{ballast, directory, file_log, flushed_mark, identity, recover};
+use super::{ASIDE_PREFIX, LOCK_FILE, ballast, identity};
+use crate::file_log::{self, flushed_mark};
 
 const OTHERS: u32 = 0o007;
 const STICKY: u32 = 0o1000;
@@ -24,7 +25,7 @@ pub fn restrict_new_files() {
 
 /// Restricts the node's files in `data`, and `data` itself unless it also holds other files.
 /// Failures are logged and not returned, because some file systems have no modes.
-pub(super) fn restrict(data: &Path) {
+pub(crate) fn restrict(data: &Path) {
     let mut is_shared = false;
     for entry in fs::read_dir(data).into_iter().flatten().flatten() {
         let name = entry.file_name();
@@ -48,7 +49,7 @@ pub(super) fn restrict(data: &Path) {
 
 fn is_storage(name: &str) -> bool {
     let names = [file_log::DIRECTORY, "state", identity::FILE_NAME, flushed_mark::FILE_NAME, ballast::FILE_NAME];
-    names.contains(&name) || name == directory::LOCK_FILE || name.starts_with(recover::ASIDE_PREFIX)
+    names.contains(&name) || name == LOCK_FILE || name.starts_with(ASIDE_PREFIX)
 }
 
 /// Returns whether `path` is closed to others, which also protects everything below it.

@@ -14,7 +14,7 @@ const PAUSE_POLLS: u32 = 20;
 
 /// Tracks the buffer size of one database across periodic polls.
 #[derive(Debug, Default)]
-pub(super) struct IdleDetector {
+pub(crate) struct IdleDetector {
     /// The size at the last poll.
     buffered_bytes: u64,
     pause: u32,
@@ -22,7 +22,7 @@ pub(super) struct IdleDetector {
 
 impl IdleDetector {
     /// Takes the current size of the memtables, and returns whether to flush them now.
-    pub(super) fn poll(&mut self, buffered_bytes: u64) -> bool {
+    pub(crate) fn poll(&mut self, buffered_bytes: u64) -> bool {
         let before = std::mem::replace(&mut self.buffered_bytes, buffered_bytes);
         // A decrease means that a memtable just filled up, so the database is not idle.
         let is_idle = buffered_bytes.checked_sub(before).is_some_and(|grown| grown < GROWTH_BYTES_MAX);

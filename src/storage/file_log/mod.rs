@@ -1,5 +1,10 @@
 //! The Raft logs of all groups, in one keyspace of the database `raft/`.
 
+pub(crate) mod committer;
+pub(crate) mod flushed_mark;
+pub(crate) mod log_segments;
+mod pacing;
+
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
@@ -10,19 +15,18 @@ use bytes::Bytes;
 use fjall::{Guard, Keyspace, PersistMode};
 use parking_lot::{Mutex, RwLock};
 
-use super::StorageError;
-use super::committer::{self, BATCH_NUMBER_KEY, Change, Group, LogEngine, Shared, Urgency, entry_key, purged_key, vote_key};
-use super::engine::{self, Sizes};
-use super::flushed_mark::FlushedMark;
-use super::idle::IdleDetector;
-use super::journal_check::Proof;
-use super::journal_reset;
-use super::log::{Flushed, LogStore};
-use super::log_index::LogIndex;
-use super::log_segments::{self, Location, Segments};
-use super::record::{VALUE_LEN_MAX, seal, unseal, unseal_reference};
-use super::space::Usage;
-use super::stats::{self, Health};
+use crate::engine::idle::IdleDetector;
+use crate::engine::journal_check::Proof;
+use crate::engine::record::{VALUE_LEN_MAX, seal, unseal, unseal_reference};
+use crate::engine::{self, Sizes, journal_reset};
+use crate::interface::error::{StorageError, closed};
+use crate::interface::log::{Flushed, LogStore};
+use crate::interface::space::Usage;
+use crate::interface::stats::{self, Health};
+use crate::memory::log_index::LogIndex;
+use committer::{BATCH_NUMBER_KEY, Change, Group, LogEngine, Shared, Urgency, entry_key, purged_key, vote_key};
+use flushed_mark::FlushedMark;
+use log_segments::{Location, Segments};
 
 /// The database's folder in the data directory.
 pub(super) const DIRECTORY: &str = "raft";
@@ -323,7 +327,7 @@ impl FileLog {
             let Some(change) = change(&mut index, done) else { return Ok(()) };
             self.shared.submit(&self.group, change, Urgency::Now)?;
         }
-        wait.recv().unwrap_or_else(|_| Err(committer::closed()))
+        wait.recv().unwrap_or_else(|_| Err(closed()))
     }
 }
 

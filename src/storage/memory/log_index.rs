@@ -8,10 +8,10 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 
-use super::StorageError;
+use crate::interface::error::StorageError;
 
 #[derive(Debug, Default)]
-pub(super) struct LogIndex {
+pub(crate) struct LogIndex {
     /// Index of the first entry. The log is empty unless this is less than `next`.
     first: u64,
     /// Index of the next append; `None` while nothing was ever appended or purged.
@@ -23,31 +23,31 @@ pub(super) struct LogIndex {
     written: u64,
     /// Incremented by each truncation, to distinguish entries with the same index.
     epoch: u64,
-    pub(super) purged: Option<Bytes>,
-    pub(super) vote: Option<Bytes>,
+    pub(crate) purged: Option<Bytes>,
+    pub(crate) vote: Option<Bytes>,
 }
 
 impl LogIndex {
     /// A log loaded from disk that holds the entries in `range`.
-    pub(super) fn found(range: Range<u64>, purged: Option<Bytes>, vote: Option<Bytes>) -> Self {
+    pub(crate) fn found(range: Range<u64>, purged: Option<Bytes>, vote: Option<Bytes>) -> Self {
         Self { first: range.start, next: Some(range.end), written: range.end, purged, vote, ..Self::default() }
     }
 
     /// An empty log that was never purged.
-    pub(super) fn fresh(vote: Option<Bytes>) -> Self {
+    pub(crate) fn fresh(vote: Option<Bytes>) -> Self {
         Self { vote, ..Self::default() }
     }
 
-    pub(super) fn bounds(&self) -> Range<u64> {
+    pub(crate) fn bounds(&self) -> Range<u64> {
         self.first..self.next.unwrap_or(self.first)
     }
 
-    pub(super) fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// Returns the bytes appended.
-    pub(super) fn append(&mut self, entries: &[(u64, Bytes)]) -> Result<usize, StorageError> {
+    pub(crate) fn append(&mut self, entries: &[(u64, Bytes)]) -> Result<usize, StorageError> {
         let Some((first, _)) = entries.first() else { return Ok(0) };
         let next = self.next.unwrap_or(*first);
         for ((index, _), expected) in entries.iter().zip(next..) {
@@ -66,7 +66,7 @@ impl LogIndex {
     }
 
     /// Removes entries from `from` on; returns their indexes.
-    pub(super) fn truncate_from(&mut self, from: u64) -> Range<u64> {
+    pub(crate) fn truncate_from(&mut self, from: u64) -> Range<u64> {
         let bounds = self.bounds();
         let removed = from.clamp(bounds.start, bounds.end)..bounds.end;
         if removed.is_empty() {
@@ -83,7 +83,7 @@ impl LogIndex {
 
     /// Removes entries up to `through` and returns their indexes, or `None` if they are already
     /// purged.
-    pub(super) fn purge_through(&mut self, through: u64, marker: Bytes) -> Option<Range<u64>> {
+    pub(crate) fn purge_through(&mut self, through: u64, marker: Bytes) -> Option<Range<u64>> {
         let bounds = self.bounds();
         let end = through.checked_add(1)?;
         if self.purged.is_some() && end <= bounds.start {
@@ -101,7 +101,7 @@ impl LogIndex {
 
     /// Marks the entries below `end` as written, if `epoch` is current. Then evicts the oldest
     /// written entries until the tail fits `tail_bytes_max`.
-    pub(super) fn written(&mut self, epoch: u64, end: u64, tail_bytes_max: usize) {
+    pub(crate) fn written(&mut self, epoch: u64, end: u64, tail_bytes_max: usize) {
         assert!(epoch <= self.epoch, "a write never comes from a later epoch");
         if epoch == self.epoch {
             assert!(end <= self.bounds().end, "only entries that were appended are written");
@@ -114,7 +114,7 @@ impl LogIndex {
     }
 
     /// Returns the part of `range` that is only on disk, and the entries of the rest.
-    pub(super) fn read(&self, range: &RangeInclusive<u64>) -> (Range<u64>, Vec<(u64, Bytes)>) {
+    pub(crate) fn read(&self, range: &RangeInclusive<u64>) -> (Range<u64>, Vec<(u64, Bytes)>) {
         let bounds = self.bounds();
         let from = bounds.start.max(*range.start());
         let to = bounds.end.min(range.end().saturating_add(1)).max(from);

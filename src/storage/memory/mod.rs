@@ -1,6 +1,8 @@
 //! The `in-memory` mode, which implements the storage interfaces with maps. Nothing survives the
 //! process, so every write counts as durable at once.
 
+pub(crate) mod log_index;
+
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -8,11 +10,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::StorageError;
-use super::log::{Flushed, LogStore};
-use super::log_index::LogIndex;
-use super::state::{Changes, Incoming, Reads, StateStore};
-use super::stats::Health;
+use crate::interface::error::StorageError;
+use crate::interface::log::{Flushed, LogStore};
+use crate::interface::state::{Changes, Incoming, Reads, StateStore};
+use crate::interface::stats::Health;
+use log_index::LogIndex;
 
 /// Logs and states of all groups.
 pub(super) struct Memory {

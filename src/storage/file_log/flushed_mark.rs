@@ -14,16 +14,17 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::{StorageError, folder};
+use crate::engine::folder;
+use crate::interface::error::StorageError;
 
-pub(super) const FILE_NAME: &str = "flushed";
+pub(crate) const FILE_NAME: &str = "flushed";
 const MAGIC: &str = "troupemq-flushed 1";
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The open file. It holds one fixed-length line that is smaller than a sector, so a power loss
 /// leaves either the old or the new line.
 #[derive(Debug)]
-pub(super) struct FlushedMark {
+pub(crate) struct FlushedMark {
     path: PathBuf,
     file: File,
     /// The number in the file.
@@ -35,7 +36,7 @@ pub(super) struct FlushedMark {
 
 impl FlushedMark {
     /// The stored number; `None` if there is no such file.
-    pub(super) fn read(dir: &Path) -> Result<Option<u64>, StorageError> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<u64>, StorageError> {
         let path = dir.join(FILE_NAME);
         match std::fs::read(&path) {
             Ok(bytes) => {
@@ -47,7 +48,7 @@ impl FlushedMark {
     }
 
     /// Opens or creates the file and durably writes `number`.
-    pub(super) fn create(dir: &Path, number: u64) -> Result<Self, StorageError> {
+    pub(crate) fn create(dir: &Path, number: u64) -> Result<Self, StorageError> {
         let path = dir.join(FILE_NAME);
         let create = || {
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path)?;
@@ -62,7 +63,7 @@ impl FlushedMark {
 
     /// Records that batch `number` is flushed. The write reaches the kernel at once, and the disk
     /// within a second: through a later call, or through `sync` when `sync_due_in` says so.
-    pub(super) fn advance(&mut self, number: u64) -> Result<(), StorageError> {
+    pub(crate) fn advance(&mut self, number: u64) -> Result<(), StorageError> {
         assert_eq!(number, self.number + 1, "log batches are numbered without gaps");
         self.number = number;
         self.file.write_all_at(line(number).as_bytes(), 0).map_err(|error| StorageError::io(&self.path, error))?;
@@ -71,11 +72,11 @@ impl FlushedMark {
     }
 
     /// The time until `sync` is due, or `None` if the file is synced.
-    pub(super) fn sync_due_in(&self) -> Option<Duration> {
+    pub(crate) fn sync_due_in(&self) -> Option<Duration> {
         self.unsynced.then(|| SYNC_INTERVAL.saturating_sub(self.synced.elapsed()))
     }
 
-    pub(super) fn sync(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn sync(&mut self) -> Result<(), StorageError> {
         self.file.sync_data().map_err(|error| StorageError::io(&self.path, error))?;
         (self.synced, self.unsynced) = (Instant::now(), false);
         Ok(())

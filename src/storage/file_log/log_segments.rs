@@ -17,18 +17,19 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::record::{seal, unseal};
-use super::{StorageError, folder};
+use crate::engine::folder;
+use crate::engine::record::{seal, unseal};
+use crate::interface::error::StorageError;
 
-pub(super) const DIRECTORY: &str = "segments";
+pub(crate) const DIRECTORY: &str = "segments";
 /// Smaller entries stay in the engine, because a segment costs a second flush.
-pub(super) const ENTRY_BYTES_MIN: usize = 96 * 1024;
+pub(crate) const ENTRY_BYTES_MIN: usize = 96 * 1024;
 /// A segment is closed once it has this size.
 const SEGMENT_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The position and checksum of an entry. It is stored as four u64 BE.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Location {
+pub(crate) struct Location {
     segment: u64,
     offset: u64,
     len: u64,
@@ -36,18 +37,18 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         [self.segment, self.offset, self.len, self.checksum].map(u64::to_be_bytes).concat()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (&[segment, offset, len, checksum], []) = bytes.as_chunks::<8>() else { return None };
         let [segment, offset, len, checksum] = [segment, offset, len, checksum].map(u64::from_be_bytes);
         Some(Self { segment, offset, len, checksum })
     }
 
     /// Reads the entry from the database at `dir`. `place` names it in errors.
-    pub(super) fn read(self, dir: &Path, group: u16, place: &str) -> Result<Bytes, StorageError> {
+    pub(crate) fn read(self, dir: &Path, group: u16, place: &str) -> Result<Bytes, StorageError> {
         let path = segment_path(&dir.join(DIRECTORY), group, self.segment);
         let damaged = |what: &str| StorageError::damaged(&path, format!("byte {} ({place})", self.offset), what);
         let mut entry = vec![0; usize::try_from(self.len).map_err(|_| damaged("the entry is too long"))?];
@@ -64,7 +65,7 @@ impl Location {
 
 /// The segments of all groups. Only the committer uses this.
 #[derive(Debug)]
-pub(super) struct Segments {
+pub(crate) struct Segments {
     folder: PathBuf,
     /// By group and number.
     all: BTreeMap<(u16, u64), Segment>,
@@ -91,7 +92,7 @@ struct OpenSegment {
 impl Segments {
     /// Lists the segments of the database at `dir`, and deletes those of empty logs. `last_index`
     /// returns the index of a group's last entry.
-    pub(super) fn load(dir: &Path, last_index: impl Fn(u16) -> Option<u64>) -> io::Result<Self> {
+    pub(crate) fn load(dir: &Path, last_index: impl Fn(u16) -> Option<u64>) -> io::Result<Self> {
         let folder = dir.join(DIRECTORY);
         let mut segments = Self { folder, all: BTreeMap::new(), open: BTreeMap::new(), next_number: 0, has_new_files: false };
         let files = match fs::read_dir(&segments.folder) {
@@ -110,12 +111,12 @@ impl Segments {
         Ok(segments)
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.all.values().map(|segment| segment.len).sum()
     }
 
     /// Writes an entry. It is durable after `flush`.
-    pub(super) fn append(&mut self, group: u16, index: u64, entry: &[u8]) -> io::Result<Location> {
+    pub(crate) fn append(&mut self, group: u16, index: u64, entry: &[u8]) -> io::Result<Location> {
         let mut open = match self.open.remove(&group) {
             Some(open) => open,
             None => self.create(group)?,
@@ -145,7 +146,7 @@ impl Segments {
         Ok(OpenSegment { number, file: File::create_new(segment_path(&self.folder, group, number))?, is_flushed: true })
     }
 
-    pub(super) fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         for open in self.open.values_mut().filter(|open| !open.is_flushed) {
             open.file.sync_data()?;
             open.is_flushed = true;
@@ -157,19 +158,19 @@ impl Segments {
     }
 
     /// Whether all entries and the names of their files are durable.
-    pub(super) fn is_flushed(&self) -> bool {
+    pub(crate) fn is_flushed(&self) -> bool {
         !self.has_new_files && self.open.values().all(|open| open.is_flushed)
     }
 
     /// Records that the group's entries from `from` on are removed.
-    pub(super) fn truncate(&mut self, group: u16, from: u64) {
+    pub(crate) fn truncate(&mut self, group: u16, from: u64) {
         for (_, segment) in self.all.range_mut((group, 0)..=(group, u64::MAX)) {
             segment.last_index = segment.last_index.min(from.saturating_sub(1));
         }
     }
 
     /// Deletes the segments with no entry after `through`. The purge `mark` must be durable.
-    pub(super) fn purge(&mut self, group: u16, through: u64, mark: &[u8]) {
+    pub(crate) fn purge(&mut self, group: u16, through: u64, mark: &[u8]) {
         assert!(self.is_flushed(), "segments are deleted only between flushed batches");
         let of_group = self.all.range((group, 0)..=(group, u64::MAX));
         let purged: Vec<u64> = of_group.filter(|(_, segment)| segment.last_index <= through).map(|(key, _)| key.1).collect();
@@ -193,7 +194,7 @@ impl Segments {
 
 /// The copy of a group's purge mark, if it is intact. If the log loses its tail and the mark with
 /// it, the copy keeps entries from reappearing without their segments.
-pub(super) fn purge_mark(dir: &Path, group: u16) -> Option<Bytes> {
+pub(crate) fn purge_mark(dir: &Path, group: u16) -> Option<Bytes> {
     let stored = fs::read(mark_path(&dir.join(DIRECTORY), group)).ok()?;
     unseal(&group.to_be_bytes(), &stored).ok().map(Bytes::copy_from_slice)
 }

@@ -28,7 +28,7 @@ pub struct Volume {
 
 impl Volume {
     /// `None` if the file system does not report its size.
-    pub(super) fn of(path: &Path) -> Option<Self> {
+    pub(crate) fn of(path: &Path) -> Option<Self> {
         let found = rustix::fs::statvfs(path).ok().filter(|found| found.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Some(Self { total_bytes: bytes(found.f_blocks), free_bytes: bytes(found.f_bavail) })
@@ -36,26 +36,26 @@ impl Volume {
 }
 
 /// The free bytes at `path`, or the maximum if they are unknown.
-pub(super) fn free_bytes(path: &Path) -> u64 {
+pub(crate) fn free_bytes(path: &Path) -> u64 {
     Volume::of(path).map_or(u64::MAX, |volume| volume.free_bytes)
 }
 
 /// Whether maintenance may write this many bytes at `path`.
-pub(super) fn fits(path: &Path, bytes: u64) -> bool {
+pub(crate) fn fits(path: &Path, bytes: u64) -> bool {
     bytes < usable_bytes(path)
 }
 
 /// The bytes that maintenance may write at `path`.
-pub(super) fn usable_bytes(path: &Path) -> u64 {
+pub(crate) fn usable_bytes(path: &Path) -> u64 {
     free_bytes(path).saturating_sub(MARGIN_BYTES)
 }
 
 /// The sizes of one keyspace.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Usage {
-    pub(super) memtable_bytes: u64,
-    pub(super) table_bytes: u64,
-    pub(super) blob_bytes: u64,
+pub(crate) struct Usage {
+    pub(crate) memtable_bytes: u64,
+    pub(crate) table_bytes: u64,
+    pub(crate) blob_bytes: u64,
 }
 
 /// A sample of the data directory's volume.
@@ -74,7 +74,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(super) fn new(volume: Volume, reserve_bytes: Option<u64>, log: Usage, states: &[Usage]) -> Self {
+    pub(crate) fn new(volume: Volume, reserve_bytes: Option<u64>, log: Usage, states: &[Usage]) -> Self {
         let default = (volume.total_bytes / 8).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
         let reserve_bytes = reserve_bytes.unwrap_or(default);
         let all = || states.iter().chain([&log]);

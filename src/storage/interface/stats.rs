@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::StorageError;
+use super::error::StorageError;
 use crate::telemetry::histogram::{Histogram, SECONDS};
 
 /// A snapshot of the storage's counters.
@@ -28,7 +28,7 @@ pub struct StorageStats {
 
 /// The disk usage of a folder in bytes. It does not ask the engine, which may be blocked in a
 /// hanging flush.
-pub(super) fn disk_bytes(folder: &Path) -> u64 {
+pub(crate) fn disk_bytes(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     // A file that was deleted meanwhile counts as 0.
     let bytes = entries.map(|entry| match entry.metadata() {
@@ -40,11 +40,11 @@ pub(super) fn disk_bytes(folder: &Path) -> u64 {
 }
 
 /// The unit of `MetadataExt::blocks`.
-pub(super) const BLOCK_BYTES: u64 = 512;
+pub(crate) const BLOCK_BYTES: u64 = 512;
 
 /// Shared by the log, the state and their handles.
 #[derive(Debug)]
-pub(super) struct Health {
+pub(crate) struct Health {
     flush_seconds: Mutex<Histogram>,
     flushes: AtomicU64,
     flush_us_total: AtomicU64,
@@ -67,7 +67,7 @@ impl Default for Health {
 }
 
 impl Health {
-    pub(super) fn flushed(&self, took: Duration) {
+    pub(crate) fn flushed(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.flush_seconds.lock().observe(took.as_secs_f64());
         self.flushes.fetch_add(1, Ordering::Relaxed);
@@ -75,34 +75,34 @@ impl Health {
         self.last_flush_us.store(us, Ordering::Relaxed);
     }
 
-    pub(super) fn appended(&self, bytes: u64) {
+    pub(crate) fn appended(&self, bytes: u64) {
         self.log_bytes_appended.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Refuses all further operations, and keeps the first reason. A failed fsync may have
     /// discarded dirty pages, so a retry could report success for lost data.
-    pub(super) fn poison(&self, reason: &StorageError) {
+    pub(crate) fn poison(&self, reason: &StorageError) {
         if self.poison.set(reason.to_string()).is_ok() {
             tracing::error!(%reason, "storage stopped: cannot read or write the data directory");
         }
     }
 
     /// Why the storage was poisoned.
-    pub(super) fn failure(&self) -> Option<&str> {
+    pub(crate) fn failure(&self) -> Option<&str> {
         self.poison.get().map(String::as_str)
     }
 
-    pub(super) fn check(&self) -> Result<(), StorageError> {
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.poison.get().map_or(Ok(()), |reason| Err(StorageError::Poisoned(reason.clone())))
     }
 
     /// Flush durations.
-    pub(super) fn flush_seconds(&self) -> Histogram {
+    pub(crate) fn flush_seconds(&self) -> Histogram {
         self.flush_seconds.lock().clone()
     }
 
     #[expect(clippy::cast_precision_loss, reason = "a metric; 2^53 us are 285 years")]
-    pub(super) fn stats(&self) -> StorageStats {
+    pub(crate) fn stats(&self) -> StorageStats {
         StorageStats {
             flushes: self.flushes.load(Ordering::Relaxed),
             flush_seconds_total: self.flush_us_total.load(Ordering::Relaxed) as f64 / 1e6,

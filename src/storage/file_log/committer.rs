@@ -20,15 +20,15 @@ use fjall::{Database, Keyspace, PersistMode};
 use parking_lot::{Condvar, Mutex, RwLock};
 use smallvec::SmallVec;
 
-use super::StorageError;
 use super::flushed_mark::FlushedMark;
-use super::journal_reset::Handles;
-use super::log::{Flushed, SOON};
-use super::log_index::LogIndex;
 use super::log_segments::{self, Segments};
 use super::pacing::Pacing;
-use super::record::{seal, seal_reference};
-use super::stats::Health;
+use crate::engine::journal_reset::Handles;
+use crate::engine::record::{seal, seal_reference};
+use crate::interface::error::{StorageError, closed};
+use crate::interface::log::{Flushed, SOON};
+use crate::interface::stats::Health;
+use crate::memory::log_index::LogIndex;
 
 /// Memory for recent entries that are already written: the total, shared evenly by the groups, and
 /// the limit per group. It can be small, because `cluster::raft` caches the entries being
@@ -40,31 +40,31 @@ const BATCH_KEYS_MAX: usize = 16_384;
 
 /// An entry's key is `group u16 BE | index u64 BE`. Votes and purge marks use
 /// `0xFFFF | kind u8 | group u16 BE`. Group ids are below 0xFFFF.
-pub(super) type Key = SmallVec<[u8; 10]>;
+pub(crate) type Key = SmallVec<[u8; 10]>;
 
-pub(super) fn entry_key(group: u16, index: u64) -> Key {
+pub(crate) fn entry_key(group: u16, index: u64) -> Key {
     group.to_be_bytes().into_iter().chain(index.to_be_bytes()).collect()
 }
 
-pub(super) fn vote_key(group: u16) -> Key {
+pub(crate) fn vote_key(group: u16) -> Key {
     [0xFF, 0xFF, b'v'].into_iter().chain(group.to_be_bytes()).collect()
 }
 
-pub(super) fn purged_key(group: u16) -> Key {
+pub(crate) fn purged_key(group: u16) -> Key {
     [0xFF, 0xFF, b'p'].into_iter().chain(group.to_be_bytes()).collect()
 }
 
 /// Holds the number of the last batch. Every batch increments it.
-pub(super) const BATCH_NUMBER_KEY: &[u8] = &[0xFF, 0xFF, b'n'];
+pub(crate) const BATCH_NUMBER_KEY: &[u8] = &[0xFF, 0xFF, b'n'];
 
 /// One group, shared by its handles and the committer.
 #[derive(Debug)]
-pub(super) struct Group {
-    pub(super) id: u16,
-    pub(super) index: RwLock<LogIndex>,
+pub(crate) struct Group {
+    pub(crate) id: u16,
+    pub(crate) index: RwLock<LogIndex>,
 }
 
-pub(super) enum Change {
+pub(crate) enum Change {
     Append {
         entries: Vec<(u64, Bytes)>,
         epoch: u64,
@@ -91,19 +91,19 @@ pub(super) enum Change {
     },
 }
 
-pub(super) type Done = SyncSender<Result<(), StorageError>>;
+pub(crate) type Done = SyncSender<Result<(), StorageError>>;
 
 /// A channel on which a caller waits for its change.
-pub(super) fn done() -> (Done, Receiver<Result<(), StorageError>>) {
+pub(crate) fn done() -> (Done, Receiver<Result<(), StorageError>>) {
     sync_channel(1)
 }
 
 #[derive(Clone)]
-pub(super) struct LogEngine {
-    pub(super) db: Database,
-    pub(super) keyspace: Keyspace,
+pub(crate) struct LogEngine {
+    pub(crate) db: Database,
+    pub(crate) keyspace: Keyspace,
     /// Declared last, so that it is dropped after the handles.
-    pub(super) users: Arc<()>,
+    pub(crate) users: Arc<()>,
 }
 
 impl Handles for LogEngine {
@@ -118,7 +118,7 @@ impl Handles for LogEngine {
 
 /// When a change must be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Urgency {
+pub(crate) enum Urgency {
     Now,
     /// With the next urgent change, or after `SOON` at the latest.
     Soon,
@@ -151,15 +151,15 @@ struct Taken {
 }
 
 /// Shared by the committer and all handles.
-pub(super) struct Shared {
-    pub(super) dir: PathBuf,
-    pub(super) health: Arc<Health>,
+pub(crate) struct Shared {
+    pub(crate) dir: PathBuf,
+    pub(crate) health: Arc<Health>,
     /// `None` after closing, so that handles that outlive the storage do not keep the database
     /// open.
-    pub(super) engine: RwLock<Option<LogEngine>>,
+    pub(crate) engine: RwLock<Option<LogEngine>>,
     /// Whether large entries may be written to segments, which older releases cannot read.
-    pub(super) uses_segments: AtomicBool,
-    pub(super) segment_bytes: AtomicU64,
+    pub(crate) uses_segments: AtomicBool,
+    pub(crate) segment_bytes: AtomicU64,
     tail_bytes_max: usize,
     pending: Mutex<Pending>,
     wake: Condvar,
@@ -167,11 +167,11 @@ pub(super) struct Shared {
     soon: AtomicU64,
     soon_flushed: AtomicU64,
     #[cfg(test)]
-    pub(super) fail_next_write: AtomicBool,
+    pub(crate) fail_next_write: AtomicBool,
 }
 
 impl Shared {
-    pub(super) fn new(dir: PathBuf, groups: usize, health: Arc<Health>, engine: LogEngine) -> Self {
+    pub(crate) fn new(dir: PathBuf, groups: usize, health: Arc<Health>, engine: LogEngine) -> Self {
         Self {
             dir,
             health,
@@ -190,7 +190,7 @@ impl Shared {
 
     /// Call this with the group's lock held, so that changes are listed in the order in which they
     /// changed the index.
-    pub(super) fn submit(&self, group: &Arc<Group>, change: Change, urgency: Urgency) -> Result<(), StorageError> {
+    pub(crate) fn submit(&self, group: &Arc<Group>, change: Change, urgency: Urgency) -> Result<(), StorageError> {
         let mut pending = self.pending.lock();
         if pending.stopped {
             return Err(closed());
@@ -217,12 +217,12 @@ impl Shared {
     }
 
     /// Whether all non-urgent changes are flushed.
-    pub(super) fn is_all_written(&self) -> bool {
+    pub(crate) fn is_all_written(&self) -> bool {
         self.soon_flushed.load(Ordering::Acquire) == self.soon.load(Ordering::Acquire)
     }
 
     /// Writes all submitted changes and waits for the flush.
-    pub(super) fn write_now(&self, group: &Arc<Group>) -> Result<(), StorageError> {
+    pub(crate) fn write_now(&self, group: &Arc<Group>) -> Result<(), StorageError> {
         let ((done, wait), submitted) = (done(), self.soon.load(Ordering::Acquire));
         self.submit(group, Change::Number { done }, Urgency::Now)?;
         wait.recv().unwrap_or_else(|_| Err(closed()))?;
@@ -231,12 +231,12 @@ impl Shared {
         Ok(())
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.pending.lock().stopped = true;
         self.wake.notify_one();
     }
 
-    pub(super) fn engine(&self) -> Result<LogEngine, StorageError> {
+    pub(crate) fn engine(&self) -> Result<LogEngine, StorageError> {
         self.health.check()?;
         self.engine.read().clone().ok_or_else(closed)
     }
@@ -273,13 +273,9 @@ impl Shared {
     }
 }
 
-pub(super) fn closed() -> StorageError {
-    StorageError::Poisoned("it was closed".into())
-}
-
 /// The committer thread. Once it is stopped and nothing is pending, it closes the database and
 /// returns the number of the last batch.
-pub(super) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark, mut segments: Segments) -> u64 {
+pub(crate) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark, mut segments: Segments) -> u64 {
     let _close = CloseOnExit(shared);
     let mut pacing = Pacing::default();
     let mut began = Instant::now();

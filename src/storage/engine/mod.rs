@@ -1,6 +1,12 @@
 //! Opens and maintains the fjall databases: memory sizes, checks before opening, and conversion of
 //! the engine's panics into errors.
 
+pub(crate) mod folder;
+pub(crate) mod idle;
+pub(crate) mod journal_check;
+pub(crate) mod journal_reset;
+pub(crate) mod record;
+
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -9,10 +15,10 @@ use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, AnyTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode};
 
-use super::folder::BlobFolders;
-use super::journal_check::{self, Proof};
-use super::space::{Usage, fits, usable_bytes};
-use super::{StorageError, folder};
+use crate::interface::error::StorageError;
+use crate::interface::space::{Usage, fits, usable_bytes};
+use folder::BlobFolders;
+use journal_check::Proof;
 
 const MIB: u64 = 1024 * 1024;
 /// The folder of a database that holds one folder per keyspace.

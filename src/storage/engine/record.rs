@@ -11,17 +11,17 @@ const REFERENCE: u8 = 2;
 const HEADER_LEN: usize = 5;
 
 /// Maximum key length in bytes, far above what a record's names need.
-pub(super) const KEY_LEN_MAX: usize = 1024 * 1024;
+pub(crate) const KEY_LEN_MAX: usize = 1024 * 1024;
 /// Maximum value length in bytes: the engine's limit minus the envelope.
-pub(super) const VALUE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN;
+pub(crate) const VALUE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN;
 
 /// Wraps `value` as it is stored under `key`.
-pub(super) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
+pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     seal_as(VERSION, key, value)
 }
 
 /// Wraps the location of a value that is stored elsewhere.
-pub(super) fn seal_reference(key: &[u8], location: &[u8]) -> Vec<u8> {
+pub(crate) fn seal_reference(key: &[u8], location: &[u8]) -> Vec<u8> {
     seal_as(REFERENCE, key, location)
 }
 
@@ -34,12 +34,12 @@ fn seal_as(version: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
 }
 
 /// Unwraps the value stored under `key`. The error is the description for a `Damaged` error.
-pub(super) fn unseal<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
+pub(crate) fn unseal<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
     unseal_as(VERSION, key, stored)
 }
 
 /// Unwraps a location. Returns `None` if the record holds a value instead.
-pub(super) fn unseal_reference<'a>(key: &[u8], stored: &'a [u8]) -> Option<Result<&'a [u8], String>> {
+pub(crate) fn unseal_reference<'a>(key: &[u8], stored: &'a [u8]) -> Option<Result<&'a [u8], String>> {
     (stored.first() == Some(&REFERENCE)).then(|| unseal_as(REFERENCE, key, stored))
 }
 

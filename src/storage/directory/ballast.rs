@@ -8,13 +8,13 @@ use std::path::Path;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::space::free_bytes;
+use crate::interface::space::free_bytes;
 
-pub(super) const FILE_NAME: &str = "ballast";
+pub(crate) const FILE_NAME: &str = "ballast";
 const BYTES: u64 = 4 * 1024 * 1024;
 
 /// Deletes the file if the volume is nearly full.
-pub(super) fn release_for_start(data: &Path) {
+pub(crate) fn release_for_start(data: &Path) {
     if free_bytes(data) < BYTES && fs::remove_file(data.join(FILE_NAME)).is_ok() {
         tracing::warn!(data = %data.display(), "the volume is full; deleted the ballast file in order to start");
     }
@@ -22,7 +22,7 @@ pub(super) fn release_for_start(data: &Path) {
 
 /// Shrinks the file if the volume is nearly full, and restores it when there is space above the
 /// reserve.
-pub(super) fn adjust(data: &Path, reserve_bytes: u64) {
+pub(crate) fn adjust(data: &Path, reserve_bytes: u64) {
     let path = data.join(FILE_NAME);
     let (len, free) = (fs::metadata(&path).map_or(0, |file| file.len()), free_bytes(data));
     let adjusted = if len > BYTES / 2 && free < BYTES / 4 {

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::StorageError;
+use crate::interface::error::StorageError;
 
 /// The format version of the whole directory. A newer version is refused.
-pub(super) const FORMAT_VERSION: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 1;
 
-pub(super) const FILE_NAME: &str = "identity";
+pub(crate) const FILE_NAME: &str = "identity";
 const MAGIC: &str = "troupemq-data";
 
 /// The owner of a data directory. It is checked at every start, which also increases the
@@ -30,59 +30,59 @@ pub struct Identity {
 
 /// The contents of the file: the identity, membership state, and markers that reveal data loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stored {
+pub(crate) struct Stored {
     #[serde(flatten)]
-    pub(super) identity: Identity,
+    pub(crate) identity: Identity,
     /// Both databases were once complete, so a missing part is damage and not a first start.
-    pub(super) initialised: bool,
+    pub(crate) initialised: bool,
     /// The node joined its cluster as an empty replica, and must not vote until it has caught up.
     /// This is stored so that a crash cannot restore its vote.
     #[serde(default, rename = "voteless")]
-    pub(super) empty_replica: bool,
+    pub(crate) empty_replica: bool,
     /// The groups in which an empty replica may already vote again.
     #[serde(default)]
-    pub(super) voting: Vec<u16>,
+    pub(crate) voting: Vec<u16>,
     /// The last known names of the other members, which can refill this node. `None` if an older
     /// release wrote the file.
     #[serde(default)]
-    pub(super) others: Option<Vec<String>>,
+    pub(crate) others: Option<Vec<String>>,
     /// The node left its cluster permanently, so the data is unusable.
     #[serde(default)]
-    pub(super) left: bool,
+    pub(crate) left: bool,
     /// The positions of both databases at a clean close, which reveal even a truncation between
     /// batches. `None` while open and after a crash.
-    pub(super) closed_at: Option<ClosedAt>,
+    pub(crate) closed_at: Option<ClosedAt>,
     /// The file `flushed` must exist. False in directories from the earliest versions.
     #[serde(default)]
-    pub(super) marked: bool,
+    pub(crate) marked: bool,
 }
 
 /// The last positions written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ClosedAt {
+pub(crate) struct ClosedAt {
     /// The log's batch number.
-    pub(super) log: u64,
+    pub(crate) log: u64,
     /// The state's flush number.
-    pub(super) state: u64,
+    pub(crate) state: u64,
 }
 
 /// The file `identity`: one line `troupemq-data <format version> <crc32 hex>`, then JSON.
 #[derive(Debug)]
-pub(super) struct IdentityFile {
+pub(crate) struct IdentityFile {
     path: PathBuf,
 }
 
 impl IdentityFile {
-    pub(super) fn in_directory(dir: &Path) -> Self {
+    pub(crate) fn in_directory(dir: &Path) -> Self {
         Self { path: dir.join(FILE_NAME) }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// `None` if there is no such file.
-    pub(super) fn read(&self) -> Result<Option<Stored>, StorageError> {
+    pub(crate) fn read(&self) -> Result<Option<Stored>, StorageError> {
         let text = match fs::read(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -92,7 +92,7 @@ impl IdentityFile {
     }
 
     /// Replaces the file atomically and durably, by renaming a synced temporary file.
-    pub(super) fn write(&self, stored: &Stored) -> Result<(), StorageError> {
+    pub(crate) fn write(&self, stored: &Stored) -> Result<(), StorageError> {
         let json = serde_json::to_vec_pretty(stored).map_err(|error| StorageError::Engine(error.to_string()))?;
         let mut text = format!("{MAGIC} {FORMAT_VERSION} {:08x}\n", crc32fast::hash(&json)).into_bytes();
         text.extend_from_slice(&json);
@@ -106,7 +106,7 @@ impl IdentityFile {
         file.sync_all()?;
         fs::rename(temporary, &self.path)?;
         match self.path.parent() {
-            Some(dir) => super::folder::flush(dir),
+            Some(dir) => crate::engine::folder::flush(dir),
             None => Ok(()),
         }
     }

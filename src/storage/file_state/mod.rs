@@ -10,6 +10,7 @@
 
 mod check;
 mod incoming;
+mod long_key;
 mod migrate;
 mod reclaim;
 
@@ -20,17 +21,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode, Readable};
 use parking_lot::{Mutex, RwLock};
 
-use super::StorageError;
-use super::committer::closed;
-use super::engine::{self, Sizes};
-use super::folder::BlobFolders;
-use super::idle::IdleDetector;
-use super::journal_check::Proof;
-use super::journal_reset::Handles;
-use super::long_key;
-use super::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
-use super::state::{Changes, Incoming, Reads, StateStore};
-use super::stats::{self, Health};
+use crate::engine::folder::BlobFolders;
+use crate::engine::idle::IdleDetector;
+use crate::engine::journal_check::Proof;
+use crate::engine::journal_reset::Handles;
+use crate::engine::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
+use crate::engine::{self, Sizes};
+use crate::interface::error::{StorageError, closed};
+use crate::interface::state::{Changes, Incoming, Reads, StateStore};
+use crate::interface::stats::{self, Health};
 
 use reclaim::{Garbage, Pressure};
 

@@ -7,16 +7,14 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use super::directory::Directory;
-use super::file_log;
-use super::identity::{FILE_NAME, IdentityFile, Stored};
-use super::{Identity, StorageError, flushed_mark, folder};
+use crate::directory::identity::{FILE_NAME, Identity, IdentityFile, Stored};
+use crate::directory::{ASIDE_PREFIX, Directory};
+use crate::engine::folder;
+use crate::file_log::{self, flushed_mark};
+use crate::interface::error::StorageError;
 
 #[doc(hidden)]
 pub use crate::compat::Who;
-
-/// The start of the name of a folder with data that was set aside.
-pub(super) const ASIDE_PREFIX: &str = "set-aside-";
 
 /// The plan or result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]

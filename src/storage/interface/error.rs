@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 /// The advice appended to every report of damage.
-pub(super) const DAMAGE_ADVICE: &str =
+pub(crate) const DAMAGE_ADVICE: &str =
     " (run `troupemq storage check` to list all damage, and `troupemq storage recover` to refill this node from its peers)";
 
 /// Replaces `DAMAGE_ADVICE` for a node that cannot be refilled.
-pub(super) const LONE_ADVICE: &str = "; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`";
+pub(crate) const LONE_ADVICE: &str = "; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`";
 
 /// The advice appended to every report of a full disk.
-pub(super) const FULL_ADVICE: &str = " (free space on the volume or enlarge it, then start the node again)";
+pub(crate) const FULL_ADVICE: &str = " (free space on the volume or enlarge it, then start the node again)";
 
 /// A storage error. The message names the file or directory and, where possible, the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -44,18 +44,23 @@ pub enum StorageError {
     Engine(String),
 }
 
+/// The error for an operation on a storage that was closed.
+pub(crate) fn closed() -> StorageError {
+    StorageError::Poisoned("it was closed".into())
+}
+
 impl StorageError {
-    pub(super) fn io(path: &Path, source: std::io::Error) -> Self {
+    pub(crate) fn io(path: &Path, source: std::io::Error) -> Self {
         Self::Io { path: path.to_owned(), source }
     }
 
-    pub(super) fn damaged(file: &Path, offset: impl Into<String>, what: impl Into<String>) -> Self {
+    pub(crate) fn damaged(file: &Path, offset: impl Into<String>, what: impl Into<String>) -> Self {
         Self::Damaged { file: file.to_owned(), offset: offset.into(), what: what.into() }
     }
 
     /// Converts an engine error from the database at `dir`. `doing` names the operation or
     /// position, such as `group 3 index 17`.
-    pub(super) fn engine(dir: &Path, doing: &str, error: fjall::Error) -> Self {
+    pub(crate) fn engine(dir: &Path, doing: &str, error: fjall::Error) -> Self {
         use fjall::{Error, LsmError};
         match error {
             Error::Io(source) | Error::Storage(LsmError::Io(source)) => Self::io(dir, source),

@@ -1,12 +1,20 @@
 //! Creates the data directory and locks it for one process.
 
+pub mod access;
+pub(crate) mod ballast;
+pub mod identity;
+
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::{StorageError, ballast, file_log, flushed_mark, folder, identity};
+use crate::engine::folder;
+use crate::file_log::{self, flushed_mark};
+use crate::interface::error::StorageError;
 
 pub(super) const LOCK_FILE: &str = "lock";
+/// The start of the name of a folder with data that was set aside.
+pub(super) const ASIDE_PREFIX: &str = "set-aside-";
 
 /// A directory locked by this process. The lock belongs to the open file, so the kernel releases it
 /// however the process ends.

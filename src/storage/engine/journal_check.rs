@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::StorageError;
+use crate::interface::error::StorageError;
 
 const TAG_START: u8 = 1;
 const TAG_ITEM: u8 = 2;
@@ -44,7 +44,7 @@ const CHUNK: usize = 64 * 1024;
 
 /// Which later batch in the same file proves that everything before it was flushed.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Proof {
+pub(crate) enum Proof {
     /// Any batch, because each is flushed before the next is written. Batches that write this key
     /// are numbered without gaps by the last eight bytes of its value, big endian.
     Numbered(&'static [u8]),
@@ -54,7 +54,7 @@ pub(super) enum Proof {
 
 /// Checks all journals of the database at `dir`, and truncates a torn tail. `closed` means that the
 /// database was closed cleanly. Returns the number of the last numbered batch.
-pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<Option<u64>, StorageError> {
+pub(crate) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<Option<u64>, StorageError> {
     let journals = journals(dir).map_err(|error| StorageError::io(dir, error))?;
     let Some((active, sealed)) = journals.split_last() else {
         return Err(StorageError::damaged(dir, "journal", "no journal file exists"));
@@ -73,7 +73,7 @@ pub(super) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<Option<u64
 }
 
 /// The numbers and paths of the journals in `dir`, oldest first.
-pub(super) fn journals(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(crate) fn journals(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut numbered = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -169,7 +169,7 @@ fn only_zeros(reader: &mut impl Read) -> io::Result<bool> {
 
 /// The offset in `rest` of a whole batch that proves an earlier flush. `rest` starts with a broken
 /// batch.
-pub(super) fn proof_within(rest: &[u8], proof: Proof) -> Option<usize> {
+pub(crate) fn proof_within(rest: &[u8], proof: Proof) -> Option<usize> {
     let key = match proof {
         Proof::Numbered(_) => None,
         Proof::Key(key) => Some(key),

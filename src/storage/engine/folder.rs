@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use fjall::{AbstractTree, Keyspace};
 
-pub(super) fn flush(folder: &Path) -> io::Result<()> {
+pub(crate) fn flush(folder: &Path) -> io::Result<()> {
     #[cfg(test)]
     crate::storage_test::names::record(folder);
     File::open(folder)?.sync_all()
@@ -16,7 +16,7 @@ pub(super) fn flush(folder: &Path) -> io::Result<()> {
 
 /// Flushes the folders above `path` on its file system, any of which may be new. Skips those that
 /// this user cannot read.
-pub(super) fn flush_ancestors(path: &Path) -> io::Result<()> {
+pub(crate) fn flush_ancestors(path: &Path) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     let device = fs::metadata(&path)?.dev();
     let is_on_device = |folder: &&Path| fs::metadata(folder).is_ok_and(|found| found.dev() == device);
@@ -32,14 +32,14 @@ pub(super) fn flush_ancestors(path: &Path) -> io::Result<()> {
 /// afterwards. In between, the database depends on the file system storing a new file's name when
 /// the file is flushed, as ext4, XFS and btrfs do.
 #[derive(Default)]
-pub(super) struct BlobFolders {
+pub(crate) struct BlobFolders {
     /// Each keyspace's version at its last flush. Every new blob file changes the version.
     flushed: HashMap<PathBuf, u64>,
 }
 
 impl BlobFolders {
     /// Flushes the folders that may have new files. `keyspaces` are all those of the database.
-    pub(super) fn flush(&mut self, keyspaces: &[Keyspace]) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, keyspaces: &[Keyspace]) -> io::Result<()> {
         let mut flushed = HashMap::new();
         for keyspace in keyspaces {
             // Read first, so that a file that appears meanwhile belongs to a later version.

@@ -9,15 +9,15 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::directory::Directory;
-use super::error::DAMAGE_ADVICE;
-use super::file_log::{self, FileLogs};
-use super::file_state::FileStates;
-use super::identity::{FILE_NAME, IdentityFile};
-use super::space::fits;
-use super::stats::Health;
-use super::store::read_mark;
-use super::{Identity, StorageError, journal_reset, log_segments};
+use crate::directory::Directory;
+use crate::directory::identity::{FILE_NAME, Identity, IdentityFile};
+use crate::engine::journal_reset;
+use crate::file_log::{self, FileLogs, log_segments};
+use crate::file_state::FileStates;
+use crate::interface::error::{DAMAGE_ADVICE, StorageError};
+use crate::interface::space::fits;
+use crate::interface::stats::Health;
+use crate::store::read_mark;
 
 /// Findings listed per log or state. Further ones are only counted.
 const FINDINGS_MAX: usize = 20;

@@ -1,0 +1,7 @@
+//! The traits, errors and statistics that both storage modes share.
+
+pub mod error;
+pub mod log;
+pub mod space;
+pub mod state;
+pub mod stats;
