@@ -22,62 +22,28 @@ use troupemq_config as config;
 use troupemq_core::{lazy_box, signal};
 use troupemq_mqtt as mqtt;
 
-mod alias_memory;
 pub mod auth;
-pub mod authenticate;
-mod closing;
 mod compat;
-mod connect;
-mod connected;
-pub mod effect;
-mod end;
-mod error;
-mod in_flight;
-mod inbound;
-mod keep_alive;
+mod connection;
+mod handshake;
+mod interface;
 pub mod kubemq;
-mod lifetime;
+mod limits;
 pub mod machine;
 mod outbound;
-mod peer;
-mod sent_alias;
-pub mod settings;
-mod subscribe;
-mod topic_alias;
-mod will;
 
+#[cfg(test)]
+mod machine_test;
 #[cfg(test)]
 mod test_kit;
 
-#[cfg(test)]
-mod authenticate_test;
-#[cfg(test)]
-mod closing_test;
-#[cfg(test)]
-mod connect_test;
-#[cfg(test)]
-mod end_test;
-#[cfg(test)]
-mod inbound_test;
-#[cfg(test)]
-mod order_test;
-#[cfg(test)]
-mod outbound_test;
-#[cfg(test)]
-mod pair_test;
-#[cfg(test)]
-mod property_test;
-#[cfg(test)]
-mod reason_test;
-#[cfg(test)]
-mod size_test;
-#[cfg(test)]
-mod subscribe_test;
+pub use interface::{auth_input as authenticate, effect};
+pub use limits::settings;
 
-pub use alias_memory::AliasMemory;
-pub use authenticate::{AuthInput, Stage};
 pub use effect::{AckOutcome, Effect, End, Registered, Registration, Subscription, Ticket, TooLarge, WillRegistration};
+pub use interface::auth_input::{AuthInput, Stage};
 pub use lazy_box::LazyBox;
+pub use limits::alias_memory::AliasMemory;
 pub use machine::{Machine, Now};
 pub use settings::{KeepAlivePolicy, RefuseConnections, ServerReference, SessionSettings};
 

@@ -3,22 +3,24 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::authenticate::{Authentication, Exchanged};
-use super::closing::{Cause, Closing};
-use super::connect::{self, Negotiated};
-use super::connected::{Connected, Next};
-use super::effect::{Effect, End, Registered, Ticket};
-use super::end;
-use super::error::Violation;
 use super::lazy_box::LazyBox;
-use super::lifetime::Lifetime;
-use super::peer::Peer;
-use super::settings::SessionSettings;
 use crate::auth::{Principal, Refusal, Verdict};
+use crate::connection::authenticate::{Authentication, Exchanged};
+use crate::connection::closing::{Cause, Closing};
+use crate::connection::connected::{Connected, Next};
+use crate::connection::end;
+use crate::handshake::connect::{self, Negotiated};
+use crate::interface::effect::{Effect, End, Registered, Ticket};
 use crate::kubemq::Grammar;
+use crate::limits::error::Violation;
+use crate::limits::lifetime::Lifetime;
+use crate::limits::peer::Peer;
+use crate::limits::settings::SessionSettings;
 use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::Connect;
 use crate::mqtt::{Delivery, Packet, ProtocolVersion, PublishRefusal, ReasonCode, Source};
+
+pub use crate::interface::now::Now;
 
 /// Limit on inputs that wait for the registration, or behind a PUBLISH that waits for a SUBSCRIBE.
 /// A caller that obeys `wants_input` never reaches it.
@@ -28,15 +30,6 @@ const BACKLOG_LEN_MAX: usize = 64;
 /// at their maximum total under 0.7 MB. The rest is for User Properties, which the protocol does
 /// not limit.
 const CONNECT_SIZE_MAX_BYTES: usize = 1024 * 1024;
-
-/// Time as handed to the machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Now {
-    /// Monotonic, milliseconds, any origin: for timers.
-    pub mono_ms: u64,
-    /// Wall clock, milliseconds since the epoch: to stamp messages.
-    pub wall_ms: u64,
-}
 
 /// One connection's protocol state. It emits nothing after [`Effect::Close`].
 #[derive(Debug)]

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::alias_memory::AliasMemory;
-use super::authenticate::AuthInput;
-use super::effect::{Effect, End, Registered, Registration, Ticket};
-use super::machine::{Machine, Now};
-use super::settings::{KeepAlivePolicy, SessionSettings};
 use crate::auth::Verdict;
+use crate::interface::auth_input::AuthInput;
+use crate::interface::effect::{Effect, End, Registered, Registration, Ticket};
+use crate::interface::now::Now;
+use crate::limits::alias_memory::AliasMemory;
+use crate::limits::settings::{KeepAlivePolicy, SessionSettings};
+use crate::machine::Machine;
 use crate::mqtt::packet::{
     Connack, Connect, ConnectProperties, Disconnect, DisconnectProperties, PacketId, Publish, PublishAck, PublishProperties,
     Subscribe, SubscriptionOptions, SubscriptionRequest, Unsubscribe, Will, WillProperties,

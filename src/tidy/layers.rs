@@ -46,6 +46,13 @@ fn storage_folders_import_only_from_lower_layers() {
     check("storage", "crate::", &layers, &["compat", "telemetry"]);
 }
 
+#[test]
+fn session_folders_import_only_from_lower_layers() {
+    let layers = ["auth", "interface", "kubemq", "limits", "outbound", "handshake", "connection", "machine compat lib"];
+    // Public modules re-export their old names from `compat`.
+    check("session", "crate::", &layers, &["compat", "config", "lazy_box", "mqtt", "signal"]);
+}
+
 fn check(folder: &str, prefix: &str, layers: &[&str], below: &[&str]) {
     let layer = |name: &str| layers.iter().position(|layer| layer.split(' ').any(|module| module == name));
     let mut wrong = Vec::new();

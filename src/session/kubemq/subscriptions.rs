@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 
 use super::{Grammar, Pattern, Subscribed};
-use crate::effect::Subscription;
+use crate::interface::effect::Subscription;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{ProtocolVersion, QoS, SubscriptionFilter};
 

@@ -1,0 +1,5 @@
+//! The types that the machine and its caller exchange: time, effects and authentication input.
+
+pub mod auth_input;
+pub mod effect;
+pub(crate) mod now;
