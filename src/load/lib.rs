@@ -16,55 +16,31 @@
 
 use troupemq_mqtt as mqtt;
 
-mod client;
-mod clock;
 mod compat;
-mod connection;
-mod control;
-mod counters;
-mod drive;
 mod failure;
-mod grpc;
-mod inbox;
-mod latency;
 mod limits;
-mod numbering;
-mod pace;
-mod pattern;
+mod measure;
+mod net;
 mod plan;
-mod progress;
-mod publisher;
 mod report;
 mod scene;
-mod service_gap;
-mod source;
-mod stamp;
-mod stream;
-mod subscriber;
-mod target;
-mod thread;
-mod tickets;
-mod tls;
-mod units;
-mod verifier;
-mod websocket;
-mod window;
-mod worker_pool;
+mod traffic;
+mod worker;
 
-pub use client::{Client, Session, encode, publish};
 pub use compat::*;
 pub use failure::Failure;
-pub use inbox::Inbox;
-pub use latency::Times;
 pub use limits::raise_file_limit;
-pub use pattern::{PatternPlan, PatternScene, ReplayPlan};
+pub use measure::latency::Times;
+pub use measure::stamp::STAMP_BYTES;
+pub use measure::units::show;
+pub use net::client::{Client, Session, encode, publish};
+pub use net::inbox::Inbox;
+pub use net::source::parse as parse_sources;
+pub use net::target::{Target, TargetPlan};
+pub use net::tls::TlsPlan;
+pub use plan::pattern::{PatternPlan, PatternScene, ReplayPlan};
 pub use plan::{Common, ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Plan, RetainedPlan, Scene, Shape};
 pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
-pub use source::parse as parse_sources;
-pub use stamp::STAMP_BYTES;
-pub use target::{Target, TargetPlan};
-pub use tls::TlsPlan;
-pub use units::show;
 
 /// A point in a scene at which an [`Observer`] can inspect the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

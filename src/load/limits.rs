@@ -3,7 +3,7 @@
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::Failure;
+use crate::failure::Failure;
 
 /// Descriptors needed in addition to the connections.
 const SPARE: u64 = 100;

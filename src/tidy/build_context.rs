@@ -22,9 +22,9 @@ fn the_docker_build_context_holds_every_source_file() {
 #[test]
 fn patterns_match_as_in_docker() {
     for (pattern, file, expected) in [
-        ("**/tls.*", "src/load/tls.rs", true),
+        ("**/tls.*", "src/load/net/tls.rs", true),
         ("**/tls.*", "tls.key", true),
-        ("**/tls.key", "src/load/tls.rs", false),
+        ("**/tls.key", "src/load/net/tls.rs", false),
         ("docs", "docs/a/b.md", true),
         ("docs", "src/docs/b.rs", false),
         ("data-*", "data-cluster/node1", true),

@@ -53,6 +53,12 @@ fn session_folders_import_only_from_lower_layers() {
     check("session", "crate::", &layers, &["compat", "config", "lazy_box", "mqtt", "signal"]);
 }
 
+#[test]
+fn load_folders_import_only_from_lower_layers() {
+    let layers = ["failure limits", "measure", "report", "net", "plan", "worker", "traffic", "scene compat lib"];
+    check("load", "crate::", &layers, &["mqtt"]);
+}
+
 fn check(folder: &str, prefix: &str, layers: &[&str], below: &[&str]) {
     let layer = |name: &str| layers.iter().position(|layer| layer.split(' ').any(|module| module == name));
     let mut wrong = Vec::new();

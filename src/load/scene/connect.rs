@@ -11,17 +11,17 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::{Names, SETUP_WITHIN, client_numbers, conclude, forget, join_all, rate_limit};
-use crate::client::{Client, Session};
-use crate::connection::Connection;
-use crate::counters::add;
-use crate::drive::{Idle, drive};
-use crate::latency::Latency;
-use crate::numbering::share;
-use crate::pace::PreciseTimer;
+use crate::measure::counters::add;
+use crate::measure::latency::Latency;
+use crate::measure::units::{seconds, whole};
+use crate::net::client::{Client, Session};
+use crate::net::connection::Connection;
 use crate::report::Outcome;
-use crate::thread::{Phase, Thread};
-use crate::units::{seconds, whole};
-use crate::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
+use crate::traffic::numbering::share;
+use crate::worker::drive::{Idle, drive};
+use crate::worker::pace::PreciseTimer;
+use crate::worker::thread::{Phase, Thread};
+use crate::worker::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
 use crate::{ConnectPace, ConnectPlan, Failure, Mark, Observer};
 
 const READY: Step = 1;

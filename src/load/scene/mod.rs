@@ -19,21 +19,21 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rand::Rng;
 use serde_json::{Map, Value, json};
 
-use super::client::{Client, Session};
-use super::connection::Connection;
-use super::control::Control;
-use super::counters::add;
-use super::drive::{Machine, drive};
-use super::latency::Latency;
-use super::numbering::share;
-use super::progress::Progress;
 use super::report::{Outcome, ToolUse};
-use super::stamp::topic;
-use super::target::Target;
-use super::thread::Thread;
-use super::worker_pool::{PoolSettings, WorkerLink, WorkerPool};
 use super::{Common, Failure, Observer, PatternPlan, PatternScene, Plan, Scene};
+use crate::measure::counters::add;
+use crate::measure::latency::Latency;
+use crate::measure::stamp::topic;
 use crate::mqtt::QoS;
+use crate::net::client::{Client, Session};
+use crate::net::connection::Connection;
+use crate::net::target::Target;
+use crate::report::progress::Progress;
+use crate::traffic::numbering::share;
+use crate::worker::control::Control;
+use crate::worker::drive::{Machine, drive};
+use crate::worker::thread::Thread;
+use crate::worker::worker_pool::{PoolSettings, WorkerLink, WorkerPool};
 
 /// Time allowed for connecting and subscribing all clients.
 const SETUP_WITHIN: Duration = Duration::from_secs(600);

@@ -11,17 +11,17 @@ use tokio::task::spawn_local;
 
 use super::verdict::{Records, Rules};
 use super::{ClientState, Identity, Names, SESSION_S, SETUP_WITHIN, client_numbers, conclude, forget, join_all, serve};
-use crate::client::{Client, Session};
-use crate::counters::add;
-use crate::numbering::{Numbering, share};
-use crate::publisher::Publisher;
+use crate::measure::counters::add;
+use crate::measure::stamp::{Template, topic};
+use crate::measure::units::seconds;
+use crate::measure::verifier::OrderedVerifier;
+use crate::net::client::{Client, Session};
 use crate::report::Outcome;
-use crate::stamp::{Template, topic};
-use crate::subscriber::{Subscriber, Verifier};
-use crate::thread::{Phase, Thread};
-use crate::units::seconds;
-use crate::verifier::OrderedVerifier;
-use crate::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
+use crate::traffic::numbering::{Numbering, share};
+use crate::traffic::publisher::Publisher;
+use crate::traffic::subscriber::{Subscriber, Verifier};
+use crate::worker::thread::{Phase, Thread};
+use crate::worker::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
 use crate::{Failure, Mark, Observer, OfflinePlan};
 
 const READY: Step = 1;

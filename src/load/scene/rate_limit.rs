@@ -7,8 +7,8 @@
 //! constant rate too, but is no faster at the start. A limit without a burst is not recognised.
 
 use crate::Failure;
+use crate::measure::units::{seconds, show};
 use crate::mqtt::ReasonCode;
-use crate::units::{seconds, show};
 
 const ADVICE: &str = "in TroupeMQ, raise the listener's connect-overload-protection/connect-rate";
 

@@ -6,11 +6,11 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::Names;
-use crate::client::{Client, Session};
-use crate::grpc::{EventReceive, GrpcClient};
+use crate::measure::stamp::{Message, Stamp, Template};
 use crate::mqtt::{Packet, QoS};
+use crate::net::client::{Client, Session};
+use crate::net::grpc::{EventReceive, GrpcClient};
 use crate::report::Outcome;
-use crate::stamp::{Message, Stamp, Template};
 use crate::{Failure, Mark, Observer, ReplayPlan};
 
 pub(super) async fn run(

@@ -7,12 +7,12 @@ use tokio::task::JoinSet;
 
 use super::Names;
 use crate::Failure;
-use crate::drive::Machine;
-use crate::grpc::GrpcClient;
 use crate::mqtt::codec::Frame;
-use crate::publisher::Publisher;
-use crate::subscriber::Subscriber;
-use crate::thread::Thread;
+use crate::net::grpc::GrpcClient;
+use crate::traffic::publisher::Publisher;
+use crate::traffic::subscriber::Subscriber;
+use crate::worker::drive::Machine;
+use crate::worker::thread::Thread;
 
 const PUBLISH: u8 = 3;
 

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
+use crate::measure::units::show;
+use crate::measure::verifier::{OrderedVerifier, Sent, UnorderedVerifier};
 use crate::mqtt::QoS;
-use crate::publisher::Publisher;
 use crate::report::Outcome;
-use crate::subscriber::{Subscriber, Verifier};
-use crate::units::show;
-use crate::verifier::{OrderedVerifier, Sent, UnorderedVerifier};
+use crate::traffic::publisher::Publisher;
+use crate::traffic::subscriber::{Subscriber, Verifier};
 
 /// The messages that one worker's clients sent and received.
 #[derive(Default)]
