@@ -1,9 +1,9 @@
-//! Translates `troupemq::…` targets in log filters.
+//! Translates the targets of earlier releases in log filters.
 //!
 //! A log target is a module path, such as `troupemq_cluster::membership`. Filters may also use the
-//! paths of commit 5cd2421, such as `troupemq::cluster::membership`.
+//! paths of commit 5cd2421, such as `troupemq::cluster::membership`, and those of commit f9ac5ac6.
 
-/// Paths below `troupemq::` at that commit, and the targets that their log events have now.
+/// Paths below `troupemq::` at commit 5cd2421, and the targets that their log events have at commit f9ac5ac6.
 const MOVED: &[(&str, &str)] = &[
     ("actor", "troupemq_server::actor"),
     ("actor::client::pump", "troupemq_server::actor::client::io"),
@@ -60,18 +60,34 @@ const MOVED: &[(&str, &str)] = &[
     ("telemetry", "troupemq_telemetry"),
 ];
 
-/// Appends a directive for each current target of each `troupemq::…` directive.
+/// Paths below `troupemq_storage::` at commit f9ac5ac6, and the targets that their log events have now.
+const MOVED_IN_STORAGE: &[(&str, &str)] = &[
+    ("access", "troupemq_storage::directory::access"),
+    ("ballast", "troupemq_storage::directory::ballast"),
+    ("check", "troupemq_storage::offline::check"),
+    ("committer", "troupemq_storage::file_log::committer"),
+    ("journal_check", "troupemq_storage::engine::journal_check"),
+    ("journal_reset", "troupemq_storage::engine::journal_reset"),
+    ("log_segments", "troupemq_storage::file_log::log_segments"),
+    ("stats", "troupemq_storage::interface::stats"),
+];
+
+/// Appends a directive for each current target of each directive that has an earlier one.
 pub(crate) fn translate(filter: &str) -> String {
+    translate_below(&translate_below(filter, "troupemq::", MOVED), "troupemq_storage::", MOVED_IN_STORAGE)
+}
+
+fn translate_below(filter: &str, prefix: &str, moved: &[(&str, &str)]) -> String {
     let mut directives: Vec<(&str, &str)> = filter
         .split(',')
-        .filter_map(|directive| directive.trim().strip_prefix("troupemq::"))
+        .filter_map(|directive| directive.trim().strip_prefix(prefix))
         .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
         .collect();
     // Of two directives for one target the later wins, so the more specific ones go last.
     directives.sort_by_key(|(path, _)| path.len());
     let mut translated = filter.to_owned();
     for (path, rest) in directives {
-        for target in targets(path) {
+        for target in targets(path, moved) {
             translated.extend([",", &target, rest]);
         }
     }
@@ -79,9 +95,9 @@ pub(crate) fn translate(filter: &str) -> String {
 }
 
 /// A directive matches by prefix, so it covers the modules whose old path starts with `path`.
-fn targets(path: &str) -> Vec<String> {
-    let below = MOVED.iter().filter(|(old, _)| old.starts_with(path)).map(|(_, new)| (*new).to_owned());
-    let parents = MOVED.iter().filter_map(|(old, new)| Some((new, path.strip_prefix(old)?.strip_prefix("::")?)));
+fn targets(path: &str, moved: &[(&str, &str)]) -> Vec<String> {
+    let below = moved.iter().filter(|(old, _)| old.starts_with(path)).map(|(_, new)| (*new).to_owned());
+    let parents = moved.iter().filter_map(|(old, new)| Some((new, path.strip_prefix(old)?.strip_prefix("::")?)));
     let inside = parents.min_by_key(|(_, child)| child.len()).map(|(new, child)| format!("{new}::{child}"));
     inside.into_iter().chain(below).collect()
 }
@@ -109,6 +125,9 @@ mod tests {
             ("info,troupemq::edge::http=debug", "troupemq_http::http", true),
             ("info,troupemq::broker=debug", "troupemq::broker::stop", true),
             ("info,troupemq_cluster=debug", bootstrap, true),
+            ("info,troupemq::storage::committer=debug", "troupemq_storage::file_log::committer", true),
+            ("info,troupemq_storage::committer=debug", "troupemq_storage::file_log::committer", true),
+            ("info,troupemq_storage::committer=debug", "troupemq_storage::file_log::log_segments", false),
         ] {
             let targets: Targets = translate(filter).parse().unwrap();
             assert_eq!(targets.would_enable(target, &Level::DEBUG), enabled, "{filter} {target}");
