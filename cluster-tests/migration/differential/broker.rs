@@ -29,6 +29,7 @@ pub fn prepare(config: &str) -> (Site, u16) {
     let anonymous = if config.contains("allow_anonymous") { "" } else { "allow_anonymous true" };
     site.put("mosquitto.conf", format!("user root\n{listener}\n{config}\n{anonymous}\n").replace("PORT", &port.to_string()));
     site.put("acl", ACL);
+    site.put("narrow-acl", "topic jobs/1\ntopic jobs/end\nuser ann\ntopic #\n");
     site.put("conf.d/queue.conf", "max_queued_messages 2\n");
     if config.contains("passwd") {
         site.shell("mosquitto_passwd -b -c passwd ann word");

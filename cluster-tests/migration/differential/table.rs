@@ -162,6 +162,10 @@ pub(super) const ACCESS: &[Row] = &[
         ],
     },
     Row {
+        config: "acl_file narrow-acl",
+        checks: &[differs(Jobs("$share/workers/jobs/+"), "01, jobs/1", "87", ":3: acl_file: a shared subscription is refused")],
+    },
+    Row {
         config: "clientid_prefixes dev-",
         checks: &[same(Login("dev-1", "", ""), "00 00"), same(Login("other", "", ""), "87 87"), same(Login("", "", ""), "87 87")],
     },

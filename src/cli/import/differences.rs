@@ -26,6 +26,12 @@ const REFUSED_CONNECTION: &str =
     "a client above the limit gets a CONNACK with 0x97, or return code 5, before the connection closes";
 
 const OF_OPTIONS: &[(&str, &[When], &str)] = &[
+    (
+        "acl_file",
+        &[Set],
+        "a shared subscription is refused unless one rule allows its whole filter and no deny rule covers it; \
+         Mosquitto grants it and delivers the allowed topics",
+    ),
     ("acl_file", &[Set], "the publisher of a retained message is not checked again on delivery, unlike with check_retain_source"),
     (
         "allow_duplicate_messages",
