@@ -294,6 +294,30 @@ fn a_listener_option_with_another_scope_than_in_mosquitto_is_named() {
 }
 
 #[test]
+fn the_differences_of_password_and_acl_files_are_named_once_at_the_option_or_the_plugin() {
+    let site = Site::new();
+    site.put("passwd", "");
+    site.put("acl", "topic a\n");
+    let plugins = "plugin_load p mosquitto_password_file.so\nplugin_opt_password_file passwd\n\
+                   plugin_load a mosquitto_acl_file.so\nplugin_opt_acl_file acl\n\
+                   listener 1883 127.0.0.1\nplugin_use p\nplugin_use a\nlistener 1884 127.0.0.1\nplugin_use p\nplugin_use a\n";
+    for (config, passwords, acl) in [
+        ("password_file passwd\nacl_file acl\n", ":1: password_file", ":2: acl_file"),
+        (plugins, ":2: plugin_opt_password_file", ":4: plugin_opt_acl_file"),
+    ] {
+        site.put("mosquitto.conf", config);
+        let imported = site.shell(IMPORT);
+        for text in [
+            format!("{passwords}: a reload disconnects a client whose hash changed"),
+            format!("{acl}: a shared subscription is refused"),
+            format!("{acl}: the publisher of a retained message"),
+        ] {
+            assert_eq!(imported.stderr.matches(text.as_str()).count(), 1, "{text}: {imported:?}");
+        }
+    }
+}
+
+#[test]
 fn a_listener_that_admits_nobody_and_a_widened_option_get_a_warning() {
     let site = Site::new();
     site.put("mosquitto.conf", "port 1883\n");

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::limits::{IN_FLIGHT_DEFAULT, RECEIVE_MAXIMUM};
 use super::output::Output;
+use super::plugins::KINDS;
 use super::source::{Line, Source};
 use crate::config::{Diagnostic, Level};
 
@@ -75,6 +76,11 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
         &[Absent, POSITIVE],
         "unacknowledged messages count towards the limit, so a connected subscriber's queue can be full earlier",
     ),
+    (
+        "password_file",
+        &[Set],
+        "a reload disconnects a client whose hash changed, also if its password is the same; Mosquitto keeps it connected",
+    ),
     ("persistent_client_expiration", &[Set], "an MQTT 5 client that asks for a longer session gets this limit in CONNACK"),
     ("retain_available", &[ZERO], REFUSED_WILL),
     ("sys_interval", &[Absent, POSITIVE], "$SYS topics have QoS 0, and some are not published; see docs/sys-topics.md"),
@@ -109,7 +115,9 @@ pub(super) fn report(file: &Path, source: &Source, output: &mut Output) {
     let listeners = source.listeners.iter().map(|block| &block.options);
     let scopes: Vec<_> = [&source.global, &source.default_listener].into_iter().chain(listeners).collect();
     for (option, cases, text) in OF_OPTIONS {
-        let lines: Vec<&Line> = scopes.iter().filter_map(|scope| scope.0.iter().rfind(|line| line.name == *option)).collect();
+        let mut lines: Vec<&Line> = scopes.iter().filter_map(|scope| scope.0.iter().rfind(|line| sets(line, option))).collect();
+        // Each listener that uses a plugin has a copy of its line.
+        lines.dedup_by_key(|line| line.diagnostic(Level::Info, text).to_string());
         if lines.is_empty() && cases.iter().any(|case| matches!(case, Absent)) {
             output.report(of_file(&format!("{option} (default): {text}")));
         }
@@ -121,6 +129,11 @@ pub(super) fn report(file: &Path, source: &Source, output: &mut Output) {
         output.report(of_file(&format!("unlike in Mosquitto, {text}")));
     }
     report_default_listener(&source.default_listener.0, output);
+}
+
+/// Whether the line sets the option, or the file of the plugin that replaces the option.
+fn sets(line: &Line, option: &str) -> bool {
+    line.name == option || (KINDS.contains(&option) && line.name.strip_prefix("plugin_opt_") == Some(option))
 }
 
 fn report_default_listener(lines: &[Line], output: &mut Output) {

@@ -8,7 +8,7 @@ use super::source::{Line, Source};
 use crate::config::mosquitto::split_word;
 
 /// Each is the option that a plugin replaces, and part of the names of its library and of its own option.
-const KINDS: [&str; 2] = ["password_file", "acl_file"];
+pub(super) const KINDS: [&str; 2] = ["password_file", "acl_file"];
 
 #[derive(Default)]
 pub(super) struct Plugins {
