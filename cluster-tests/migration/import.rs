@@ -318,6 +318,36 @@ fn the_differences_of_password_and_acl_files_are_named_once_at_the_option_or_the
 }
 
 #[test]
+fn a_difference_is_named_only_for_a_file_that_has_it() {
+    let site = Site::new();
+    site.make_server_keys();
+    site.put("leading", "pattern read %u/#\n");
+    site.put("inner", "pattern read users/%u/#\n");
+    let import = |lines: &str| {
+        site.put("mosquitto.conf", format!("listener 1883 127.0.0.1\nallow_anonymous true\n{lines}\n"));
+        site.shell(IMPORT)
+    };
+    let tls = "certfile server.crt\nkeyfile server.key\ncafile ca.crt";
+    let (required, optional) = (format!("require_certificate true\n{tls}"), format!("require_certificate false\n{tls}"));
+    for (with, without, text) in [
+        ("acl_file leading", "acl_file inner", ":3: acl_file: a pattern that starts with %c or %u"),
+        ("acl_file inner", "", ":3: acl_file: a shared subscription's message goes to a member"),
+        ("acl_file inner", "", ":3: acl_file: a message that is refused on delivery"),
+        (tls, "", ":3: certfile: clients need TLS 1.3"),
+        (required.as_str(), optional.as_str(), ":3: require_certificate: a client certificate with a P-521 key"),
+        (required.as_str(), optional.as_str(), ":3: require_certificate: each certificate in cafile"),
+        ("protocol websockets", "protocol mqtt", ":3: protocol: a packet above 64 KiB"),
+        ("persistence true", "persistence false", ":3: persistence: the sessions and retained messages"),
+        ("", "max_inflight_bytes 9", "max_inflight_bytes (default)"),
+        ("", "memory_limit 9", "memory_limit (default)"),
+    ] {
+        assert_says(&import(with), 0, &[text]);
+        assert!(!import(without).stderr.contains(text), "{without}: {text}");
+    }
+    assert_says(&import(""), 0, &["the Keep Alive timeout", "DISCONNECT with a reason code", "a protocol error"]);
+}
+
+#[test]
 fn a_listener_that_admits_nobody_and_a_widened_option_get_a_warning() {
     let site = Site::new();
     site.put("mosquitto.conf", "port 1883\n");

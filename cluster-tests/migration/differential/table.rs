@@ -14,6 +14,7 @@ pub(super) const ALL: &[&[Row]] = &[DEFAULTS, QUEUES, PROTOCOL, ACCESS, SHARED_W
 const WITHOUT_CERTIFICATE: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt -t a -m m -q 1";
 const PUMP: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert pump.crt --key pump.key -t a -m m -q 1";
 const REVOKED: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert revoked.crt --key revoked.key -t a -m m -q 1";
+const DOLLAR_WILL: &str = "mosquitto_pub -h 127.0.0.1 -p PORT --will-topic '$own/will' --will-payload m -t a -m m -q 1";
 const UPGRADE: &str = "curl -si -m 1 -H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Protocol:mqtt -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw== http://127.0.0.1:PORT/any | grep -q '^HTTP/1.1 101'";
 
 pub(super) const DEFAULTS: &[Row] = &[Row {
@@ -28,6 +29,7 @@ pub(super) const DEFAULTS: &[Row] = &[Row {
         same(Delivery(ExactlyOnce), "02, 2"),
         same(Message(V5, "large", 300_000), "00, 1"),
         differs(Message(V3_1_1, "$own/topic", 1), "00, 1", "closed, 0", "a topic with a leading $"),
+        differs(Shell(DOLLAR_WILL), "succeeds", "fails", "whose will has a topic with a leading $"),
         same(Unmatched, "10"),
         same(Alias(10), "00"),
         same(Alias(11), "closed with 94"),

@@ -6,7 +6,7 @@ use super::limits::{IN_FLIGHT_DEFAULT, RECEIVE_MAXIMUM};
 use super::output::Output;
 use super::plugins::KINDS;
 use super::source::{Line, Source};
-use crate::config::{Diagnostic, Level};
+use crate::config::{Diagnostic, Level, mosquitto};
 
 /// The values of an option that have a difference.
 #[derive(Clone, Copy)]
@@ -14,17 +14,22 @@ enum When {
     /// No line sets the option.
     Absent,
     Set,
-    /// The value is in this inclusive range. `false` is 0.
+    /// The value is in this inclusive range. `false` is 0, and `true` is 1.
     Between(i64, i64),
+    /// The value is this word.
+    Is(&'static str),
+    /// The value names an ACL file in which a pattern starts with `%c` or `%u`.
+    PatternStartsWithName,
 }
 
-use When::{Absent, Between, Set};
+use When::{Absent, Between, Is, PatternStartsWithName, Set};
 
 const POSITIVE: When = Between(1, i64::MAX);
 const ZERO: When = Between(0, 0);
 const REFUSED_WILL: &str = "an MQTT 3 client whose will is not allowed gets return code 5 before the connection closes";
 const REFUSED_CONNECTION: &str =
     "a client above the limit gets a CONNACK with 0x97, or return code 5, before the connection closes";
+const STORED_STATE: &str = "the sessions and retained messages that Mosquitto has stored are not imported";
 
 const OF_OPTIONS: &[(&str, &[When], &str)] = &[
     (
@@ -33,6 +38,13 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
         "a shared subscription is refused unless one rule allows its whole filter and no deny rule covers it; \
          Mosquitto grants it and delivers the allowed topics",
     ),
+    (
+        "acl_file",
+        &[Set],
+        "a shared subscription's message goes to a member that may read it; Mosquitto discards it if the next member may not",
+    ),
+    ("acl_file", &[Set], "a message that is refused on delivery counts as dropped"),
+    ("acl_file", &[PatternStartsWithName], "a pattern that starts with %c or %u does not apply to a name with a leading $"),
     ("acl_file", &[Set], "the publisher of a retained message is not checked again on delivery, unlike with check_retain_source"),
     (
         "allow_duplicate_messages",
@@ -42,9 +54,16 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
     ),
     ("allow_zero_length_clientid", &[ZERO], "an MQTT 5 client without an id is refused with 0x85 instead of 0x80"),
     ("auto_id_prefix", &[Absent], "assigned client ids start with tmq_ instead of auto-"),
+    (
+        "certfile",
+        &[Set],
+        "clients need TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20-Poly1305, \
+         and max_fragment_length is not negotiated; for older and small devices, see docs/migrating.md",
+    ),
     ("enable_proxy_protocol", &[Set], "a connection without a PROXY header is served too"),
     ("global_max_connections", &[POSITIVE], REFUSED_CONNECTION),
     ("max_connections", &[POSITIVE], REFUSED_CONNECTION),
+    ("max_inflight_bytes", &[Absent], "unacknowledged messages also have limits in bytes; see docs/limits.md"),
     (
         "max_inflight_messages",
         &[Absent],
@@ -76,13 +95,23 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
         &[Absent, POSITIVE],
         "unacknowledged messages count towards the limit, so a connected subscriber's queue can be full earlier",
     ),
+    ("memory_limit", &[Absent], "a node refuses or drops messages at its limits for memory and disk; see docs/limits.md"),
     (
         "password_file",
         &[Set],
         "a reload disconnects a client whose hash changed, also if its password is the same; Mosquitto keeps it connected",
     ),
+    ("persistence", &[POSITIVE], STORED_STATE),
     ("persistent_client_expiration", &[Set], "an MQTT 5 client that asks for a longer session gets this limit in CONNACK"),
+    ("protocol", &[Is("websockets")], "a packet above 64 KiB is sent as several WebSocket messages"),
+    (
+        "require_certificate",
+        &[POSITIVE],
+        "a client certificate with a P-521 key, an RSA key below 2,048 bits or a SHA-1 signature is refused",
+    ),
+    ("require_certificate", &[POSITIVE], "each certificate in cafile or capath is trusted, also without the CA that issued it"),
     ("retain_available", &[ZERO], REFUSED_WILL),
+    ("retained_persistence", &[POSITIVE], STORED_STATE),
     ("sys_interval", &[Absent, POSITIVE], "$SYS topics have QoS 0, and some are not published; see docs/sys-topics.md"),
 ];
 
@@ -91,6 +120,10 @@ const OF_ALL: &[&str] = &[
     "a client that publishes to a topic with a leading $ is disconnected, unless a bridge names it",
     "an offline member of a shared subscription gets no share of its messages",
     "a connection's will is also published when a new connection resumes its session",
+    "a client whose will has a topic with a leading $ is refused, except for a bridge's state",
+    "the Keep Alive timeout is exactly 1.5 times the interval, which can be a few seconds earlier",
+    "an MQTT 5 client gets DISCONNECT with a reason code at shutdown, and when a reload ends its connection",
+    "a protocol error can get another response; see the reason codes in docs/compatibility.md",
 ];
 
 /// Options for which Mosquitto opens port 1883 on all interfaces, if they precede the first `listener` line.
@@ -154,14 +187,29 @@ fn report_default_listener(lines: &[Line], output: &mut Output) {
 
 impl When {
     fn includes(self, line: &Line) -> bool {
-        let value = match line.value.split_whitespace().next().unwrap_or_default() {
+        let word = line.value.split_whitespace().next().unwrap_or_default();
+        let value = match word {
             "false" => Some(0),
-            word => word.parse::<i64>().ok(),
+            "true" => Some(1),
+            _ => word.parse::<i64>().ok(),
         };
         match self {
             Self::Absent => false,
             Self::Set => true,
             Self::Between(min, max) => value.is_some_and(|value| (min..=max).contains(&value)),
+            Self::Is(expected) => word == expected,
+            Self::PatternStartsWithName => has_pattern_that_starts_with_name(line),
         }
     }
+}
+
+fn has_pattern_that_starts_with_name(line: &Line) -> bool {
+    // A file that cannot be read is reported where the line is carried over.
+    let quiet = &mut Output::default();
+    let Some(path) = line.path(quiet) else { return false };
+    let content = quiet.read(line, &path).unwrap_or_default();
+    mosquitto::decode(&content).lines().any(|rule| {
+        let mut words = rule.split_whitespace();
+        words.next() == Some("pattern") && words.any(|word| word.starts_with("%c") || word.starts_with("%u"))
+    })
 }

@@ -46,7 +46,7 @@ const REASONS: &[(&[&str], &str)] = &[
     (&["max_queued_bytes", "max_inflight_bytes", "memory_limit"], "set the limits in bytes in <resources>"),
     (&["queue_qos0_messages"], "QoS 0 messages are not queued for offline clients"),
     (&["upgrade_outgoing_qos"], "a message is never delivered above its own QoS"),
-    (&["allow_duplicate_messages"], "overlapping subscriptions get a message once"),
+    (&["allow_duplicate_messages"], "overlapping subscriptions get a message once, with their highest QoS"),
     (&["auto_id_prefix"], "assigned client ids start with tmq_"),
     (&["check_retain_source"], "the publisher of a retained message is not checked again on delivery"),
     (&["set_tcp_nodelay"], "TCP_NODELAY is always on"),
