@@ -57,7 +57,7 @@ impl Decoded {
         for (_, _, kind) in &self.held[known..] {
             match kind {
                 Kind::Packet(packet) if packet.kind != PacketType::Disconnect => last_packet = Some(packet.kind),
-                Kind::Packet(_) | Kind::WebsocketClose | Kind::TlsAlert { .. } => self.path.close(chunk.stamp.time_us),
+                Kind::Packet(_) | Kind::WebsocketClose | Kind::TlsAlert { .. } => self.path.close(side, chunk.stamp.time_us),
                 _ => {}
             }
         }

@@ -6,7 +6,7 @@ use super::content::{Content, Decoded};
 use super::link::{ACK, FIN, RST, SYN, Segment};
 use super::tcp::{Chunk, Reassembler, Stamp};
 use super::tls::KeyLog;
-use crate::diagnosis::{Connection, Limits};
+use crate::diagnosis::{Connection, DUPLICATE_WINDOW, Header, Limits};
 use crate::event::{Direction, Event, Kind, Micros, Transport};
 use crate::wire::Decoder;
 
@@ -14,8 +14,6 @@ use crate::wire::Decoder;
 const HELD_EVENTS_MAX: usize = 512;
 /// Enough for the packets of one segment, so that the next one needs no allocation.
 const HELD_CAPACITY_KEPT: usize = 64;
-/// A repeat within this time is the same frame, captured on a second interface.
-const DUPLICATE_WINDOW: Micros = 2_000;
 /// The lowest ephemeral port on Linux. Other systems start higher.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
 /// The ALPN list of a browser or HTTP library. An MQTT client never offers HTTP/2.
@@ -105,10 +103,11 @@ impl Flow {
         self.decoded.path.see(side, (!segment.has(SYN | FIN | RST)).then_some(segment.ttl));
         if segment.has(FIN | RST) {
             self.decoded.path.check_close(side, segment.ttl, segment.has(RST) && !segment.has(ACK));
-            self.decoded.path.close(stamp.time_us);
+            self.decoded.path.close(side, stamp.time_us);
         }
         if self.decoded.content != Content::Other {
             self.decode(side, segment, stamp);
+            self.decoded.path.follow(side, header(segment), stamp.time_us);
         }
         for (flag, seen, kind) in [(FIN, &mut self.fin[side], Kind::Fin), (RST, &mut self.reset, Kind::Reset)] {
             if segment.has(flag) && !std::mem::replace(seen, true) {
@@ -242,6 +241,17 @@ impl Flow {
             }
             usize::from(second > first)
         })
+    }
+}
+
+fn header(segment: &Segment<'_>) -> Header {
+    // The payload of a reset takes no sequence numbers. SYN and FIN take one.
+    let len = if segment.has(RST) { 0 } else { segment.len() + usize::from(segment.has(SYN | FIN)) };
+    Header {
+        seq: segment.seq,
+        end: segment.seq.wrapping_add(u32::try_from(len).unwrap_or(0)),
+        ack: segment.has(ACK).then_some(segment.ack),
+        closes: segment.has(FIN | RST),
     }
 }
 

@@ -9,6 +9,7 @@ use crate::fuzz::{CONNECT, segment};
 type Step = (Micros, Segment<'static>);
 const PINGREQ: &[u8] = b"\xC0\0";
 const PINGRESP: &[u8] = b"\xD0\0";
+const DISCONNECT: &[u8] = b"\xE0\0";
 const PUBLISH: &[u8] = b"\x30\x04\0\x01t\0";
 
 fn up(at: Micros, flags: u8, seq: u32, ack: u32, payload: &'static [u8]) -> Step {
@@ -92,4 +93,54 @@ fn one_direction_gives_a_verdict_only_with_a_disconnect() {
     assert_unknown(&filtered(&steps, from_broker), "nothing from the client");
     assert_unknown(&filtered(&[], from_broker), "nothing from the client");
     assert_unknown(&filtered(&[], from_client), "nothing from the broker");
+}
+
+#[test]
+fn a_close_that_is_never_acknowledged_is_attributed_to_neither_end() {
+    let closes = [
+        (up(0, ACK, 19, 8, DISCONNECT), down(15, ACK, 8, 21, b""), Verdict::ClientDisconnect),
+        (up(0, FIN | ACK, 19, 8, b""), down(15, ACK, 8, 20, b""), Verdict::ClientClosed),
+        (down(0, ACK, 8, 19, b"\xE0\x01\x8B"), up(15, ACK, 19, 11, b""), Verdict::BrokerDisconnect),
+        (down(0, FIN | ACK, 8, 19, b""), up(15, ACK, 19, 9, b""), Verdict::BrokerClosed),
+    ];
+    for ((_, close), acknowledgement, verdict) in closes {
+        let repeats = [12, 13, 15].map(|at| (at, close));
+        assert_unknown(&report(&repeats), "never acknowledged that, despite 2 retransmissions");
+        assert_eq!(report(&repeats[..1]).verdict, verdict);
+        assert_eq!(report(&[&repeats[..], &[acknowledgement]].concat()).verdict, verdict);
+    }
+    let repeats = [12, 13, 15].map(|at| up(at, ACK, 19, 8, DISCONNECT));
+    assert_eq!(filtered(&repeats, |segment| segment.source.port() != 1883).verdict, Verdict::ClientDisconnect);
+}
+
+#[test]
+fn the_brokers_timeout_needs_no_acknowledgement() {
+    let report = report(&[25, 26, 28].map(|at| down(at, FIN | ACK, 8, 19, b"")));
+    assert_eq!(report.verdict, Verdict::BrokerKeepAliveTimeout);
+    assert!(report.answers.closed_first.contains("never acknowledged"), "{report}");
+}
+
+#[test]
+fn a_close_after_the_keep_alive_expired_needs_a_sign_of_its_receiver() {
+    let (disconnect, fin) = (up(28, ACK, 19, 8, DISCONNECT), up(28, FIN | ACK, 19, 8, b""));
+    assert_unknown(&report(&[disconnect]), "The broker did not answer");
+    assert_unknown(&report(&[disconnect, down(29, RST, 8, 0, b"")]), "does not acknowledge the close");
+    assert_unknown(&report(&[fin, down(29, ACK, 9, 20, b"")]), "did not reach the capture point");
+    assert_unknown(&report(&[up(20, ACK, 19, 8, PINGREQ), up(28, RST | ACK, 21, 8, b"")]), "18.000 s after");
+    assert_unknown(&report(&[down(28, ACK, 8, 19, b"\xE0\x01\x8B"), up(29, RST, 19, 0, b"")]), "The client sent a FIN or RST");
+    for steps in [
+        [disconnect, down(29, ACK, 8, 21, b"")],
+        [disconnect, down(29, RST | ACK, 8, 21, b"")],
+        [down(28, ACK, 8, 19, PUBLISH), disconnect],
+        [up(19, ACK, 19, 8, DISCONNECT), down(20, RST, 8, 0, b"")],
+    ] {
+        assert_eq!(report(&steps).verdict, Verdict::ClientDisconnect);
+    }
+}
+
+#[test]
+fn a_connection_with_an_overdue_close_is_open_only_with_a_sign_of_the_broker() {
+    assert_eq!(report(&[]).verdict, Verdict::StillOpen);
+    assert_unknown(&report(&[up(40, ACK, 19, 8, b"")]), "the broker's close is overdue");
+    assert_eq!(report(&[down(40, ACK, 8, 19, b"")]).verdict, Verdict::StillOpen);
 }

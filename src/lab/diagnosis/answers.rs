@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::facts::{Facts, Signal};
 use super::loss::{losses, packet_loss};
-use super::path::Doubt;
+use super::path::{Doubt, Reply};
 use super::report::Answers;
 use super::timeline::Timeline;
 use super::verdict::{Finding, KEEP_ALIVE_TIMEOUT, Uncertainty};
@@ -138,6 +138,30 @@ fn explain(facts: &Facts, uncertainty: Uncertainty) -> String {
              sent it, or the {0} had closed or restarted earlier. A capture at the {0} would show which.",
             direction.sender()
         ),
+        Uncertainty::UnacknowledgedClose(direction, repeats) => format!(
+            "The {0} closed, but the {1} never acknowledged that, despite {2}. The {1} may have closed earlier, or may not have \
+             received the close. The {1}'s log would show which.",
+            direction.sender(),
+            direction.receiver(),
+            counted(repeats, "retransmission")
+        ),
+        Uncertainty::LateClose(direction, idle_us) => format!(
+            "The {0} closed {2:.3} s after the last client packet that the broker acknowledged, when the Keep Alive had expired. \
+             The {1} {3}, so it may have closed earlier. The {1}'s log would show that.",
+            direction.sender(),
+            direction.receiver(),
+            seconds(idle_us),
+            match facts.path.delivery.and_then(|delivery| delivery.reply) {
+                Some(Reply::Closed) => "sent a FIN or RST that does not acknowledge the close",
+                Some(Reply::AcknowledgedAfterGap) => "had sent bytes or a FIN that did not reach the capture point",
+                Some(Reply::Acknowledged) | None => "did not answer",
+            }
+        ),
+        Uncertainty::OverdueClose(idle_us) => format!(
+            "The client was silent for {:.3} s, and the broker's close is overdue. Either that close was lost, or the broker does \
+             not enforce the Keep Alive. The broker's log would show which.",
+            seconds(idle_us)
+        ),
         Uncertainty::Encrypted => match &facts.decryption {
             Some(Err(reason)) => format!("TLS hides MQTT packets: {reason}."),
             _ => "TLS hides the MQTT packets. Analyse a capture with --key-log, or terminate TLS in `lab proxy`.".to_owned(),
@@ -212,6 +236,9 @@ fn closed_first(facts: &Facts, finding: &Finding) -> String {
         (Some(Uncertainty::DoubtedClose(..)), _) => {
             format!("unknown: {signal} at +{at:.3} s has the {sender}'s address, but a device in between may have sent it")
         }
+        (Some(Uncertainty::UnacknowledgedClose(direction, _) | Uncertainty::LateClose(direction, _)), _) => {
+            format!("unknown: the {sender} sent {signal} at +{at:.3} s, but the {} may have closed earlier", direction.receiver())
+        }
         _ if finding.closed_by == ClosedBy::Unknown => {
             format!("unknown: the {sender} sent {signal} first, but just after unreadable bytes from its peer")
         }
@@ -219,6 +246,11 @@ fn closed_first(facts: &Facts, finding: &Finding) -> String {
             "the {sender}, with {signal} at +{at:.3} s, unless the {}'s close was waiting behind its unacknowledged bytes",
             peer.sender()
         ),
+        (_, None) if facts.unacknowledged_close().is_some() => {
+            format!(
+                "the {sender}, with {signal} at +{at:.3} s, which was never acknowledged; an earlier close by its peer may be lost"
+            )
+        }
         (_, None) => format!("the {sender}, with {signal} at +{at:.3} s"),
     }
 }

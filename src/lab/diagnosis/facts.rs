@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::path::{Doubt, Path, Stall};
+use super::path::{Doubt, Path, Reply, STALL_MIN, Stall};
 use crate::event::{Direction, Event, Kind, Leg, Micros, Transport};
 use crate::wire::{Packet, PacketType};
 
@@ -139,6 +139,21 @@ impl Facts {
     pub(super) fn doubted_close(&self) -> Option<(Direction, Doubt)> {
         let close = self.close.as_ref().filter(|close| matches!(close.signal, Signal::Fin | Signal::Reset))?;
         close.direction.zip(self.path.doubt)
+    }
+
+    /// The retransmissions of a first close that its receiver never acknowledged.
+    pub(super) fn unacknowledged_close(&self) -> Option<u64> {
+        let (close, delivery) = (self.close.as_ref()?, self.path.delivery?);
+        let shows_receiver = self.path.senders[close.direction?.reverse().index()].seen;
+        let is_unacknowledged = matches!(delivery.reply, None | Some(Reply::Closed));
+        (shows_receiver && is_unacknowledged && delivery.last_sent_us - close.time_us >= STALL_MIN)
+            .then_some(delivery.retransmissions)
+    }
+
+    /// Whether the sender of `direction` showed after `time_us` that it still had the connection.
+    pub(super) fn was_open_after(&self, direction: Direction, time_us: Micros) -> bool {
+        let packet_us = self.last[direction.index()].map(|last| last.time_us);
+        packet_us.max(self.path.senders[direction.index()].open_us).is_some_and(|open_us| open_us > time_us)
     }
 
     pub(super) fn is_encrypted(&self) -> bool {

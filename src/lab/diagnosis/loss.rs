@@ -4,7 +4,7 @@ use super::Verdict;
 use super::answers::{ENCRYPTED, nothing_from};
 use super::facts::Facts;
 use super::report::Loss;
-use super::verdict::Finding;
+use super::verdict::{Finding, Uncertainty};
 use crate::event::{Direction, Leg};
 use crate::text::counted;
 use crate::wire::PacketType;
@@ -98,6 +98,20 @@ fn lost_on_path(facts: &Facts, finding: &Finding) -> Option<String> {
                 "between the capture point and the {receiver}: no acknowledgement of the last bytes came back, despite {repeats}"
             )
         });
+    }
+    match finding.uncertainty {
+        Some(Uncertainty::UnacknowledgedClose(direction, repeats)) => {
+            return Some(format!(
+                "between the capture point and the {}: no acknowledgement of the close came back, despite {}",
+                direction.receiver(),
+                counted(repeats, "retransmission")
+            ));
+        }
+        Some(Uncertainty::LateClose(direction, _)) => {
+            return Some(format!("unknown: an earlier close by the {} may have been lost", direction.receiver()));
+        }
+        Some(Uncertainty::OverdueClose(_)) => return Some("unknown: a close by the broker may have been lost".to_owned()),
+        _ => {}
     }
     let (direction, _) = facts.doubted_close()?;
     Some(format!("unknown: a device between the capture point and the {} may have rejected the last packets", direction.sender()))

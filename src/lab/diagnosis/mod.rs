@@ -16,7 +16,7 @@ mod verdict;
 mod verdict_test;
 
 pub(crate) use connection::Connection;
-pub(crate) use path::Path;
+pub(crate) use path::{DUPLICATE_WINDOW, Header, Path};
 pub(crate) use report::{ClosedBy, Report};
 pub(crate) use timeline::Limits;
 pub(crate) use verdict::{Verdict, timeout_window};

@@ -1,4 +1,4 @@
-//! The evidence in a capture's TCP and IP headers: which bytes arrived, and who sent the first close.
+//! The evidence in a capture's TCP and IP headers: which bytes arrived, and who sent the first close, and whether it arrived.
 
 use std::collections::VecDeque;
 
@@ -14,6 +14,8 @@ pub(super) const STALL_MIN: Micros = SECOND;
 const REPEATS_MIN: u64 = 3;
 /// A sender that stops after so many retransmissions may have given up.
 const REPEATS_BEFORE_ABORT: u64 = 5;
+/// A repeat within this time is the same frame, captured on a second interface.
+pub(crate) const DUPLICATE_WINDOW: Micros = 2_000;
 
 /// Both directions of a connection, up to its first close. A side is the index of a sender.
 #[derive(Debug, Default)]
@@ -21,6 +23,41 @@ pub(crate) struct Path {
     pub(super) senders: [Sender; 2],
     pub(super) doubt: Option<Doubt>,
     closed_us: Option<Micros>,
+    /// The side that closed first.
+    closer: usize,
+    pub(super) delivery: Option<Delivery>,
+}
+
+/// The fields of a TCP header that show whether a close arrived.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Header {
+    pub(crate) seq: u32,
+    /// The sequence number after the segment.
+    pub(crate) end: u32,
+    pub(crate) ack: Option<u32>,
+    /// The segment has FIN or RST.
+    pub(crate) closes: bool,
+}
+
+/// What followed the first close.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Delivery {
+    /// The sequence number that acknowledges the close.
+    end: u32,
+    /// The closing side's retransmissions before the reply.
+    pub(super) retransmissions: u64,
+    pub(super) last_sent_us: Micros,
+    pub(super) reply: Option<Reply>,
+}
+
+/// The peer's first reaction to a close.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reply {
+    Acknowledged,
+    /// The acknowledgement follows bytes or a FIN that the capture lacks.
+    AcknowledgedAfterGap,
+    /// A FIN or RST that does not acknowledge the close.
+    Closed,
 }
 
 /// Why the first FIN or RST may not be a close by the end whose address it has.
@@ -50,6 +87,12 @@ pub(super) struct Sender {
     pub(super) seen: bool,
     /// The last packet that the receiver's TCP acknowledged.
     pub(super) last_acknowledged: Option<Mark>,
+    /// When the last bytes that the receiver's TCP acknowledged were sent.
+    pub(super) acknowledged_us: Option<Micros>,
+    /// The last segment that shows an open connection at this sender.
+    pub(super) open_us: Option<Micros>,
+    /// The sequence number after the last bytes in the capture.
+    next_seq: Option<u32>,
     /// The lowest and the highest TTL. A capture on a router has each segment with two.
     ttl: Option<(u8, u8)>,
     sent: i64,
@@ -120,8 +163,42 @@ impl Path {
         }
     }
 
-    pub(crate) fn close(&mut self, time_us: Micros) {
-        self.closed_us.get_or_insert(time_us);
+    pub(crate) fn close(&mut self, side: usize, time_us: Micros) {
+        if self.closed_us.is_none() {
+            (self.closed_us, self.closer) = (Some(time_us), side);
+        }
+    }
+
+    /// Follows the sequence numbers, also after the close. Call it once the segment is decoded.
+    pub(crate) fn follow(&mut self, side: usize, header: Header, time_us: Micros) {
+        let is_after = |seq: u32, other: u32| seq.wrapping_sub(other).cast_signed() > 0;
+        let is_open = self.is_open_at(time_us);
+        let sender = &mut self.senders[side];
+        let follows_gap = sender.next_seq.is_some_and(|next| is_after(header.seq, next));
+        let is_empty = header.end == header.seq;
+        let is_new = sender.next_seq.is_none_or(|next| is_after(header.end, next));
+        if is_open && !header.closes && sender.next_seq == Some(header.seq) {
+            sender.open_us = Some(time_us);
+        }
+        if is_new && !is_empty {
+            sender.next_seq = Some(header.end);
+        }
+        let Some(closed_us) = self.closed_us else { return };
+        let end = self.senders[self.closer].next_seq.unwrap_or(header.end);
+        let delivery = self.delivery.get_or_insert(Delivery { end, retransmissions: 0, last_sent_us: closed_us, reply: None });
+        if delivery.reply.is_some() {
+            return;
+        }
+        if side == self.closer {
+            if !is_new && !is_empty && time_us - delivery.last_sent_us > DUPLICATE_WINDOW {
+                delivery.retransmissions += 1;
+                delivery.last_sent_us = time_us;
+            }
+        } else if header.ack.is_some_and(|ack| !is_after(delivery.end, ack)) {
+            delivery.reply = Some(if follows_gap { Reply::AcknowledgedAfterGap } else { Reply::Acknowledged });
+        } else if header.closes {
+            delivery.reply = Some(Reply::Closed);
+        }
     }
 
     pub(crate) fn is_open_at(&self, time_us: Micros) -> bool {
@@ -169,6 +246,7 @@ impl Sender {
     fn remove_acknowledged(&mut self) {
         while let Some(segment) = self.in_flight.pop_front_if(|segment| segment.end <= self.acknowledged) {
             self.last_acknowledged = segment.last_packet.or(self.last_acknowledged);
+            self.acknowledged_us = Some(segment.time_us);
         }
     }
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::ClosedBy;
 use super::facts::{Close, Facts, Mark, Signal};
-use super::path::{Doubt, STALL_MIN, Stall};
+use super::path::{Doubt, Reply, STALL_MIN, Stall};
 use crate::event::{Direction, Micros, SECOND};
 use crate::wire::PacketType;
 
@@ -63,6 +63,12 @@ pub(super) enum Uncertainty {
     MissingDirection(Direction),
     Stalled(Direction, Stall),
     DoubtedClose(Direction, Doubt),
+    /// The close was retransmitted so many times, and never acknowledged.
+    UnacknowledgedClose(Direction, u64),
+    /// The close came after so long without an acknowledged client packet, and its receiver may have been gone.
+    LateClose(Direction, Micros),
+    /// The client has been silent for so long, and neither a close nor anything else came from the broker.
+    OverdueClose(Micros),
     Encrypted,
     UnreadableBytes,
 }
@@ -104,7 +110,7 @@ pub(super) fn decide(facts: &Facts, observed_until_us: Micros) -> Finding {
         ping_wait_us: ping_wait(facts, end_us),
     };
     let verdict = match &facts.close {
-        None => open(facts, end_us),
+        None => open(facts, &finding),
         Some(Close { direction: None, .. }) => Ok(Verdict::ClosedByProxy),
         Some(close @ Close { direction: Some(direction), .. }) => closed(facts, close, *direction, &mut finding),
     };
@@ -128,15 +134,37 @@ fn last_accepted(facts: &Facts) -> Option<Mark> {
     }
 }
 
-fn open(facts: &Facts, end_us: Micros) -> Result<Verdict, Uncertainty> {
+fn open(facts: &Facts, finding: &Finding) -> Result<Verdict, Uncertainty> {
+    let end_us = finding.end_us;
     let stall = facts.stall(end_us).filter(|(_, stall)| end_us - stall.since_us >= STALL_MIN);
     match (facts.missing_direction(), stall) {
         (None, None) if facts.is_encrypted() => Err(Uncertainty::Encrypted),
-        (None, None) => Ok(Verdict::StillOpen),
+        (None, None) => overdue_close(facts, finding).map_or(Ok(Verdict::StillOpen), Err),
         _ if facts.roles_in_doubt => Err(Uncertainty::Roles),
         (Some(direction), _) => Err(Uncertainty::MissingDirection(direction)),
         (None, Some((direction, stall))) => Err(Uncertainty::Stalled(direction, stall)),
     }
+}
+
+/// Silence looks the same on a dead path and with a broker that does not enforce the Keep Alive.
+fn overdue_close(facts: &Facts, finding: &Finding) -> Option<Uncertainty> {
+    let keep_alive = facts.keep_alive().filter(|seconds| *seconds > 0)?;
+    let since_us = finding.last_accepted?.time_us;
+    let latest_us = since_us + *timeout_window(keep_alive).end();
+    (finding.end_us > latest_us && !facts.was_open_after(Direction::Down, latest_us))
+        .then_some(Uncertainty::OverdueClose(finding.end_us - since_us))
+}
+
+/// A close after the Keep Alive has expired needs a sign that its receiver still had the connection.
+fn late_close(facts: &Facts, close: &Close, direction: Direction) -> Option<Uncertainty> {
+    let keep_alive = facts.keep_alive().filter(|seconds| *seconds > 0)?;
+    let since_us = facts.path.senders[UP].acknowledged_us?;
+    let idle_us = close.time_us - since_us;
+    let sign_after_us = (close.time_us - REACTION_TIME).min(since_us + *timeout_window(keep_alive).end());
+    let has_sign =
+        facts.path.delivery?.reply == Some(Reply::Acknowledged) || facts.was_open_after(direction.reverse(), sign_after_us);
+    (idle_us > Micros::from(keep_alive) * SECOND * 3 / 2 && !has_sign && facts.missing_direction().is_none())
+        .then_some(Uncertainty::LateClose(direction, idle_us))
 }
 
 fn closed(facts: &Facts, close: &Close, direction: Direction, finding: &mut Finding) -> Result<Verdict, Uncertainty> {
@@ -168,13 +196,19 @@ fn closed(facts: &Facts, close: &Close, direction: Direction, finding: &mut Find
     if let Signal::TlsAlert(1..) = close.signal {
         return Ok(if direction == Direction::Up { Verdict::ClientClosed } else { Verdict::BrokerClosed });
     }
-    if disconnect.is_none() && (facts.is_encrypted() || may_hide_disconnect(direction)) {
-        return Err(unreadable);
+    let verdict = match direction {
+        _ if disconnect.is_none() && (facts.is_encrypted() || may_hide_disconnect(direction)) => Err(unreadable),
+        Direction::Up => Ok(client_closed(facts, disconnect.is_some(), finding)),
+        Direction::Down => Ok(broker_closed(facts, disconnect.is_some(), finding)),
+    };
+    // The broker's timeout shows that no close of the client reached it, whether or not its own close arrives.
+    if matches!(verdict, Ok(Verdict::BrokerKeepAliveTimeout)) {
+        return verdict;
     }
-    Ok(match direction {
-        Direction::Up => client_closed(facts, disconnect.is_some(), finding),
-        Direction::Down => broker_closed(facts, disconnect.is_some(), finding),
-    })
+    let unacknowledged = facts.unacknowledged_close().map(|repeats| Uncertainty::UnacknowledgedClose(direction, repeats));
+    let Some(uncertainty) = unacknowledged.or_else(|| late_close(facts, close, direction)) else { return verdict };
+    (finding.closed_by, finding.reason_code) = (ClosedBy::Unknown, None);
+    Err(uncertainty)
 }
 
 fn client_closed(facts: &Facts, sent_disconnect: bool, finding: &Finding) -> Verdict {
