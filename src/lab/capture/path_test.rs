@@ -144,3 +144,10 @@ fn a_connection_with_an_overdue_close_is_open_only_with_a_sign_of_the_broker() {
     assert_unknown(&report(&[up(40, ACK, 19, 8, b"")]), "the broker's close is overdue");
     assert_eq!(report(&[down(40, ACK, 8, 19, b"")]).verdict, Verdict::StillOpen);
 }
+
+#[test]
+fn a_capture_next_to_the_sender_of_a_reset_does_not_ask_for_a_capture_there() {
+    let near = report(&[down(12, ACK, 8, 19, PUBLISH), up(12, RST, 19, 0, b"")]);
+    assert_unknown(&near, "The client's log and its host's firewall rules would show which");
+    assert!(!near.summary.contains("A capture at"), "{near}");
+}

@@ -130,13 +130,15 @@ fn explain(facts: &Facts, uncertainty: Uncertainty) -> String {
         ),
         Uncertainty::DoubtedClose(direction, Doubt::Ttl { close, usual }) => format!(
             "The closing segment has TTL {close}, but the {0}'s segments have {usual}. A device in between, such as a firewall \
-             or NAT gateway, probably sent it. A capture at the {0} would confirm that.",
-            direction.sender()
+             or NAT gateway, probably sent it. {1} would confirm that.",
+            direction.sender(),
+            further_evidence(facts, direction)
         ),
         Uncertainty::DoubtedClose(direction, Doubt::UnknownConnection) => format!(
             "The sender of the reset did not know the connection. Either a device in between, such as a firewall or NAT gateway, \
-             sent it, or the {0} had closed or restarted earlier. A capture at the {0} would show which.",
-            direction.sender()
+             sent it, or the {0} had closed or restarted earlier. {1} would show which.",
+            direction.sender(),
+            further_evidence(facts, direction)
         ),
         Uncertainty::UnacknowledgedClose(direction, repeats) => format!(
             "The {0} closed, but the {1} never acknowledged that, despite {2}. The {1} may have closed earlier, or may not have \
@@ -167,6 +169,16 @@ fn explain(facts: &Facts, uncertainty: Uncertainty) -> String {
             _ => "TLS hides the MQTT packets. Analyse a capture with --key-log, or terminate TLS in `lab proxy`.".to_owned(),
         },
         Uncertainty::UnreadableBytes => "Unreadable bytes just before the close may have held a DISCONNECT.".to_owned(),
+    }
+}
+
+/// A capture that is already next to the sender of `direction` needs another source of evidence.
+fn further_evidence(facts: &Facts, direction: Direction) -> String {
+    let sender = direction.sender();
+    if facts.path.senders[direction.index()].is_on_link() {
+        format!("No router lies between the capture point and the {sender}. The {sender}'s log and its host's firewall rules")
+    } else {
+        format!("A capture at the {sender}")
     }
 }
 

@@ -55,9 +55,12 @@ pub(super) fn packet_loss(facts: &Facts, finding: &Finding, lost: &[Loss]) -> St
     } else if finding.ping_wait_us.is_some() && facts.proxied {
         format!("not in the proxy: {unanswered} PINGREQ went on to the broker, and no PINGRESP came back in time")
     } else if finding.ping_wait_us.is_some() {
-        format!(
-            "unknown: {unanswered} PINGREQ passed the capture point and no PINGRESP came back; a capture at the broker would show which was lost"
-        )
+        let advice = if facts.path.senders[Direction::Down.index()].is_on_link() {
+            "the broker's log may show whether it answered"
+        } else {
+            "a capture at the broker would show which was lost"
+        };
+        format!("unknown: {unanswered} PINGREQ passed the capture point and no PINGRESP came back; {advice}")
     } else if timed_out && finding.last_accepted.is_some() {
         let point = if facts.proxied { "proxy" } else { "capture point" };
         format!("before the {point}, if anywhere: the client sent no PINGREQ in time, or it was lost on the way here")

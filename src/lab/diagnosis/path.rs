@@ -215,6 +215,11 @@ impl Sender {
         self.sent > 0
     }
 
+    /// Whether its segments still have a common initial TTL, so that no router forwarded them.
+    pub(super) fn is_on_link(&self) -> bool {
+        matches!(self.ttl, Some((_, 64 | 128 | 255)))
+    }
+
     pub(super) fn has_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }
