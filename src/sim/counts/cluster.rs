@@ -15,10 +15,13 @@ const SETTLE_MS: u64 = 2_000;
 const END_MS: u64 = 120_000;
 
 pub(super) type Counts = BTreeMap<&'static str, u64>;
+/// A scenario's name and its counts per operation.
+pub(super) type PerOperation = (&'static str, BTreeMap<&'static str, f64>);
 
 pub(super) struct Counted {
     world: World,
     allocations: u64,
+    results: Vec<PerOperation>,
 }
 
 impl Counted {
@@ -35,7 +38,17 @@ impl Counted {
             world.start_nodes();
         }
         assert_eq!(world.oracle.failure, None);
-        Self { world, allocations: 0 }
+        Self { world, allocations: 0, results: Vec::new() }
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "counts far below 2^53")]
+    pub(super) fn record(&mut self, scenario: &'static str, operations: usize, counts: Counts) {
+        self.results.push((scenario, counts.into_iter().map(|(name, count)| (name, count as f64 / operations as f64)).collect()));
+    }
+
+    /// Stops the nodes, because a panic while they run ends the process.
+    pub(super) fn into_results(self) -> Vec<PerOperation> {
+        self.results
     }
 
     pub(super) fn accept(&mut self, node: usize) -> Rc<RefCell<Pipe>> {

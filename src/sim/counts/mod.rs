@@ -6,44 +6,41 @@
 mod cluster;
 mod device;
 
-use std::collections::BTreeMap;
-
 use crate::mqtt::QoS::AtLeastOnce;
 
-use cluster::{Counted, Counts};
+use cluster::Counted;
 use device::{Device, Session};
 
+const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/sim/counts/limits.txt");
 /// The operations of a scenario that makes one request at a time.
 const TIMES: usize = 50;
 const STORM_CLIENTS: usize = 960;
 const STORM_HANDSHAKES: usize = 96;
 const IDLE_SECONDS: usize = 10;
 
-/// Compares the counts per operation with the scenario's lines of `limits.txt`.
-#[track_caller]
-#[expect(clippy::cast_precision_loss, reason = "counts far below 2^53")]
-fn check(scenario: &str, operations: usize, counts: &Counts) {
-    let limits: BTreeMap<&str, f64> = include_str!("limits.txt")
-        .lines()
-        .filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [name, count, limit] if name == scenario => Some((count, limit.parse().unwrap())),
-            _ => None,
-        })
-        .collect();
-    assert!(!limits.is_empty() && limits.keys().all(|name| counts.contains_key(name)), "{scenario}: {limits:?}");
-    let mut wrong = Vec::new();
-    for (name, count) in counts {
-        let each = *count as f64 / operations as f64;
-        eprintln!("{scenario} {name} {each:.3}");
-        if let Some(limit) = limits.get(name).filter(|limit| !(**limit * 0.9..=**limit).contains(&each)) {
-            wrong.push(format!("{name} is {each:.3}, and its limit {limit}"));
+/// Runs scenarios, and compares their counts with `limits.txt`.
+fn check(nodes: usize, scenarios: impl FnOnce(&mut Counted)) {
+    let mut cluster = Counted::start(nodes);
+    scenarios(&mut cluster);
+    let (text, mut wrong) = (std::fs::read_to_string(LIMITS).unwrap(), Vec::new());
+    for (scenario, counts) in cluster.into_results() {
+        counts.iter().for_each(|(name, count)| eprintln!("{scenario} {name} {count:.3}"));
+        let mut lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let names = lines.find(|words| words.first() == Some(&"scenario")).unwrap();
+        let limits = lines.find(|words| words.first() == Some(&scenario)).expect(scenario);
+        assert_eq!(names.len(), limits.len(), "{scenario}");
+        for (name, limit) in names.into_iter().zip(limits).skip(1).filter(|(_, limit)| *limit != "-") {
+            let (count, limit) = (counts[name], limit.parse::<f64>().unwrap());
+            if !(limit * 0.9..=limit).contains(&count) {
+                wrong.push(format!("{scenario}: {name} is {count:.3}, and its limit is {limit}"));
+            }
         }
     }
-    assert!(wrong.is_empty(), "{scenario}: {wrong:?}. If that is intended, change src/sim/counts/limits.txt.");
+    assert!(wrong.is_empty(), "{wrong:#?}\nIf that is intended, change {LIMITS}.");
 }
 
 /// Repeats an operation. The pause lets the commits that follow its response end.
-fn repeat<T>(cluster: &mut Counted, scenario: &str, mut operation: impl FnMut(&mut Counted, usize) -> T) -> Vec<T> {
+fn repeat<T>(cluster: &mut Counted, scenario: &'static str, mut operation: impl FnMut(&mut Counted, usize) -> T) -> Vec<T> {
     let mut results = Vec::new();
     let counts = cluster.count(|cluster| {
         for number in 0..TIMES {
@@ -51,7 +48,7 @@ fn repeat<T>(cluster: &mut Counted, scenario: &str, mut operation: impl FnMut(&m
             cluster.run_for(5);
         }
     });
-    check(scenario, TIMES, &counts);
+    cluster.record(scenario, TIMES, counts);
     results
 }
 
@@ -66,7 +63,7 @@ fn subscriber(cluster: &mut Counted, number: usize) -> Device {
 }
 
 /// Publishes messages of 64 bytes, and waits until each is acknowledged and has reached `receiver`.
-fn publish(cluster: &mut Counted, scenario: &str, retain: bool, mut receiver: Option<Device>) {
+fn publish(cluster: &mut Counted, scenario: &'static str, retain: bool, mut receiver: Option<Device>) {
     let mut publisher = connected(cluster, "publisher", Session::Clean, None);
     repeat(cluster, scenario, |cluster, number| {
         publisher.publish(&if retain { format!("state/{number}") } else { "readings".to_owned() }, AtLeastOnce, retain);
@@ -79,11 +76,13 @@ fn publish(cluster: &mut Counted, scenario: &str, retain: bool, mut receiver: Op
 
 #[test]
 fn a_connect_costs_its_recorded_counts() {
-    let cluster = &mut Counted::start(1);
-    let _clean =
-        repeat(cluster, "clean-connect", |cluster, number| connected(cluster, &format!("clean-{number}"), Session::Clean, None));
-    drop(repeat(cluster, "connect-and-subscribe", subscriber));
-    repeat(cluster, "returning-client", subscriber);
+    check(1, |cluster| {
+        let _clean = repeat(cluster, "clean-connect", |cluster, number| {
+            connected(cluster, &format!("clean-{number}"), Session::Clean, None)
+        });
+        drop(repeat(cluster, "connect-and-subscribe", subscriber));
+        repeat(cluster, "returning-client", subscriber);
+    });
 }
 
 #[test]
@@ -94,34 +93,39 @@ fn a_message_costs_its_recorded_counts() {
         ("shared-message", Session::Persistent, "$share/workers/readings"),
         ("offline-message", Session::Persistent, "readings"),
     ] {
-        let cluster = &mut Counted::start(1);
-        let receiver = Some(connected(cluster, "receiver", session, Some(filter))).filter(|_| scenario != "offline-message");
-        publish(cluster, scenario, false, receiver);
+        check(1, |cluster| {
+            let receiver = Some(connected(cluster, "receiver", session, Some(filter))).filter(|_| scenario != "offline-message");
+            publish(cluster, scenario, false, receiver);
+        });
     }
-    publish(&mut Counted::start(1), "retained-message", true, None);
-    publish(&mut Counted::start(1), "dead-message", false, None);
+    check(1, |cluster| publish(cluster, "retained-message", true, None));
+    check(1, |cluster| publish(cluster, "dead-message", false, None));
 }
 
 #[test]
 fn a_storm_on_three_nodes_costs_its_recorded_counts() {
-    let (cluster, mut ready) = (&mut Counted::start(3), Vec::new());
-    let counts = cluster.count(|cluster| {
-        let mut connecting = Vec::new();
-        while ready.len() < STORM_CLIENTS {
-            for number in ready.len() + connecting.len()..STORM_CLIENTS.min(ready.len() + STORM_HANDSHAKES) {
-                let (id, filter) = (format!("device-{number}"), format!("commands/{number}"));
-                connecting.push(Device::connect(cluster.accept(number % 3), &id, Session::Persistent, Some(&filter)));
+    check(3, |cluster| {
+        let (mut connecting, mut ready) = (Vec::new(), Vec::new());
+        let counts = cluster.count(|cluster| {
+            while ready.len() < STORM_CLIENTS {
+                for number in ready.len() + connecting.len()..STORM_CLIENTS.min(ready.len() + STORM_HANDSHAKES) {
+                    let (id, filter) = (format!("device-{number}"), format!("commands/{number}"));
+                    connecting.push(Device::connect(cluster.accept(number % 3), &id, Session::Persistent, Some(&filter)));
+                }
+                cluster.run_for(1);
+                ready.extend(connecting.extract_if(.., |device| device.poll().is_ready()));
             }
-            cluster.run_for(1);
-            ready.extend(connecting.extract_if(.., |device| device.poll().is_ready()));
-        }
+        });
+        cluster.record("storm", STORM_CLIENTS, counts);
     });
-    check("storm", STORM_CLIENTS, &counts);
 }
 
 #[test]
 fn an_idle_second_costs_its_recorded_counts() {
     for (scenario, nodes) in [("idle-node", 1), ("idle-cluster", 3)] {
-        check(scenario, IDLE_SECONDS, &Counted::start(nodes).count_all(|cluster| cluster.run_for(IDLE_SECONDS as u64 * 1_000)));
+        check(nodes, |cluster| {
+            let counts = cluster.count_all(|cluster| cluster.run_for(IDLE_SECONDS as u64 * 1_000));
+            cluster.record(scenario, IDLE_SECONDS, counts);
+        });
     }
 }
