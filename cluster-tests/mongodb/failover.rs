@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use troupemq_mqtt::QoS;
 
-use super::connector;
 use super::numbered::Numbered;
-use super::server::Mongo;
+use super::server::{Mongo, STORED};
+use super::{connector, publish_all};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::large::MIB;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
-use crate::harness::trio::Trio;
+use crate::harness::trio::{Trio, wait_balanced};
 use crate::harness::wait;
 
 #[test]
@@ -48,6 +48,39 @@ fn each_acknowledged_message_has_one_document_after_kills_of_runner_server_and_a
     assert_eq!(distinct.len(), stored.len(), "duplicates");
     assert_eq!(acknowledged.iter().find(|number| !distinct.contains(number)), None, "lost");
     assert!(stored.iter().filter(|number| acknowledged.binary_search(number).is_ok()).is_sorted(), "out of order");
+}
+
+#[tokio::test]
+async fn entries_that_a_rolling_restart_adds_lose_no_message_while_the_sink_has_the_old_file() {
+    let Some(mut mongo) = Mongo::any() else { return };
+    let old = mongo.section(&[("a/#", "a")], "");
+    let new = mongo.section(&[("a/#", "a"), ("new", "new"), ("a/both", "new")], "");
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| config.more.clone_from(&old));
+    let restart = |trio: &mut Trio, index: usize| {
+        trio.nodes[index].stop();
+        trio.nodes[index].config.more.clone_from(&new);
+        trio.nodes[index].launch();
+        trio.wait_ready_one(index);
+    };
+    wait_balanced(&trio);
+    let runner = connector::runner(&trio);
+    let first = (runner + 1) % 3;
+    restart(&mut trio, first);
+    for topic in ["new", "a/both", "a/old"] {
+        publish_all(&trio.nodes[first], topic, [topic]).await;
+    }
+    assert_eq!(mongo.payloads("a", 2), ["a/both", "a/old"]);
+    // Under load, the sink can move to the restarted node.
+    wait::until("the cause is logged, or the messages are stored", STORED, || {
+        let is_logged = trio.nodes.iter().any(|node| node.stderr().contains("this node lacks another node"));
+        (is_logged || mongo.count("new") == 2).then_some(())
+    });
+
+    restart(&mut trio, (runner + 2) % 3);
+    restart(&mut trio, runner);
+    assert_eq!(mongo.payloads("new", 2), ["new", "a/both"]);
+    trio.nodes.iter().for_each(|node| connector::wait_for(node, "backlog_messages", 0));
+    assert_eq!(mongo.count("a"), 2);
 }
 
 #[tokio::test]

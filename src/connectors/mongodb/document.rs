@@ -26,6 +26,8 @@ pub(super) struct Reception<'a> {
     /// The time of reception as the shard stores it, which is the same on all nodes.
     pub stored_at_ms: u64,
     pub nanos: i32,
+    /// A filter that is in effect in the cluster matches the message, and this node has no entry with it.
+    pub lacks_entry: bool,
 }
 
 impl Reception<'_> {

@@ -138,7 +138,14 @@ impl Retained {
                 for message in &page.messages {
                     if queued.as_ref().is_none_or(|queued| !queued.contains(&fingerprint(message))) {
                         let stored_at_ms = stored_at_ms(message, skew_ms(&self.cluster, shard));
-                        pending.push(Reception { message, queue: &queue, position: None, stored_at_ms, nanos: 0 });
+                        pending.push(Reception {
+                            message,
+                            queue: &queue,
+                            position: None,
+                            stored_at_ms,
+                            nanos: 0,
+                            lacks_entry: false,
+                        });
                     }
                 }
                 // The broker still has these messages, so one that is refused is not written again.

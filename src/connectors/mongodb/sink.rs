@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::{ShardId, consumer};
-use troupemq_mqtt::Message;
+use troupemq_mqtt::{Message, topic_filter};
 use troupemq_server::consumer::{Cause, ConsumerSpec, Failure, Item, Sink, Verdict, Written};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
@@ -131,6 +131,14 @@ impl MongoSink {
         Ok(server)
     }
 
+    /// The filters in effect that only other nodes have, as during a rolling restart that adds an entry.
+    fn other_filters(&self) -> Result<Vec<String>, Unavailable> {
+        let state =
+            self.cluster.read(shard(&self.cluster), |state| state.consumer(NAME)).flatten().ok_or_else(queue::unreadable)?;
+        let is_local = |filter: &String| self.store.settings.targets.iter().any(|target| target.filters.contains(filter));
+        Ok(state.declaration.filters.iter().map(ToString::to_string).filter(|filter| !is_local(filter)).collect())
+    }
+
     async fn try_check(&mut self) -> Result<(), Unavailable> {
         self.retained.record().await?;
         let server = self.server().await?;
@@ -143,12 +151,14 @@ impl MongoSink {
         let server = self.server().await?;
         Box::pin(self.retained.store_due(&server)).await?;
         let skew_ms = skew_ms(&self.cluster, shard(&self.cluster));
+        let other_filters = self.other_filters()?;
         let mut pending = Vec::with_capacity(batch.len());
         let routing_times = queue::routing_times(&self.cluster, batch).await?;
         for (Item { id, message }, routed_ns) in batch.iter().zip(routing_times) {
             let (stored_at_ms, nanos) =
                 (stored_at_ms(message, skew_ms), self.nanos.of(id.position, message.received_at_ms, routed_ns));
-            pending.push(Reception { message, queue: &id.queue, position: Some(id.position), stored_at_ms, nanos });
+            let lacks_entry = other_filters.iter().any(|filter| topic_filter::matches(filter, &message.topic));
+            pending.push(Reception { message, queue: &id.queue, position: Some(id.position), stored_at_ms, nanos, lacks_entry });
         }
         let client = consumer::client_id(NAME);
         self.waiting

@@ -122,6 +122,22 @@ impl Store {
             }
             unfinished.extend(kept.into_iter().map(|(source, reason)| (source, Document::new(index, id(source), reason))));
         }
+        for (source, reception) in batch.iter().enumerate().filter(|(_, reception)| reception.lacks_entry) {
+            // A message that exceeds MongoDB's size limit fits into no collection.
+            if stored.verdicts[source] != consumer::Verdict::Done {
+                continue;
+            }
+            has_target[source] = true;
+            // No target has this index, so a retry repeats none of the stored documents.
+            unfinished.push((source, Document::new(self.settings.targets.len(), None, None)));
+            stored.kept_because.get_or_insert_with(|| {
+                format!(
+                    "this node lacks another node's <mongo-sink> for the topic {:?}, so the message stays queued; restart this \
+                     node with the same configuration",
+                    reception.message.topic
+                )
+            });
+        }
         unfinished.iter().for_each(|(source, _)| stored.verdicts[*source] = consumer::Verdict::Retry);
         waiting.update(batch, unfinished);
         for ((verdict, has_target), payload_id) in stored.verdicts.iter_mut().zip(has_target).zip(&payload_ids) {
