@@ -6,7 +6,7 @@ use mongodb::Client;
 use mongodb::bson::raw::{CStr, cstr};
 use mongodb::bson::{Bson, Document, RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, doc, rawdoc};
 use mongodb::error::{Error, ErrorKind};
-use mongodb::options::{Acknowledgment, ClientOptions};
+use mongodb::options::{Acknowledgment, ClientOptions, ConnectionString};
 use troupemq_config::settings::Secret;
 
 /// MongoDB's limit for a document. A command may exceed it by 16 KiB.
@@ -102,6 +102,18 @@ pub(super) fn replacement(id: RawBsonRef<'_>, condition: Option<(&CStr, &str)>, 
     statement
 }
 
+/// Parses a URI, and removes the options that the sink overrides.
+pub(super) fn connection_string(uri: &str) -> Result<ConnectionString, Error> {
+    let mut parsed = ConnectionString::parse(uri)?;
+    // Commands would otherwise follow the URI's read preference to a secondary.
+    parsed.read_preference = None;
+    if let Some(concern) = &mut parsed.write_concern {
+        // Each command asks for the journal, and the driver refuses this option beside `w=0`.
+        concern.journal = None;
+    }
+    Ok(parsed)
+}
+
 /// A connection pool. It reconnects by itself.
 #[derive(Clone)]
 pub(super) struct Server {
@@ -113,11 +125,9 @@ pub(super) struct Server {
 impl Server {
     /// Resolves a `mongodb+srv` URI and loads TLS files, but does not wait for a server.
     pub(super) async fn connect(uri: &Secret) -> Result<Self, Unavailable> {
-        let mut options = ClientOptions::parse(uri.expose()).await?;
+        let mut options = ClientOptions::parse(connection_string(uri.expose())?).await?;
         options.app_name.get_or_insert_with(|| "TroupeMQ".to_owned());
         options.server_selection_timeout.get_or_insert(SERVER_SELECTION_TIMEOUT);
-        // Commands would otherwise follow the URI's read preference to a secondary.
-        options.selection_criteria = None;
         Ok(Self { client: Client::with_options(options)?, confirmation_wait: CONFIRMATION_WAIT })
     }
 

@@ -188,6 +188,10 @@ fn read_uri(mongodb: &View<'_>) -> Secret {
     #[cfg(feature = "mongodb")]
     if let Err(problem) = super::uri::check(uri.expose()) {
         mongodb.at("uri").error(format!("not a MongoDB connection string: {problem}"));
+    } else if mongodb.flag("enabled")
+        && let Err(problem) = super::uri::check_usable(uri.expose())
+    {
+        mongodb.at("uri").non_fatal_error(&format!("the sink cannot connect: {problem}"));
     }
     uri
 }

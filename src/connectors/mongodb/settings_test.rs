@@ -93,3 +93,14 @@ fn a_mistyped_key_is_an_error_that_does_not_prevent_a_start() {
         assert_eq!(found.map(|found| found.level), Some(level), "{inside}");
     }
 }
+
+#[test]
+#[cfg(feature = "mongodb")]
+fn an_unusable_uri_is_an_error_that_does_not_prevent_a_start() {
+    let listener = "<tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>";
+    let uri = "<uri>mongodb://127.0.0.1/?maxPoolSize=0</uri>";
+    let file = format!("<hivemq><listeners>{listener}</listeners><mongodb>{uri}</mongodb></hivemq>");
+    let config = Schema::new().with::<MongoSettings>().parse(file.as_bytes(), "c.xml", &|_| None).unwrap();
+    let found = config.loaded.warnings.iter().find(|found| found.path == "mongodb/uri");
+    assert_eq!(found.map(|found| found.level), Some(troupemq_config::Level::Error));
+}
