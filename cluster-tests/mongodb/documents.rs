@@ -173,6 +173,41 @@ async fn an_added_entry_gets_the_retained_values_that_its_collection_lacks() {
 }
 
 #[tokio::test]
+async fn an_added_entry_s_retained_value_replaces_only_an_older_document() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut mongo) = Mongo::any() else { return };
+    let by_payload = "<id-strategy>payload-field</id-strategy>";
+    let lingering = format!("{by_payload}<drain><flush-interval-ms>3600000</flush-interval-ms></drain>");
+    let mut node = node_with(mongo.section(&[("live", "c")], by_payload));
+    let send = async |node: &Node, topic: &str, id: u32| {
+        let mut client = Client::connect(node.mqtt(), &Options::v5("sensor")).await;
+        client.publish_retained(topic, format!(r#"{{"messageId":{id}}}"#).as_bytes(), QoS::AtLeastOnce).await;
+        client.disconnect().await;
+        // The next message gets a later `receivedAt`.
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    };
+    for (topic, id) in [("added/1", 1), ("live", 1), ("live", 2), ("added/2", 2)] {
+        send(&node, topic, id).await;
+    }
+    mongo.documents("c", 2);
+
+    // This live message stays in the queue, because its batch is not full.
+    node.config.more = mongo.section(&[("live", "c")], &lingering);
+    node.stop();
+    node.start();
+    send(&node, "live", 3).await;
+    send(&node, "added/3", 3).await;
+
+    node.config.more = mongo.section(&[("live", "c"), ("added/#", "c")], by_payload);
+    node.stop();
+    node.start();
+    send(&node, "live", 4).await;
+    mongo.documents("c", 4);
+    let topics = mongo.eval("[d['topic'] for d in db['c'].find().sort('_id')]");
+    assert_eq!(topics, json!(["live", "added/2", "added/3", "live"]));
+}
+
+#[tokio::test]
 async fn the_example_stores_readings_and_connection_events() {
     let _permit = acquire(Weight::Node);
     let Some(mut mongo) = Mongo::any() else { return };

@@ -88,7 +88,11 @@ pub(super) enum Write {
 }
 
 /// A statement that replaces the document with this `_id` and `condition`, or else inserts it.
-pub(super) fn replacement(id: RawBsonRef<'_>, condition: Option<(&CStr, &str)>, document: &RawDocument) -> RawDocumentBuf {
+pub(super) fn replacement(
+    id: RawBsonRef<'_>,
+    condition: Option<(&CStr, RawBsonRef<'_>)>,
+    document: &RawDocument,
+) -> RawDocumentBuf {
     let mut filter = RawDocumentBuf::new();
     // Without `$eq`, a payload could supply a query operator and replace other documents.
     filter.append(cstr!("_id"), RawDocumentBuf::from_iter([(cstr!("$eq"), id)]));

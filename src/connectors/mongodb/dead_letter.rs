@@ -47,7 +47,7 @@ pub(super) async fn file(
     let under_own_id = |(index, refused): (usize, &Refused<'_>)| {
         let id = refused.payload_id?.as_raw_bson_ref();
         let letter = with_note(refused.reception.document(id), &note(target, refused));
-        Some((index, replacement(id, Some((cstr!("_deadLetter.collection"), &target.collection)), &letter)))
+        Some((index, replacement(id, Some((cstr!("_deadLetter.collection"), RawBsonRef::String(&target.collection))), &letter)))
     };
     let upserts: Vec<(usize, RawDocumentBuf)> = refused.iter().enumerate().filter_map(under_own_id).collect();
     let statements: Vec<&RawDocument> = upserts.iter().map(|(_, statement)| &**statement).collect();

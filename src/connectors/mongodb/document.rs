@@ -3,7 +3,7 @@
 use mongodb::bson::oid::ObjectId;
 use mongodb::bson::raw::cstr;
 use mongodb::bson::spec::BinarySubtype;
-use mongodb::bson::{DateTime, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf};
+use mongodb::bson::{DateTime, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf, rawdoc};
 use troupemq_mqtt::{Message, QoS};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -28,6 +28,8 @@ pub(super) struct Reception<'a> {
     pub nanos: i32,
     /// A filter that is in effect in the cluster matches the message, and this node has no entry with it.
     pub lacks_entry: bool,
+    /// The message is older than this instance of the sink, so a stored retained value may be newer.
+    pub precedes_sink: bool,
 }
 
 impl Reception<'_> {
@@ -47,6 +49,15 @@ impl Reception<'_> {
             id[8..].copy_from_slice(&position.to_be_bytes()[4..]);
         }
         ObjectId::from_bytes(id)
+    }
+
+    /// A filter for the newer documents that this one must not replace. The queue orders only its own messages.
+    pub(super) fn newer_documents(&self) -> Option<RawDocumentBuf> {
+        let at = date(self.message.received_at_ms);
+        if self.position.is_none() {
+            return Some(rawdoc! { "receivedAt": { "$gte": at } });
+        }
+        self.precedes_sink.then(|| rawdoc! { "retain": true, "receivedAt": { "$gt": at } })
     }
 
     pub(super) fn document(&self, id: RawBsonRef<'_>) -> RawDocumentBuf {

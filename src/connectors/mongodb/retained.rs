@@ -35,7 +35,7 @@ pub(super) struct Retained {
     cluster: Cluster,
     store: Arc<Store>,
     /// The queue was declared before this time, so it gets all later messages.
-    started_at_ms: u64,
+    pub started_at_ms: u64,
     /// `None` until it is loaded.
     history: Option<History>,
     /// The history as the checkpoint has it. `None` below the cluster version of checkpoints.
@@ -145,6 +145,7 @@ impl Retained {
                             stored_at_ms,
                             nanos: 0,
                             lacks_entry: false,
+                            precedes_sink: true,
                         });
                     }
                 }

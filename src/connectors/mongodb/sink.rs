@@ -158,7 +158,15 @@ impl MongoSink {
             let (stored_at_ms, nanos) =
                 (stored_at_ms(message, skew_ms), self.nanos.of(id.position, message.received_at_ms, routed_ns));
             let lacks_entry = other_filters.iter().any(|filter| topic_filter::matches(filter, &message.topic));
-            pending.push(Reception { message, queue: &id.queue, position: Some(id.position), stored_at_ms, nanos, lacks_entry });
+            pending.push(Reception {
+                message,
+                queue: &id.queue,
+                position: Some(id.position),
+                stored_at_ms,
+                nanos,
+                lacks_entry,
+                precedes_sink: message.received_at_ms < self.retained.started_at_ms,
+            });
         }
         let client = consumer::client_id(NAME);
         self.waiting

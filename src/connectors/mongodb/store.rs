@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use mongodb::bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
+use mongodb::bson::raw::cstr;
+use mongodb::bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use troupemq_core::signal::DropReason;
 use troupemq_mqtt::topic_filter;
 use troupemq_server::consumer::{self, LeftOut, Reporter};
@@ -240,7 +241,16 @@ impl Store {
 impl<'a> Record<'a> {
     fn new(source: usize, reception: &Reception<'_>, payload_id: Option<&'a RawBson>, target: &Target) -> Self {
         let statement = match payload_id.map(RawBson::as_raw_bson_ref) {
-            Some(id) => replacement(id, None, &reception.document(id)),
+            Some(id) => {
+                // Beside a newer document, the statement matches none, and its insert fails as a duplicate.
+                let newer = reception.newer_documents().map(|filter| {
+                    let mut filters = RawArrayBuf::new();
+                    filters.push(filter);
+                    filters
+                });
+                let condition = newer.as_ref().map(|filters| (cstr!("$nor"), RawBsonRef::Array(filters)));
+                replacement(id, condition, &reception.document(id))
+            }
             None => reception.document(RawBsonRef::ObjectId(reception.auto_id(target))),
         };
         Self { source, payload_id, statement }
