@@ -24,7 +24,8 @@ const REASON_BYTES_MAX: usize = 1024;
 /// Leaves room for the rest of a log line.
 const DETAILS_BYTES_MAX: usize = 640;
 /// The fields of `errInfo` that quote the document, whose payload must not reach the log.
-const QUOTED_VALUES: [&str; 4] = ["consideredValue", "consideredValues", "duplicatedValue", "additionalItems"];
+const QUOTED_VALUES: [&str; 6] =
+    ["consideredValue", "consideredValues", "duplicatedValue", "additionalItems", "errmsg", "expressionResult"];
 
 /// Codes of errors that describe the server's condition, not the document: network, shutdown,
 /// failover, timeout, lock, authorization, sharding, overload and disk space.
@@ -238,7 +239,7 @@ fn write_concern(members: Option<&Acknowledgment>, wait: Duration) -> RawDocumen
 /// statements to `verdicts`.
 fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> Result<(), Unavailable> {
     if let Ok(error) = reply.get_document("writeConcernError") {
-        return Err(Unavailable(format!("{NOT_CONFIRMED}: {}; {NOT_CONFIRMED_ADVICE}", reason(error))));
+        return Err(Unavailable(format!("{NOT_CONFIRMED}: {}; {NOT_CONFIRMED_ADVICE}", server_reason(error))));
     }
     let empty = doc! {};
     for error in reply.get_array("writeErrors").into_iter().flatten().map(|error| error.as_document().unwrap_or(&empty)) {
@@ -270,14 +271,45 @@ fn integer(document: &Document, key: &str) -> Option<i32> {
     }
 }
 
+/// For an error that concerns no document.
+fn server_reason(error: &Document) -> String {
+    let message = without_documents(error.get_str("errmsg").unwrap_or("no reason given"));
+    format!("{message} (code {})", integer(error, "code").unwrap_or(0))
+}
+
 fn reason(error: &Document) -> String {
-    let message = error.get_str("errmsg").unwrap_or("no reason given");
-    let summary =
-        format!("{} (code {})", &message[..message.floor_char_boundary(REASON_BYTES_MAX)], integer(error, "code").unwrap_or(0));
+    let code = integer(error, "code").unwrap_or(0);
+    if SERVER_CONDITIONS.contains(&code) {
+        return server_reason(error);
+    }
+    let summary = format!("{} (code {code})", describe(code));
     // A validator names the field and the rule here.
     let Some(details) = error.get_document("errInfo").ok().and_then(|info| info.get("details")) else { return summary };
     let details = without_values(details).to_string();
     format!("{summary}: {}", &details[..details.floor_char_boundary(DETAILS_BYTES_MAX)])
+}
+
+/// Replaces MongoDB's message for a write error, which may quote any part of the document.
+fn describe(code: i32) -> &'static str {
+    match code {
+        121 => "Document failed validation",
+        2 | 9 | 14 | 15 | 22 => "a value is invalid, or has the wrong type",
+        28 | 52 | 55 | 56 | 57 => "a field name or path is invalid",
+        53 | 54 | 66 | 111 => "the _id is invalid, or an immutable field would change",
+        61 => "the shard key is missing or invalid",
+        72 => "the collection does not allow this write, such as an upsert into a time series",
+        116 | 10_003 => "the document does not fit into the capped collection",
+        10_334 | 17_419 | 17_420 => "the document is too large",
+        13_026 | 13_027 | 13_067 | 13_068 | 16_755 | 16_756 | 16_804 => "a geospatial index cannot hold a value",
+        171 | 201 | 16_746 | 16_766 | 17_261 | 17_262 | 17_280 => "an index cannot hold a value",
+        _ => "write error; see MongoDB's list of error codes",
+    }
+}
+
+/// The start of a message. The server may go on to quote the whole command, with its payloads.
+fn without_documents(message: &str) -> &str {
+    let start = message.split('{').next().unwrap_or_default().trim_end();
+    &start[..start.floor_char_boundary(REASON_BYTES_MAX)]
 }
 
 fn without_values(details: &Bson) -> Bson {
@@ -301,8 +333,7 @@ impl From<Error> for Unavailable {
             ErrorKind::Authentication { message, .. } => format!("MongoDB authentication failed: {message}"),
             ErrorKind::ServerSelection { message, .. } => format!("cannot reach a MongoDB primary: {}", servers(message)),
             ErrorKind::Command(error) => {
-                // The server may quote the whole command, with its payloads.
-                let message = error.message.split(" {").next().unwrap_or_default();
+                let message = without_documents(&error.message);
                 let is_condition = error.code != UNAUTHORIZED && SERVER_CONDITIONS.contains(&error.code);
                 let summary = if is_condition { "MongoDB cannot write at present" } else { COMMAND_REFUSED };
                 format!("{summary}: {message} (code {})", error.code)
@@ -351,7 +382,7 @@ mod tests {
     #[test]
     fn write_errors_reach_their_documents_in_any_order() {
         let reply = doc! { "writeErrors": [{ "index": 2, "code": 121, "errmsg": "invalid" }, { "index": 0, "code": 11000 }] };
-        let refused = Verdict::Refused("invalid (code 121)".to_owned());
+        let refused = Verdict::Refused("Document failed validation (code 121)".to_owned());
         assert_eq!(verdicts(&reply).unwrap(), [Verdict::Duplicate(None), Verdict::Stored, Verdict::Stored, refused]);
     }
 
@@ -364,7 +395,23 @@ mod tests {
         };
         let text = refusal("bsonType");
         assert!(text.contains("payload") && text.contains("bsonType") && !text.contains("hunter2"), "{text}");
-        assert_eq!(refusal(&"x".repeat(10_000)).len(), "invalid (code 121): ".len() + DETAILS_BYTES_MAX);
+        assert_eq!(refusal(&"x".repeat(10_000)).len(), "Document failed validation (code 121): ".len() + DETAILS_BYTES_MAX);
+    }
+
+    #[test]
+    fn no_reason_quotes_the_payload() {
+        let failure = doc! { "codeName": "ConversionFailure", "errmsg": "Failed to parse number 'hunter2' in $convert" };
+        let expression = doc! { "operatorName": "$expr", "expressionResult": "hunter2", "details": failure };
+        for (error, expected) in [
+            (doc! { "code": 121, "errInfo": { "details": expression } }, "ConversionFailure"),
+            (doc! { "code": 16_755, "errmsg": "Can't extract geo keys: { payload: \"hunter2\" }" }, "geospatial index"),
+            (doc! { "code": 52, "errmsg": "$hunter2 is not valid for storage." }, "field name"),
+            (doc! { "code": 999_999, "errmsg": "hunter2" }, "code 999999"),
+            (doc! { "code": 13, "errmsg": "not authorized to execute { payload: \"hunter2\" }" }, "not authorized"),
+        ] {
+            let text = reason(&error);
+            assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
+        }
     }
 
     #[test]
@@ -385,7 +432,10 @@ mod tests {
     #[test]
     fn a_capped_collection_refuses_a_document_and_a_rate_limit_does_not() {
         let with_code = |code: i32| verdicts(&doc! { "writeErrors": [{ "index": 0, "code": code, "errmsg": "no" }] });
-        assert_eq!(with_code(116).unwrap()[0], Verdict::Refused("no (code 116)".to_owned()));
+        assert_eq!(
+            with_code(116).unwrap()[0],
+            Verdict::Refused("the document does not fit into the capped collection (code 116)".to_owned())
+        );
         assert!(with_code(449).is_err());
         assert!(DOCUMENT_FAULTS.iter().all(|code| !SERVER_CONDITIONS.contains(code)));
     }
@@ -393,7 +443,7 @@ mod tests {
     #[test]
     fn an_unknown_code_is_no_refusal_of_the_document() {
         let reply = doc! { "writeErrors": [{ "index": 0, "code": 999_999, "errmsg": "new" }] };
-        let failed = Verdict::Failed("new (code 999999)".to_owned());
+        let failed = Verdict::Failed("write error; see MongoDB's list of error codes (code 999999)".to_owned());
         assert_eq!(verdicts(&reply).unwrap(), [failed, Verdict::Stored, Verdict::Stored, Verdict::Stored]);
     }
 }
