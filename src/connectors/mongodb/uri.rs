@@ -23,6 +23,7 @@ const LIMITED_OPTIONS: &[(&str, &str)] = &[
     ("timeoutMS", "remove it, because the sink has its own timeout for commands"),
     ("tlsAllowInvalidHostnames", "remove it, and use a host name that the server's certificate has"),
     ("tlsCertificateKeyFilePassword", "remove it, and store the key without a password"),
+    ("tlsCRLFile", "remove it, because the sink does not check revocation"),
     ("tlsDisableCertificateRevocationCheck", "remove it, because the sink does not check revocation"),
     ("tlsDisableOCSPEndpointCheck", "remove it, because the sink does not use OCSP"),
 ];
@@ -63,6 +64,17 @@ pub(super) fn check(uri: &str) -> Result<(), String> {
     let is_valid_up_to = |count: &usize| parses(&format!("{authority}/{database}?{}", options[..*count].join("&")));
     let valid = (1..options.len()).rev().find(is_valid_up_to).unwrap_or(0);
     let key = options.get(valid).and_then(|option| option.split('=').next()).unwrap_or_default();
+    if key.eq_ignore_ascii_case("authMechanism") {
+        match options.get(valid).and_then(|option| option.split_once('=')).map(|(_, value)| value) {
+            Some(name @ ("SCRAM-SHA-256" | "SCRAM-SHA-1" | "PLAIN")) if !authority.contains('@') => {
+                return Err(format!("authMechanism={name} needs a user; write user:password@ before the hosts"));
+            }
+            Some("MONGODB-X509") => {
+                return Err("authMechanism=MONGODB-X509 allows no password, and only $external as authSource".to_owned());
+            }
+            _ => {}
+        }
+    }
     let limited = LIMITED_OPTIONS.iter().copied().find(|(name, _)| name.eq_ignore_ascii_case(key));
     let other = OTHER_OPTIONS.split(' ').find(|name| name.eq_ignore_ascii_case(key));
     Err(match (limited, other) {
@@ -213,6 +225,9 @@ mod tests {
             ("mongodb://ann:hunter2@db/?tls=true&compressors=zlib", "compressors is not supported"),
             ("mongodb://ann:hunter2@db/?authMechanism=DEFAULT", "remove it for the default"),
             ("mongodb://db/?tlscertificatekeyfilepassword=hunter2", "tlsCertificateKeyFilePassword is not supported"),
+            ("mongodb://db/?tlsCRLFile=hunter2", "tlsCRLFile is not supported"),
+            ("mongodb://db/?authMechanism=SCRAM-SHA-256", "SCRAM-SHA-256 needs a user"),
+            ("mongodb://ann:hunter2@db/?authMechanism=MONGODB-X509", "allows no password"),
             ("mongodb://db/?maxPoolSize=hunter2&tls=true", "the option maxPoolSize"),
         ] {
             let error = check(uri).unwrap_err();
