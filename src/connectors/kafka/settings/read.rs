@@ -109,6 +109,7 @@ impl Reader {
                 .warning("applies to TLS 1.2 only; with TLS 1.3 the Kafka client offers all its AEAD suites");
         }
         let properties = view.at("properties").all("property").iter().filter_map(property).collect();
+        check_tls_prefix(view, tls.is_some());
         let stores_hash = stores_hash(tls.as_ref());
         self.clusters.extend(id.map(|id| Arc::new(Cluster { id, bootstrap_servers, tls, stores_hash, sasl, properties })));
     }
@@ -218,6 +219,17 @@ fn bootstrap_servers(cluster: &View<'_>) -> Option<String> {
         return None;
     }
     Some(servers.join(","))
+}
+
+/// A prefix such as `SSL://` does not turn TLS on.
+fn check_tls_prefix(cluster: &View<'_>, has_tls: bool) {
+    let servers = cluster.at("bootstrap-servers");
+    if !has_tls && servers.content().is_some_and(|text| text.to_ascii_uppercase().contains("SSL://")) {
+        servers.non_fatal_error(
+            "the prefix SSL:// or SASL_SSL:// does not turn TLS on, so messages and passwords are sent in plaintext; add \
+             <tls><enabled>true</enabled></tls>, or remove the prefix",
+        );
+    }
 }
 
 fn sasl(authentication: &View<'_>) -> Option<Sasl> {

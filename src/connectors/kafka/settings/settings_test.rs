@@ -69,6 +69,20 @@ fn variables_are_replaced_and_record_placeholders_are_kept() {
 }
 
 #[test]
+fn a_tls_prefix_without_tls_is_an_error_that_does_not_prevent_a_start() {
+    for (servers, more, is_reported) in [
+        ("SSL://k:1", "", true),
+        ("k:1,sasl_ssl://k:2", "<tls><enabled>false</enabled></tls>", true),
+        ("SSL://k:1", "<tls><enabled>true</enabled></tls>", false),
+        ("PLAINTEXT://k:1", "", false),
+    ] {
+        let cluster = format!("<id>c</id><bootstrap-servers>{servers}</bootstrap-servers>{more}");
+        let (_, warnings) = load(&file(&cluster, "")).unwrap();
+        assert_eq!(warnings.contains("does not turn TLS on"), is_reported, "{cluster}: {warnings}");
+    }
+}
+
+#[test]
 fn mistakes_and_unsupported_features_are_errors_that_print_no_secret() {
     let cluster = |more: &str| file(&format!("{CLUSTER}{more}"), "");
     let login = |method: &str| cluster(&format!("<authentication>{method}</authentication>"));
