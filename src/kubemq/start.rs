@@ -22,10 +22,11 @@ pub fn start(context: &ServiceContext) -> Result<(), StartError> {
     let operations = Arc::new(Operations::new(context.client().clone(), settings));
     let (channels, stopping) = (operations.channels.clone(), context.stopping());
     context.spawn(async move { stopping.run_until_cancelled(channels.run()).await });
-    crate::mqtt::start(context, &operations, has_listener)?;
+    #[cfg_attr(not(feature = "grpc"), allow(unused_variables))]
+    let event_errors = crate::mqtt::start(context, &operations, has_listener)?;
     #[cfg(feature = "grpc")]
     if let Some(settings) = &operations.settings.grpc {
-        crate::grpc::start(context, Arc::clone(&operations), settings.clone())?;
+        crate::grpc::start(context, Arc::clone(&operations), settings.clone(), event_errors)?;
     }
     Ok(())
 }

@@ -6,10 +6,11 @@ The node has small limits; see `../sdk.rs`.
 import os
 import pathlib
 import unittest
+import urllib.request
 
 import grpc
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
-from kit import SOON, Case, Stream, metric, pb, until
+from kit import SOON, Case, Stream, address, metric, pb, until
 
 INTERNAL, EXHAUSTED = grpc.StatusCode.INTERNAL, grpc.StatusCode.RESOURCE_EXHAUSTED
 MIB = 1024 * 1024
@@ -89,6 +90,20 @@ class BadInput(Case):
         for name, channel, store in [("plain", "a", False), ("bad", "a b", False), ("stored", "a", True)]:
             stream.send(pb.Event(EventID=name, ClientID="c", Channel=channel, Body=b"x", Store=store))
         self.assertEqual([(result.EventID, result.Sent) for result in stream.finish()], [("bad", False), ("stored", True)])
+
+    def test_refused_events_of_a_stream_are_counted(self):
+        def errors():
+            with urllib.request.urlopen(f"http://{address('HTTP', 0)}/metrics") as page:
+                samples = dict(line.rsplit(" ", 1) for line in page.read().decode().splitlines() if line.startswith("kubemq_"))
+            name = 'kubemq_mqtt_operations_total{{operation="publish_{}",status="error"}}'
+            return [float(samples[name.format(pattern)]) for pattern in ("events", "store")]
+
+        events, stored = errors()
+        stream = Stream(self.stub().SendEventsStream)
+        for channel, store in [("m.a;routes:x", False), ("m.a;queues:", False), ("a b", True)]:
+            stream.send(pb.Event(ClientID="c", Channel=channel, Body=b"x", Store=store))
+        stream.finish()
+        self.assertEqual(errors(), [events + 2, stored + 1])
 
     def test_queue_errors_are_in_the_result(self):
         stub = self.stub()

@@ -1,16 +1,19 @@
 //! The calls for events and the events store.
 
 use std::future::ready;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
+use prometheus::IntCounter;
 use tonic::Status;
 use troupemq_mqtt::Message;
 use troupemq_server::consumer::{LiveSubscription, Publisher};
 use troupemq_session::kubemq::{Pattern, channel};
+use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::access::{Access, Permissions};
 use super::checks::{self, Failure, require};
@@ -39,14 +42,26 @@ impl Sender {
 
     /// Submits an event, and returns its id and its result.
     async fn start(&mut self, mut event: proto::Event) -> Result<(ByteString, Sent), Status> {
-        let permissions = self.access.login(&event.client_id).await?;
+        let errors = self.access.service.event_errors[usize::from(event.store)].clone();
+        let login = self.access.login(&event.client_id).await;
+        let permissions = login.inspect_err(|status| report(&errors, &event.channel, status.message()))?;
         self.access.wait_for_subscriptions().await;
-        let id = convert::id_or_new(std::mem::take(&mut event.event_id));
-        let sent = self.route(&permissions, id.clone(), event).await;
-        Ok((id, sent.unwrap_or_else(|failure| ready(Err(failure)).boxed())))
+        let id = convert::id_or_new(take(&mut event.event_id));
+        let routed = self.route(&permissions, id.clone(), &mut event).await;
+        let name = event.channel;
+        let on_failure = move |failure: &Failure| report(&errors, &name, &failure.to_string());
+        let sent: Sent = match routed {
+            Ok(sent) => sent.inspect_err(on_failure).boxed(),
+            // At once, because the client may end the call before the result is due.
+            Err(failure) => {
+                on_failure(&failure);
+                ready(Err(failure)).boxed()
+            }
+        };
+        Ok((id, sent))
     }
 
-    async fn route(&mut self, permissions: &Permissions, id: ByteString, event: proto::Event) -> Result<Sent, Failure> {
+    async fn route(&mut self, permissions: &Permissions, id: ByteString, event: &mut proto::Event) -> Result<Sent, Failure> {
         checks::client_id(&event.client_id)?;
         let pattern = if event.store { Pattern::Store } else { Pattern::Events };
         let multicast = if is_multicast(&event.channel) {
@@ -57,7 +72,8 @@ impl Sender {
         };
         require(checks::has_content(&event.metadata, &event.body, &event.tags), checks::EMPTY_MESSAGE)?;
         let operations = &self.access.service.operations;
-        let content = convert::content(id, event.client_id, event.metadata, event.tags, &event.body);
+        let content =
+            convert::content(id, take(&mut event.client_id), take(&mut event.metadata), take(&mut event.tags), &event.body);
         if let Some(multicast) = multicast {
             let policy = Policy::default();
             let copied = Box::pin(multicast.submit(operations, &mut self.publisher, content, &policy)).await;
@@ -72,6 +88,15 @@ impl Sender {
             async { Ok(routed.await.map(drop)?) }.boxed()
         })
     }
+}
+
+/// Counts and logs an event that was not sent. Some SDKs do not read the results of a stream.
+fn report(errors: &IntCounter, name: &str, error: &str) {
+    const NAME_BYTES_MAX: usize = 256;
+    static REFUSED: RateLimited = RateLimited::new(Duration::from_secs(10));
+    errors.inc();
+    let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+    warn_limited!(REFUSED, channel = name, error, "refused a KubeMQ event from a gRPC client");
 }
 
 impl Submit for Sender {

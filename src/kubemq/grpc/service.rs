@@ -19,6 +19,7 @@ use super::access::Access;
 use super::convert::signed;
 use super::proto::{self, kubemq_server::Kubemq};
 use super::{downstream, events, legacy, pipeline, queues, requests};
+use crate::mqtt::EventErrors;
 use crate::patterns::Operations;
 use crate::settings::GrpcSettings;
 
@@ -38,6 +39,7 @@ pub(super) struct Service {
     pub(super) operations: Arc<Operations>,
     pub(super) settings: GrpcSettings,
     pub(super) callers: Callers,
+    pub(super) event_errors: EventErrors,
     stopping: CancellationToken,
     draining: watch::Receiver<bool>,
     host: String,
@@ -46,7 +48,12 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub(super) fn start(context: &ServiceContext, operations: Arc<Operations>, settings: GrpcSettings) -> Self {
+    pub(super) fn start(
+        context: &ServiceContext,
+        operations: Arc<Operations>,
+        settings: GrpcSettings,
+        event_errors: EventErrors,
+    ) -> Self {
         let ((is_draining, draining), node, stopping) = (watch::channel(false), Arc::clone(context.node()), context.stopping());
         context.spawn(async move {
             while stopping.run_until_cancelled(sleep(DRAIN_POLL)).await.is_some() {
@@ -59,6 +66,7 @@ impl Service {
             callers: Callers::new(Arc::clone(operations.node()), "grpc"),
             operations,
             settings,
+            event_errors,
             stopping: context.stopping(),
             draining,
             host: host.trim().to_owned(),

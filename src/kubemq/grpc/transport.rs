@@ -29,6 +29,7 @@ use super::intake::Intake;
 use super::proto::{self, kubemq_server::KubemqServer};
 use super::service::Service;
 use super::subscribing::{Dispatch, Frames, Subscribing};
+use crate::mqtt::EventErrors;
 use crate::patterns::Operations;
 use crate::settings::GrpcSettings;
 
@@ -53,7 +54,12 @@ pub(super) struct Peer {
     pub(super) subscribing: Subscribing,
 }
 
-pub(crate) fn start(context: &ServiceContext, operations: Arc<Operations>, settings: GrpcSettings) -> Result<(), StartError> {
+pub(crate) fn start(
+    context: &ServiceContext,
+    operations: Arc<Operations>,
+    settings: GrpcSettings,
+    event_errors: EventErrors,
+) -> Result<(), StartError> {
     let runtime = context.runtime();
     let _entered = runtime.enter();
     let (listener, address) = bind(settings.address).map_err(|error| {
@@ -71,7 +77,8 @@ pub(crate) fn start(context: &ServiceContext, operations: Arc<Operations>, setti
     let invalid = |error| StartError(format!("the built-in gRPC descriptor is invalid: {error}"));
     let (connections_max, message_bytes_max) = (settings.connections_max, operations.settings.channels.message_bytes_max);
     let partial_bytes_max = context.node().settings.incomplete_bytes_max.max(2 * message_bytes_max);
-    let service = KubemqServer::new(Service::start(context, operations, settings)).max_decoding_message_size(message_bytes_max);
+    let service = KubemqServer::new(Service::start(context, operations, settings, event_errors))
+        .max_decoding_message_size(message_bytes_max);
     let service = Intake::new(service, partial_bytes_max);
     let server = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)

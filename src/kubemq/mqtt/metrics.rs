@@ -100,6 +100,10 @@ impl MqttMetrics {
         self.operations[operation as usize][status as usize].inc();
     }
 
+    pub(super) fn errors(&self, operation: Operation) -> IntCounter {
+        self.operations[operation as usize][Status::Error as usize].clone()
+    }
+
     pub(super) fn count_events(&self, published: u64, delivered: u64) {
         for (operation, count) in [(Operation::PublishEvents, published), (Operation::DeliverEvents, delivered)] {
             if count > 0 {

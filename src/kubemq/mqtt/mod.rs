@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use prometheus::IntCounter;
 use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::mailbox::patterns::{Outlet, PatternClient, PatternConnection, Patterns};
 use troupemq_server::consumer::new_message;
@@ -27,7 +28,7 @@ use crate::patterns::{Operations, new_id};
 use audit::{Audit, AuditEvent};
 use connection::Connection;
 use directory::Directory;
-use metrics::MqttMetrics;
+use metrics::{MqttMetrics, Operation};
 
 /// What all connections share.
 struct Front {
@@ -40,7 +41,14 @@ struct Front {
 
 struct FrontPatterns(Arc<Front>);
 
-pub(crate) fn start(context: &ServiceContext, operations: &Arc<Operations>, has_listener: bool) -> Result<(), StartError> {
+/// The counters of failed sends to events and to the events store, which both front ends share.
+pub(crate) type EventErrors = [IntCounter; 2];
+
+pub(crate) fn start(
+    context: &ServiceContext,
+    operations: &Arc<Operations>,
+    has_listener: bool,
+) -> Result<EventErrors, StartError> {
     let node = context.node();
     let unregistered = |error: String| StartError(format!("cannot register KubeMQ's metrics: {error}"));
     let front = Arc::new(Front {
@@ -53,8 +61,9 @@ pub(crate) fn start(context: &ServiceContext, operations: &Arc<Operations>, has_
     if has_listener {
         wills::start(context, operations)?;
     }
+    let event_errors = [Operation::PublishEvents, Operation::PublishStore].map(|operation| front.metrics.errors(operation));
     node.patterns.set(Some(Arc::new(FrontPatterns(front))));
-    Ok(())
+    Ok(event_errors)
 }
 
 impl Patterns for FrontPatterns {
