@@ -58,6 +58,7 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, output: &mut 
     };
     bridge.set("offline-messages", offline);
     bridge.set("resend-retained", true);
+    bridge.set("highest-qos", true);
     Some(bridge)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_mqtt::packet::{Publish, PublishProperties};
-use troupemq_mqtt::{Message, Origin, UserProperties, topic_name};
+use troupemq_mqtt::{Message, Origin, QoS, UserProperties, topic_name};
 use troupemq_server::actor::context::bridged_topics::{is_brokers_own, is_named_by};
 use troupemq_server::consumer::LeftOut;
 use xxhash_rust::xxh3::xxh3_64;
@@ -58,7 +58,7 @@ impl Forwarding {
         let user_properties = self.cross(route, &crossing, &topic, message.user_properties.clone(), is_new)?;
         Ok(Publish {
             dup: false,
-            qos: message.qos.min(route.max_qos),
+            qos: message.qos.min(self.max_qos(&self.bridge.outbound, route, &message.topic)),
             retain: message.retain && route.preserve_retained,
             topic,
             packet_id: None,
@@ -87,7 +87,7 @@ impl Forwarding {
             user_properties: self.cross(route, &crossing, &topic, properties.user_properties, false)?,
             topic,
             payload: publish.payload,
-            qos: publish.qos.min(route.max_qos),
+            qos: publish.qos.min(self.max_qos(&self.bridge.inbound, route, &publish.topic)),
             retain: publish.retain && route.preserve_retained,
             payload_format_indicator: properties.payload_format_indicator,
             content_type: properties.content_type,
@@ -97,6 +97,15 @@ impl Forwarding {
             received_at_ms: now_ms,
             origin,
         })
+    }
+
+    /// The QoS limit for a source topic. `first` is the first of the `routes` that takes it.
+    fn max_qos(&self, routes: &[Route], first: &Route, topic: &str) -> QoS {
+        if !self.bridge.highest_qos {
+            return first.max_qos;
+        }
+        let higher = routes.iter().filter(|route| route.max_qos > first.max_qos && route.takes(topic));
+        higher.filter(|route| route.map(topic) == first.map(topic)).map(|route| route.max_qos).max().unwrap_or(first.max_qos)
     }
 
     fn crossing<'a>(&self, route: &'a Route, direction: Direction, topic: &'a str, payload: &'a [u8]) -> Crossing<'a> {

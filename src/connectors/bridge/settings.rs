@@ -48,6 +48,7 @@ pub(super) struct Bridge {
     pub max_queue_size: u32,
     pub offline: Offline,
     pub resend_retained: bool,
+    pub highest_qos: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -134,6 +135,11 @@ impl ExtensionFile for BridgeSettings {
                     .default(1_000_000),
                 Rule::choice(&at("offline-messages"), OFFLINE, "What becomes of messages from before the present connection."),
                 Rule::flag(&at("resend-retained"), false, "Sends the retained messages of the outgoing topics at each connect."),
+                Rule::flag(
+                    &at("highest-qos"),
+                    false,
+                    "Uses the highest `<max-qos>` of the entries that give a message the same topic.",
+                ),
                 Rule::any(&at("internal"), "No effect.")
                     .notice(Level::Warning, "has no effect; a bridge has one connection")
                     .hivemq(),
@@ -265,6 +271,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         max_queue_size,
         offline,
         resend_retained: view.flag("resend-retained"),
+        highest_qos: view.flag("highest-qos"),
     })
 }
 

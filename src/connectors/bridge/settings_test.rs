@@ -120,3 +120,22 @@ fn a_dollar_topic_crosses_in_both_directions_without_a_loop() {
     packet.topic = "$SYS/broker/uptime".into();
     assert_eq!(Forwarding::new(reserved, "two").inbound(packet, Origin::Extension, 0), Err(Held::InvalidTopic));
 }
+
+#[test]
+fn overlapping_entries_with_the_same_destination_can_use_their_highest_qos() {
+    let entries = [("d/#", 0, "{#}"), ("d/1", 1, "{#}"), ("d/+", 2, "other/{#}")].map(|(filter, qos, destination)| {
+        format!("<filter>{filter}</filter><mode>PUBSUB</mode><max-qos>{qos}</max-qos><destination>{destination}</destination>")
+    });
+    let highest = "<highest-qos>true</highest-qos>";
+    for (setting, topic, expected) in
+        [("", "d/1", QoS::AtMostOnce), (highest, "d/1", QoS::AtLeastOnce), (highest, "d/2", QoS::AtMostOnce)]
+    {
+        let text = bridge("", &entries.join("</topic><topic>")).replace("</bridge>", &format!("{setting}</bridge>"));
+        let loaded = load(&text).unwrap().remove(0);
+        let (own, other) = (Forwarding::new(Arc::clone(&loaded), "one"), Forwarding::new(loaded, "two"));
+        let mut packet = own.outbound(&new_message(topic, Bytes::new(), QoS::ExactlyOnce, Origin::Extension), 0).unwrap();
+        assert_eq!(packet.qos, expected, "{setting} {topic}");
+        packet.qos = QoS::ExactlyOnce;
+        assert_eq!(other.inbound(packet, Origin::Extension, 0).unwrap().qos, expected, "{setting} {topic}");
+    }
+}

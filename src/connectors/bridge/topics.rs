@@ -23,8 +23,12 @@ pub struct Route {
 impl Route {
     /// Returns the first route that takes `topic`.
     pub fn find<'a>(routes: &'a [Self], topic: &str) -> Option<&'a Self> {
+        routes.iter().find(|route| route.takes(topic))
+    }
+
+    pub fn takes(&self, topic: &str) -> bool {
         let matches = |filter: &String| topic_filter::matches(filter, topic);
-        routes.iter().find(|route| matches(&route.filter) && !route.excludes.iter().any(matches))
+        matches(&self.filter) && !self.excludes.iter().any(matches)
     }
 
     /// The topic on the other broker, or `None` if it would be invalid.
