@@ -208,6 +208,25 @@ async fn a_remote_retained_message_comes_in_once_while_the_session_lasts() {
 }
 
 #[tokio::test]
+async fn a_node_without_persistence_gets_the_remote_retained_messages_after_a_restart() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let remote = Mosquitto::new("log_type all", "");
+    let mut far = Client::connect(remote.address, &Options::v3("far")).await;
+    far.publish_retained("cfg/door", b"open", AtLeastOnce).await;
+    for _ in 0..2 {
+        let lines = "topic cfg/# in 1\nbridge_protocol_version mqttv50\nbridge_session_expiry_interval 3600";
+        let (mut near, _daemon, _site) = start(Broker::Imported, &remote, lines).await;
+        near.subscribe("cfg/#", AtLeastOnce).await;
+        assert_eq!(near.text().await, "open");
+        // An unacknowledged message would come again from the remote session.
+        wait::until("the bridge has acknowledged", SOON, || remote.log().contains("Received PUBACK from edge").then_some(()));
+    }
+}
+
+#[tokio::test]
 async fn qos_2_messages_cross_with_qos_2_and_in_order() {
     let _permit = acquire(Weight::Node);
     for (broker, version) in brokers().flat_map(|broker| [(broker, "mqttv311"), (broker, "mqttv50")]) {

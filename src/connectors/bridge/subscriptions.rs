@@ -41,6 +41,10 @@ struct Known {
 }
 
 impl Known {
+    fn has(&self, filter: &str) -> bool {
+        self.confirmed.contains_key(filter) || self.unconfirmed.contains(filter)
+    }
+
     fn forget(&mut self) {
         self.unconfirmed.extend(std::mem::take(&mut self.confirmed).into_keys());
         self.session = 0;
@@ -81,6 +85,8 @@ pub(super) struct Subscriptions {
     known: Known,
     /// The checkpoint and its revision. `None` if it must be read.
     stored: Option<(Known, u64)>,
+    /// The filters that the checkpoint lacked, until they are answered. The remote session may still have them.
+    unrecorded: BTreeSet<String>,
 }
 
 impl Subscriptions {
@@ -100,7 +106,7 @@ impl Subscriptions {
                 None => wanted.push(SubscriptionRequest { filter, options }),
             }
         }
-        Self { client, bridge, wanted, known: Known::default(), stored: None }
+        Self { client, bridge, wanted, known: Known::default(), stored: None, unrecorded: BTreeSet::new() }
     }
 
     /// Stores all filters as unconfirmed.
@@ -110,6 +116,10 @@ impl Subscriptions {
                 let Some(checkpoint) = self.client.checkpoint(&self.bridge.connector_name()) else { break };
                 self.known = serde_json::from_str(&checkpoint.text).unwrap_or_default();
                 self.stored = Some((self.known.clone(), checkpoint.revision));
+                if self.client.has_checkpoints() {
+                    let filters = self.wanted.iter().map(|request| request.filter.to_string());
+                    self.unrecorded.extend(filters.filter(|filter| !self.known.has(filter)));
+                }
             }
             let mut next = self.known.clone();
             next.forget();
@@ -135,11 +145,17 @@ impl Subscriptions {
         if self.is_tracked() {
             self.known.session = session;
         }
-        self.known.changes(&self.wanted)
+        let mut changes = self.known.changes(&self.wanted);
+        // A node that has lost its data lacks the retained messages that the remote session has delivered.
+        for request in changes.subscribe.iter_mut().filter(|request| self.unrecorded.contains(&*request.filter)) {
+            request.options.retain_handling = RetainHandling::Send;
+        }
+        changes
     }
 
     /// Stores the result of the changes. If that fails, the next connection subscribes again.
     pub async fn answered(&mut self, refused: &[String]) {
+        self.unrecorded.clear();
         if self.is_tracked() {
             self.known.confirm(&self.wanted, refused);
         }
