@@ -123,6 +123,37 @@ async fn a_bridge_sends_after_an_outage_what_its_session_would_have_queued() {
     }
 }
 
+/// Publishes `(topic, payload, retain)` during an outage, and returns the remote broker's log when it has `last`.
+async fn log_after_outage(broker: Broker, lines: &str, messages: &[(&str, &str, bool)], last: &str) -> String {
+    let mut remote = Mosquitto::new("log_type all", "");
+    let (mut near, _daemon, _site) = start(broker, &remote, &format!("notifications_local_only true\n{lines}")).await;
+    near.subscribe(STATE, AtLeastOnce).await;
+    wait_state(&mut near, "1").await;
+    remote.kill();
+    wait_state(&mut near, "0").await;
+    for &(topic, payload, retain) in messages {
+        if retain {
+            near.publish_retained(topic, payload.as_bytes(), AtLeastOnce).await;
+        } else {
+            near.publish(topic, payload.as_bytes(), AtLeastOnce).await;
+        }
+    }
+    remote.start();
+    wait::until("the last message has arrived", SOON * 2, || Some(remote.log()).filter(|log| log.contains(last)))
+}
+
+#[tokio::test]
+async fn only_the_present_retained_value_follows_an_outage_that_discards() {
+    let _permit = acquire(Weight::Node);
+    for lines in ["cleansession true\ntopic d/# out 1", "topic d/# out 0"] {
+        for broker in brokers() {
+            let messages = [("d/r", "a", true), ("d/gone", "a", true), ("d/gone", "", true), ("d/r", "present", true)];
+            let log = log_after_outage(broker, lines, &messages, "(7 bytes)").await;
+            assert_eq!(log.matches("'d/").count(), 1, "{broker:?} {lines}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn clients_use_the_dollar_topics_that_a_bridge_names() {
     let _permit = acquire(Weight::Node);

@@ -119,6 +119,8 @@ pub(super) struct Resend {
     /// The positions that the queue gave out while the page was read.
     concurrent: Range<u64>,
     batch_len: usize,
+    /// The end of the queue and the time of the connection when the first page was read.
+    began: Option<(u64, u64)>,
     failures_alone: u32,
     breaks: u32,
     /// The last connection ended during a batch.
@@ -135,6 +137,7 @@ impl Resend {
             page: VecDeque::new(),
             concurrent: 0..0,
             batch_len: PAGE_MESSAGES,
+            began: None,
             failures_alone: 0,
             breaks: 0,
             has_broken: false,
@@ -149,6 +152,11 @@ impl Resend {
         if !(std::mem::take(&mut self.has_broken) && is_connected) {
             *self = Self::new();
         }
+    }
+
+    /// Whether this pass reads the topic of a retained message from before the connection after it was stored.
+    pub fn covers(&self, item: &Item) -> bool {
+        self.began.is_none_or(|(end, opened_ms)| item.id.position < end && item.message.received_at_ms < opened_ms)
     }
 
     /// Takes the topics out of the page for which the queue is about to send a later message.
@@ -177,6 +185,7 @@ impl Resend {
                 self.paused_until = Some(Instant::now() + PAUSE);
                 return None;
             };
+            self.began.get_or_insert((page.concurrent.start, opened_ms));
             (self.page, self.concurrent, self.next) = (page.messages, page.concurrent, page.next);
         }
         let must_wait = source.next_queued(written_through).is_some_and(|position| position < self.concurrent.end);
@@ -250,6 +259,17 @@ mod tests {
         let item = |position, topic| Item { id: DeliveryId { queue: "q".into(), position }, message: retained(topic) };
         resend.supersede(&[item(4, "a"), item(5, "b")]);
         assert_eq!(topics(&resend), ["a", "c"]);
+    }
+
+    #[test]
+    fn a_pass_covers_only_the_messages_from_before_its_first_page() {
+        let item = |position, received_at_ms| Item {
+            id: DeliveryId { queue: "q".into(), position },
+            message: Arc::new(Message { received_at_ms, ..Message::clone(&retained("a")) }),
+        };
+        let (items, begun) = ([item(4, 99), item(5, 99), item(4, 100)], Resend { began: Some((5, 100)), ..Resend::new() });
+        assert!(items.iter().all(|item| Resend::new().covers(item)));
+        assert_eq!(items.map(|item| begun.covers(&item)), [true, false, false]);
     }
 
     #[test]

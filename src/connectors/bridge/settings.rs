@@ -88,9 +88,8 @@ pub(super) enum Offline {
 }
 
 impl Offline {
-    /// A retained message is kept, because the remote broker would otherwise retain an older value.
     pub fn discards(self, packet: &Publish) -> bool {
-        !packet.retain && (self == Self::Discard || (self == Self::DiscardQos0 && packet.qos == QoS::AtMostOnce))
+        self == Self::Discard || (self == Self::DiscardQos0 && packet.qos == QoS::AtMostOnce)
     }
 }
 

@@ -34,6 +34,7 @@ const NOTIFICATION_WAIT: Duration = Duration::from_secs(2);
 const RESEND_WITHIN: Duration = Duration::from_secs(1);
 /// The pause before a connection that ended during a retained message is replaced.
 const RESEND_RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+const ENDED: &str = "the connection to the remote broker ended";
 
 pub(super) struct BridgeSink {
     bridge: Arc<Bridge>,
@@ -218,22 +219,21 @@ impl Sink for BridgeSink {
             let queued = Source::new(self.client.clone(), Arc::clone(&self.bridge)).next_queued(0);
             exchanges.lock().forget_before(queued.unwrap_or(first).min(first));
         }
-        let link = match self.link().await {
-            Ok(link) => link,
-            Err(failure) => {
-                self.cause = Some(Cause::Outage);
-                return Written::failed(failure);
-            }
-        };
+        if let Err(failure) = self.link().await {
+            self.cause = Some(Cause::Outage);
+            return Written::failed(failure);
+        }
+        let Some(link) = &self.link else { return Written::failed(Failure::new(ENDED)) };
         let (mut packets, mut verdicts, now_ms) = (VecDeque::new(), Vec::with_capacity(batch.len()), clock::wall_ms());
         let mut skipped = Vec::new();
         // A QoS 1 message needs room in the remote session, which an interrupted exchange may occupy.
         let may_raise_qos = batch.len() > 1 && !exchanges.lock().has_interrupted();
         for (index, item) in batch.iter().enumerate() {
+            // Unless its topic is sent again, a retained message is kept, so that the remote broker retains no older value.
+            let is_resent = self.bridge.resend_retained && self.resend.covers(item);
+            let may_discard = |retain: bool| item.message.received_at_ms < link.opened_ms && (is_resent || !retain);
             verdicts.push(match link.forwarding.outbound(&item.message, now_ms) {
-                Ok(packet)
-                    if item.message.received_at_ms < link.opened_ms && link.forwarding.bridge.offline.discards(&packet) =>
-                {
+                Ok(packet) if may_discard(packet.retain) && self.bridge.offline.discards(&packet) => {
                     skipped.push((index, LeftOut::Discarded, "<offline-messages> discards a message from before the connection"));
                     Verdict::Done
                 }
@@ -258,7 +258,7 @@ impl Sink for BridgeSink {
         // If the link has ended, the reply is dropped.
         _ = link.jobs.send(Job::new(packets, positions, verdicts, reply)).await;
         let Ok(outcome) = outcome.await else {
-            return Written::failed(Failure::new("the connection to the remote broker ended"));
+            return Written::failed(Failure::new(ENDED));
         };
         let (mut cause, failure) = outcome.failure.unzip();
         if let [item] = batch {
