@@ -155,6 +155,17 @@ async fn only_the_present_retained_value_follows_an_outage_that_discards() {
 }
 
 #[tokio::test]
+async fn max_queued_messages_limits_the_messages_of_an_outage() {
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let messages = [("d/1", "x", false), ("d/2", "x", false), ("d/3", "x", false), ("d/end", "x", true)];
+    let log = log_after_outage(Broker::Imported, "topic d/# out 1\nmax_queued_messages 2", &messages, "'d/end'").await;
+    assert_eq!(["'d/1'", "'d/2'", "'d/3'"].map(|topic| log.contains(topic)), [true, true, false]);
+}
+
+#[tokio::test]
 async fn clients_use_the_dollar_topics_that_a_bridge_names() {
     let _permit = acquire(Weight::Node);
     for broker in brokers() {

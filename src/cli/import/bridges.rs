@@ -12,17 +12,25 @@ use super::xml::Xml;
 pub(super) const FILE: &str = "extensions/hivemq-bridge-extension/conf/config.xml";
 /// The folder of `config.xml`, relative to [`FILE`].
 const CONF: &str = "../../../conf/";
+/// Mosquitto's default for `max_queued_messages`.
+const QUEUED_DEFAULT: i64 = 1000;
+/// The default of `<max-queue-size>`.
+const QUEUE_SIZE_DEFAULT: i64 = 1_000_000;
 
 pub(super) fn convert(source: &mut Source, output: &mut Output) {
     let qos_0 = source.global.0.iter().rfind(|line| line.name == "queue_qos0_messages");
     let queues_qos_0 = qos_0.and_then(|line| line.flag(output)).unwrap_or_default();
-    let bridges: Vec<_> = source.bridges.iter_mut().filter_map(|block| bridge(block, queues_qos_0, output)).collect();
+    // `limits` reports an invalid value. 0 means no limit.
+    let queued = source.global.0.iter().rfind(|line| line.name == "max_queued_messages");
+    let queued: i64 = queued.and_then(|line| line.value.split_whitespace().next()?.parse().ok()).unwrap_or(QUEUED_DEFAULT);
+    let limit = (queued > 0).then_some(queued.min(i32::MAX.into()));
+    let bridges: Vec<_> = source.bridges.iter_mut().filter_map(|block| bridge(block, queues_qos_0, limit, output)).collect();
     if !bridges.is_empty() {
         output.add_file(FILE, Xml::with("hivemq-bridge-extension", [Xml::with("bridges", bridges)]).document().into_bytes());
     }
 }
 
-fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, output: &mut Output) -> Option<Xml> {
+fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option<i64>, output: &mut Output) -> Option<Xml> {
     if options.0.iter().any(|line| line.name == "bridge_psk") {
         output.skip(head, "the bridge is left out: TLS with pre-shared keys is not supported; use certificates");
         options.0.drain(..).for_each(|line| output.skip(&line, "its bridge is left out"));
@@ -57,6 +65,15 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, output: &mut 
         (false, true) => "keep",
     };
     bridge.set("offline-messages", offline);
+    bridge.set_some("max-offline-messages", limit);
+    bridge.set_some("max-queue-size", Some(limit.unwrap_or(i32::MAX.into())).filter(|size| *size > QUEUE_SIZE_DEFAULT));
+    if let Some(limit) = limit {
+        let message = format!(
+            "max_queued_messages ({limit}) limits only the outgoing messages of an outage; \
+             the bridge also sends those that wait while it is connected, or from before a restart"
+        );
+        output.note(head, &message);
+    }
     bridge.set("resend-retained", true);
     bridge.set("highest-qos", true);
     Some(bridge)

@@ -86,9 +86,10 @@ fn convert(file: &Path, mut source: Source, output: &mut Output) {
     }
     let mut root = Xml::new("hivemq");
     root.push(Xml::with("listeners", listeners.iter().flat_map(|listener| &listener.sockets).map(|(_, xml)| xml.clone())));
+    // Before the limits, which remove `max_queued_messages`.
+    bridges::convert(&mut source, output);
     limits::convert(&mut source, &listeners, &mut root, output);
     let policies = access::convert(&mut source, &listeners, &mut root, output);
-    bridges::convert(&mut source, output);
     leftover::report(source, output);
     let blockers = output.blockers().iter().map(|text| Xml::text("not-imported", text));
     root.push(Xml::with("mosquitto-access", policies.into_iter().chain(blockers)));

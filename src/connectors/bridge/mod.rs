@@ -11,6 +11,7 @@ mod job;
 mod lenient;
 mod link;
 mod mark;
+mod outage;
 mod refusal;
 mod resend;
 mod settings;

@@ -47,6 +47,7 @@ pub(super) struct Bridge {
     pub local_notification_topic: Option<String>,
     pub max_queue_size: u32,
     pub offline: Offline,
+    pub max_offline_messages: Option<u32>,
     pub resend_retained: bool,
     pub highest_qos: bool,
 }
@@ -133,6 +134,12 @@ impl ExtensionFile for BridgeSettings {
                 Rule::number(&at("max-queue-size"), 1..=U32_MAX, "The most messages that wait for the remote broker.")
                     .default(1_000_000),
                 Rule::choice(&at("offline-messages"), OFFLINE, "What becomes of messages from before the present connection."),
+                Rule::number(
+                    &at("max-offline-messages"),
+                    1..=U32_MAX,
+                    "The most QoS 1 and 2 messages of one outage that are sent.",
+                )
+                .if_absent("no limit"),
                 Rule::flag(&at("resend-retained"), false, "Sends the retained messages of the outgoing topics at each connect."),
                 Rule::flag(
                     &at("highest-qos"),
@@ -269,6 +276,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         local_notification_topic,
         max_queue_size,
         offline,
+        max_offline_messages: view.optional("max-offline-messages"),
         resend_retained: view.flag("resend-retained"),
         highest_qos: view.flag("highest-qos"),
     })

@@ -1,7 +1,7 @@
 //! Connects a bridge on the node that runs it, and hands the queued messages to its link.
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use super::exchanges::Shared;
 use super::forwarding::{Forwarding, Held};
 use super::job::Job;
 use super::link::{Link, State};
+use super::outage::Outage;
 use super::refusal::Discouraged;
 use super::resend::{Resend, Source};
 use super::settings::Bridge;
@@ -51,6 +52,9 @@ pub(super) struct BridgeSink {
     /// The last position of the writes that have succeeded.
     written_through: u64,
     resend: Resend,
+    outage: Outage,
+    /// When the last link ended or the sink began. It is `u64::MAX` for a link that has not ended by itself.
+    ended_ms: Arc<AtomicU64>,
     cause: Option<Cause>,
     skipped: Vec<Skipped>,
 }
@@ -80,6 +84,8 @@ impl BridgeSink {
             failed_through: 0,
             written_through: 0,
             resend: Resend::new(),
+            outage: Outage::default(),
+            ended_ms: Arc::new(AtomicU64::new(clock::wall_ms())),
             cause: None,
             skipped: Vec::new(),
         }
@@ -149,7 +155,13 @@ impl BridgeSink {
             report,
             subscribed,
         );
-        let task = AbortOnDropHandle::new(tokio::spawn(link.run(connected, changes, queued)));
+        self.outage = Outage::new(self.ended_ms.load(Ordering::Relaxed), self.bridge.max_offline_messages);
+        self.ended_ms = Arc::new(AtomicU64::new(u64::MAX));
+        let ended_ms = Arc::clone(&self.ended_ms);
+        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+            Box::pin(link.run(connected, changes, queued)).await;
+            ended_ms.store(clock::wall_ms(), Ordering::Relaxed);
+        }));
         let refused =
             timeout(SUBACK_WAIT, refused).await.map_err(|_| "the remote broker does not answer SUBSCRIBE".to_owned())?;
         if let Ok(refused) = refused {
@@ -235,6 +247,13 @@ impl Sink for BridgeSink {
             verdicts.push(match link.forwarding.outbound(&item.message, now_ms) {
                 Ok(packet) if may_discard(packet.retain) && self.bridge.offline.discards(&packet) => {
                     skipped.push((index, LeftOut::Discarded, "<offline-messages> discards a message from before the connection"));
+                    Verdict::Done
+                }
+                Ok(packet)
+                    if may_discard(packet.retain)
+                        && !self.outage.admits(item.id.position, item.message.received_at_ms, packet.qos) =>
+                {
+                    skipped.push((index, LeftOut::Discarded, "the messages of an outage exceed <max-offline-messages>"));
                     Verdict::Done
                 }
                 Ok(mut packet) => {
