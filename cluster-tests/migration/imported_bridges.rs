@@ -367,3 +367,18 @@ fn the_import_names_a_topic_line_that_behaves_differently() {
         assert!(finished.code == Some(0) && !finished.stderr.contains(": topic: "), "{lines}: {finished:?}");
     }
 }
+
+#[test]
+fn the_import_carries_the_options_of_a_bridge_over() {
+    let site = Site::new();
+    for (lines, element) in [
+        ("bridge_protocol_version mqttv50", "<session-expiry>0<"),
+        ("bridge_protocol_version mqttv50\nbridge_session_expiry_interval 60", "<session-expiry>60<"),
+        ("", "<max-offline-messages>1000<"),
+        ("", "<highest-qos>true<"),
+    ] {
+        configure(&site, 1883, 1884, &format!("topic a out 1\n{lines}"));
+        site.shell(IMPORT);
+        assert!(site.read("troupemq-config/extensions/hivemq-bridge-extension/conf/config.xml").contains(element), "{element}");
+    }
+}

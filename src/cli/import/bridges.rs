@@ -42,7 +42,11 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option
     let is_clean = options.flag("cleansession", output).unwrap_or_default();
     // With MQTT 3.1, the bridge subscribes at each connect too.
     let version = options.0.iter().rfind(|line| line.name == "bridge_protocol_version");
-    let resumes = !is_clean && version.is_none_or(|line| line.value.split_whitespace().next() != Some("mqttv31"));
+    let version = version.and_then(|line| line.value.split_whitespace().next());
+    let (is_v31, is_v5) = (version == Some("mqttv31"), version == Some("mqttv50"));
+    // Mosquitto sends no Session Expiry Interval by default, so an MQTT 5 session ends with its connection.
+    let expiry_s = options.number("bridge_session_expiry_interval", output).or(is_v5.then_some(0));
+    let resumes = !(is_clean || is_v31 || (is_v5 && expiry_s == Some(0)));
     let topics: Vec<_> = options.take_all(&["topic"]).iter().flat_map(|line| topic(line, retain, resumes, output)).collect();
     if name.is_empty() || addresses.is_empty() || topics.is_empty() {
         output.error(head, "a bridge needs a name, an address and a topic; add the missing one");
@@ -51,6 +55,7 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option
 
     let mut remote = Xml::with("remote-broker", [Xml::with("connection", addresses)]);
     protocol(options, is_clean, &mut remote, output);
+    remote.set_some("mqtt/session-expiry", expiry_s);
     let mut login = Xml::with("mqtt-simple-authentication", [Xml::text("client-identifier", &client_id)]);
     login.set_some("username", options.take(&["remote_username", "username"]).map(|line| line.value));
     login.set_some("password", options.take(&["remote_password", "password"]).map(|line| line.value));
@@ -110,7 +115,6 @@ fn protocol(options: &mut Options, is_clean: bool, remote: &mut Xml, output: &mu
     remote.set("mqtt/version", version);
     remote.set("mqtt/clean-start", is_clean);
     remote.set("mqtt/keep-alive", options.number("keepalive_interval", output).unwrap_or(60));
-    remote.set_some("mqtt/session-expiry", options.number("bridge_session_expiry_interval", output));
     remote.set_some("mqtt/try-private", options.flag("try_private", output));
 }
 
