@@ -357,6 +357,9 @@ fn the_import_names_a_topic_line_that_behaves_differently() {
         ("topic a both 1", 0, "is not sent back"),
         ("topic a in 2", 0, "repeats them at each connect"),
         ("topic $SYS/# in", 0, "incoming messages are dropped"),
+        ("topic $share/g/k/# out 1", 2, "cannot join a local shared subscription"),
+        ("topic # out 1 up/ site/", 0, "Mosquitto appends the topic"),
+        ("topic st/# out 1\nnotification_topic st/up", 0, "local state topic"),
     ] {
         configure(&site, 1883, 1884, line);
         assert_says(&site.try_shell(IMPORT), code, &["mosquitto.conf:8: topic: ", text]);
@@ -376,9 +379,23 @@ fn the_import_carries_the_options_of_a_bridge_over() {
         ("bridge_protocol_version mqttv50\nbridge_session_expiry_interval 60", "<session-expiry>60<"),
         ("", "<max-offline-messages>1000<"),
         ("", "<highest-qos>true<"),
+        ("bridge_max_packet_size 100", "<max-packet-size>100<"),
     ] {
         configure(&site, 1883, 1884, &format!("topic a out 1\n{lines}"));
         site.shell(IMPORT);
         assert!(site.read("troupemq-config/extensions/hivemq-bridge-extension/conf/config.xml").contains(element), "{element}");
     }
+}
+
+#[test]
+fn the_import_names_the_differences_that_come_from_defaults() {
+    let site = Site::new();
+    configure(&site, 1883, 1884, "topic a out 1\naddresses 127.0.0.1:1884 127.0.0.1:1885\nbridge_protocol_version mqttv50");
+    let texts = [
+        ":4: connection: max_queued_messages (1000)",
+        ":4: connection: the local state",
+        ":9: addresses: the bridge stays on a later address",
+        ":10: bridge_protocol_version: the bridge adds the user property",
+    ];
+    assert_says(&site.try_shell(IMPORT), 0, &texts);
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use troupemq_mqtt::topic_filter;
 use troupemq_server::actor::context::bridged_topics::is_brokers_own;
 
 use super::listeners::{minimum_version, truststore};
@@ -16,6 +17,7 @@ const CONF: &str = "../../../conf/";
 const QUEUED_DEFAULT: i64 = 1000;
 /// The default of `<max-queue-size>`.
 const QUEUE_SIZE_DEFAULT: i64 = 1_000_000;
+const PACKET_SIZE_MAX: i64 = 268_435_460;
 
 pub(super) fn convert(source: &mut Source, output: &mut Output) {
     let qos_0 = source.global.0.iter().rfind(|line| line.name == "queue_qos0_messages");
@@ -37,7 +39,14 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option
         return None;
     }
     let name = head.value.split_whitespace().collect::<Vec<_>>().join("-");
-    let addresses = options.take(&["address", "addresses"]).map(|line| addresses(&line, output)).unwrap_or_default();
+    let address = options.take(&["address", "addresses"]);
+    let addresses = address.as_ref().map(|line| addresses(line, output)).unwrap_or_default();
+    let round_robin = options.0.iter().rfind(|line| line.name == "round_robin").and_then(|line| line.flag(output));
+    if let Some(line) = address.filter(|_| addresses.len() > 1 && round_robin != Some(true)) {
+        let message = "the bridge stays on a later address until that connection ends, \
+                       whereas Mosquitto returns to the first address as soon as it is reachable";
+        output.note(&line, message);
+    }
     let retain = options.flag("bridge_outgoing_retain", output).unwrap_or(true);
     let is_clean = options.flag("cleansession", output).unwrap_or_default();
     // With MQTT 3.1, the bridge subscribes at each connect too.
@@ -47,7 +56,8 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option
     // Mosquitto sends no Session Expiry Interval by default, so an MQTT 5 session ends with its connection.
     let expiry_s = options.number("bridge_session_expiry_interval", output).or(is_v5.then_some(0));
     let resumes = !(is_clean || is_v31 || (is_v5 && expiry_s == Some(0)));
-    let topics: Vec<_> = options.take_all(&["topic"]).iter().flat_map(|line| topic(line, retain, resumes, output)).collect();
+    let lines = options.take_all(&["topic"]);
+    let topics: Vec<_> = lines.iter().flat_map(|line| topic(line, retain, resumes, output)).collect();
     if name.is_empty() || addresses.is_empty() || topics.is_empty() {
         output.error(head, "a bridge needs a name, an address and a topic; add the missing one");
     }
@@ -63,7 +73,7 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option
     remote.push(tls(options, output));
 
     let mut bridge = Xml::with("bridge", [Xml::text("name", &name), remote, Xml::with("topics", topics)]);
-    notifications(head, options, &client_id, &mut bridge, output);
+    notifications(head, options, &lines, &client_id, &mut bridge, output);
     let offline = match (options.flag("local_cleansession", output).unwrap_or(is_clean), queues_qos_0) {
         (true, _) => "discard",
         (false, false) => "discard-qos-0",
@@ -106,7 +116,12 @@ fn protocol(options: &mut Options, is_clean: bool, remote: &mut Xml, output: &mu
     let version = options.take(&["bridge_protocol_version"]).map_or("3.1.1", |line| match line.value.split_whitespace().next() {
         Some("mqttv31") => "3.1",
         Some("mqttv311") => "3.1.1",
-        Some("mqttv50") => "5",
+        Some("mqttv50") => {
+            let message = "the bridge adds the user property troupemq-bridge to each message, in order to end loops; \
+                           to leave it out, set <loop-prevention><enabled> to false";
+            output.note(&line, message);
+            "5"
+        }
         _ => {
             output.error(&line, "invalid value; allowed: mqttv31, mqttv311 or mqttv50");
             ""
@@ -115,6 +130,9 @@ fn protocol(options: &mut Options, is_clean: bool, remote: &mut Xml, output: &mu
     remote.set("mqtt/version", version);
     remote.set("mqtt/clean-start", is_clean);
     remote.set("mqtt/keep-alive", options.number("keepalive_interval", output).unwrap_or(60));
+    // 0 means no limit.
+    let packet_size = options.number("bridge_max_packet_size", output).filter(|size| *size > 0);
+    remote.set_some("mqtt/max-packet-size", packet_size.map(|size| size.min(PACKET_SIZE_MAX)));
     remote.set_some("mqtt/try-private", options.flag("try_private", output));
 }
 
@@ -137,7 +155,7 @@ fn tls(options: &mut Options, output: &mut Output) -> Xml {
     tls
 }
 
-fn notifications(head: &Line, options: &mut Options, client_id: &str, bridge: &mut Xml, output: &mut Output) {
+fn notifications(head: &Line, options: &mut Options, topics: &[Line], client_id: &str, bridge: &mut Xml, output: &mut Output) {
     let line = options.take(&["notification_topic"]);
     let is_local_only = options.flag("notifications_local_only", output).unwrap_or_default();
     if options.flag("notifications", output) == Some(false) {
@@ -150,8 +168,24 @@ fn notifications(head: &Line, options: &mut Options, client_id: &str, bridge: &m
             "the bridge's state is not published locally, because its topic is reserved; set a notification_topic without $";
         output.note(line.as_ref().unwrap_or(head), message);
     } else {
+        output.note(
+            line.as_ref().unwrap_or(head),
+            "the local state of an idle bridge changes to 0 up to 5 s after its connection ends",
+        );
+        for line in topics.iter().filter(|line| sends(line, &topic)) {
+            output.note(line, "matches the bridge's local state topic, which the bridge does not forward");
+        }
         bridge.set("local-notification-topic", topic);
     }
+}
+
+/// Whether a `topic` line takes a local topic to the remote broker.
+fn sends(line: &Line, topic: &str) -> bool {
+    let words = words(&line.value);
+    let word = |index: usize| words.get(index).copied().unwrap_or_default();
+    let prefix = if word(3).starts_with('#') { "" } else { word(3) };
+    let filter = [prefix, word(0)].concat();
+    !word(1).eq_ignore_ascii_case("in") && topic_filter::is_valid(&filter) && topic_filter::matches(&filter, topic)
 }
 
 /// Converts `topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`. `resumes` says whether
@@ -178,6 +212,13 @@ fn topic(line: &Line, retain_outgoing: bool, resumes: bool, output: &mut Output)
     }
     let local = [word(3), word(0)].map(Option::unwrap_or_default).concat();
     report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), resumes, output);
+    let has_parent = |index: usize| word(index).is_some_and(|prefix| prefix.ends_with('/'));
+    if word(0) == Some("#") && ((direction != "in" && has_parent(3)) || (direction != "out" && shared.is_none() && has_parent(4)))
+    {
+        let message = "a topic that equals its prefix without the last / becomes the other prefix without its /, \
+                       or is dropped if there is none, whereas Mosquitto appends the topic to the other prefix";
+        output.note(line, message);
+    }
     let element = |mode: &&str| {
         let mut topic = Xml::new("topic");
         let shared = shared.as_deref().filter(|_| *mode == "SUB");
@@ -194,7 +235,12 @@ fn topic(line: &Line, retain_outgoing: bool, resumes: bool, output: &mut Output)
 
 /// Names what Mosquitto does for a `topic` line and the bridge does not. `local` is the filter on this broker.
 fn report_differences(line: &Line, local: &str, (goes_out, comes_in): (bool, bool), resumes: bool, output: &mut Output) {
-    if goes_out && is_brokers_own(local) && !local.starts_with("$SYS/") {
+    if goes_out && local.starts_with("$share/") {
+        output.error(
+            line,
+            "a bridge cannot join a local shared subscription; remove $share/NAME/ to forward all matching messages",
+        );
+    } else if goes_out && is_brokers_own(local) && !local.starts_with("$SYS/") {
         let message = "the broker uses this topic itself, so a client that publishes to it is disconnected; \
                        use another local topic, and put the $ level into the remote prefix";
         output.error(line, message);
