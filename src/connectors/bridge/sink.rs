@@ -53,7 +53,7 @@ pub(super) struct BridgeSink {
     written_through: u64,
     resend: Resend,
     outage: Outage,
-    /// When the last link ended or the sink began. It is `u64::MAX` for a link that has not ended by itself.
+    /// When the last link ended by itself, or else when an attempt to connect first failed. Until then it is `u64::MAX`.
     ended_ms: Arc<AtomicU64>,
     cause: Option<Cause>,
     skipped: Vec<Skipped>,
@@ -85,7 +85,7 @@ impl BridgeSink {
             written_through: 0,
             resend: Resend::new(),
             outage: Outage::default(),
-            ended_ms: Arc::new(AtomicU64::new(clock::wall_ms())),
+            ended_ms: Arc::new(AtomicU64::new(u64::MAX)),
             cause: None,
             skipped: Vec::new(),
         }
@@ -106,6 +106,9 @@ impl BridgeSink {
             None => {
                 self.notify(false).await;
                 let opened = Box::pin(self.open()).await;
+                if opened.is_err() {
+                    self.ended_ms.fetch_min(clock::wall_ms(), Ordering::Relaxed);
+                }
                 self.resend.reconnected(opened.is_ok());
                 opened.map_err(Failure::new)?
             }
