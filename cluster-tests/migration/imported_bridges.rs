@@ -1,7 +1,12 @@
 //! The same bridge and clients, on Mosquitto and on a node with the imported configuration.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep};
 use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 use troupemq_mqtt::codec;
 
@@ -349,12 +354,77 @@ async fn a_lost_connection_repeats_no_qos_2_message() {
     }
 }
 
+#[tokio::test]
+async fn an_orderly_restart_repeats_no_qos_2_message() {
+    const MESSAGES: usize = 100;
+    if interop_skipped("mosquitto") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let mut remote = Mosquitto::new("log_type all", "");
+    remote.kill();
+    let listener = TcpListener::bind(local(0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let lines = "topic t out 2\ntopic end out 2\nnotifications false\npersistence true";
+    let (mut near, daemon, site) = start_at(Broker::Imported, address.port(), lines).await;
+    for _ in 0..MESSAGES {
+        near.publish("t", b"x", ExactlyOnce).await;
+    }
+    near.publish("end", b"x", ExactlyOnce).await;
+    drop(near);
+    remote.start();
+    // The proxy delays the packets, so that the batch is unfinished when the node stops.
+    let (port, is_slow) = (remote.port(), Arc::new(AtomicBool::new(true)));
+    let delays = Arc::clone(&is_slow);
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let mut far = TcpStream::connect(local(port)).await.unwrap();
+            let (mut up, mut down) = (Vec::new(), Vec::new());
+            loop {
+                let read = tokio::select! {
+                    read = near.read_buf(&mut up) => read,
+                    read = far.read_buf(&mut down) => read,
+                };
+                if delays.load(Ordering::Relaxed) {
+                    sleep(Duration::from_millis(10)).await;
+                }
+                let is_open = read.is_ok_and(|count| count > 0);
+                if !is_open || far.write_all(&up).await.is_err() || near.write_all(&down).await.is_err() {
+                    break;
+                }
+                up.clear();
+                down.clear();
+            }
+        }
+    });
+    let sent = || remote.log().matches("'t'").count();
+    until("some messages have crossed", || sent() >= 5).await;
+    site.shell(&format!("kill -TERM {}", daemon.pid()));
+    let stat = format!("/proc/{}/stat", daemon.pid());
+    until("the node has exited", || std::fs::read_to_string(&stat).is_ok_and(|text| text.contains(") Z "))).await;
+    drop(daemon);
+    is_slow.store(false, Ordering::Relaxed);
+    let _daemon = site.start_node("troupemq-config/conf/config.xml");
+    until("the last message has crossed", || remote.log().contains("'end'")).await;
+    assert_eq!(sent(), MESSAGES);
+}
+
+/// Waits without blocking the test's other tasks.
+async fn until(what: &str, is_done: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < SOON * 6, "timed out until {what}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
 #[test]
 fn the_import_names_a_topic_line_that_behaves_differently() {
     let site = Site::new();
     for (line, code, text) in [
         ("topic $dropped/# out 1", 2, "is disconnected"),
         ("topic a both 1", 0, "is not sent back"),
+        ("topic a out 2", 0, "can arrive twice"),
         ("topic a in 2", 0, "repeats them at each connect"),
         ("topic $SYS/# in", 0, "incoming messages are dropped"),
         ("topic $share/g/k/# out 1", 2, "cannot join a local shared subscription"),
@@ -364,7 +434,7 @@ fn the_import_names_a_topic_line_that_behaves_differently() {
         configure(&site, 1883, 1884, line);
         assert_says(&site.try_shell(IMPORT), code, &["mosquitto.conf:8: topic: ", text]);
     }
-    for lines in ["topic a out 2", "topic a in 2\ncleansession true", "topic a in 2\nbridge_protocol_version mqttv31"] {
+    for lines in ["topic a out 1", "topic a in 2\ncleansession true", "topic a in 2\nbridge_protocol_version mqttv31"] {
         configure(&site, 1883, 1884, lines);
         let finished = site.try_shell(IMPORT);
         assert!(finished.code == Some(0) && !finished.stderr.contains(": topic: "), "{lines}: {finished:?}");

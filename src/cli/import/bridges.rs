@@ -212,6 +212,11 @@ fn topic(line: &Line, retain_outgoing: bool, resumes: bool, output: &mut Output)
     }
     let local = [word(3), word(0)].map(Option::unwrap_or_default).concat();
     report_differences(line, &local, (direction != "in", direction != "out" && shared.is_none()), resumes, output);
+    if qos == "2" && direction != "in" {
+        let message = "outgoing QoS 2 messages can arrive twice after a crash, a kill or a move of the bridge to another node, \
+                       or if a stopping node cannot finish its exchanges within a second";
+        output.note(line, message);
+    }
     let has_parent = |index: usize| word(index).is_some_and(|prefix| prefix.ends_with('/'));
     if word(0) == Some("#") && ((direction != "in" && has_parent(3)) || (direction != "out" && shared.is_none() && has_parent(4)))
     {

@@ -65,6 +65,11 @@ impl Job {
         self.packets.pop_front()
     }
 
+    /// The unsent messages stay queued.
+    pub fn stop_sending(&mut self) {
+        self.packets.clear();
+    }
+
     pub fn sent(&mut self, index: usize, has_packet_id: bool) {
         self.ends_with_qos_0 = !has_packet_id;
         if has_packet_id {

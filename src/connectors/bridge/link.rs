@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 use troupemq_mqtt::packet::{ConnackProperties, PacketId, Publish, PublishAck, PublishProperties, Subscribe, Unsubscribe};
 use troupemq_mqtt::{Message, Origin, Packet, ProtocolVersion, QoS, ReasonCode, UserProperties, codec};
 use troupemq_server::actor::mailbox::clock;
@@ -74,6 +75,8 @@ pub(super) struct Link {
     output: BytesMut,
     last_id: PacketId,
     job: Option<Job>,
+    /// When it is cancelled, only the exchanges in progress are completed.
+    finishing: CancellationToken,
     /// What the end of the connection says about the messages in flight.
     ending: Cause,
     /// The batch index of each unacknowledged packet, or `None` for the notification and for a PUBREL outside the batch.
@@ -103,6 +106,7 @@ impl Link {
         exchanges: Shared,
         state: watch::Sender<State>,
         subscribed: oneshot::Sender<Vec<String>>,
+        finishing: CancellationToken,
     ) -> Self {
         Self {
             origin: origin(&forwarding.bridge.connector_name()),
@@ -114,6 +118,7 @@ impl Link {
             output: BytesMut::new(),
             last_id: PacketId::MAX,
             job: None,
+            finishing,
             ending: Cause::Unclear,
             in_flight: HashMap::new(),
             progressed_at: Instant::now(),
@@ -389,6 +394,9 @@ impl Link {
     }
 
     fn send_job(&mut self) {
+        if let Some(job) = self.job.as_mut().filter(|_| self.finishing.is_cancelled()) {
+            job.stop_sending();
+        }
         let window = self.limits.receive_maximum.unwrap_or(WINDOW_DEFAULT).clamp(1, WINDOW_MAX);
         // An MQTT 3 broker announces no limit, and Mosquitto acknowledges and discards the messages above its own.
         let held_max = if self.forwarding.bridge.remote.version.is_v5() { usize::from(window) } else { 1 };

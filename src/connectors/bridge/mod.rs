@@ -25,6 +25,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
+use troupemq_config::settings::PersistenceMode;
 use troupemq_mqtt::QoS;
 use troupemq_server::consumer::{Consumer, ConsumerSpec};
 use troupemq_server::service::{ServiceContext, StartError};
@@ -54,11 +56,19 @@ impl Running {
         // A failover sends the current batch again.
         spec.batch_messages_max = 500;
         spec.retry_pause.1 = Duration::from_secs(3);
+        // The queue of a single node without persistence ends with the node, so its bridge sends for as long as it can.
+        let settings = &self.context.config().loaded.settings;
+        let finishes = bridge.sends_qos_2() && (settings.persistence == PersistenceMode::File || settings.cluster.enabled);
+        let finishing = if finishes { self.context.stopping() } else { CancellationToken::new() };
         let (bridge, client, reporter) = (Arc::clone(bridge), self.context.client().clone(), Arc::new(OnceLock::new()));
-        let shared = Arc::clone(&reporter);
-        let consumer =
-            self.context.consume(spec, move || BridgeSink::new(Arc::clone(&bridge), client.clone(), Arc::clone(&shared)))?;
+        let (shared, signal) = (Arc::clone(&reporter), finishing.clone());
+        let consumer = self
+            .context
+            .consume(spec, move || BridgeSink::new(Arc::clone(&bridge), client.clone(), Arc::clone(&shared), signal.clone()))?;
         reporter.get_or_init(|| consumer.reporter().clone());
+        if finishes {
+            self.context.spawn(consumer.finish_at(finishing));
+        }
         Ok(consumer)
     }
 }

@@ -6,8 +6,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use troupemq_core::signal::DropReason;
 use troupemq_mqtt::{Message, QoS};
@@ -35,6 +37,8 @@ const NOTIFICATION_WAIT: Duration = Duration::from_secs(2);
 const RESEND_WITHIN: Duration = Duration::from_secs(1);
 /// The pause before a connection that ended during a retained message is replaced.
 const RESEND_RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// The time that the bridge's former node gets to finish its QoS 2 exchanges and to remove their messages from the queue.
+const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 const ENDED: &str = "the connection to the remote broker ended";
 
 pub(super) struct BridgeSink {
@@ -53,6 +57,9 @@ pub(super) struct BridgeSink {
     written_through: u64,
     resend: Resend,
     outage: Outage,
+    /// Cancelled when the node stops, if the bridge then finishes its exchanges.
+    finishing: CancellationToken,
+    is_new: bool,
     /// When the last link ended by itself, or else when an attempt to connect first failed. Until then it is `u64::MAX`.
     ended_ms: Arc<AtomicU64>,
     cause: Option<Cause>,
@@ -70,7 +77,12 @@ struct Running {
 }
 
 impl BridgeSink {
-    pub fn new(bridge: Arc<Bridge>, client: InternalClient, reporter: Arc<OnceLock<Reporter>>) -> Self {
+    pub fn new(
+        bridge: Arc<Bridge>,
+        client: InternalClient,
+        reporter: Arc<OnceLock<Reporter>>,
+        finishing: CancellationToken,
+    ) -> Self {
         let discouraged = Discouraged::new(bridge.remote.version);
         Self {
             subscriptions: Subscriptions::new(client.clone(), Arc::clone(&bridge)),
@@ -85,6 +97,8 @@ impl BridgeSink {
             written_through: 0,
             resend: Resend::new(),
             outage: Outage::default(),
+            finishing,
+            is_new: true,
             ended_ms: Arc::new(AtomicU64::new(u64::MAX)),
             cause: None,
             skipped: Vec::new(),
@@ -115,6 +129,17 @@ impl BridgeSink {
         };
         self.notify(true).await;
         Ok(self.link.insert(link))
+    }
+
+    /// A connection from here would end that of the former node, which may be stopping.
+    async fn wait_for_former_node(&mut self) {
+        let has_peers = self.client.node().cluster().is_some_and(|cluster| !cluster.peers().is_empty());
+        if std::mem::take(&mut self.is_new) && has_peers && self.bridge.sends_qos_2() {
+            let (began, source) = (Instant::now(), Source::new(self.client.clone(), Arc::clone(&self.bridge)));
+            while began.elapsed() < HANDOVER_WAIT && source.next_queued(0).is_some() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
     }
 
     /// Publishes a changed state on the local notification topic. The next call repeats a failed attempt.
@@ -157,6 +182,7 @@ impl BridgeSink {
             self.exchanges.clone(),
             report,
             subscribed,
+            self.finishing.clone(),
         );
         self.outage = Outage::new(self.ended_ms.load(Ordering::Relaxed), self.bridge.max_offline_messages);
         self.ended_ms = Arc::new(AtomicU64::new(u64::MAX));
@@ -179,7 +205,8 @@ impl BridgeSink {
     /// Sends batches of retained messages, until queued messages wait or the time is over.
     async fn resend_retained(&mut self, within: Duration) {
         let (began, source) = (Instant::now(), Source::new(self.client.clone(), Arc::clone(&self.bridge)));
-        while let Some(link) = &self.link
+        while !self.finishing.is_cancelled()
+            && let Some(link) = &self.link
             && let Some(batch) = self.resend.next_batch(&source, link.opened_ms, self.written_through).await
         {
             let (mut packets, mut verdicts, now_ms) = (VecDeque::new(), Vec::with_capacity(batch.len()), clock::wall_ms());
@@ -216,6 +243,20 @@ impl BridgeSink {
             if began.elapsed() >= within || source.next_queued(self.written_through).is_some() {
                 return;
             }
+        }
+    }
+}
+
+impl Drop for BridgeSink {
+    /// On a stopping node the link goes on, so that it acknowledges the incoming messages that it stores.
+    fn drop(&mut self) {
+        if self.finishing.is_cancelled()
+            && let (Some(link), Ok(runtime)) = (self.link.take(), Handle::try_current())
+        {
+            runtime.spawn(async move {
+                link.jobs.closed().await;
+                drop(link);
+            });
         }
     }
 }
@@ -320,6 +361,7 @@ impl Sink for BridgeSink {
     }
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {
+        self.wait_for_former_node().await;
         let state = match self.link().await {
             Ok(link) => link.state.borrow().clone(),
             Err(failure) => return Some(Err(failure)),

@@ -1,8 +1,8 @@
 //! The life cycle of a durable consumer on one node: it declares the queue, and runs the sink while
 //! the node leads the queue's shard.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -119,6 +119,8 @@ pub(super) struct Control {
     stopped: CancellationToken,
     declared: CancellationToken,
     is_retired: AtomicBool,
+    /// The signal of [`Consumer::finish_at`].
+    finish: OnceLock<CancellationToken>,
 }
 
 /// A durable consumer. Dropping the handle leaves it running until the node stops.
@@ -141,6 +143,19 @@ impl Consumer {
     pub async fn stop(self) {
         self.control.stop.cancel();
         self.control.stopped.cancelled().await;
+    }
+
+    /// Stops the sink after its current write when `signal` is cancelled, and acknowledges that write even
+    /// if the node hands its leadership over meanwhile. The future must run. It ends when the consumer has stopped.
+    #[doc(hidden)]
+    pub fn finish_at(&self, signal: CancellationToken) -> impl Future<Output = ()> + Send + use<> {
+        let control = Arc::clone(&self.control);
+        control.finish.get_or_init(|| signal.clone());
+        async move {
+            control.stopped.run_until_cancelled(signal.cancelled()).await;
+            control.stop.cancel();
+            control.stopped.cancelled().await;
+        }
     }
 
     /// Takes no new messages, writes the queued ones, and then removes the queue.
@@ -229,7 +244,9 @@ impl Task {
                 }
                 self.reporter.enter(ConnectorState::Starting);
                 let deposed = async {
-                    while cluster.leads(shard) && cluster.reaches_majority() {
+                    // `STOP_WAIT` bounds the time for finishing.
+                    let is_finishing = || self.control.finish.get().is_some_and(CancellationToken::is_cancelled);
+                    while (cluster.leads(shard) || is_finishing()) && cluster.reaches_majority() {
                         let _ = timeout(INTERVAL, self.control.leadership.notified()).await;
                     }
                 };
