@@ -4,22 +4,16 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use serde::{Deserialize, Serialize};
 
 use super::channel::ChannelOutcome;
-use super::command::SubscriptionRecord;
 use super::ids::{ConnectionRef, Incarnation, NodeId};
+use super::sessions::SubscriptionRecord;
 use crate::mqtt::packet::PacketId;
-use crate::mqtt::{GroupId, Message, ReasonCode, SubscriptionFilter, SubscriptionIds};
-use crate::signal::{ConnectionFacts, Dropped, Expired, Lifecycle};
+use crate::mqtt::{GroupId, ReasonCode, SubscriptionFilter};
+use crate::signal::{ConnectionFacts, Lifecycle};
 
-/// A position in a shard's outbox. The start is (0, 0), and the first event of a log entry has
-/// ordinal 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Default)]
-pub struct Position {
-    pub index: u64,
-    pub ordinal: u32,
-}
+pub use super::outbox::OutboxEvent;
+pub use super::records::Position;
 
 /// The result of one command, at the node that submitted it.
 #[derive(Debug, Clone, PartialEq)]
@@ -140,55 +134,4 @@ pub enum Event {
         position: Position,
         event: Arc<OutboxEvent>,
     },
-}
-
-/// An event that every shard consumes exactly once.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum OutboxEvent {
-    Lifecycle(Lifecycle),
-    Dropped(Dropped),
-    Expired(Expired),
-    /// A QoS 2 message of a shared subscription for the member that was chosen.
-    Assigned {
-        client: ByteString,
-        message: Arc<Message>,
-        retain: bool,
-        subscription_ids: SubscriptionIds,
-    },
-    /// A message that the shard publishes: a due Will, a received QoS 2 message, or an add-on
-    /// message. `dead_known` means that the check for subscribers, and any dead-message signal, is
-    /// already done.
-    Publish {
-        message: Arc<Message>,
-        dead_known: bool,
-    },
-    /// A message that was assigned to a member but never sent. It returns to the shared
-    /// subscription's queue.
-    Returned {
-        group: GroupId,
-        message: Arc<Message>,
-    },
-    /// `Assigned` with the shared subscription it comes from; since version 3.
-    AssignedFrom {
-        client: ByteString,
-        group: GroupId,
-        message: Arc<Message>,
-        retain: bool,
-        subscription_ids: SubscriptionIds,
-    },
-    /// An expired message without its content, which is only counted; since version 5.
-    ExpiredUnheard(Expired),
-}
-
-impl OutboxEvent {
-    /// Whether this event publishes a Will. Wills are the only client messages that were not yet
-    /// checked for subscribers.
-    pub fn is_will(&self) -> bool {
-        matches!(self, Self::Publish { message, dead_known: false } if message.publisher().is_some())
-    }
-
-    /// Bytes of its message; 0 where there is none.
-    pub fn size_bytes(&self) -> usize {
-        super::large_payload::message_of_event(self).map_or(0, |message| message.size_bytes())
-    }
 }

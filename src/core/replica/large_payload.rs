@@ -7,88 +7,22 @@
 //! A node uploads one payload per shard at a time. Other commands may come between the parts. An
 //! upload is discarded when its incarnation ends.
 //!
-//! A used payload stays in the payload store (see `payload_store`) while records refer to it.
+//! A used payload stays in the payload store (see `payloads`) while records refer to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::apply::Scope;
-use super::command::{Command, PartCommand, Target};
-use super::event::{OutboxEvent, Outcome};
-use super::ids::{Incarnation, NodeId};
-use super::payload_store::{PayloadId, Place, place};
-use super::state::State;
-use crate::mqtt::{Message, ReasonCode, topic_filter};
+use super::command::Command;
+use super::message::{Place, place};
+use crate::mqtt::Message;
 
-/// Payloads up to this length are sent inside the message.
-pub const INLINE_BYTES_MAX: usize = 1024 * 1024;
-/// Length of every part except the last.
-pub const PART_BYTES: usize = 512 * 1024;
-/// The maximum MQTT packet size, which also bounds a payload.
-pub const PAYLOAD_BYTES_MAX: usize = 268_435_460;
+pub use super::message::with_payload;
+pub use super::payloads::{INLINE_BYTES_MAX, PART_BYTES, PAYLOAD_BYTES_MAX};
 
 /// A smaller payload is uploaded if its copies in one command would exceed this.
 const REPEATED_BYTES_MAX: usize = 256 * 1024;
-
-impl State {
-    /// Appends a part to the submitter's upload. A first part, even an empty one, discards any
-    /// earlier upload.
-    pub(super) fn take_part(&mut self, scope: &Scope, part: &PartCommand) {
-        let (node, incarnation, seq) = scope.origin;
-        let sizes = (usize::try_from(part.bytes_total).ok(), usize::try_from(part.offset).ok());
-        let (Some(bytes_total), Some(offset)) = sizes else { return };
-        if offset == 0 {
-            self.discard_upload(node, Incarnation::MAX);
-            if part.bytes.is_empty() || part.bytes.len() > bytes_total || bytes_total > PAYLOAD_BYTES_MAX {
-                return;
-            }
-            self.payloads.begin_upload(PayloadId { node, incarnation, seq }, bytes_total, part.bytes.len());
-        }
-        if let Some(key) = self.payloads.upload((node, incarnation), offset, &part.bytes) {
-            self.dirty.created(key);
-        }
-    }
-
-    /// Applies a command with the uploaded payload. The command is refused if the upload is missing
-    /// or incomplete.
-    pub(super) fn apply_whole(&mut self, scope: &mut Scope, command: &Command, cut: &[u32]) -> Outcome {
-        let (node, incarnation, _) = scope.origin;
-        let Some(payload) = self.payloads.finish_upload(node, incarnation) else {
-            return Outcome::Refused(ReasonCode::UnspecifiedError);
-        };
-        let mut command = command.clone();
-        for (at, message) in messages_mut(&mut command).into_iter().enumerate() {
-            if cut.iter().any(|cut| usize::try_from(*cut) == Ok(at)) {
-                *message = with_payload(message, payload.clone());
-            }
-        }
-        if let Command::Channel(command) = &mut command {
-            command.set_body(payload);
-        }
-        if let Command::Enqueue { message, targets } = &mut command {
-            // Subscriptions may have changed during the upload.
-            targets.retain(|target| self.still_subscribed(target, message));
-        }
-        if matches!(command, Command::Part(_) | Command::Whole { .. }) {
-            return Outcome::Refused(ReasonCode::UnspecifiedError);
-        }
-        self.apply_command(scope, &command)
-    }
-
-    /// Whether a session target still has a matching subscription, regardless of its options.
-    fn still_subscribed(&self, target: &Target, message: &Message) -> bool {
-        let Target::Session { client, .. } = target else { return true };
-        let Some(session) = self.sessions.get(client) else { return false };
-        session.subscriptions.keys().any(|filter| topic_filter::matches(&filter.filter, &message.topic))
-    }
-
-    /// Discards a node's upload if it belongs to incarnation `through` or an older one.
-    pub(super) fn discard_upload(&mut self, node: NodeId, through: Incarnation) {
-        self.payloads.discard_upload(node, through, &mut self.dirty);
-    }
-}
 
 /// A command prepared for submission.
 #[derive(Debug, PartialEq)]
@@ -173,49 +107,5 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::ExpireUnheard { .. }
         | Command::Channel(_)
         | Command::Whole { .. } => Vec::new(),
-    }
-}
-
-/// The same message with another payload.
-pub fn with_payload(message: &Message, payload: Bytes) -> Arc<Message> {
-    Arc::new(Message {
-        topic: message.topic.clone(),
-        payload,
-        qos: message.qos,
-        retain: message.retain,
-        payload_format_indicator: message.payload_format_indicator,
-        content_type: message.content_type.clone(),
-        response_topic: message.response_topic.clone(),
-        correlation_data: message.correlation_data.clone(),
-        user_properties: message.user_properties.clone(),
-        message_expiry_interval: message.message_expiry_interval,
-        received_at_ms: message.received_at_ms,
-        origin: message.origin.clone(),
-    })
-}
-
-/// The message of an outbox event, if it has one.
-pub(super) fn message_of_event(event: &OutboxEvent) -> Option<&Arc<Message>> {
-    match event {
-        OutboxEvent::Lifecycle(_) => None,
-        OutboxEvent::Dropped(dropped) => Some(&dropped.message),
-        OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => Some(&expired.message),
-        OutboxEvent::Assigned { message, .. }
-        | OutboxEvent::AssignedFrom { message, .. }
-        | OutboxEvent::Publish { message, .. }
-        | OutboxEvent::Returned { message, .. } => Some(message),
-    }
-}
-
-/// Mutable version of `message_of_event`.
-pub(super) fn message_of_event_mut(event: &mut OutboxEvent) -> Option<&mut Arc<Message>> {
-    match event {
-        OutboxEvent::Lifecycle(_) => None,
-        OutboxEvent::Dropped(dropped) => Some(&mut dropped.message),
-        OutboxEvent::Expired(expired) | OutboxEvent::ExpiredUnheard(expired) => Some(&mut expired.message),
-        OutboxEvent::Assigned { message, .. }
-        | OutboxEvent::AssignedFrom { message, .. }
-        | OutboxEvent::Publish { message, .. }
-        | OutboxEvent::Returned { message, .. } => Some(message),
     }
 }

@@ -7,90 +7,75 @@
 #![warn(clippy::wildcard_enum_match_arm)]
 
 mod apply;
-mod assigned;
 pub mod backup;
-mod changes;
 pub mod channel;
 pub mod command;
-mod connect;
-pub mod consumer;
-mod digest;
-mod dirty;
-mod discard;
-mod ending;
-mod enqueue;
+mod due;
 pub mod event;
-mod expiry;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::cast_possible_truncation, clippy::panic, reason = "test code, also built for the fuzzer")]
 pub mod fuzz;
-mod group;
 pub mod ids;
 pub mod large_payload;
-mod limits;
-mod loaded;
+mod message;
 pub mod meta;
-pub mod on_disk;
 mod outbox;
-mod payload_store;
-mod qos2;
-pub mod queue_read;
-mod record;
-mod record_key;
-mod report;
-mod retain;
+mod payloads;
+mod queues;
+mod records;
 pub mod retained;
-pub mod retained_cursor;
-pub mod session;
 mod sessions;
-mod sharing;
-pub mod slot;
 pub mod state;
-mod stored_queue;
-mod subscribe;
-pub mod time;
-
-#[cfg(test)]
-mod apply_test;
-#[cfg(test)]
-mod assigned_test;
-#[cfg(test)]
-mod changes_test;
-#[cfg(test)]
-mod connect_test;
-#[cfg(test)]
-mod consumer_test;
-#[cfg(test)]
-mod large_payload_test;
-#[cfg(test)]
-mod limits_test;
-#[cfg(test)]
-mod on_disk_test;
-#[cfg(test)]
-mod property_test;
-#[cfg(test)]
-mod queue_test;
-#[cfg(test)]
-mod record_test;
-#[cfg(test)]
-mod sharing_test;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code))]
 #[allow(clippy::unwrap_used, reason = "test code, also built for the fuzzer")]
 mod testing;
+pub mod time;
 
+pub use apply::{CONTENT_OMITTED, ExpiryBatch};
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
-pub use dirty::Unwritten;
 pub use event::{Event, OutboxEvent, Outcome, Position};
-pub use expiry::ExpiryBatch;
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
-pub use limits::StoredLimits;
-pub use on_disk::{ReadError, StoredRecords};
-pub use queue_read::{Fetch, Found, QueueRead};
-pub use record_key::is_queue_entry;
-pub use report::CONTENT_OMITTED;
+pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
+pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
 pub use state::State;
-pub use stored_queue::IN_FLIGHT_MAX;
 
 #[doc(hidden)]
 pub use crate::compat::{body, cold, look, look::Look};
+
+/// Durable consumers: named queues that connectors read.
+pub mod consumer {
+    #[doc(hidden)]
+    pub use super::sessions::Checkpoint;
+    pub use super::sessions::{
+        ConsumerAction, ConsumerCommand, ConsumerState, Declaration, client_id, internal_facts, is_internal, live_client_id,
+        name_of, reported,
+    };
+}
+
+/// Read access to queued messages whose only copy is on disk.
+pub mod on_disk {
+    pub use super::queues::READ_ENTRIES_MAX;
+    pub use super::records::{ReadError, StoredRecords};
+}
+
+/// Reads of queues for delivery.
+pub mod queue_read {
+    pub use super::queues::{Fetch, Found, QueueRead};
+}
+
+/// The retained messages for a new subscription, page by page.
+pub mod retained_cursor {
+    pub use super::retained::cursor::{RetainedCursor, RetainedEntry, RetainedPage, RetainedRange, topic_order};
+}
+
+/// Sessions and queues as the shard stores them.
+pub mod session {
+    pub use super::queues::{Group, Queue, QueueEntry, QueueHead};
+    pub use super::sessions::Session;
+}
+
+/// The in-memory form of a queue entry.
+pub mod slot {
+    pub use super::queues::Slot;
+}

@@ -7,27 +7,15 @@
 //! always starts and ends on the same clock.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::command::Command;
-use super::event::{Event, OutboxEvent};
-use super::ids::NodeId;
-use super::large_payload::{message_of_event_mut, messages_mut};
-use super::record_key::RecordKey;
-use super::state::State;
+use super::event::Event;
+use super::large_payload::messages_mut;
+use super::message::shift;
+use super::outbox::{OutboxEvent, message_of_event_mut};
 use crate::mqtt::Message;
 
-pub(super) fn shift(at_ms: u64, by_ms: i64) -> u64 {
-    at_ms.saturating_add_signed(by_ms)
-}
-
-/// The message on a clock that is `by_ms` ahead. A message that never expires is unchanged.
-pub fn shifted(message: &Arc<Message>, by_ms: i64) -> Arc<Message> {
-    if by_ms == 0 || message.message_expiry_interval.is_none() {
-        return Arc::clone(message);
-    }
-    Arc::new(Message { received_at_ms: shift(message.received_at_ms, by_ms), ..Message::clone(message) })
-}
+pub use super::message::shifted;
 
 pub(super) fn shifted_event(event: &Arc<OutboxEvent>, by_ms: i64) -> Arc<OutboxEvent> {
     if by_ms == 0 {
@@ -88,45 +76,6 @@ impl Command {
             return shift(message);
         }
         messages_mut(self).into_iter().for_each(shift);
-    }
-}
-
-impl State {
-    /// The skew that a node last stored with `Command::ClockSkew`.
-    pub fn clock_skew_ms(&self, node: NodeId) -> i64 {
-        self.clock_skews.get(&node).copied().unwrap_or(0)
-    }
-
-    pub(super) fn store_clock_skew(&mut self, node: NodeId, skew_ms: i64) {
-        if skew_ms == 0 {
-            self.clock_skews.remove(&node);
-        } else {
-            self.clock_skews.insert(node, skew_ms);
-        }
-        self.dirty.mark(RecordKey::ClockSkew(node));
-    }
-
-    /// Sets this node's skew. From then on, reads of queues, retained messages and the outbox use
-    /// its wall clock.
-    pub fn set_local_skew_ms(&self, skew_ms: i64) {
-        // Readers on all threads call this, so avoid needless writes to the cache line.
-        if self.local_skew_ms() != skew_ms {
-            self.local_skew_ms.store(skew_ms, Ordering::Relaxed);
-        }
-    }
-
-    pub(super) fn local_skew_ms(&self) -> i64 {
-        self.local_skew_ms.load(Ordering::Relaxed)
-    }
-
-    /// The shift from shard time to this node's wall clock.
-    pub(super) fn to_local_ms(&self) -> i64 {
-        self.local_skew_ms().saturating_neg()
-    }
-
-    /// A stored message on this node's wall clock.
-    pub fn in_local_time(&self, message: &Arc<Message>) -> Arc<Message> {
-        shifted(message, self.to_local_ms())
     }
 }
 

@@ -3,11 +3,11 @@ use std::sync::Arc;
 use super::*;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, QoS};
-use crate::replica::command::{Command, QueueStep, TakeCommand, Target};
-use crate::replica::event::Position;
+use crate::replica::command::{Command, TakeCommand, Target};
 use crate::replica::ids::ShardId;
-use crate::replica::large_payload::with_payload;
-use crate::replica::session::QueueEntry;
+use crate::replica::message::with_payload;
+use crate::replica::queues::{QueueEntry, QueueStep};
+use crate::replica::records::Position;
 use crate::replica::state::State;
 use crate::replica::testing::{Bench, Disk, connect, disconnect, facts, message, on, outbox_of, subscription, to_session, will};
 
@@ -138,7 +138,7 @@ fn a_restored_session_expires_and_its_will_falls_due() {
 #[test]
 fn a_connector_gets_a_queue_and_no_session_or_subscription_is_exported_for_it() {
     let mut bench = Bench::new();
-    restore(&mut bench, vec![entry(&crate::replica::consumer::client_id("sink"), 40, Some("t"), true)]);
+    restore(&mut bench, vec![entry(&crate::replica::sessions::client_id("sink"), 40, Some("t"), true)]);
     let queue = bench.state.consumer("sink").unwrap();
     assert_eq!((queue.messages, queue.reserved_through, queue.declaration.filters.len()), (1, 0, 0));
     let items = export(&mut bench, &[]);

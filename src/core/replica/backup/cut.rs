@@ -7,8 +7,9 @@
 use std::sync::Arc;
 
 use crate::replica::channel::ChannelKey;
-use crate::replica::event::{OutboxEvent, Position};
 use crate::replica::ids::ShardId;
+use crate::replica::outbox::OutboxEvent;
+use crate::replica::records::Position;
 use crate::replica::state::State;
 
 /// What a backup needs from the shards' memory, taken while none of them applies an entry.
@@ -134,7 +135,7 @@ impl State {
     fn assigned_to_transient(&self) -> Vec<OutboxEvent> {
         let is_transient = |client: &str| self.sessions.get(client).is_some_and(|session| !session.is_persistent());
         let mut returned = Vec::new();
-        for (client, groups) in self.assigned.iter().filter(|(client, _)| is_transient(client)) {
+        for (client, groups) in self.sessions.assigned.iter().filter(|(client, _)| is_transient(client)) {
             for (seq, group) in groups {
                 let entry = self.queue_after(client, seq.saturating_sub(1), 1).pop().filter(|entry| entry.seq == *seq);
                 let Some(message) = entry.and_then(|entry| entry.message) else { continue };

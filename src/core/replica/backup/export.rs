@@ -8,14 +8,15 @@ use bytestring::ByteString;
 use super::cut::Cut;
 use super::item::{EntryItem, Held, Item, Owner, SessionItem, Shared, WillItem, shift_header};
 use crate::mqtt::Message;
+use crate::replica::channel;
 use crate::replica::command::Target;
 use crate::replica::ids::ShardId;
-use crate::replica::payload_store::PayloadId;
-use crate::replica::record::{RecordError, Reference, damaged, decode, decode_entry, decode_part, decode_with_reference};
-use crate::replica::record_key::{QueueOwner, RecordKey};
-use crate::replica::session::{QueueEntry, QueueHead, Session};
-use crate::replica::time::{shift, shifted};
-use crate::replica::{channel, consumer};
+use crate::replica::message::{shift, shifted};
+use crate::replica::queues::{QueueEntry, QueueHead, decode_entry};
+use crate::replica::records::{
+    PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode, decode_part, decode_with_reference,
+};
+use crate::replica::sessions::{Session, is_internal};
 
 /// The state of an export. It holds a few numbers per session and shared payload of one shard, the
 /// messages that were between shards, and one payload.
@@ -91,7 +92,7 @@ impl<'a> Exporter<'a> {
                 }
             }
             RecordKey::Subscription(client, _) => {
-                if self.shard.sessions.contains_key(&client) && !consumer::is_internal(&client) {
+                if self.shard.sessions.contains_key(&client) && !is_internal(&client) {
                     out.push(Item::Subscription { client, subscription: decode(key, value)? });
                 }
             }
@@ -174,7 +175,7 @@ impl<'a> Exporter<'a> {
                 .sessions
                 .insert(session.client.clone(), Exported { is_connected: session.connection.is_some(), sent_seq: 0 });
         }
-        if session.is_persistent() && !consumer::is_internal(&session.client) {
+        if session.is_persistent() && !is_internal(&session.client) {
             out.push(Item::Session(SessionItem {
                 facts: session.facts,
                 session_expiry_interval_s: session.session_expiry_interval_s,

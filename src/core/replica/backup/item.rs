@@ -8,11 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds, topic_filter};
 use crate::replica::channel::{BackupChannel, BackupMessage, ChannelKey, Header};
-use crate::replica::command::{SubscriptionRecord, WillRecord};
-use crate::replica::large_payload::with_payload;
-use crate::replica::record::{decode, encode};
-use crate::replica::slot::SEQ_MAX;
-use crate::replica::time::shift;
+use crate::replica::message::{shift, with_payload};
+use crate::replica::queues::SEQ_MAX;
+use crate::replica::records::{decode, encode};
+use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 use crate::signal::ConnectionFacts;
 
 /// One unit of a backup.

@@ -1,5 +1,4 @@
-//! The logical content of a backup, its export from stored records, and the command that restores
-//! it.
+//! The logical content of a backup, and its export from stored records.
 //!
 //! A backup is a sequence of [`Item`]s. They name clients, topics and queues, but no shard, node or
 //! outbox, so they can be restored into a cluster of any shape. All times are wall clock times.
@@ -7,7 +6,6 @@
 mod cut;
 mod export;
 mod item;
-mod restore;
 
 #[cfg(test)]
 mod backup_test;
@@ -15,4 +13,5 @@ mod backup_test;
 pub use cut::{Cut, InTransit, Transfers};
 pub use export::Exporter;
 pub use item::{Counts, EntryItem, Held, Item, Owner, Part, SessionItem, Shared, WillItem, shift_header};
-pub use restore::{Restore, Step};
+
+pub use super::command::restore::{Restore, Step};

@@ -3,14 +3,14 @@
 use bytestring::ByteString;
 
 use super::command::{ChannelCommand, ChannelOutcome, HolderId, Refusal};
-use super::key::{ChannelId, ChannelKey, Pattern};
+use super::key::{ChannelKey, Pattern};
 use super::message::{Header, Traffic};
-use super::record::ChannelRecord;
 use super::table::Edit;
 use crate::fault_injection::{ChannelFault, is_channel_fault};
 use crate::replica::apply::Scope;
 use crate::replica::event::Outcome;
 use crate::replica::ids::{Incarnation, NodeId};
+use crate::replica::records::{ChannelId, ChannelRecord};
 use crate::replica::state::State;
 
 pub(super) type Applied = Result<ChannelOutcome, Refusal>;

@@ -12,17 +12,16 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
 use super::command::{ChannelOutcome, Refusal, Retention};
-use super::key::{ChannelId, ChannelKey, Pattern};
+use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Header, StoredMessage, Traffic};
 use super::queue::Entry;
 use super::read::MessageRead;
-use super::record::{ChannelRecord, Place, Progress};
+use super::record::{Place, Progress};
 use super::table::{ChannelHead, Edit, Registry};
 use crate::replica::ids::ShardId;
-use crate::replica::record::{RecordError, damaged, decode};
-use crate::replica::record_key::RecordKey;
+use crate::replica::records::{ChannelId, ChannelRecord, RecordError, RecordKey, damaged, decode};
 use crate::replica::state::State;
 
 /// Larger sequences in a backup are refused, so that counting on cannot overflow.

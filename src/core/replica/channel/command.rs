@@ -13,12 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::backup::{BackupChannel, BackupMessage};
 use super::durable::DurableCommand;
-use super::key::{ChannelId, ChannelKey, Pattern};
+use super::key::{ChannelKey, Pattern};
 use super::message::{Content, Delivery, Traffic};
 use super::transfer::AcceptCommand;
 use crate::replica::command::Command;
 use crate::replica::ids::ConnectionRef;
-use crate::replica::large_payload::INLINE_BYTES_MAX;
+use crate::replica::payloads::INLINE_BYTES_MAX;
+use crate::replica::records::ChannelId;
 
 /// Identifies a lease or a member of a group. The submitter chooses it, so it can undo a command
 /// whose outcome it never learned. It ends with the submitter's incarnation.

@@ -15,7 +15,7 @@ use super::staged::Staged;
 use crate::mqtt::packet::PacketId;
 use crate::replica::apply::Scope;
 use crate::replica::ids::{ConnectionRef, ShardId};
-use crate::replica::record::{decode, encode};
+use crate::replica::records::{decode, encode};
 use crate::replica::state::State;
 
 /// Submit it as a `ChannelCommand`.

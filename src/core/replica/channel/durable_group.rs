@@ -17,10 +17,10 @@ use super::command::{ChannelOutcome, HolderId, Refusal, Start};
 use super::group::{Group, GroupTurn, MEMBERS_MAX};
 use super::key::ChannelKey;
 use super::message::Traffic;
-use super::record::ChannelRecord;
 use super::table::Edit;
 use super::unconfirmed::{Returned, Unconfirmed};
 use crate::fault_injection::{ChannelFault, is_channel_fault};
+use crate::replica::records::ChannelRecord;
 use crate::replica::state::State;
 
 /// The groups of one channel. A further one replaces the one that has been without members longest.

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::ids::ShardId;
 
-/// A channel's number within its shard. A channel that is deleted and created again gets a new one.
-pub type ChannelId = u64;
-
 /// A messaging pattern. Each has its own namespace of channels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Pattern {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::key::{ChannelId, ChannelKey};
+use super::key::ChannelKey;
 use super::log::PAGE_BYTES;
 use super::message::Content;
 use super::queue::{Entry, Queue};
 use super::table::Channel;
 use crate::mqtt::{Message, Origin, QoS};
 use crate::replica::apply::Scope;
-use crate::replica::expiry::DueKey;
-use crate::replica::on_disk::ReadError;
+use crate::replica::due::DueKey;
+use crate::replica::records::{ChannelId, ReadError};
 use crate::replica::state::State;
 use crate::signal::{DropReason, Receiver};
 

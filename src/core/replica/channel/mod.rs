@@ -34,13 +34,15 @@ mod unconfirmed;
 pub use backup::{BackupChannel, BackupMessage, Exported, Exporter};
 pub use command::{Capacity, ChannelCommand, ChannelOutcome, HolderId, ReceiveCommand, Refusal, Retention, Settlement, Start};
 pub use group::{GroupTurn, MEMBERS_MAX};
-pub use key::{ChannelId, ChannelKey, Pattern};
+pub use key::{ChannelKey, Pattern};
 pub use log::PAGE_BYTES;
 pub use message::{Content, Delivery, Header, StoredMessage, Traffic};
 pub use queue::LEASE_MESSAGES_MAX;
 pub use read::{ChannelMessage, ChannelSummary, MessageRead, QueueHead};
 pub use table::ChangedChannels;
 pub use transfer::{AcceptCommand, PendingTransfer};
+
+pub use super::records::ChannelId;
 
 #[doc(hidden)]
 pub use {
@@ -51,5 +53,4 @@ pub use {
     staged::Staged,
 };
 
-pub(super) use record::ChannelRecord;
 pub(super) use table::ChannelTable;

@@ -8,13 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::command::ChannelCommand;
 use super::durable::DurableCommand;
 use super::durable_group::DurableGroup;
-use super::key::{ChannelId, ChannelKey, Pattern};
-use super::record::ChannelRecord;
+use super::key::{ChannelKey, Pattern};
 use super::session_position::SessionPosition;
 use super::table::ChannelHead;
 use crate::replica::ids::ShardId;
-use crate::replica::record::{RecordError, damaged, decode};
-use crate::replica::record_key::RecordKey;
+use crate::replica::records::{ChannelId, ChannelRecord, RecordError, RecordKey, damaged, decode};
 
 /// Where a reader of a store continues.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,16 +8,15 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::command::{HolderId, Start};
-use super::key::{ChannelId, ChannelKey, Pattern};
+use super::key::{ChannelKey, Pattern};
 use super::message::{Content, Header, StoredMessage, Traffic};
 use super::queue::Entry;
-use super::record::ChannelRecord;
 use super::table::Channel;
 use crate::replica::ids::NodeId;
-use crate::replica::on_disk::{DiskReader, ReadError};
-use crate::replica::record::decode;
+use crate::replica::message::shift;
+use crate::replica::payloads::DiskReader;
+use crate::replica::records::{ChannelId, ChannelRecord, ReadError, decode};
 use crate::replica::state::State;
-use crate::replica::time::shift;
 
 /// The most expired messages that a peek skips.
 const SKIPPED_MAX: usize = 65_536;

@@ -1,4 +1,4 @@
-//! The records of channels. Their keys sort in the order in which they must be loaded.
+//! The values of the records of channels, and how they are loaded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,87 +8,14 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::command::HolderId;
-use super::key::{ChannelId, Pattern};
+use super::key::Pattern;
 use super::message::{Content, StoredMessage};
 use super::queue::{Entry, Lease, LeaseTerms};
 use super::table::{Channel, ChannelHead, ChannelTable, Edit, Registry};
 use super::transfer::Transfer;
 use crate::fault_injection::{ChannelFault, is_channel_fault};
-use crate::replica::on_disk::ReadError;
-use crate::replica::record::{Record, RecordError, damaged, decode, encode};
-use crate::replica::record_key::RecordKey;
+use crate::replica::records::{ChannelId, ChannelRecord, ReadError, Record, RecordError, damaged, decode, encode};
 use crate::replica::state::State;
-
-/// The key of a record, after the byte that `RecordKey` gives to all of these.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::replica) enum ChannelRecord {
-    Registry,
-    Head(ChannelId),
-    /// What happened to a queue message since it was stored. Most messages that wait have none.
-    Progress(ChannelId, u64),
-    Message(ChannelId, u64),
-    /// A durable group, by its name. This and the following records exist since cluster version 7.
-    Group(ChannelId, ByteString),
-    /// A session's position in a store, by client id and stored filter.
-    Position(ByteString, ByteString),
-    /// A staged message, by the number of its transfer.
-    Staged(u64),
-}
-
-const REGISTRY: u8 = 1;
-const HEAD: u8 = 2;
-const PROGRESS: u8 = 3;
-const MESSAGE: u8 = 4;
-const GROUP: u8 = 5;
-const POSITION: u8 = 6;
-const STAGED: u8 = 7;
-
-impl ChannelRecord {
-    pub(in crate::replica) fn encode(&self, kind: u8) -> Vec<u8> {
-        let (tag, numbers, names) = match self {
-            Self::Registry => (REGISTRY, [None, None], ["", ""]),
-            Self::Head(id) => (HEAD, [Some(*id), None], ["", ""]),
-            Self::Progress(id, number) => (PROGRESS, [Some(*id), Some(*number)], ["", ""]),
-            Self::Message(id, number) => (MESSAGE, [Some(*id), Some(*number)], ["", ""]),
-            Self::Group(id, name) => (GROUP, [Some(*id), None], [&**name, ""]),
-            Self::Position(client, filter) => (POSITION, [Some(client.len() as u64), None], [&**client, &**filter]),
-            Self::Staged(number) => (STAGED, [Some(*number), None], ["", ""]),
-        };
-        let mut key = Vec::with_capacity(18);
-        key.extend_from_slice(&[kind, tag]);
-        numbers.into_iter().flatten().for_each(|number| key.extend_from_slice(&number.to_be_bytes()));
-        names.into_iter().for_each(|name| key.extend_from_slice(name.as_bytes()));
-        key
-    }
-
-    pub(in crate::replica) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (tag, rest) = bytes.split_first()?;
-        let name = |bytes: &[u8]| ByteString::try_from(bytes).ok();
-        match (*tag, rest.as_chunks::<8>()) {
-            (REGISTRY, ([], [])) => Some(Self::Registry),
-            (HEAD, ([id], [])) => Some(Self::Head(u64::from_be_bytes(*id))),
-            (PROGRESS, ([id, number], [])) => Some(Self::Progress(u64::from_be_bytes(*id), u64::from_be_bytes(*number))),
-            (MESSAGE, ([id, number], [])) => Some(Self::Message(u64::from_be_bytes(*id), u64::from_be_bytes(*number))),
-            (GROUP, ([id, ..], _)) => Some(Self::Group(u64::from_be_bytes(*id), name(rest.get(8..)?)?)),
-            (POSITION, ([length, ..], _)) => {
-                let (client, filter) = rest.get(8..)?.split_at_checked(usize::try_from(u64::from_be_bytes(*length)).ok()?)?;
-                Some(Self::Position(name(client)?, name(filter)?))
-            }
-            (STAGED, ([number], [])) => Some(Self::Staged(u64::from_be_bytes(*number))),
-            _ => None,
-        }
-    }
-
-    pub(super) fn key(&self) -> Vec<u8> {
-        RecordKey::from(self.clone()).encode()
-    }
-}
-
-impl From<ChannelRecord> for RecordKey {
-    fn from(record: ChannelRecord) -> Self {
-        Self::Channel(record)
-    }
-}
 
 /// The value of `ChannelRecord::Progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::key::ChannelId;
-use super::record::ChannelRecord;
 use crate::mqtt::SubscriptionFilter;
+use crate::replica::records::{ChannelId, ChannelRecord};
 use crate::replica::state::State;
 
 /// By client id and stored filter.

@@ -15,10 +15,9 @@ use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Delivery, Header, Traffic};
-use super::record::ChannelRecord;
 use crate::mqtt::packet::PacketId;
 use crate::replica::ids::ConnectionRef;
-use crate::replica::record_key::RecordKey;
+use crate::replica::records::{ChannelRecord, RecordKey};
 use crate::replica::state::State;
 
 /// A shard refuses to stage more than this. Changing it needs a new cluster version.
@@ -63,7 +62,7 @@ impl StagedMessages {
 
 impl State {
     pub(super) fn stage(&mut self, client: &ByteString, on: ConnectionRef, id: PacketId, message: Option<&Staged>) -> Applied {
-        let session = self.sessions.current_mut(client, on).ok_or(Refusal::UnknownHolder)?;
+        let session = self.sessions.table.current_mut(client, on).ok_or(Refusal::UnknownHolder)?;
         // [MQTT-4.3.3-10]
         if session.received.contains(&id.get()) {
             return Err(Refusal::Stale);

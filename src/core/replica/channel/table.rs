@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 use super::command::{HolderId, Refusal, Retention};
 use super::durable_group::{DurableGroups, GROUP_BYTES};
 use super::group::Group;
-use super::key::{ChannelId, ChannelKey, Pattern};
+use super::key::{ChannelKey, Pattern};
 use super::log::{self, Log};
 use super::message::Traffic;
 use super::queue::{self, Queue};
-use super::record::{ChannelRecord, UnwrittenValues};
+use super::record::UnwrittenValues;
 use super::session_position::SessionPositions;
 use super::staged::StagedMessages;
 use super::transfer::Transfer;
-use crate::replica::dirty::DirtyRecords;
-use crate::replica::expiry::DueKey;
+use crate::replica::due::DueKey;
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
+use crate::replica::records::{ChannelId, ChannelRecord, DirtyRecords};
 use crate::replica::state::State;
 
 /// The approximate memory of a channel without messages.

@@ -10,7 +10,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::replica::command::PartCommand;
-use crate::replica::large_payload::{self, Cut, INLINE_BYTES_MAX, PART_BYTES};
+use crate::replica::large_payload::{self, Cut};
+use crate::replica::payloads::{INLINE_BYTES_MAX, PART_BYTES};
 use crate::replica::testing::{Bench, Disk, LEADER, on, outbox_of};
 use crate::replica::{Command, Event, ExpiryBatch, OutboxEvent, Outcome, ShardId};
 

@@ -13,15 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
 use super::command::Refusal;
-use super::key::{ChannelId, ChannelKey, Pattern};
+use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Delivery, Header};
 use super::queue::Entry;
 use super::read::{ChannelMessage, MessageRead};
-use super::record::{ChannelRecord, Place};
+use super::record::Place;
 use super::table::Edit;
 use crate::replica::ids::ShardId;
+use crate::replica::records::{ChannelId, ChannelRecord};
 use crate::replica::state::State;
 
 /// A message that is leaving its queue.

@@ -7,7 +7,7 @@ use crate::mqtt::QoS;
 use crate::mqtt::packet::PacketId;
 use crate::replica::ConnectionRef;
 use crate::replica::channel::durable_group::RESUME_WAIT_MS;
-use crate::replica::record::encode;
+use crate::replica::records::encode;
 use crate::replica::testing::{connect, disconnect, filter, subscription};
 
 const FILTER: &str = "$kubemq/filter/store/s";

@@ -1,0 +1,127 @@
+//! CONNECT: takeover, Clean Start, resumption.
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::mqtt::ReasonCode;
+use crate::mqtt::packet::PacketId;
+use crate::replica::command::{ConnectCommand, TakeOver};
+use crate::replica::due::DueKey;
+use crate::replica::event::{ConnectOutcome, Event, Outcome};
+use crate::replica::queues::QueueHead;
+use crate::replica::records::{QueueOwner, RecordKey};
+use crate::replica::sessions::{Ending, Session, WillAction};
+use crate::replica::state::State;
+use crate::signal::{Initiator, LifecycleEvent};
+
+impl State {
+    /// Attaches the connection to the client's session, creating one if none can be resumed. See
+    /// `Session::window` for `window`.
+    pub(super) fn connect(&mut self, scope: &mut Scope, command: &ConnectCommand, window: u16) -> Outcome {
+        let (node, incarnation) = (command.connection.node, command.connection.incarnation);
+        if self.head.nodes.get(&node).is_some_and(|progress| progress.is_dead(incarnation)) {
+            return Outcome::Refused(ReasonCode::ServerUnavailable);
+        }
+        let client = &command.facts.client_id;
+        let present = self.sessions.get(client).and_then(|session| session.connection);
+        if let Some(present) = present
+            && !command.take_over.allows(present)
+        {
+            return Outcome::Occupied(present);
+        }
+        let lost = matches!(command.take_over, TakeOver::Lost(_));
+        self.take_over(scope, client, command.clean_start, lost);
+        let session_present = self.may_resume(scope, client, command.clean_start);
+        let received_packet_ids =
+            if session_present { self.resume(scope, client, command, window) } else { self.create(command, window) };
+
+        self.sessions.count_connection(command.connection);
+        scope.emit(Event::Connected {
+            client: client.clone(),
+            connection: command.connection,
+            persistent: command.session_expiry_interval_s > 0,
+            took_over: present.is_some() && !lost,
+            facts: command.facts.clone(),
+            at_ms: scope.now_ms,
+        });
+        if command.lifecycle {
+            let event = LifecycleEvent::Connected { user_properties: command.user_properties.clone() };
+            self.raise_lifecycle(scope, event, command.facts.clone());
+        }
+        Outcome::Connected(Box::new(ConnectOutcome { session_present, received_packet_ids }))
+    }
+
+    /// Ends the session's current connection [MQTT-3.1.4-3], so its DISCONNECTED event precedes the
+    /// new CONNECTED. A `lost` connection is reported as if its node had died. If that node is
+    /// alive after all, it closes the connection.
+    fn take_over(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool, lost: bool) {
+        let Some(connection) = self.sessions.get(client).and_then(|session| session.connection) else { return };
+        let reason_code = ReasonCode::SessionTakenOver;
+        scope.emit(Event::Close { client: client.clone(), connection, reason_code });
+        let ending = Ending {
+            initiator: if lost { Initiator::Unspecified } else { Initiator::SessionTakenOver },
+            reason_code: (!lost).then(|| reason_code.byte()),
+            will: WillAction::TakenOver,
+            sent_seq: None,
+            session_expiry_interval_s: None,
+            remove: clean_start,
+        };
+        self.end_connection(scope, client, &ending);
+    }
+
+    /// Whether there is a session to resume. Removes the session on Clean Start [MQTT-3.1.2-4] or
+    /// if it has expired [MQTT-4.1.0-2].
+    fn may_resume(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool) -> bool {
+        let Some(session) = self.sessions.get(client) else { return false };
+        if clean_start || session.is_expired(scope.now_ms) {
+            self.remove_session(scope, client);
+            return false;
+        }
+        true
+    }
+
+    fn create(&mut self, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
+        let queue_head = QueueHead::new(command.queue_limit, command.discard_oldest);
+        let mut session = Session {
+            connection: Some(command.connection),
+            lifecycle: command.lifecycle,
+            will: command.will.clone(),
+            window,
+            ..Session::offline(command.facts.clone(), command.session_expiry_interval_s, queue_head)
+        };
+        session.queue.shield(session.window());
+        self.sessions.create(session, &mut self.due, &mut self.dirty);
+        Vec::new()
+    }
+
+    /// Attaches the new connection to the stored session. Returns the QoS 2 identifiers that await
+    /// PUBREL.
+    fn resume(&mut self, scope: &mut Scope, client: &ByteString, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
+        // Publish a Will whose delay has passed but which `Expire` has not handled yet. Otherwise
+        // cancel it [MQTT-3.1.3-9].
+        if self.sessions.get(client).and_then(|s| s.will_due_ms).is_some_and(|due_ms| due_ms <= scope.now_ms) {
+            self.publish_pending_will(scope, client);
+        } else {
+            self.sessions.take_will(client, &mut self.due, &mut self.dirty);
+        }
+        let Some(session) = self.sessions.get_mut(client) else { return Vec::new() };
+        debug_assert!(session.connection.is_none(), "the previous connection was ended");
+        self.dirty.mark(RecordKey::Session(client.clone()));
+        self.dirty.mark(RecordKey::QueueHead(client.clone()));
+        self.due.change(session.expires_at_ms.take(), None, || DueKey::Session(client.clone()));
+        session.connection = Some(command.connection);
+        session.facts = command.facts.clone();
+        session.lifecycle = command.lifecycle;
+        session.session_expiry_interval_s = command.session_expiry_interval_s;
+        session.will = command.will.clone();
+        session.queue_head.limit = command.queue_limit;
+        session.queue_head.discard_oldest = command.discard_oldest;
+        if std::mem::replace(&mut session.window, window) != window {
+            self.dirty.mark(RecordKey::Window(client.clone()));
+        }
+        let before_ms = session.queue.next_expiry_ms();
+        session.queue.shield(session.window());
+        self.due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
+        session.received.iter().filter_map(|id| PacketId::new(*id)).collect()
+    }
+}

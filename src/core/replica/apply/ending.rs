@@ -1,0 +1,125 @@
+//! Ends connections and sessions, and handles their Wills: on DISCONNECT, node loss, takeover,
+//! administrative action or expiry.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::mqtt::{Message, ReasonCode};
+use crate::replica::event::Event;
+use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
+use crate::replica::outbox::OutboxEvent;
+use crate::replica::records::QueueOwner;
+use crate::replica::sessions::{Ending, WillAction, WillRecord};
+use crate::replica::state::State;
+use crate::signal::{Initiator, LifecycleEvent};
+
+impl State {
+    /// Ends a connection if it is still the session's.
+    pub(super) fn disconnect(&mut self, scope: &mut Scope, client: &ByteString, connection: ConnectionRef, ending: &Ending) {
+        if self.sessions.get(client).and_then(|session| session.connection) == Some(connection) {
+            self.end_connection(scope, client, ending);
+        }
+    }
+
+    /// Ends all connections of this and earlier incarnations of a node, in client id order.
+    pub(super) fn node_down(&mut self, scope: &mut Scope, node: NodeId, incarnation: Incarnation) {
+        let progress = self.head.nodes.entry(node).or_default();
+        if progress.is_dead(incarnation) {
+            return;
+        }
+        progress.dead_through = Some(incarnation);
+        self.payloads.discard_upload(node, incarnation, &mut self.dirty);
+        self.end_channel_holders(node, incarnation);
+        let clients = self.sessions.connected_to(node, incarnation);
+        let ending = Ending {
+            initiator: Initiator::Unspecified,
+            reason_code: None,
+            will: WillAction::Published,
+            sent_seq: None,
+            session_expiry_interval_s: None,
+            remove: false,
+        };
+        for client in &clients {
+            self.end_connection(scope, client, &ending);
+        }
+    }
+
+    /// Disconnects a client on the server's initiative. With `remove`, also removes its session.
+    pub(super) fn kick(&mut self, scope: &mut Scope, client: &ByteString, reason_code: u8, will: bool, remove: bool) {
+        let Some(session) = self.sessions.get(client) else { return };
+        if let Some(connection) = session.connection {
+            let shown = ReasonCode::from_byte(reason_code).unwrap_or(ReasonCode::AdministrativeAction);
+            scope.emit(Event::Close { client: client.clone(), connection, reason_code: shown });
+            let ending = Ending {
+                initiator: Initiator::Server,
+                reason_code: Some(reason_code),
+                will: WillAction::of(will),
+                sent_seq: None,
+                session_expiry_interval_s: None,
+                remove,
+            };
+            self.end_connection(scope, client, &ending);
+        } else if remove {
+            if !will {
+                self.sessions.take_will(client, &mut self.due, &mut self.dirty);
+            }
+            self.remove_session(scope, client);
+        }
+    }
+
+    /// Ends a session's connection: raises the lifecycle event, handles the Will, and removes the
+    /// session or schedules its expiry.
+    pub(super) fn end_connection(&mut self, scope: &mut Scope, client: &ByteString, ending: &Ending) {
+        let Some(ended) = self.sessions.end_connection(client, ending, scope.now_ms, &mut self.due, &mut self.dirty) else {
+            return;
+        };
+        if self.disk.is_some() && ended.has_entries {
+            self.disconnected.push(client.clone());
+        }
+        self.return_unsent(scope, client);
+
+        if let Some(facts) = ended.lifecycle {
+            let event = LifecycleEvent::Disconnected { initiator: ending.initiator, reason_code: ending.reason_code };
+            self.raise_lifecycle(scope, event, facts);
+        }
+        if ended.session_ends {
+            self.remove_session(scope, client);
+        } else {
+            scope.emit(Event::Disconnected { client: client.clone(), connection: ended.connection });
+        }
+        if let Some(will) = ended.will {
+            self.publish_will(scope, &will);
+        }
+    }
+
+    /// Removes a session with its subscriptions and queue, and publishes a pending Will
+    /// [MQTT-3.1.2-8]. Queued messages are not reported as dropped.
+    pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString) {
+        let Some(session) = self.sessions.remove(client, &mut self.due, &mut self.dirty) else { return };
+        debug_assert!(session.connection.is_none(), "a connection ends before its session");
+        let owner = QueueOwner::Session(client.clone());
+        self.queues.forget_queue(&session.queue, &owner, &mut self.due, &mut self.dirty, &mut self.payloads);
+        self.retained.forget_cursors(client, &mut self.dirty);
+        self.forget_store_positions(client);
+        let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);
+        scope.emit_session_removed(client.clone(), expired_at_ms);
+        if let Some(will) = session.will.as_ref().filter(|_| session.will_due_ms.is_some()) {
+            self.publish_will(scope, will);
+        }
+    }
+
+    /// Publishes a delayed Will.
+    pub(super) fn publish_pending_will(&mut self, scope: &mut Scope, client: &ByteString) {
+        if let Some(will) = self.sessions.take_will(client, &mut self.due, &mut self.dirty) {
+            self.publish_will(scope, &will);
+        }
+    }
+
+    /// Appends a Will to the outbox. Its Message Expiry Interval starts now.
+    pub(super) fn publish_will(&mut self, scope: &mut Scope, will: &WillRecord) {
+        let message = Arc::new(Message { received_at_ms: scope.now_ms, ..Message::clone(&will.message) });
+        self.append_outbox(scope, OutboxEvent::Publish { message, dead_known: false });
+    }
+}

@@ -1,0 +1,145 @@
+//! Adds messages to replicated queues, and applies acknowledgements.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::mqtt::{Message, QoS, ReasonCode};
+use crate::replica::command::Target;
+use crate::replica::event::Outcome;
+use crate::replica::ids::ConnectionRef;
+use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Slot};
+use crate::replica::records::QueueOwner;
+use crate::replica::state::State;
+use crate::signal::{DropReason, Receiver};
+
+impl State {
+    /// Queues one message for each target.
+    pub(super) fn enqueue(&mut self, scope: &mut Scope, message: &Arc<Message>, targets: &[Target], bounds: Bounds) -> Outcome {
+        self.payloads.message_arrived(message, targets.len());
+        scope.refused = false;
+        for target in targets {
+            match target {
+                Target::Session { client, qos, retain, subscription_ids, retained_origin } => {
+                    let entry = QueueEntry {
+                        seq: 0,
+                        qos: *qos,
+                        retain: *retain,
+                        retained_origin: *retained_origin,
+                        subscription_ids: subscription_ids.clone(),
+                        message: Some(message.clone()),
+                    };
+                    self.enqueue_for_session(scope, client, message, entry, bounds);
+                }
+                Target::Group { group, queue_limit, discard_oldest } => {
+                    let entry = QueueEntry::for_group(message);
+                    self.enqueue_for_group(scope, group, (*queue_limit, *discard_oldest), message, entry, bounds);
+                }
+                Target::Member { client, group, retain, subscription_ids } => {
+                    self.enqueue_for_member(scope, (client, group), message, *retain, subscription_ids);
+                }
+                Target::Returned { group } => self.take_back(scope, group, message),
+            }
+        }
+        if scope.refused && self.queues.rejects() { Outcome::Refused(ReasonCode::QuotaExceeded) } else { Outcome::Done }
+    }
+
+    pub(super) fn enqueue_for_session(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        message: &Arc<Message>,
+        entry: QueueEntry,
+        bounds: Bounds,
+    ) {
+        let bounds = self.sessions.bounds_for(client, bounds);
+        let Some(session) = self.sessions.get_mut(client).filter(|session| !session.is_expired(scope.now_ms)) else { return };
+        let qos = entry.qos;
+        if message.is_expired(scope.now_ms) && !session.queue.keeps_expired() {
+            return self.report_expired(scope, message.clone(), qos, Receiver::Client(client.clone()));
+        }
+        let (retained_origin, owner) = (entry.retained_origin, || QueueOwner::Session(client.clone()));
+        let pushed = self.queues.push((&mut session.queue, &mut session.queue_head), entry, bounds, owner, &mut self.due);
+        scope.refused |= pushed == Pushed::Refused && !retained_origin;
+        if pushed != Pushed::Refused {
+            self.dirty.session_queue(client);
+            scope.emit_queued(client);
+        }
+        self.record_push(scope, pushed, (message, qos), owner);
+    }
+
+    /// Marks the records that a push changed, and reports any dropped message.
+    pub(super) fn record_push(
+        &mut self,
+        scope: &mut Scope,
+        pushed: Pushed,
+        (message, qos): (&Arc<Message>, QoS),
+        owner: impl Fn() -> QueueOwner,
+    ) {
+        let discarded = match pushed {
+            Pushed::Queued => Vec::new(),
+            Pushed::QueuedInstead { discarded } => discarded,
+            Pushed::Refused => {
+                return self.report_dropped(scope, message.clone(), qos, owner().receiver(), DropReason::ClientMessageQueueFull);
+            }
+        };
+        self.queues.count_entry(message.size_bytes() as u64, &mut self.dirty, &mut self.payloads);
+        for slot in discarded {
+            let (owner, qos) = (owner(), slot.qos());
+            let receiver = self.sessions.receiver_of(&owner, slot.seq());
+            self.queues.forget_entry(&owner, &slot, &mut self.dirty, &mut self.payloads);
+            self.sessions.forget_assigned(&owner, slot.seq(), &mut self.dirty);
+            if let Some(message) = self.message_to_report(scope, &owner, slot) {
+                self.report_dropped(scope, message, qos, receiver, DropReason::ClientMessageQueueFull);
+            }
+        }
+    }
+
+    /// Applies delivery steps from the session's current connection.
+    pub(super) fn acknowledge(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        connection: ConnectionRef,
+        steps: &[(u64, QueueStep)],
+    ) {
+        let Some(session) = self.sessions.table.current_mut(client, connection) else { return };
+        if session.queue.entries.len() > session.window() {
+            // Further entries move into the send window.
+            scope.emit_queued(client);
+        }
+        let owner = QueueOwner::Session(client.clone());
+        let lost = self.queues.apply_steps(&mut session.queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
+        self.report_lost(scope, &owner, lost);
+        for (seq, _) in steps {
+            self.sessions.forget_assigned(&owner, *seq, &mut self.dirty);
+        }
+    }
+
+    /// Removes queued messages on an operator's request.
+    pub(super) fn discard(&mut self, scope: &mut Scope, client: &ByteString, seqs: &[u64]) {
+        let Some(session) = self.sessions.get_mut(client) else { return };
+        let queue = &mut session.queue;
+        let allowed = seqs.iter().filter(|seq| queue.find(**seq).is_some_and(|index| queue.may_discard(index)));
+        let steps: Vec<(u64, QueueStep)> = allowed.map(|seq| (*seq, QueueStep::Completed)).collect();
+        let owner = QueueOwner::Session(client.clone());
+        let lost = self.queues.apply_steps(queue, &owner, &steps, &mut self.due, &mut self.dirty, &mut self.payloads);
+        self.report_lost(scope, &owner, lost);
+        for (seq, _) in steps {
+            self.sessions.forget_assigned(&owner, seq, &mut self.dirty);
+        }
+    }
+
+    /// Reports the entries that delivery steps dropped or expired.
+    pub(super) fn report_lost(&mut self, scope: &mut Scope, owner: &QueueOwner, lost: Vec<(Slot, Loss)>) {
+        for (entry, loss) in lost {
+            let (qos, receiver) = (entry.qos(), self.sessions.receiver_of(owner, entry.seq()));
+            let Some(message) = self.message_to_report(scope, owner, entry) else { continue };
+            match loss {
+                Loss::Expired => self.report_expired(scope, message, qos, receiver),
+                Loss::Dropped(reason) => self.report_dropped(scope, message, qos, receiver, reason),
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! `Command::Expire`: handles the deadlines that are due, and sizes the next such command.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+use std::ops::Bound;
+
+use super::scope::Scope;
+use crate::replica::due::DueKey;
+use crate::replica::records::QueueOwner;
+use crate::replica::state::{State, queue_mut};
+
+/// Bounds on the work of one `Expire` or `ExpireUnheard`.
+#[derive(Debug, Clone, Copy)]
+pub struct ExpiryBatch {
+    pub items_max: u32,
+    /// The batch ends once the queues of its expired sessions hold this many entries.
+    pub entries_max: usize,
+    /// No further message expires once those before it need this many bytes read.
+    pub bytes_max: u64,
+    /// The messages are reported with their payloads.
+    pub is_heard: bool,
+}
+
+impl State {
+    /// The limit for the next expiry command: the number of items that are due, within the bounds.
+    /// It visits them in the order of `expire`.
+    pub fn due_within(&self, now_ms: u64, batch: ExpiryBatch) -> u32 {
+        let due = self.due.through(now_ms).take(batch.items_max as usize);
+        // The last field is the queue's previous expiring entry.
+        let mut due: BinaryHeap<_> = due.map(|(at_ms, key)| Reverse((*at_ms, key, (0, 0)))).collect();
+        let (mut count, mut entries, mut bytes, mut payloads) = (0, 0, 0, BTreeSet::new());
+        while count < batch.items_max
+            && entries < batch.entries_max
+            && let Some(Reverse((_, key, previous))) = due.pop()
+        {
+            let (step_entries, step_bytes) =
+                if let DueKey::Channel(id) = key { self.channel_step_cost(*id, now_ms) } else { (0, 0) };
+            if bytes >= batch.bytes_max && (matches!(key, DueKey::Queue(_)) || step_bytes > 0) {
+                break;
+            }
+            count += 1;
+            entries += step_entries;
+            bytes += if batch.is_heard { step_bytes } else { 0 };
+            if let DueKey::Session(client) = key {
+                entries += self.sessions.get(client).map_or(0, |session| session.queue.entries.len());
+            }
+            let DueKey::Queue(owner) = key else { continue };
+            let Some(queue) = self.queue_of(owner) else { continue };
+            let Some(expiring) = queue.expiring.get() else { continue };
+            let mut expiring = expiring.range((Bound::Excluded(previous), Bound::Unbounded));
+            let Some(&first) = expiring.next() else { continue };
+            if let Some(slot) = queue.find(first.1).and_then(|index| queue.entries.get(index)) {
+                let is_whole = self
+                    .payloads
+                    .id_of(slot.stored())
+                    .is_none_or(|id| id.is_message() || (batch.is_heard && payloads.insert(id)));
+                bytes += if is_whole { slot.bytes() } else { self.payloads.own_bytes(slot.stored()) };
+            }
+            due.extend(expiring.next().filter(|(at_ms, _)| *at_ms <= now_ms).map(|(at_ms, _)| Reverse((*at_ms, key, first))));
+        }
+        count
+    }
+
+    /// The limit to use for the next `Expire` command, at most `limit`.
+    ///
+    /// An expiring session's queue is removed as a whole, so the batch ends once those queues hold
+    /// `entries_max` entries. The result may exceed the current number of deadlines, because a
+    /// queue becomes due again for each expired message.
+    pub fn expire_batch_len(&self, now_ms: u64, limit: u32, entries_max: usize) -> u32 {
+        let (mut count, mut entries) = (0, 0);
+        for (_, key) in self.due.through(now_ms) {
+            if let DueKey::Session(client) = key {
+                entries += self.sessions.get(client).map_or(0, |session| session.queue.entries.len());
+            }
+            count += 1;
+            if count >= limit || entries >= entries_max {
+                return count.min(limit);
+            }
+        }
+        limit
+    }
+
+    /// Handles up to `limit` due items. Unless `is_heard`, expired messages are only counted.
+    pub(super) fn expire(&mut self, scope: &mut Scope, limit: u32, is_heard: bool) {
+        let mut channels = Vec::new();
+        for _ in 0..limit {
+            let Some(key) = self.due.pop_due(scope.now_ms) else { break };
+            match key {
+                DueKey::Will(client) => self.publish_pending_will(scope, &client),
+                DueKey::Session(client) => self.remove_session(scope, &client),
+                DueKey::Queue(owner) => self.expire_queued(scope, owner, is_heard),
+                DueKey::Retained(topic) => self.retained.remove(&topic, &mut self.due, &mut self.dirty),
+                DueKey::Channel(id) => {
+                    self.step_channel(scope, id, is_heard);
+                    channels.push(id);
+                }
+            }
+        }
+        self.reschedule_channels(&channels);
+    }
+
+    /// Removes the queue's earliest expiring message. The caller has already popped the queue's
+    /// deadline.
+    fn expire_queued(&mut self, scope: &mut Scope, owner: QueueOwner, is_heard: bool) {
+        let queue = queue_mut(&mut self.sessions, &mut self.groups, &owner);
+        let Some(queue) = queue else { return };
+        let expired = queue.take_first_expiring();
+        self.due.change(None, queue.next_expiry_ms(), || DueKey::Queue(owner.clone()));
+        let Some(expired) = expired else { return };
+        let (receiver, qos) = (self.sessions.receiver_of(&owner, expired.seq()), expired.qos());
+        self.sessions.forget_assigned(&owner, expired.seq(), &mut self.dirty);
+        self.queues.forget_entry(&owner, &expired, &mut self.dirty, &mut self.payloads);
+        if !is_heard {
+            if let Some((header, _)) = self.header_of_taken(&owner, expired) {
+                self.count_expired(scope, &header, qos, receiver);
+            }
+        } else if let Some(message) = self.message_to_report(scope, &owner, expired) {
+            self.report_expired(scope, message, qos, receiver);
+        }
+    }
+}

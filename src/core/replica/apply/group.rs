@@ -1,0 +1,147 @@
+//! Commands for the queues of shared subscriptions, and the moves of QoS 2 messages between such a queue
+//! and a member's session.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
+use crate::replica::command::{Assignment, DeclareCommand};
+use crate::replica::event::Event;
+use crate::replica::outbox::OutboxEvent;
+use crate::replica::queues::{Bounds, Pushed, QueueEntry, QueueHead, QueueStep};
+use crate::replica::records::QueueOwner;
+use crate::replica::state::State;
+use crate::signal::Receiver;
+
+impl State {
+    /// Queues one message, creating the queue if needed. The given limits replace the stored ones.
+    pub(super) fn enqueue_for_group(
+        &mut self,
+        scope: &mut Scope,
+        id: &GroupId,
+        (limit, discard_oldest): (u32, bool),
+        message: &Arc<Message>,
+        entry: QueueEntry,
+        bounds: Bounds,
+    ) {
+        let qos = entry.qos;
+        if message.is_expired(scope.now_ms) {
+            return self.report_expired(scope, message.clone(), qos, Receiver::SharedSubscription(id.full()));
+        }
+        self.groups.create_if_missing(id, &QueueHead::new(limit, discard_oldest), &mut self.dirty);
+        let Some(group) = self.groups.get_mut(id) else { return };
+        group.queue_head.limit = limit;
+        group.queue_head.discard_oldest = discard_oldest;
+        let owner = || QueueOwner::Group(id.clone());
+        let pushed = self.queues.push((&mut group.queue, &mut group.queue_head), entry, bounds, owner, &mut self.due);
+        scope.refused |= pushed == Pushed::Refused;
+        self.dirty.group_queue(id);
+        if pushed != Pushed::Refused {
+            scope.emit_group_queued(id);
+        }
+        self.record_push(scope, pushed, (message, qos), owner);
+    }
+
+    /// Applies the steps of deliveries to members.
+    pub(super) fn acknowledge_shared(&mut self, scope: &mut Scope, id: &GroupId, steps: &[(u64, QueueStep)]) {
+        let Some(group) = self.groups.get_mut(id) else { return };
+        let owner = QueueOwner::Group(id.clone());
+        let lost = self.queues.apply_steps(&mut group.queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
+        self.report_lost(scope, &owner, lost);
+    }
+
+    /// Moves entries to members' sessions, skipping those that have expired or were discarded. With
+    /// `named`, the events name the group, which version 2 nodes cannot decode.
+    pub(super) fn assign_shared(&mut self, scope: &mut Scope, id: &GroupId, assignments: &[Assignment], named: bool) {
+        let mut steps = Vec::with_capacity(assignments.len());
+        let mut events = Vec::with_capacity(assignments.len());
+        for assignment in assignments {
+            let Some(message) = self.message_of_group(id, assignment.seq) else { continue };
+            steps.push((assignment.seq, QueueStep::Completed));
+            let (client, retain) = (assignment.client.clone(), assignment.retain);
+            let subscription_ids = assignment.subscription_ids.clone();
+            events.push(if named {
+                OutboxEvent::AssignedFrom { client, group: id.clone(), message, retain, subscription_ids }
+            } else {
+                OutboxEvent::Assigned { client, message, retain, subscription_ids }
+            });
+        }
+        self.acknowledge_shared(scope, id, &steps);
+        for event in events {
+            self.append_outbox(scope, event);
+        }
+    }
+
+    /// Queues a message for the chosen member, or returns it to the group if the member cannot take
+    /// it.
+    pub(super) fn enqueue_for_member(
+        &mut self,
+        scope: &mut Scope,
+        (client, group): (&ByteString, &GroupId),
+        message: &Arc<Message>,
+        retain: bool,
+        subscription_ids: &SubscriptionIds,
+    ) {
+        let Some(session) = self.sessions.get(client).filter(|session| session.takes_assigned(group)) else {
+            return self.append_outbox(scope, OutboxEvent::Returned { group: group.clone(), message: message.clone() });
+        };
+        if message.is_expired(scope.now_ms) {
+            let receiver = Receiver::SharedSubscription(group.full());
+            return self.report_expired(scope, message.clone(), QoS::ExactlyOnce, receiver);
+        }
+        let seq = session.queue_head.next_seq;
+        let entry = QueueEntry {
+            qos: QoS::ExactlyOnce,
+            retain,
+            subscription_ids: subscription_ids.clone(),
+            ..QueueEntry::for_group(message)
+        };
+        // The dispatcher's window bounds these, and `takes_assigned` has checked the count.
+        self.enqueue_for_session(scope, client, message, entry, Bounds::NONE);
+        if self.sessions.get(client).is_some_and(|session| session.queue_head.next_seq > seq) {
+            self.sessions.assign(client, seq, group, &mut self.dirty);
+        }
+    }
+
+    /// Returns unsent messages to their groups, in order. Sent ones stay with the session.
+    pub(super) fn return_unsent(&mut self, scope: &mut Scope, client: &ByteString) {
+        for (group, slot) in self.sessions.take_unsent(client, &mut self.due, &mut self.dirty) {
+            let owner = QueueOwner::Session(client.clone());
+            self.queues.forget_entry(&owner, &slot, &mut self.dirty, &mut self.payloads);
+            if let Some(message) = self.message_of_taken(&owner, slot) {
+                self.append_outbox(scope, OutboxEvent::Returned { group, message });
+            }
+        }
+    }
+
+    /// Appends a message that a member was never sent. It is ignored if the queue has been removed.
+    pub(super) fn take_back(&mut self, scope: &mut Scope, id: &GroupId, message: &Arc<Message>) {
+        let Some(group) = self.groups.get(id) else { return };
+        let (limit, discard_oldest) = (group.queue_head.limit, group.queue_head.discard_oldest);
+        self.enqueue_for_group(scope, id, (u32::MAX, discard_oldest), message, QueueEntry::for_group(message), Bounds::NONE);
+        if let Some(group) = self.groups.get_mut(id) {
+            group.queue_head.limit = limit;
+        }
+    }
+
+    pub(super) fn declare(&mut self, scope: &mut Scope, declare: &DeclareCommand) {
+        let head = QueueHead::new(declare.queue_limit, declare.discard_oldest);
+        let emit = |group, declared| scope.emit(Event::GroupDeclared { group, declared });
+        self.groups.declare(declare.node, &declare.groups, &head, &mut self.dirty, emit);
+    }
+
+    /// Removes a shared subscription's queue without reporting its messages.
+    pub(super) fn remove_group(&mut self, scope: &mut Scope, id: &GroupId, next_seq: u64) {
+        let Some(group) = self.groups.remove(id, next_seq, &mut self.dirty) else { return };
+        self.queues.forget_queue(
+            &group.queue,
+            &QueueOwner::Group(id.clone()),
+            &mut self.due,
+            &mut self.dirty,
+            &mut self.payloads,
+        );
+        scope.emit_group_removed(id.clone());
+    }
+}

@@ -1,0 +1,192 @@
+//! Applies a Raft entry: advances the shard's time, skips resent commands and dispatches the rest.
+
+mod connect;
+mod ending;
+mod enqueue;
+mod expiry;
+mod group;
+mod outbox;
+mod restore;
+mod scope;
+mod session;
+mod upload;
+
+#[cfg(test)]
+mod apply_test;
+#[cfg(test)]
+mod assigned_test;
+#[cfg(test)]
+mod connect_test;
+#[cfg(test)]
+mod consumer_test;
+#[cfg(test)]
+mod large_payload_test;
+#[cfg(test)]
+mod limits_test;
+#[cfg(test)]
+mod property_test;
+#[cfg(test)]
+mod queue_test;
+#[cfg(test)]
+mod retained_cursor_test;
+
+use crate::fault_injection::{InjectedFault, is_injected};
+use crate::mqtt::ReasonCode;
+use crate::replica::command::{Batch, Command, Proposal};
+use crate::replica::event::{Answer, Applied, Outcome};
+use crate::replica::ids::{Incarnation, NodeId};
+use crate::replica::records::RecordKey;
+use crate::replica::sessions::{Ending, WillAction};
+use crate::replica::state::State;
+
+pub use expiry::ExpiryBatch;
+pub use outbox::CONTENT_OMITTED;
+#[cfg(test)]
+pub(super) use outbox::REPORTED_BYTES_MAX;
+pub(super) use scope::Scope;
+
+/// What to do with a command of a batch.
+enum Admission {
+    Apply,
+    /// Applied before: a resend.
+    Known,
+    /// A gap, or a dead incarnation. The rest of the batch cannot be applied either.
+    Refused,
+}
+
+impl State {
+    /// Applies one Raft entry.
+    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Applied {
+        let now_ms = proposal.at_ms.max(self.head.last_at_ms);
+        self.head.last_at_ms = now_ms;
+        self.dirty.mark(RecordKey::Head);
+        let mut scope = Scope::new(index, now_ms);
+        scope.out.answers.reserve(proposal.batches.iter().map(|batch| batch.commands.len()).sum());
+        for batch in &proposal.batches {
+            self.apply_batch(&mut scope, batch);
+        }
+        self.queues.read_ahead.clear();
+        scope.out
+    }
+
+    fn apply_batch(&mut self, scope: &mut Scope, batch: &Batch) {
+        let (node, incarnation) = (batch.node, batch.incarnation);
+        for (seq, command) in (batch.first_seq..=u64::MAX).zip(batch.commands.iter()) {
+            match self.admit(node, incarnation, seq) {
+                Admission::Apply => {
+                    scope.origin = (node, incarnation, seq);
+                    let outcome = self.apply_command(scope, command);
+                    scope.out.answers.push(Answer { node, incarnation, seq, index: scope.index, outcome });
+                }
+                Admission::Known => {}
+                Admission::Refused => break,
+            }
+        }
+    }
+
+    /// Decides whether to apply a command, and if so advances the submitter's sequence number. It
+    /// runs per command, because a command may declare its own submitter dead.
+    fn admit(&mut self, node: NodeId, incarnation: Incarnation, seq: u64) -> Admission {
+        let progress = self.head.nodes.entry(node).or_default();
+        if progress.is_dead(incarnation) || incarnation < progress.incarnation {
+            return Admission::Refused;
+        }
+        if incarnation > progress.incarnation {
+            progress.incarnation = incarnation;
+            progress.last_seq = 0;
+            self.payloads.discard_upload(node, incarnation - 1, &mut self.dirty);
+        }
+        let progress = self.head.nodes.entry(node).or_default();
+        if seq <= progress.last_seq {
+            if is_injected(InjectedFault::ResendAppliedAgain) {
+                return Admission::Apply;
+            }
+            return Admission::Known;
+        }
+        if seq != progress.last_seq + 1 {
+            return Admission::Refused;
+        }
+        progress.last_seq = seq;
+        Admission::Apply
+    }
+
+    fn apply_command(&mut self, scope: &mut Scope, command: &Command) -> Outcome {
+        match command {
+            Command::Connect(connect) => return self.connect(scope, connect, 0),
+            Command::ConnectWithin { connect, window } => return self.connect(scope, connect, *window),
+            Command::Disconnect { client, connection, initiator, reason_code, will, session_expiry_interval_s, sent_seq } => {
+                let ending = Ending {
+                    initiator: *initiator,
+                    reason_code: *reason_code,
+                    will: WillAction::of(*will),
+                    sent_seq: Some(*sent_seq),
+                    session_expiry_interval_s: *session_expiry_interval_s,
+                    remove: false,
+                };
+                self.disconnect(scope, client, *connection, &ending);
+            }
+            Command::NodeDown { node, incarnation } => self.node_down(scope, *node, *incarnation),
+            Command::Subscribe { client, connection, subscriptions } => {
+                return self.subscribe(scope, client, *connection, subscriptions);
+            }
+            Command::Unsubscribe { client, connection, filters } => {
+                return self.unsubscribe(scope, client, *connection, filters);
+            }
+            Command::Enqueue { message, targets } => return self.enqueue(scope, message, targets, self.queues.bounds()),
+            // Outbox consumers do not need `dead`: the publisher's node has already checked for
+            // subscribers and raised any signal.
+            Command::Receive { client, connection, packet_id, message, dead: _ } => {
+                return self.receive(scope, client, *connection, *packet_id, message);
+            }
+            Command::Release { client, connection, packet_id } => {
+                self.sessions.release(client, *connection, *packet_id, &mut self.dirty)
+            }
+            Command::Acknowledge { client, connection, steps } => self.acknowledge(scope, client, *connection, steps),
+            Command::AcknowledgeShared { group, steps } => self.acknowledge_shared(scope, group, steps),
+            Command::AssignShared { group, assignments } => self.assign_shared(scope, group, assignments, false),
+            Command::AssignSharedFrom { group, assignments } => self.assign_shared(scope, group, assignments, true),
+            Command::LendShared { group, from, through } => {
+                self.groups.reserve(group, *from, *through, &mut self.due, &mut self.dirty)
+            }
+            Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
+            Command::QueueRetained(page) => return self.queue_retained(scope, page),
+            Command::Restore(restore) => self.restore(scope, restore),
+            Command::Channel(command) => return self.apply_channel(scope, command),
+            Command::Consumer(command) => return self.apply_consumer(scope, command),
+            Command::Retain { message } => self.retained.retain(scope.now_ms, message, &mut self.due, &mut self.dirty),
+            Command::Take(take) => return self.take(scope, take),
+            Command::TrimOutbox { through } => self.trim_outbox(*through),
+            Command::Expire { limit } => self.expire(scope, *limit, true),
+            Command::ExpireUnheard { limit } => self.expire(scope, *limit, false),
+            Command::SetLimits(limits) => self.queues.set_limits(*limits, &mut self.dirty),
+            Command::RemoveSession { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, true),
+            Command::Kick { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, false),
+            Command::Discard { client, seqs } => self.discard(scope, client, seqs),
+            Command::Declare(declare) => self.declare(scope, declare),
+            Command::Part(part) => self.take_part(scope, part),
+            Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),
+            Command::ClockSkew { skew_ms } => self.store_clock_skew(scope.origin.0, *skew_ms),
+            Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
+        }
+        Outcome::Done
+    }
+
+    fn store_clock_skew(&mut self, node: NodeId, skew_ms: i64) {
+        if skew_ms == 0 {
+            self.clock_skews.remove(&node);
+        } else {
+            self.clock_skews.insert(node, skew_ms);
+        }
+        self.dirty.mark(RecordKey::ClockSkew(node));
+    }
+
+    fn apply_bypassing_outbox(&mut self, scope: &mut Scope, command: &Command) -> Outcome {
+        if !matches!(command, Command::Connect(_) | Command::ConnectWithin { .. } | Command::Disconnect { .. }) {
+            return Outcome::Refused(ReasonCode::UnspecifiedError);
+        }
+        scope.bypass_outbox = true;
+        let outcome = self.apply_command(scope, command);
+        scope.bypass_outbox = false;
+        outcome
+    }
+}

@@ -1,0 +1,148 @@
+//! `Command::Restore`: adds parts of a backup to a shard. It removes nothing, and what the shard
+//! already has takes precedence.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::replica::command::restore::{Restore, Step};
+use crate::replica::due::DueKey;
+use crate::replica::event::Event;
+use crate::replica::ids::{ConnectionRef, ShardId};
+use crate::replica::queues::{Bounds, QueueEntry, QueueHead, Slot};
+use crate::replica::records::RecordKey;
+use crate::replica::retained::cursor::RetainedCursor;
+use crate::replica::sessions::{ConsumerAction, ConsumerCommand, Declaration, Session, WillRecord, is_internal, name_of};
+use crate::replica::state::State;
+use crate::signal::ConnectionFacts;
+
+/// Restored messages were acknowledged once, so no limit of a queue refuses them.
+const UNBOUNDED: Bounds = Bounds { bytes_max: u64::MAX, extra_entries: usize::MAX, may_discard: false };
+
+impl State {
+    pub(super) fn restore(&mut self, scope: &mut Scope, restore: &Restore) {
+        self.has_restored = true;
+        let limits = (restore.queue_limit, restore.discard_oldest);
+        for step in &restore.steps {
+            match step {
+                Step::Session { facts, session_expiry_interval_s, expires_in_ms } => {
+                    self.restore_session(scope, facts, (*session_expiry_interval_s, *expires_in_ms), limits);
+                }
+                Step::Received { client, packet_id } => self.restore_received(client, *packet_id),
+                Step::Subscription { client, subscription } => {
+                    self.sessions.restore_subscription(client, subscription, &mut self.dirty, scope.subscription_events(client));
+                }
+                Step::AwaitsRetained { client, filter } => self.restore_cursor(client, filter),
+                Step::Entry { client, entry, was_sent } => self.restore_entry(scope, client, entry, *was_sent),
+                Step::GroupEntry { group, message } => {
+                    self.payloads.message_arrived(message, 1);
+                    self.enqueue_for_group(scope, group, limits, message, QueueEntry::for_group(message), UNBOUNDED);
+                }
+                Step::Retained(message) => {
+                    if self.would_restore_retained(message) {
+                        self.retained.retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+                    }
+                }
+                Step::Will { client, will, due_in_ms } => self.restore_will(scope, client, will, *due_in_ms),
+            }
+        }
+    }
+
+    fn restore_session(
+        &mut self,
+        scope: &mut Scope,
+        facts: &Arc<ConnectionFacts>,
+        (session_expiry_interval_s, expires_in_ms): (u32, Option<u64>),
+        (limit, discard_oldest): (u32, bool),
+    ) {
+        let client = &facts.client_id;
+        if session_expiry_interval_s == 0 || is_internal(client) || self.sessions.get(client).is_some() {
+            return;
+        }
+        let expires_at_ms = expires_in_ms.map(|in_ms| scope.now_ms.saturating_add(in_ms));
+        let session = Session::offline(Arc::clone(facts), session_expiry_interval_s, QueueHead::new(limit, discard_oldest));
+        self.sessions.create(Session { expires_at_ms, ..session }, &mut self.due, &mut self.dirty);
+        // Routing tables learn from this event that the session is persistent and offline.
+        let connection = ConnectionRef { node: 0, incarnation: 0, connection: 0 };
+        scope.emit(Event::Disconnected { client: client.clone(), connection });
+    }
+
+    fn restore_received(&mut self, client: &ByteString, packet_id: u16) {
+        let session = self.sessions.get_mut(client).filter(|session| session.connection.is_none());
+        if session.is_some_and(|session| session.received.insert(packet_id)) {
+            self.dirty.created(RecordKey::Received(client.clone(), packet_id));
+        }
+    }
+
+    /// The cursor starts again, because the order of retained messages depends on the shards.
+    fn restore_cursor(&mut self, client: &ByteString, filter: &ByteString) {
+        if self.sessions.get(client).is_some_and(|session| session.connection.is_none()) {
+            self.retained.set_cursor(client, filter, RetainedCursor::start_of(ShardId(0)), &mut self.dirty);
+        }
+    }
+
+    /// Gives a connector that is not configured a queue without filters, which keeps its messages.
+    fn ensure_consumer(&mut self, scope: &mut Scope, name: &str) {
+        let declaration = Declaration {
+            filters: Vec::new(),
+            no_local: false,
+            messages_max: u32::MAX,
+            bytes_max: u64::MAX,
+            discard_oldest: false,
+        };
+        self.apply_consumer(scope, &ConsumerCommand { name: name.into(), action: ConsumerAction::Declare(declaration) });
+    }
+
+    fn restore_entry(&mut self, scope: &mut Scope, client: &ByteString, entry: &QueueEntry, was_sent: bool) {
+        if let Some(name) = name_of(client).filter(|_| self.sessions.get(client).is_none()) {
+            self.ensure_consumer(scope, name);
+        }
+        let Some(session) = self.sessions.get_mut(client).filter(|session| session.is_persistent()) else { return };
+        let head = &mut session.queue_head;
+        let keeps_seq = session.connection.is_none() && !is_internal(client) && entry.seq >= head.next_seq;
+        if keeps_seq {
+            head.next_seq = entry.seq;
+        }
+        // Marking it as sent also marks the entries before it, so those must have been sent too.
+        let follows_sent = session.queue.entries.back().is_none_or(|last| last.seq() <= head.sent_seq);
+        let is_sent = keeps_seq && was_sent && follows_sent;
+        if is_sent {
+            head.sent_seq = entry.seq;
+            session.queue.set_begun(entry.seq);
+        }
+        self.dirty.mark(RecordKey::QueueHead(client.clone()));
+        match &entry.message {
+            Some(message) => {
+                self.payloads.message_arrived(message, 1);
+                self.enqueue_for_session(scope, client, message, entry.clone(), UNBOUNDED);
+            }
+            // PUBREL is meaningful only with the original Packet Identifier.
+            None if keeps_seq => {
+                head.next_seq += 1;
+                session.queue.append(Slot::new(entry.clone()));
+                self.queues.count_entry(0, &mut self.dirty, &mut self.payloads);
+                self.dirty.session_queue(client);
+            }
+            None => {}
+        }
+        // An entry that was refused or had expired must not leave the mark on the next one.
+        if let Some(head) = self.sessions.get_mut(client).map(|session| &mut session.queue_head) {
+            head.next_seq = head.next_seq.max(head.sent_seq + 1);
+        }
+    }
+
+    fn restore_will(&mut self, scope: &mut Scope, client: &ByteString, will: &WillRecord, due_in_ms: u64) {
+        let Some(session) = self.sessions.get_mut(client) else {
+            return self.publish_will(scope, will);
+        };
+        if session.connection.is_some() || session.will.is_some() {
+            return;
+        }
+        let due_ms = scope.now_ms.saturating_add(due_in_ms).min(session.expires_at_ms.unwrap_or(u64::MAX));
+        session.will = Some(will.clone());
+        session.will_due_ms = Some(due_ms);
+        self.due.change(None, Some(due_ms), || DueKey::Will(client.clone()));
+        self.dirty.mark(RecordKey::Session(client.clone()));
+    }
+}

@@ -1,0 +1,133 @@
+//! Commands for one session: subscriptions, their retained messages, QoS 2 messages, and changes to a
+//! durable consumer.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::fault_injection::{InjectedFault, is_injected};
+use crate::mqtt::packet::PacketId;
+use crate::mqtt::{Message, ReasonCode, SubscriptionFilter};
+use crate::replica::command::Target;
+use crate::replica::event::Outcome;
+use crate::replica::ids::ConnectionRef;
+use crate::replica::outbox::OutboxEvent;
+use crate::replica::records::{QueueOwner, RecordKey};
+use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
+use crate::replica::sessions::{Checkpoint, ConsumerAction, ConsumerCommand, SubscriptionRecord, client_id};
+use crate::replica::state::State;
+
+impl State {
+    pub(super) fn subscribe(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        connection: ConnectionRef,
+        subscriptions: &[SubscriptionRecord],
+    ) -> Outcome {
+        let existed =
+            self.sessions.subscribe(client, connection, subscriptions, &mut self.dirty, scope.subscription_events(client));
+        existed.map_or_else(superseded, Outcome::Subscribed)
+    }
+
+    /// Removes subscriptions, with their retained cursors and their positions in stores.
+    pub(super) fn unsubscribe(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        connection: ConnectionRef,
+        filters: &[SubscriptionFilter],
+    ) -> Outcome {
+        let existed = self.sessions.unsubscribe(client, connection, filters, &mut self.dirty, scope.subscription_events(client));
+        let Some(existed) = existed else { return superseded() };
+        filters.iter().for_each(|filter| self.retained.forget_cursor(client, filter, &mut self.dirty));
+        filters.iter().for_each(|filter| self.forget_store_position(client, filter));
+        Outcome::Unsubscribed(existed)
+    }
+
+    pub(super) fn queue_retained(&mut self, scope: &mut Scope, page: &RetainedPage) -> Outcome {
+        let client = &page.client;
+        if self.sessions.table.current_mut(client, page.connection).is_none() {
+            return superseded();
+        }
+        for RetainedEntry { message, qos, subscription_ids } in &page.entries {
+            let (client, subscription_ids) = (client.clone(), subscription_ids.clone());
+            let target = Target::Session { client, qos: *qos, retain: true, subscription_ids, retained_origin: true };
+            self.enqueue(scope, message, &[target], self.queues.bounds());
+        }
+        for (filter, cursor) in &page.cursors {
+            let subscription = SubscriptionFilter { share: None, filter: filter.clone() };
+            let is_subscribed =
+                self.sessions.get(client).is_some_and(|session| session.subscriptions.contains_key(&subscription));
+            match cursor.as_ref().filter(|_| is_subscribed) {
+                Some(cursor) => self.retained.set_cursor(client, filter, cursor.clone(), &mut self.dirty),
+                None => self.retained.forget_cursor(client, &subscription, &mut self.dirty),
+            }
+        }
+        Outcome::Done
+    }
+
+    /// Stores the Packet Identifier with the message that is passed on (MQTT 5 section 4.3.3, Method
+    /// B). A message whose identifier is stored already is a resend and not published again
+    /// [MQTT-4.3.3-10].
+    pub(super) fn receive(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        connection: ConnectionRef,
+        packet_id: PacketId,
+        message: &Arc<Message>,
+    ) -> Outcome {
+        let Some(session) = self.sessions.table.current_mut(client, connection) else { return superseded() };
+        if !is_injected(InjectedFault::Qos2IdentifierNotStored) && !session.received.insert(packet_id.get()) {
+            return Outcome::Received { duplicate: true };
+        }
+        self.dirty.created(RecordKey::Received(client.clone(), packet_id.get()));
+        self.append_outbox(scope, OutboxEvent::Publish { message: message.clone(), dead_known: true });
+        Outcome::Received { duplicate: false }
+    }
+
+    pub(super) fn apply_consumer(&mut self, scope: &mut Scope, command: &ConsumerCommand) -> Outcome {
+        if let Some((name, next)) = Checkpoint::of(command) {
+            let is_saved = self.sessions.save_checkpoint(name, next, &mut self.due, &mut self.dirty);
+            return if is_saved { Outcome::Done } else { Outcome::Stale };
+        }
+        let client = client_id(&command.name);
+        let owner = QueueOwner::Session(client.clone());
+        let session = self.sessions.get_mut(&client);
+        match &command.action {
+            ConsumerAction::Declare(declaration) => {
+                let (now_ms, on_change) = (scope.now_ms, scope.subscription_events(&client));
+                self.sessions.declare_consumer(&client, declaration, now_ms, &mut self.due, &mut self.dirty, on_change);
+            }
+            ConsumerAction::Reserve { epoch, through } => {
+                let Some(session) = session.filter(|session| session.facts.connected_at_ms == *epoch) else {
+                    return Outcome::Stale;
+                };
+                session.queue_head.sent_seq = (*through).min(session.queue_head.next_seq - 1);
+                self.sessions.update_reservation(&client, &mut self.due);
+                self.dirty.mark(RecordKey::QueueHead(client));
+            }
+            ConsumerAction::Acknowledge { epoch, steps } => {
+                let Some(session) = session.filter(|session| session.facts.connected_at_ms == *epoch) else {
+                    return Outcome::Stale;
+                };
+                let queue = &mut session.queue;
+                let lost = self.queues.apply_steps(queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
+                self.report_lost(scope, &owner, lost);
+            }
+            ConsumerAction::RemoveIfUnused => {
+                if session.is_some_and(|session| session.subscriptions.is_empty() && session.queue.entries.is_empty()) {
+                    self.remove_session(scope, &client);
+                }
+            }
+        }
+        Outcome::Done
+    }
+}
+
+/// The outcome of a command from a connection that is no longer the session's current one.
+fn superseded() -> Outcome {
+    Outcome::Refused(ReasonCode::SessionTakenOver)
+}

@@ -1,0 +1,98 @@
+//! The events of one outbox in order, and the memory that they take.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::event::{OutboxEvent, message_of_event};
+use crate::mqtt::{Message, Origin};
+use crate::replica::message::{Place, place};
+use crate::replica::records::{DirtyRecords, Position, RecordKey};
+
+/// A payload of at least this length counts once for all events that share it.
+const SHARED_BYTES_MIN: usize = 1024;
+
+/// The events of a shard that are not trimmed yet.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    events: VecDeque<(Position, Arc<OutboxEvent>)>,
+    /// Messages in `events` that their topics' shards will retain.
+    to_retain: VecDeque<(Position, Arc<Message>)>,
+    bytes: OutboxBytes,
+}
+
+impl Outbox {
+    pub(crate) fn events(&self) -> &VecDeque<(Position, Arc<OutboxEvent>)> {
+        &self.events
+    }
+
+    pub(crate) fn to_retain(&self) -> &VecDeque<(Position, Arc<Message>)> {
+        &self.to_retain
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.total
+    }
+
+    pub(crate) fn get(&self, position: Position) -> Option<&OutboxEvent> {
+        let index = self.events.binary_search_by_key(&position, |(position, _)| *position).ok()?;
+        self.events.get(index).map(|(_, event)| &**event)
+    }
+
+    /// Appends an event. The caller marks the record of a new one.
+    pub(crate) fn push(&mut self, position: Position, event: Arc<OutboxEvent>) {
+        if let OutboxEvent::Publish { message, .. } = &*event
+            && message.retain
+            && matches!(message.origin, Origin::Client(_))
+        {
+            self.to_retain.push_back((position, message.clone()));
+        }
+        self.bytes.add(&event);
+        self.events.push_back((position, event));
+    }
+
+    /// Removes the events that all shards have consumed. Returns the position of the last one.
+    pub(crate) fn trim(&mut self, through: Position, dirty: &mut DirtyRecords) -> Option<Position> {
+        let mut last = None;
+        while let Some((position, event)) = self.events.pop_front_if(|(position, _)| *position <= through) {
+            self.bytes.remove(&event);
+            last = Some(position);
+            dirty.gone(RecordKey::Outbox(position));
+        }
+        while self.to_retain.pop_front_if(|(position, _)| *position <= through).is_some() {}
+        debug_assert!(self.to_retain.len() <= self.events.len(), "`to_retain` is a subset of the outbox");
+        last
+    }
+}
+
+/// The memory that the outbox's messages take on this node.
+#[derive(Debug, Default)]
+struct OutboxBytes {
+    total: usize,
+    holders: BTreeMap<Place, usize>,
+}
+
+impl OutboxBytes {
+    fn add(&mut self, event: &OutboxEvent) {
+        self.total += event.size_bytes();
+        let Some(payload) = shared_payload(event) else { return };
+        let holders = self.holders.entry(payload).or_default();
+        *holders += 1;
+        if *holders > 1 {
+            self.total -= payload.1;
+        }
+    }
+
+    fn remove(&mut self, event: &OutboxEvent) {
+        if let Some(payload) = shared_payload(event)
+            && let Some(holders) = self.holders.remove(&payload).filter(|holders| *holders > 1)
+        {
+            self.holders.insert(payload, holders - 1);
+            self.total += payload.1;
+        }
+        self.total -= event.size_bytes();
+    }
+}
+
+fn shared_payload(event: &OutboxEvent) -> Option<Place> {
+    message_of_event(event).map(|message| place(&message.payload)).filter(|(_, length)| *length >= SHARED_BYTES_MIN)
+}

@@ -1,0 +1,63 @@
+//! The sizes that decide how a payload is sent and stored, and the memory budgets for messages that are
+//! also on disk.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Payloads up to this length are sent inside the message.
+pub const INLINE_BYTES_MAX: usize = 1024 * 1024;
+/// Length of every part except the last.
+pub const PART_BYTES: usize = 512 * 1024;
+/// The maximum MQTT packet size, which also bounds a payload.
+pub const PAYLOAD_BYTES_MAX: usize = 268_435_460;
+/// A payload up to this length is always stored inline.
+pub(crate) const SMALL_BYTES_MAX: usize = 64;
+/// A payload of this length is always stored apart, so that its entry can be read without it.
+pub(crate) const APART_BYTES_MIN: usize = 16 * 1024;
+
+/// One of a shard's memory budgets for queued messages that are also on disk.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    used: AtomicUsize,
+    max: usize,
+}
+
+impl Budget {
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self { used: AtomicUsize::new(0), max })
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Charges `bytes` until the result is dropped. Only one thread may call this at a time.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
+        if self.used().saturating_add(bytes) > self.max {
+            return None;
+        }
+        Some(self.force(bytes))
+    }
+
+    /// Charges `bytes` even if they exceed the budget.
+    pub(crate) fn force(self: &Arc<Self>, bytes: usize) -> Charge {
+        self.used.fetch_add(bytes, Ordering::Relaxed);
+        Charge { budget: Arc::clone(self), bytes }
+    }
+
+    pub(crate) fn is_spent(&self) -> bool {
+        self.used() >= self.max
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Charge {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,14 @@
+//! Payloads that are stored apart from the records that refer to them. `PayloadStore` owns them and counts
+//! their references, and `DiskReader` loads them.
+
+mod limits;
+mod loaded;
+mod reader;
+mod store;
+
+pub use limits::{INLINE_BYTES_MAX, PART_BYTES, PAYLOAD_BYTES_MAX};
+
+pub(super) use limits::{APART_BYTES_MIN, Budget, Charge, SMALL_BYTES_MAX};
+pub(super) use loaded::Buffer;
+pub(super) use reader::DiskReader;
+pub(super) use store::{PAYLOAD_MISSING, PayloadStore, StoredAs, StoredEntry};

@@ -1,0 +1,107 @@
+//! The replicated queues of shared subscriptions.
+//!
+//! Only the dispatcher knows which entries members have in flight. So it reserves a prefetch window
+//! at the head of the queue (see `queue::prefetch`). The shard does not expire or discard reserved
+//! entries; the dispatcher expires them with `QueueStep::Expired`. A former leader's reservation
+//! stays in place until the next dispatcher changes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::queue::{Queue, QueueHead};
+use crate::mqtt::GroupId;
+use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::ids::NodeId;
+use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey};
+
+/// A shared subscription's queue.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct Group {
+    #[serde(skip)]
+    pub queue: Queue,
+    pub queue_head: QueueHead,
+}
+
+/// The shared subscriptions of a shard that have a queue.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Groups {
+    pub by_id: BTreeMap<GroupId, Group>,
+    /// Shared subscriptions that keep a queue even without members, and the nodes that declare
+    /// them.
+    pub declared: BTreeMap<GroupId, BTreeSet<NodeId>>,
+}
+
+impl Groups {
+    pub(crate) fn get(&self, id: &GroupId) -> Option<&Group> {
+        self.by_id.get(id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: &GroupId) -> Option<&mut Group> {
+        self.by_id.get_mut(id)
+    }
+
+    pub(crate) fn create_if_missing(&mut self, id: &GroupId, head: &QueueHead, dirty: &mut DirtyRecords) {
+        // The `entry` API would clone the id for every message.
+        if !self.by_id.contains_key(id) {
+            self.by_id.insert(id.clone(), Group { queue: Queue::default(), queue_head: head.clone() });
+            dirty.created(RecordKey::Group(id.clone()));
+        }
+    }
+
+    /// Moves the end of the prefetch window to `through`, if it is currently `from`.
+    pub(crate) fn reserve(&mut self, id: &GroupId, from: u64, through: u64, due: &mut DueTimes, dirty: &mut DirtyRecords) {
+        let Some(group) = self.get_mut(id).filter(|group| group.queue_head.sent_seq == from) else { return };
+        let before_ms = group.queue.next_expiry_ms();
+        group.queue_head.sent_seq = through;
+        group.queue.reserve(through);
+        due.change(before_ms, group.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Group(id.clone())));
+        dirty.mark(RecordKey::Group(id.clone()));
+    }
+
+    /// Replaces a node's declared shared subscriptions in this shard, and creates their queues with
+    /// `head`. Calls `on_change` when one gets its first declaring node (true) or loses its last (false).
+    pub(crate) fn declare(
+        &mut self,
+        node: NodeId,
+        groups: &[GroupId],
+        head: &QueueHead,
+        dirty: &mut DirtyRecords,
+        mut on_change: impl FnMut(GroupId, bool),
+    ) {
+        let withdrawn =
+            |(id, nodes): (&GroupId, &BTreeSet<NodeId>)| (nodes.contains(&node) && !groups.contains(id)).then(|| id.clone());
+        let withdrawn: Vec<GroupId> = self.declared.iter().filter_map(withdrawn).collect();
+        for id in withdrawn {
+            let Some(nodes) = self.declared.get_mut(&id) else { continue };
+            nodes.remove(&node);
+            let is_last = nodes.is_empty();
+            dirty.mark(RecordKey::Declared(id.clone()));
+            if is_last {
+                self.declared.remove(&id);
+                on_change(id, false);
+            }
+        }
+        for id in groups {
+            let nodes = self.declared.entry(id.clone()).or_default();
+            let is_first = nodes.is_empty();
+            if !nodes.insert(node) {
+                continue;
+            }
+            dirty.mark(RecordKey::Declared(id.clone()));
+            if is_first {
+                on_change(id.clone(), true);
+            }
+            self.create_if_missing(id, head, dirty);
+        }
+    }
+
+    /// Removes a shared subscription, unless it is declared or its queue is not at `next_seq`.
+    pub(crate) fn remove(&mut self, id: &GroupId, next_seq: u64, dirty: &mut DirtyRecords) -> Option<Group> {
+        if self.declared.contains_key(id) || self.get(id)?.queue_head.next_seq != next_seq {
+            return None;
+        }
+        dirty.group_gone(id);
+        self.by_id.remove(id)
+    }
+}

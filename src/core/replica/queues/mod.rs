@@ -1,0 +1,24 @@
+//! Replicated queues. `Queue` is one queue, `Queues` holds the limits and counts of all queues of a shard,
+//! and `Groups` owns the queues of shared subscriptions.
+
+mod groups;
+mod limits;
+mod on_disk;
+mod queue;
+mod read;
+mod shard;
+mod slot;
+
+pub use groups::Group;
+pub use limits::StoredLimits;
+pub use on_disk::READ_ENTRIES_MAX;
+pub use queue::{IN_FLIGHT_MAX, Queue, QueueHead};
+pub use read::{Fetch, Found, QueueRead};
+pub use slot::{QueueEntry, QueueStep, Slot};
+
+pub(super) use groups::Groups;
+pub(super) use limits::Bounds;
+pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries};
+pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
+pub(super) use shard::{Loss, NewEntries, Queues};
+pub(super) use slot::SEQ_MAX;

@@ -1,0 +1,108 @@
+//! Reads queues for delivery. Entries in memory are returned directly. Entries on disk are read by
+//! a [`Fetch`], which does not need the state's lock.
+
+use std::sync::atomic::Ordering;
+
+use super::on_disk::fetch_entries;
+use super::queue::Queue;
+use super::slot::{QueueEntry, Slot};
+use crate::replica::message::{shift, shifted};
+use crate::replica::payloads::DiskReader;
+use crate::replica::records::{QueueOwner, ReadError};
+
+/// A snapshot of part of a queue.
+#[derive(Debug, Default)]
+pub struct QueueRead {
+    /// Identifies the queue. A queue that is recreated for the same owner gets a new number.
+    pub queue: u64,
+    pub found: Vec<Found>,
+    /// Reads the first run of entries in `found` that are on disk.
+    pub fetch: Option<Fetch>,
+}
+
+/// An entry of a queue.
+#[derive(Debug)]
+pub struct Found {
+    pub seq: u64,
+    /// Wall clock ms; `None` if the message never expires.
+    pub expires_at_ms: Option<u64>,
+    /// `None` if the message is on disk only.
+    pub entry: Option<QueueEntry>,
+}
+
+/// A pending disk read of consecutive queue entries.
+#[derive(Debug, Clone)]
+pub struct Fetch {
+    disk: DiskReader,
+    owner: QueueOwner,
+    first: u64,
+    last: u64,
+    /// Converts shard time to this node's wall clock.
+    by_ms: i64,
+}
+
+impl Fetch {
+    /// Changes the range to the entries from `first` to `last`.
+    #[must_use]
+    pub fn of(self, first: u64, last: u64) -> Self {
+        Self { first, last, ..self }
+    }
+
+    /// Reads one batch of the entries, in order, blocking on the disk.
+    ///
+    /// The queue can change meanwhile. Deleted entries are left out, and the caller must check that
+    /// the others are still queued before it delivers them.
+    pub fn run(&self) -> Result<Vec<QueueEntry>, ReadError> {
+        Ok(self.run_within_budget(true)?.unwrap_or_default())
+    }
+
+    /// Like `run`. Unless `force` is set, returns `None` instead of loading a payload while the
+    /// shard's fetched payloads fill their budget.
+    pub fn run_within_budget(&self, force: bool) -> Result<Option<Vec<QueueEntry>>, ReadError> {
+        let read = fetch_entries(&self.disk, &self.owner, (self.first, self.last), force)?;
+        Ok(read.map(|read| read.into_iter().map(|entry| shifted_entry(entry, self.by_ms)).collect()))
+    }
+
+    pub fn is_budget_spent(&self) -> bool {
+        self.disk.fetched.is_spent()
+    }
+
+    /// Returns true for one of the shard's fetches per `interval_ms` of a monotonic clock.
+    pub fn may_exceed_budget(&self, now_ms: u64, interval_ms: u64) -> bool {
+        let is_due = |last_ms: u64| (now_ms.saturating_sub(last_ms) >= interval_ms).then_some(now_ms);
+        self.disk.exceeded_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
+    }
+}
+
+impl QueueRead {
+    /// Up to `max` entries with `seq > after`, on a clock that is `by_ms` ahead of the shard's.
+    pub(crate) fn of(
+        queue: &Queue,
+        (after, max): (u64, usize),
+        by_ms: i64,
+        disk: Option<&DiskReader>,
+        owner: impl FnOnce() -> QueueOwner,
+    ) -> Self {
+        let found: Vec<Found> = queue.after(after, max).map(|slot| Found::of(slot, by_ms)).collect();
+        let mut stubs = found.iter().skip_while(|found| found.entry.is_some()).take_while(|found| found.entry.is_none());
+        let fetch = stubs.next().and_then(|first| {
+            let last = stubs.last().map_or(first.seq, |last| last.seq);
+            Some(Fetch { disk: disk?.clone(), owner: owner(), first: first.seq, last, by_ms })
+        });
+        Self { queue: queue.id.number(), found, fetch }
+    }
+}
+
+impl Found {
+    fn of(slot: &Slot, by_ms: i64) -> Self {
+        let expires_at_ms = slot.expires_at_ms().map(|at_ms| shift(at_ms, by_ms));
+        Self { seq: slot.seq(), expires_at_ms, entry: slot.entry().map(|entry| shifted_entry(entry, by_ms)) }
+    }
+}
+
+fn shifted_entry(mut entry: QueueEntry, by_ms: i64) -> QueueEntry {
+    if by_ms != 0 {
+        entry.message = entry.message.map(|message| shifted(&message, by_ms));
+    }
+    entry
+}

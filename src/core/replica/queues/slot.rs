@@ -1,0 +1,344 @@
+//! A queue entry, and its in-memory form: the whole entry, or only its metadata while the message is
+//! on disk.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::mqtt::{Message, QoS, SubscriptionIds};
+use crate::replica::payloads::{Budget, Charge, PayloadStore, StoredAs, StoredEntry};
+use crate::replica::records::PayloadId;
+use crate::signal::DropReason;
+
+/// A queued message as it is stored.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct QueueEntry {
+    pub seq: u64,
+    pub qos: QoS,
+    pub retain: bool,
+    pub retained_origin: bool,
+    pub subscription_ids: SubscriptionIds,
+    /// `None` after PUBREC: only PUBREL is still to be exchanged.
+    pub message: Option<Arc<Message>>,
+}
+
+impl QueueEntry {
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.message.as_ref().map_or(0, |message| message.size_bytes())
+    }
+
+    /// An entry for a shared queue. The member's options and granted QoS are applied at dispatch.
+    pub(crate) fn for_group(message: &Arc<Message>) -> Self {
+        Self {
+            seq: 0,
+            qos: message.qos,
+            retain: message.retain,
+            retained_origin: false,
+            subscription_ids: SubscriptionIds::new(),
+            message: Some(message.clone()),
+        }
+    }
+}
+
+/// A step of a queued delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueueStep {
+    /// PUBACK, PUBCOMP, a failing PUBREC, or sent at QoS 0. Removes the entry.
+    Completed,
+    /// PUBREC. Drops the message; the entry waits for PUBCOMP.
+    Received,
+    /// Expired before it was sent. Removes the entry and raises `Expired`.
+    Expired,
+    /// Could not be sent. Removes the entry and raises `Dropped`.
+    Dropped(DropReason),
+}
+
+/// One queue entry. With its message on disk it takes 24 bytes, or 40 if it can expire.
+#[derive(Debug, Clone)]
+pub struct Slot {
+    /// `seq`, with the QoS and two flags in the lowest bits.
+    packed: u64,
+    /// The message's `size_bytes`; 0 without a message.
+    bytes: u32,
+    stored_as: StoredAs,
+    rest: Option<Box<Rest>>,
+}
+
+/// Data that most slots of a long queue do not have.
+#[derive(Debug, Clone)]
+enum Rest {
+    /// The message is on disk and expires, in shard time.
+    Expires(u64),
+    /// The message and RETAIN of an unwritten entry without Subscription Identifiers. It saves an
+    /// allocation for most entries.
+    Plain(Arc<Message>, bool),
+    /// Any other entry whose message is in memory.
+    Whole(Box<Whole>),
+}
+
+/// The highest sequence number, enough for a billion entries per second for 36 years. Records with
+/// a higher one are rejected as damaged.
+pub(crate) const SEQ_MAX: u64 = u64::MAX >> FACT_BITS;
+const FACT_BITS: u32 = 4;
+const QOS: u64 = 0b11;
+const RETAINED_ORIGIN: u64 = 0b100;
+const HAS_MESSAGE: u64 = 0b1000;
+
+/// An entry in memory, and its charge against the budget once it is also on disk.
+#[derive(Debug)]
+struct Whole {
+    entry: QueueEntry,
+    _charge: Option<Charge>,
+}
+
+impl Clone for Whole {
+    fn clone(&self) -> Self {
+        Self { entry: self.entry.clone(), _charge: None }
+    }
+}
+
+impl Slot {
+    /// A whole entry.
+    pub(crate) fn new(entry: QueueEntry) -> Self {
+        let (packed, bytes) = (pack(&entry), clamped(entry.size_bytes()));
+        let rest = if entry.subscription_ids.is_empty() {
+            entry.message.map(|message| Rest::Plain(message, entry.retain))
+        } else {
+            entry.message.is_some().then(|| Rest::Whole(Box::new(Whole { entry, _charge: None })))
+        };
+        Self { packed, bytes, stored_as: StoredAs::UNWRITTEN, rest: rest.map(Box::new) }
+    }
+
+    /// An entry whose record is on disk. `bytes` is the size of its whole message.
+    pub(crate) fn stub_of(entry: &QueueEntry, bytes: usize) -> Self {
+        let rest = expiry_of(entry).map(Rest::Expires).map(Box::new);
+        Self { packed: pack(entry), bytes: clamped(bytes), stored_as: StoredAs::UNWRITTEN, rest }
+    }
+
+    /// The message's `size_bytes`, wherever it is stored; 0 after PUBREC.
+    pub fn bytes(&self) -> u64 {
+        u64::from(self.bytes)
+    }
+
+    pub(crate) fn stored(&self) -> StoredEntry {
+        StoredEntry { bytes: self.bytes(), stored_as: self.stored_as }
+    }
+
+    /// Marks the entry as written, with a reference to a payload or with its whole message.
+    pub(crate) fn set_written(&mut self, id: Option<PayloadId>, payloads: &mut PayloadStore) {
+        debug_assert_eq!(self.stored_as, StoredAs::UNWRITTEN, "an entry's message is written once");
+        self.stored_as = payloads.entry_written(self.bytes(), id);
+    }
+
+    /// Whether the entry has a record on disk.
+    pub(crate) fn is_written(&self) -> bool {
+        self.stored_as != StoredAs::UNWRITTEN
+    }
+
+    pub fn seq(&self) -> u64 {
+        self.packed >> FACT_BITS
+    }
+
+    pub fn qos(&self) -> QoS {
+        match self.packed & QOS {
+            0 => QoS::AtMostOnce,
+            1 => QoS::AtLeastOnce,
+            _ => QoS::ExactlyOnce,
+        }
+    }
+
+    /// Came from a retained message at subscribe time.
+    pub fn is_retained_origin(&self) -> bool {
+        self.packed & RETAINED_ORIGIN != 0
+    }
+
+    /// False after PUBREC: only PUBREL is still to be exchanged.
+    pub fn has_message(&self) -> bool {
+        self.packed & HAS_MESSAGE != 0
+    }
+
+    /// Shard time in ms; `None` never.
+    pub fn expires_at_ms(&self) -> Option<u64> {
+        match self.rest.as_deref()? {
+            Rest::Expires(at_ms) => Some(*at_ms),
+            Rest::Plain(message, _) => message.expires_at_ms(),
+            Rest::Whole(whole) => expiry_of(&whole.entry),
+        }
+    }
+
+    /// Whether the message is on disk only.
+    pub fn is_stub(&self) -> bool {
+        self.has_message() && self.message().is_none()
+    }
+
+    /// The message, where it is in memory.
+    pub(crate) fn message(&self) -> Option<&Arc<Message>> {
+        match self.rest.as_deref()? {
+            Rest::Expires(_) => None,
+            Rest::Plain(message, _) => Some(message),
+            Rest::Whole(whole) => whole.entry.message.as_ref(),
+        }
+    }
+
+    /// The whole entry; `None` if its message is on disk only.
+    pub fn entry(&self) -> Option<QueueEntry> {
+        match self.rest.as_deref() {
+            Some(Rest::Whole(whole)) => Some(whole.entry.clone()),
+            Some(Rest::Plain(message, retain)) => {
+                Some(QueueEntry { retain: *retain, message: Some(Arc::clone(message)), ..self.without_message() })
+            }
+            Some(Rest::Expires(_)) | None => (!self.has_message()).then(|| self.without_message()),
+        }
+    }
+
+    /// Takes the message, if it is in memory.
+    pub(crate) fn into_message(self) -> Option<Arc<Message>> {
+        match *self.rest? {
+            Rest::Expires(_) => None,
+            Rest::Plain(message, _) => Some(message),
+            Rest::Whole(whole) => whole.entry.message,
+        }
+    }
+
+    /// Forgets the message: the entry waits for PUBCOMP and can't expire any more.
+    pub(super) fn forget_message(&mut self) {
+        self.packed &= !HAS_MESSAGE;
+        (self.bytes, self.rest) = (0, None);
+        if self.is_written() {
+            self.stored_as = StoredAs::INLINE;
+        }
+    }
+
+    /// Keeps a written message in memory if `budget` allows it, and evicts it otherwise.
+    pub(crate) fn keep_within(&mut self, budget: &Arc<Budget>) {
+        let Some(bytes) = self.message().map(|message| message.size_bytes()) else { return };
+        match (budget.charge(bytes), self.entry(), self.rest.as_deref_mut()) {
+            (Some(charge), Some(entry), Some(rest)) => *rest = Rest::Whole(Box::new(Whole { entry, _charge: Some(charge) })),
+            _ => self.evict(),
+        }
+    }
+
+    /// Drops the in-memory copy of a written message.
+    pub(crate) fn evict(&mut self) {
+        match (self.expires_at_ms(), self.rest.as_deref_mut()) {
+            (Some(at_ms), Some(rest)) => *rest = Rest::Expires(at_ms),
+            _ => self.rest = None,
+        }
+    }
+
+    /// The entry after PUBREC. RETAIN and the Subscription Identifiers are always cleared, so every
+    /// node stores the same record whether or not it had evicted the message.
+    fn without_message(&self) -> QueueEntry {
+        QueueEntry {
+            seq: self.seq(),
+            qos: self.qos(),
+            retain: false,
+            retained_origin: self.is_retained_origin(),
+            subscription_ids: SubscriptionIds::new(),
+            message: None,
+        }
+    }
+}
+
+/// Ignores whether the message is in memory or on disk.
+impl PartialEq for Slot {
+    fn eq(&self, other: &Self) -> bool {
+        (self.packed, self.bytes, self.expires_at_ms()) == (other.packed, other.bytes, other.expires_at_ms())
+    }
+}
+
+fn clamped(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+fn pack(entry: &QueueEntry) -> u64 {
+    let flag = |is_so: bool, flag: u64| if is_so { flag } else { 0 };
+    let facts = flag(entry.retained_origin, RETAINED_ORIGIN) | flag(entry.message.is_some(), HAS_MESSAGE);
+    (entry.seq << FACT_BITS) | (entry.qos as u64) | facts
+}
+
+fn expiry_of(entry: &QueueEntry) -> Option<u64> {
+    entry.message.as_ref().and_then(|message| message.expires_at_ms())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::testing::expiring;
+
+    fn entry(seq: u64) -> QueueEntry {
+        QueueEntry {
+            seq,
+            qos: QoS::ExactlyOnce,
+            retain: true,
+            retained_origin: false,
+            subscription_ids: [7].into_iter().collect(),
+            message: Some(expiring("t", Some(5), 1000)),
+        }
+    }
+
+    #[test]
+    fn a_slot_is_small() {
+        assert!(size_of::<Slot>() <= 24);
+        assert!(size_of::<Rest>() <= 16);
+    }
+
+    #[test]
+    fn a_slot_tells_the_facts_of_its_entry() {
+        for seq in [1, SEQ_MAX] {
+            for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
+                for (retained_origin, has_message) in [(false, false), (false, true), (true, false), (true, true)] {
+                    let message = entry(seq).message.filter(|_| has_message);
+                    let entry = QueueEntry { qos, retained_origin, message, ..entry(seq) };
+                    for slot in [Slot::new(entry.clone()), Slot::stub_of(&entry, entry.size_bytes())] {
+                        let found = (slot.seq(), slot.qos(), slot.is_retained_origin(), slot.has_message(), slot.expires_at_ms());
+                        assert_eq!(found, (seq, qos, retained_origin, has_message, has_message.then_some(6000)));
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_cooled_entry_is_a_stub_of_itself() {
+        for message in [entry(3).message, Some(crate::replica::testing::message("t"))] {
+            let entry = QueueEntry { message, ..entry(3) };
+            let mut slot = Slot::new(entry.clone());
+            slot.evict();
+            assert!(slot.is_stub());
+            assert_eq!(slot, Slot::stub_of(&entry, entry.size_bytes()));
+            assert_eq!(slot.rest.is_some(), slot.expires_at_ms().is_some());
+        }
+    }
+
+    #[test]
+    fn a_stub_stands_for_the_same_entry() {
+        let (whole, stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3), entry(3).size_bytes()));
+        assert_eq!(whole, stub);
+        assert_eq!((whole.entry(), stub.entry()), (Some(entry(3)), None));
+        assert_eq!((stub.seq(), stub.expires_at_ms(), stub.is_stub(), whole.is_stub()), (3, Some(6000), true, false));
+    }
+
+    #[test]
+    fn what_is_left_after_pubrec_is_the_same_wherever_the_message_was() {
+        let (mut whole, mut stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3), entry(3).size_bytes()));
+        whole.forget_message();
+        stub.forget_message();
+        assert!(!stub.is_stub() && whole.entry().is_some());
+        assert_eq!(whole.entry(), stub.entry());
+        assert_eq!(stub.expires_at_ms(), None);
+    }
+
+    #[test]
+    fn a_budget_is_kept_and_given_back() {
+        let bytes = entry(1).message.map_or(0, |message| message.size_bytes());
+        let budget = Budget::new(bytes * 2);
+        let mut slots: Vec<Slot> = (1..4).map(|seq| Slot::new(entry(seq))).collect();
+        slots.iter_mut().for_each(|slot| slot.keep_within(&budget));
+        assert_eq!(slots.iter().map(Slot::is_stub).collect::<Vec<_>>(), [false, false, true]);
+        assert_eq!(budget.used(), bytes * 2);
+        slots[0].evict();
+        slots[1].forget_message();
+        assert_eq!(budget.used(), 0);
+    }
+}

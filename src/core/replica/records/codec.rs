@@ -1,0 +1,155 @@
+//! Encodes and decodes the values of records.
+//!
+//! A value is one byte of format version followed by the fields in bincode. A released format never
+//! changes: a new one is added, and the old one stays readable. A stored payload has one record per
+//! part (see `payloads`), which holds the format version, the total length (u64, big-endian)
+//! and the bytes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::payload_id::PayloadId;
+use crate::mqtt::{Message, Origin};
+use crate::replica::message::{with_payload, without_content};
+
+/// A record of the state as it is stored and sent in snapshots: key and value, both versioned
+/// encodings.
+pub type Record = (Vec<u8>, Vec<u8>);
+
+/// A stored record cannot be loaded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RecordError {
+    #[error("record {key} has format version {found}, this program reads up to {known}")]
+    NewerFormat { key: String, found: u8, known: u8 },
+    #[error("record {key} is damaged: {what}")]
+    Damaged { key: String, what: String },
+}
+
+/// The format of a record without a reference to the payload store.
+const FORMAT: u8 = 1;
+/// The format of a record whose message has a stored payload. The payload's id precedes the fields.
+const FORMAT_WITH_PAYLOAD_ID: u8 = 2;
+/// The format of a record whose whole message is in the payload store; since cluster version 5. The
+/// id and the message's size (u64, big-endian) precede the fields, which keep only its expiry.
+const FORMAT_WITH_MESSAGE_ID: u8 = 3;
+
+/// A record's reference to the payload store.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Reference {
+    pub id: PayloadId,
+    /// The size of the message, if all of it is in the store.
+    pub message_bytes: Option<usize>,
+}
+
+/// Initial buffer size, enough for most records.
+const RECORD_BYTES_USUAL: usize = 128;
+
+/// Limits decoding, so that a corrupt length cannot cause a huge allocation.
+const RECORD_BYTES_MAX: usize = 1 << 29;
+
+/// Encodes a record without the part of its message that is stored as `id`.
+pub(crate) fn encode_referring<T: Serialize>(
+    mut fields: T,
+    id: Option<PayloadId>,
+    message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
+) -> Vec<u8> {
+    let (Some(id), Some(message)) = (id, message(&mut fields)) else { return encode(&fields) };
+    let start = if id.is_message() {
+        let bytes = message.size_bytes() as u64;
+        *message = Arc::new(Message { topic: ByteString::new(), origin: Origin::Broker, ..without_content(message) });
+        [&[FORMAT_WITH_MESSAGE_ID][..], &id.encode(), &bytes.to_be_bytes()].concat()
+    } else {
+        *message = with_payload(message, Bytes::new());
+        [&[FORMAT_WITH_PAYLOAD_ID][..], &id.encode()].concat()
+    };
+    encode_after(start, &fields)
+}
+
+/// Decodes a record's fields and its reference to the payload store, if any.
+pub(crate) fn decode_with_reference<T: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(T, Option<Reference>), RecordError> {
+    let (format, rest) = match value.split_first() {
+        Some((format @ (&FORMAT_WITH_PAYLOAD_ID | &FORMAT_WITH_MESSAGE_ID), rest)) => (*format, rest),
+        Some((&found, _)) if found > FORMAT_WITH_MESSAGE_ID => {
+            return Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_WITH_MESSAGE_ID });
+        }
+        _ => return Ok((decode(key, value)?, None)),
+    };
+    let short = || damaged(key, "it is too short");
+    let (id, mut fields) = rest.split_at_checked(PayloadId::BYTES).ok_or_else(short)?;
+    let id = PayloadId::decode(id).ok_or_else(short)?;
+    if id.is_message() != (format == FORMAT_WITH_MESSAGE_ID) {
+        return Err(damaged(key, "its format does not match its payload"));
+    }
+    let mut message_bytes = None;
+    if id.is_message() {
+        let (bytes, rest) = fields.split_first_chunk().ok_or_else(short)?;
+        (message_bytes, fields) = (Some(usize::try_from(u64::from_be_bytes(*bytes)).unwrap_or(usize::MAX)), rest);
+    }
+    Ok((decode_fields(key, fields)?, Some(Reference { id, message_bytes })))
+}
+
+#[expect(
+    clippy::expect_used,
+    reason = "writing to memory cannot fail, and bincode can express all fields of records: tests write each kind"
+)]
+fn encode_after<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
+    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard()).expect("record in bincode");
+    bytes
+}
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(RECORD_BYTES_USUAL);
+    bytes.push(FORMAT);
+    encode_after(bytes, value)
+}
+
+/// Encodes a part of a payload whose total length is `bytes_total`.
+pub(crate) fn encode_part(bytes_total: u64, part: &[u8]) -> Vec<u8> {
+    [&[FORMAT][..], &bytes_total.to_be_bytes(), part].concat()
+}
+
+/// Decodes a payload part into the total length and the part's bytes.
+pub(crate) fn decode_part<'a>(key: &[u8], value: &'a [u8]) -> Result<(u64, &'a [u8]), RecordError> {
+    match value.split_first() {
+        Some((&FORMAT, rest)) => {
+            let (bytes_total, part) = rest.split_first_chunk().ok_or_else(|| damaged(key, "it is too short"))?;
+            Ok((u64::from_be_bytes(*bytes_total), part))
+        }
+        Some((&found, _)) => Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT }),
+        None => Err(damaged(key, "it is empty")),
+    }
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
+    match value.split_first() {
+        None => Err(damaged(key, "it is empty")),
+        Some((0, _)) => Err(damaged(key, "format version 0 does not exist")),
+        Some((&FORMAT, fields)) => decode_fields(key, fields),
+        Some((&found, _)) => Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT }),
+    }
+}
+
+fn decode_fields<T: DeserializeOwned>(key: &[u8], fields: &[u8]) -> Result<T, RecordError> {
+    let config = bincode::config::standard().with_limit::<RECORD_BYTES_MAX>();
+    match bincode::serde::decode_from_slice(fields, config) {
+        Ok((decoded, length)) if length == fields.len() => Ok(decoded),
+        Ok(_) => Err(damaged(key, "bytes are left over")),
+        Err(error) => Err(damaged(key, error)),
+    }
+}
+
+pub(crate) fn damaged(key: &[u8], what: impl ToString) -> RecordError {
+    RecordError::Damaged { key: shown(key), what: what.to_string() }
+}
+
+/// Formats a key with non-printable bytes escaped.
+fn shown(key: &[u8]) -> String {
+    key.escape_ascii().to_string()
+}

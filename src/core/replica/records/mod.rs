@@ -1,0 +1,19 @@
+//! The key-value records in which a shard is stored: their keys, the encoding of their values, and
+//! `DirtyRecords`, which tracks the changed ones.
+
+mod codec;
+mod dirty;
+mod key;
+mod payload_id;
+mod stored;
+
+pub use codec::{Record, RecordError};
+pub use dirty::Unwritten;
+pub use key::{ChannelId, Position, is_queue_entry};
+pub use stored::{ReadError, StoredRecords};
+
+pub(super) use codec::{Reference, damaged, decode, decode_part, decode_with_reference, encode, encode_part, encode_referring};
+pub(super) use dirty::DirtyRecords;
+pub(super) use key::{ChannelRecord, ConsumerRecord, QueueOwner, RecordKey};
+pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};
+pub(super) use stored::missing;

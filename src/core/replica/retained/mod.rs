@@ -1,0 +1,9 @@
+//! The retained messages of a shard, searchable by Topic Filter.
+
+pub(super) mod cursor;
+mod store;
+mod tree;
+
+pub use tree::{Matching, RetainedTree};
+
+pub(super) use store::RetainedStore;

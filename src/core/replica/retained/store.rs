@@ -1,0 +1,70 @@
+//! Changes to the retained messages of a shard, and to the cursors of the subscriptions that await them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::cursor::RetainedCursor;
+use super::tree::RetainedTree;
+use crate::mqtt::{Message, SubscriptionFilter};
+use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::records::{DirtyRecords, RecordKey};
+
+/// The retained messages of a shard. Each topic has at most one.
+#[derive(Debug, Default)]
+pub(crate) struct RetainedStore {
+    pub tree: RetainedTree,
+    /// Subscriptions with retained messages left to queue, by client and Topic Filter.
+    pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
+}
+
+impl RetainedStore {
+    /// Replaces the topic's retained message [MQTT-3.3.1-5]. An empty or expired message only
+    /// removes it [MQTT-3.3.1-6] [MQTT-3.3.1-7].
+    pub(crate) fn retain(&mut self, now_ms: u64, message: &Arc<Message>, due: &mut DueTimes, dirty: &mut DirtyRecords) {
+        let topic = &message.topic;
+        if message.payload.is_empty() || message.is_expired(now_ms) {
+            self.remove(topic, due, dirty);
+            return;
+        }
+        let former = self.tree.insert(message.clone());
+        let former_due_ms = former.and_then(|former| former.expires_at_ms());
+        due.change(former_due_ms, message.expires_at_ms(), || DueKey::Retained(topic.clone()));
+        dirty.retained(topic, Some(Arc::clone(message)));
+    }
+
+    pub(crate) fn remove(&mut self, topic: &ByteString, due: &mut DueTimes, dirty: &mut DirtyRecords) {
+        let Some(former) = self.tree.remove(topic) else { return };
+        due.change(former.expires_at_ms(), None, || DueKey::Retained(topic.clone()));
+        dirty.retained(topic, None);
+    }
+
+    pub(crate) fn set_cursor(&mut self, client: &ByteString, filter: &ByteString, to: RetainedCursor, dirty: &mut DirtyRecords) {
+        self.cursors.entry(client.clone()).or_default().insert(filter.clone(), to);
+        dirty.mark(RecordKey::RetainedCursor(client.clone(), filter.clone()));
+    }
+
+    pub(crate) fn forget_cursor(&mut self, client: &ByteString, subscription: &SubscriptionFilter, dirty: &mut DirtyRecords) {
+        let Some(cursors) = self.cursors.get_mut(client).filter(|_| subscription.share.is_none()) else { return };
+        if cursors.remove(&subscription.filter).is_some() {
+            dirty.gone(RecordKey::RetainedCursor(client.clone(), subscription.filter.clone()));
+        }
+        if cursors.is_empty() {
+            self.cursors.remove(client);
+        }
+    }
+
+    pub(crate) fn forget_cursors(&mut self, client: &ByteString, dirty: &mut DirtyRecords) {
+        for filter in self.cursors.remove(client).into_iter().flat_map(|cursors| cursors.into_keys()) {
+            dirty.gone(RecordKey::RetainedCursor(client.clone(), filter));
+        }
+    }
+
+    /// Rebuilds the deadlines, which the caller has cleared.
+    pub(crate) fn finish_load(&self, due: &mut DueTimes) {
+        for message in self.tree.iter() {
+            due.change(None, message.expires_at_ms(), || DueKey::Retained(message.topic.clone()));
+        }
+    }
+}

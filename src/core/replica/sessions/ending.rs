@@ -1,0 +1,158 @@
+//! Ends the connection of a session, and schedules or cancels its Will.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::session::{Session, WillRecord};
+use super::shard::Sessions;
+use crate::fault_injection::{InjectedFault, is_injected};
+use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
+use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey};
+use crate::signal::{ConnectionFacts, Initiator};
+
+/// The Session Expiry Interval that means "never expires" [MQTT 5 section 3.1.2.11.2].
+const NEVER_EXPIRES_S: u32 = u32::MAX;
+
+/// The end of a connection.
+#[derive(Debug)]
+pub(crate) struct Ending {
+    pub initiator: Initiator,
+    pub reason_code: Option<u8>,
+    pub will: WillAction,
+    /// Highest `seq` sent to the client, if known.
+    pub sent_seq: Option<u64>,
+    /// Seconds; `None` keeps the value from CONNECT.
+    pub session_expiry_interval_s: Option<u32>,
+    /// Also remove the session, even if it is persistent.
+    pub remove: bool,
+}
+
+/// What to do with the Will when the connection ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WillAction {
+    /// [MQTT-3.14.4-3]
+    Discarded,
+    /// After its delay or when the session ends, whichever is first [MQTT-3.1.2-8].
+    Published,
+    /// Published at once, unless it has a delay and the session continues. Then it is discarded.
+    TakenOver,
+}
+
+impl WillAction {
+    pub(crate) fn of(will: bool) -> Self {
+        if will { Self::Published } else { Self::Discarded }
+    }
+}
+
+/// A connection that has ended, and the effects that are left to the caller.
+#[derive(Debug)]
+pub(crate) struct Ended {
+    pub connection: ConnectionRef,
+    pub session_ends: bool,
+    pub has_entries: bool,
+    /// The Will, if it is to be published now.
+    pub will: Option<WillRecord>,
+    /// The facts for the lifecycle event, if one is wanted.
+    pub lifecycle: Option<Arc<ConnectionFacts>>,
+}
+
+impl Sessions {
+    /// The clients that are connected to this or an earlier incarnation of a node, in order.
+    pub(crate) fn connected_to(&self, node: NodeId, incarnation: Incarnation) -> Vec<ByteString> {
+        let is_of_node = |at: ConnectionRef| at.node == node && at.incarnation <= incarnation;
+        let of_node = self.table.unordered().filter(|session| session.connection.is_some_and(is_of_node));
+        let mut clients: Vec<ByteString> = of_node.map(|session| session.client.clone()).collect();
+        clients.sort_unstable();
+        clients
+    }
+
+    /// Detaches a session's connection, and schedules the Will and the expiry of a session that continues.
+    pub(crate) fn end_connection(
+        &mut self,
+        client: &ByteString,
+        ending: &Ending,
+        now_ms: u64,
+        due: &mut DueTimes,
+        dirty: &mut DirtyRecords,
+    ) -> Option<Ended> {
+        let session = self.table.get_mut(client)?;
+        let connection = session.connection.take()?;
+        debug_assert!(session.expires_at_ms.is_none(), "a connected session has no expiry time");
+        // DISCONNECT cannot extend a session whose expiry interval was 0
+        // [MQTT 5 section 3.14.2.2.2].
+        if let Some(interval_s) = ending.session_expiry_interval_s
+            && session.is_persistent()
+        {
+            session.session_expiry_interval_s = interval_s;
+        }
+        let session_ends = ending.remove || !session.is_persistent();
+        let highest_seq = session.queue_head.next_seq.saturating_sub(1);
+        let sent_seq =
+            ending.sent_seq.map_or_else(|| session.queue.last_possibly_sent(session.window()), |seq| seq.min(highest_seq));
+        session.queue_head.sent_seq = session.queue_head.sent_seq.max(sent_seq);
+        let will = resolve_will(session, ending.will, session_ends, now_ms);
+        due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
+        if !session_ends {
+            session.expires_at_ms = after(now_ms, session.session_expiry_interval_s);
+            due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
+            let before_ms = session.queue.next_expiry_ms();
+            session.queue.set_begun(session.queue_head.sent_seq);
+            session.queue.shield(0);
+            due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
+            dirty.mark(RecordKey::Session(client.clone()));
+            dirty.mark(RecordKey::QueueHead(client.clone()));
+        }
+        let (has_entries, lifecycle) = (!session.queue.entries.is_empty(), session.lifecycle.then(|| session.facts.clone()));
+        self.forget_connection(connection);
+        Some(Ended { connection, session_ends, has_entries, will, lifecycle })
+    }
+
+    /// Removes a pending delayed Will. The caller publishes it, or drops it to cancel it.
+    pub(crate) fn take_will(&mut self, client: &ByteString, due: &mut DueTimes, dirty: &mut DirtyRecords) -> Option<WillRecord> {
+        let session = self.table.get_mut(client)?;
+        let due_ms = session.will_due_ms.take()?;
+        due.change(Some(due_ms), None, || DueKey::Will(client.clone()));
+        dirty.mark(RecordKey::Session(client.clone()));
+        if is_injected(InjectedFault::WillStaysDue) {
+            let again_ms = due_ms + 5_000;
+            session.will_due_ms = Some(again_ms);
+            due.change(None, Some(again_ms), || DueKey::Will(client.clone()));
+            return session.will.clone();
+        }
+        session.will.take()
+    }
+
+    fn forget_connection(&mut self, connection: ConnectionRef) {
+        let key = (connection.node, connection.incarnation);
+        debug_assert!(self.connected.contains_key(&key), "every connection is counted");
+        if let Some(count) = self.connected.get_mut(&key) {
+            *count -= 1;
+            if *count == 0 {
+                self.connected.remove(&key);
+            }
+        }
+    }
+}
+
+/// Returns the Will of an ended connection if it is to be published now. Otherwise schedules it in
+/// `will_due_ms` or discards it.
+fn resolve_will(session: &mut Session, action: WillAction, session_ends: bool, now_ms: u64) -> Option<WillRecord> {
+    let will = session.will.take()?;
+    match action {
+        WillAction::Discarded => None,
+        WillAction::Published | WillAction::TakenOver if will.delay_interval_s == 0 || session_ends => Some(will),
+        WillAction::TakenOver => None,
+        WillAction::Published => {
+            let delay_s = will.delay_interval_s.min(session.session_expiry_interval_s);
+            session.will_due_ms = Some(now_ms.saturating_add(u64::from(delay_s) * 1000));
+            session.will = Some(will);
+            None
+        }
+    }
+}
+
+fn after(now_ms: u64, interval_s: u32) -> Option<u64> {
+    (interval_s != NEVER_EXPIRES_S).then(|| now_ms.saturating_add(u64::from(interval_s) * 1000))
+}

@@ -1,0 +1,20 @@
+//! Consumers whose queues keep expired messages.
+//!
+//! `Declaration` is released with all its fields, so the setting is a checkpoint under the consumer's
+//! client id, in the consumer's shard. Such a queue reserves all its entries against expiry. Discarding
+//! depends on `QueueHead::sent_seq`, and is not affected.
+
+use super::checkpoint::Checkpoint;
+use crate::replica::queues::{ALL_ENTRIES, QueueHead};
+
+/// The text of the checkpoint while the setting is on. It is part of the data format.
+pub(crate) const KEEP_EXPIRED: &str = "keep-expired";
+
+pub(crate) fn keeps_expired(setting: Option<&Checkpoint>) -> bool {
+    setting.is_some_and(|setting| &*setting.text == KEEP_EXPIRED)
+}
+
+/// The last entry of a consumer's queue that must not expire.
+pub(super) fn reservation(setting: Option<&Checkpoint>, head: &QueueHead) -> u64 {
+    if keeps_expired(setting) { ALL_ENTRIES } else { head.sent_seq }
+}

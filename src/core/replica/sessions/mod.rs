@@ -1,0 +1,23 @@
+//! The sessions of a shard, including durable consumers. `Sessions` owns them, and each has a queue.
+
+mod assigned;
+mod checkpoint;
+mod consumer;
+mod ending;
+mod keep_expired;
+mod session;
+mod shard;
+mod subscriptions;
+mod table;
+
+pub use checkpoint::Checkpoint;
+pub use consumer::{
+    ConsumerAction, ConsumerCommand, ConsumerState, Declaration, client_id, internal_facts, is_internal, live_client_id, name_of,
+    reported,
+};
+pub use session::{Session, SubscriptionRecord, WillRecord};
+
+pub(super) use ending::{Ending, WillAction};
+pub(super) use keep_expired::{KEEP_EXPIRED, keeps_expired};
+pub(super) use shard::Sessions;
+pub(super) use subscriptions::SubscriptionChange;

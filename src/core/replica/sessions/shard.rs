@@ -1,0 +1,157 @@
+//! All sessions of a shard, with the tables and counts that belong to them.
+
+use std::collections::BTreeMap;
+
+use bytestring::ByteString;
+
+use super::checkpoint::Checkpoint;
+use super::consumer::{is_internal, name_of};
+use super::keep_expired::reservation;
+use super::session::Session;
+use super::table::SessionTable;
+use crate::mqtt::GroupId;
+use crate::mqtt::packet::PacketId;
+use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
+use crate::replica::queues::{Bounds, Queue};
+use crate::replica::records::{ConsumerRecord, DirtyRecords, QueueOwner, RecordKey};
+
+/// The sessions of a shard.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Sessions {
+    pub table: SessionTable,
+    /// Entries of sessions' queues that came from shared subscriptions and were not received yet,
+    /// by client and `seq`.
+    pub assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,
+    /// The byte limits of the sessions that are durable consumers.
+    pub consumers: BTreeMap<ByteString, u64>,
+    /// The checkpoints of connectors, by name.
+    pub checkpoints: BTreeMap<ByteString, Checkpoint>,
+
+    // Derived from the above; rebuilt by `finish_load`.
+    pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
+    pub(super) subscription_count: usize,
+}
+
+impl Sessions {
+    pub(crate) fn get(&self, client: &str) -> Option<&Session> {
+        self.table.get(client)
+    }
+
+    pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
+        self.table.get_mut(client)
+    }
+
+    /// The number of connections of each node incarnation that has any.
+    pub(crate) fn connected(&self) -> &BTreeMap<(NodeId, Incarnation), usize> {
+        &self.connected
+    }
+
+    pub(crate) fn subscription_count(&self) -> usize {
+        self.subscription_count
+    }
+
+    /// Adds a session without subscriptions or messages. The caller counts its connection.
+    pub(crate) fn create(&mut self, session: Session, due: &mut DueTimes, dirty: &mut DirtyRecords) {
+        let client = &session.client;
+        debug_assert!(self.get(client).is_none(), "the previous session was removed");
+        due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
+        dirty.created(RecordKey::Session(client.clone()));
+        dirty.created(RecordKey::QueueHead(client.clone()));
+        if session.window != 0 {
+            dirty.created(RecordKey::Window(client.clone()));
+        }
+        self.table.insert(session);
+    }
+
+    pub(crate) fn count_connection(&mut self, connection: ConnectionRef) {
+        *self.connected.entry((connection.node, connection.incarnation)).or_default() += 1;
+    }
+
+    /// Forgets a QoS 2 Packet Identifier: the next message with it is a new one [MQTT-4.3.3-12].
+    pub(crate) fn release(&mut self, client: &ByteString, on: ConnectionRef, packet_id: PacketId, dirty: &mut DirtyRecords) {
+        let Some(session) = self.table.current_mut(client, on) else { return };
+        if session.received.remove(&packet_id.get()) {
+            dirty.gone(RecordKey::Received(client.clone(), packet_id.get()));
+        }
+    }
+
+    /// Removes a session with its deadlines and records, except for those of its queue's entries.
+    pub(crate) fn remove(&mut self, client: &ByteString, due: &mut DueTimes, dirty: &mut DirtyRecords) -> Option<Box<Session>> {
+        let session = self.table.remove(client)?;
+        due.change(session.will_due_ms, None, || DueKey::Will(client.clone()));
+        due.change(session.expires_at_ms, None, || DueKey::Session(client.clone()));
+        self.subscription_count -= session.subscriptions.len();
+        dirty.session_gone(client);
+        if session.window != 0 {
+            dirty.gone(RecordKey::Window(client.clone()));
+        }
+        for filter in session.subscriptions.keys() {
+            dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
+        }
+        for packet_id in session.received.iter() {
+            dirty.gone(RecordKey::Received(client.clone(), *packet_id));
+        }
+        for seq in self.assigned.remove(client).into_iter().flat_map(|groups| groups.into_keys()) {
+            dirty.gone(RecordKey::Assigned(client.clone(), seq));
+        }
+        if is_internal(client) && self.consumers.remove(client).is_some() {
+            dirty.gone(RecordKey::Consumer(ConsumerRecord::Limit(client.clone())));
+        }
+        Some(session)
+    }
+
+    /// Replaces the shard's byte limit with the consumer's own, if the session is a consumer.
+    pub(crate) fn bounds_for(&self, client: &str, bounds: Bounds) -> Bounds {
+        let own = if is_internal(client) { self.consumers.get(client) } else { None };
+        own.map_or(bounds, |bytes_max| Bounds { bytes_max: *bytes_max, may_discard: true, ..bounds })
+    }
+
+    /// Stores a checkpoint. Returns false if its revision does not follow the stored one.
+    pub(crate) fn save_checkpoint(&mut self, name: &str, next: Checkpoint, due: &mut DueTimes, dirty: &mut DirtyRecords) -> bool {
+        if next.revision.checked_sub(1) != Some(self.checkpoints.get(name).map_or(0, |stored| stored.revision)) {
+            return false;
+        }
+        self.checkpoints.insert(name.into(), next);
+        dirty.mark(RecordKey::Consumer(ConsumerRecord::Checkpoint(name.into())));
+        if name_of(name).is_some() {
+            self.update_reservation(&ByteString::from(name), due);
+        }
+        true
+    }
+
+    /// Applies the setting and `QueueHead::sent_seq` to the deadlines of a consumer's queue.
+    pub(crate) fn update_reservation(&mut self, client: &ByteString, due: &mut DueTimes) {
+        let Some(session) = self.table.get_mut(client) else { return };
+        let before_ms = session.queue.next_expiry_ms();
+        session.queue.reserve(reservation(self.checkpoints.get(client), &session.queue_head));
+        due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
+    }
+
+    /// Adds a session from its record. All its entries are shielded until `finish_load`.
+    pub(crate) fn load(&mut self, session: Session) {
+        self.table.insert(Session { queue: Queue { shielded: u32::MAX, ..Queue::default() }, ..session });
+    }
+
+    /// Rebuilds the counts, the queues' expiry indexes, and the deadlines of sessions and Wills, which the
+    /// caller has cleared.
+    pub(crate) fn finish_load(&mut self, due: &mut DueTimes) {
+        self.connected.clear();
+        self.subscription_count = 0;
+        self.table.for_each_mut(|session| {
+            let client = &session.client;
+            if let Some(connection) = session.connection {
+                *self.connected.entry((connection.node, connection.incarnation)).or_default() += 1;
+            }
+            session.queue.shield(usize::MAX);
+            session.queue.set_begun(session.queue_head.sent_seq);
+            session.queue.shield(if session.connection.is_some() { session.window() } else { 0 });
+            if self.consumers.contains_key(client) {
+                session.queue.reserve(reservation(self.checkpoints.get(client), &session.queue_head));
+            }
+            due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
+            due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
+            self.subscription_count += session.subscriptions.len();
+        });
+    }
+}

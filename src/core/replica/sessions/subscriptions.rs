@@ -1,0 +1,138 @@
+//! Changes to the subscriptions of sessions and consumers.
+
+use bytestring::ByteString;
+
+use super::consumer::{Declaration, internal_facts};
+use super::session::{Session, SubscriptionRecord};
+use super::shard::Sessions;
+use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
+use crate::mqtt::{QoS, SubscriptionFilter};
+use crate::replica::due::DueTimes;
+use crate::replica::ids::ConnectionRef;
+use crate::replica::queues::QueueHead;
+use crate::replica::records::{ConsumerRecord, DirtyRecords, RecordKey};
+
+/// A change that the routing tables must learn of.
+#[derive(Debug)]
+pub(crate) enum SubscriptionChange {
+    /// A subscription was added, or replaced by a different one.
+    Set(SubscriptionRecord),
+    Removed(SubscriptionFilter),
+}
+
+impl Sessions {
+    /// Adds or replaces subscriptions [MQTT-3.8.4-3]. Returns for each whether it existed, or `None` if
+    /// `connection` is not the current one.
+    pub(crate) fn subscribe(
+        &mut self,
+        client: &ByteString,
+        connection: ConnectionRef,
+        subscriptions: &[SubscriptionRecord],
+        dirty: &mut DirtyRecords,
+        mut on_change: impl FnMut(SubscriptionChange),
+    ) -> Option<Vec<bool>> {
+        let session = self.table.current_mut(client, connection)?;
+        let mut existed = Vec::with_capacity(subscriptions.len());
+        for subscription in subscriptions {
+            let former = session.subscriptions.insert(subscription.filter.clone(), subscription.clone());
+            existed.push(former.is_some());
+            self.subscription_count += usize::from(former.is_none());
+            if former.as_ref() != Some(subscription) {
+                let key = RecordKey::Subscription(client.clone(), subscription.filter.clone());
+                if former.is_some() {
+                    dirty.mark(key)
+                } else {
+                    dirty.created(key)
+                }
+                on_change(SubscriptionChange::Set(subscription.clone()));
+            }
+        }
+        Some(existed)
+    }
+
+    /// Removes subscriptions; queued messages stay [MQTT-3.10.4-3]. The result is as for `subscribe`.
+    pub(crate) fn unsubscribe(
+        &mut self,
+        client: &ByteString,
+        connection: ConnectionRef,
+        filters: &[SubscriptionFilter],
+        dirty: &mut DirtyRecords,
+        mut on_change: impl FnMut(SubscriptionChange),
+    ) -> Option<Vec<bool>> {
+        let session = self.table.current_mut(client, connection)?;
+        let mut existed = Vec::with_capacity(filters.len());
+        for filter in filters {
+            let found = session.subscriptions.remove(filter).is_some();
+            existed.push(found);
+            if found {
+                self.subscription_count -= 1;
+                dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
+                on_change(SubscriptionChange::Removed(filter.clone()));
+            }
+        }
+        Some(existed)
+    }
+
+    /// Adds a subscription to a persistent session, unless it has one with that filter.
+    pub(crate) fn restore_subscription(
+        &mut self,
+        client: &ByteString,
+        subscription: &SubscriptionRecord,
+        dirty: &mut DirtyRecords,
+        mut on_change: impl FnMut(SubscriptionChange),
+    ) {
+        let Some(session) = self.table.get_mut(client).filter(|session| session.is_persistent()) else { return };
+        if session.subscriptions.contains_key(&subscription.filter) {
+            return;
+        }
+        session.subscriptions.insert(subscription.filter.clone(), subscription.clone());
+        self.subscription_count += 1;
+        dirty.created(RecordKey::Subscription(client.clone(), subscription.filter.clone()));
+        on_change(SubscriptionChange::Set(subscription.clone()));
+    }
+
+    /// Creates a consumer, or replaces its filters and limits.
+    pub(crate) fn declare_consumer(
+        &mut self,
+        client: &ByteString,
+        declaration: &Declaration,
+        now_ms: u64,
+        due: &mut DueTimes,
+        dirty: &mut DirtyRecords,
+        mut on_change: impl FnMut(SubscriptionChange),
+    ) {
+        if self.table.get(client).is_none() {
+            dirty.created(RecordKey::Session(client.clone()));
+            self.table.insert(Session::offline(internal_facts(client, now_ms), u32::MAX, QueueHead::default()));
+            self.update_reservation(client, due);
+        }
+        let Some(session) = self.table.get_mut(client) else { return };
+        session.queue_head.limit = declaration.messages_max;
+        session.queue_head.discard_oldest = declaration.discard_oldest;
+        self.consumers.insert(client.clone(), declaration.bytes_max);
+        dirty.mark(RecordKey::QueueHead(client.clone()));
+        dirty.mark(RecordKey::Consumer(ConsumerRecord::Limit(client.clone())));
+
+        let options = SubscriptionOptions {
+            qos: QoS::AtLeastOnce,
+            no_local: declaration.no_local,
+            retain_as_published: true,
+            retain_handling: RetainHandling::DoNotSend,
+        };
+        let subscription = |filter: &ByteString| {
+            let filter = SubscriptionFilter { share: None, filter: filter.clone() };
+            (filter.clone(), SubscriptionRecord { filter, options, identifier: None })
+        };
+        let former = std::mem::replace(&mut session.subscriptions, declaration.filters.iter().map(subscription).collect());
+        self.subscription_count = self.subscription_count + session.subscriptions.len() - former.len();
+        // New filters come first, so that a topic that both sets match always has a route.
+        for (filter, record) in session.subscriptions.iter().filter(|(filter, record)| former.get(filter) != Some(record)) {
+            dirty.mark(RecordKey::Subscription(client.clone(), filter.clone()));
+            on_change(SubscriptionChange::Set(record.clone()));
+        }
+        for filter in former.into_keys().filter(|filter| !session.subscriptions.contains_key(filter)) {
+            dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
+            on_change(SubscriptionChange::Removed(filter));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The sessions of a shard, by client id.
+//!
+//! This is a hash table because name comparisons in an ordered tree take nearly half the time of
+//! applying a command. Clients choose the names, so the hash is randomly seeded, and the table's
+//! order must never affect a result. The id is stored only in the session.
+//!
+//! A table that grows rehashes all its entries while the shard applies nothing. So the sessions are
+//! spread over [`PARTS`] tables, which grow one at a time.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::OnceLock;
+
+use ahash::RandomState;
+use bytestring::ByteString;
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
+
+use super::session::Session;
+use crate::replica::ids::ConnectionRef;
+
+const PARTS: usize = 64;
+
+/// All sessions of a shard.
+#[derive(Debug)]
+pub(crate) struct SessionTable {
+    hasher: RandomState,
+    parts: Box<[HashTable<Box<Session>>; PARTS]>,
+    len: usize,
+    /// The ids in order, for paging. It costs nothing until it is first used.
+    ordered: OnceLock<BTreeSet<ByteString>>,
+}
+
+impl Default for SessionTable {
+    fn default() -> Self {
+        let parts = Box::new(std::array::from_fn(|_| HashTable::new()));
+        Self { hasher: RandomState::new(), parts, len: 0, ordered: OnceLock::new() }
+    }
+}
+
+/// The part for a hash. It uses the middle bits, because a table uses the lowest and the highest.
+fn part_of(hash: u64) -> usize {
+    (hash >> 32) as usize % PARTS
+}
+
+impl PartialEq for SessionTable {
+    fn eq(&self, other: &Self) -> bool {
+        self.len() == other.len() && self.unordered().all(|session| other.get(&session.client) == Some(session))
+    }
+}
+
+impl SessionTable {
+    pub(crate) fn get(&self, client: &str) -> Option<&Session> {
+        let hash = self.hasher.hash_one(client);
+        self.parts[part_of(hash)].find(hash, |session| session.client == client).map(|session| &**session)
+    }
+
+    pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
+        let hash = self.hasher.hash_one(client);
+        self.parts[part_of(hash)].find_mut(hash, |session| session.client == client).map(|session| &mut **session)
+    }
+
+    /// The client's session, if `connection` is its current one.
+    pub(crate) fn current_mut(&mut self, client: &str, connection: ConnectionRef) -> Option<&mut Session> {
+        self.get_mut(client).filter(|session| session.connection == Some(connection))
+    }
+
+    /// Inserts a session, replacing any with the same client id.
+    pub(super) fn insert(&mut self, session: Session) {
+        let hash = self.hasher.hash_one(&*session.client);
+        let part = &mut self.parts[part_of(hash)];
+        let place = part.entry(hash, |known| known.client == session.client, |known| self.hasher.hash_one(&*known.client));
+        match place {
+            Entry::Occupied(mut known) => **known.get_mut() = session,
+            Entry::Vacant(place) => {
+                if let Some(ordered) = self.ordered.get_mut() {
+                    ordered.insert(session.client.clone());
+                }
+                place.insert(Box::new(session));
+                self.len += 1;
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, client: &str) -> Option<Box<Session>> {
+        let hash = self.hasher.hash_one(client);
+        let known = self.parts[part_of(hash)].find_entry(hash, |session| session.client == client).ok()?;
+        if let Some(ordered) = self.ordered.get_mut() {
+            ordered.remove(client);
+        }
+        self.len -= 1;
+        Some(known.remove().0)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The sessions whose client ids follow `after`, in order.
+    pub(crate) fn after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Session> + use<'a> {
+        let ordered = self.ordered.get_or_init(|| self.unordered().map(|session| session.client.clone()).collect());
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        ordered.range::<str, _>((start, Bound::Unbounded)).filter_map(|client| self.get(client))
+    }
+
+    /// All sessions in client id order.
+    pub(crate) fn in_order(&self) -> Vec<&Session> {
+        let mut sessions: Vec<&Session> = self.unordered().collect();
+        sessions.sort_unstable_by(|one, other| one.client.cmp(&other.client));
+        sessions
+    }
+
+    /// All sessions in arbitrary order, which must not affect the replicated state.
+    pub(crate) fn unordered(&self) -> impl Iterator<Item = &Session> {
+        self.parts.iter().flatten().map(|session| &**session)
+    }
+
+    /// Visits all sessions in arbitrary order, which must not affect the replicated state.
+    pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut Session)) {
+        self.parts.iter_mut().flatten().for_each(|session| visit(session));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::mqtt::ProtocolVersion;
+    use crate::signal::{ConnectionFacts, TlsNames};
+
+    fn session(number: usize) -> Session {
+        let client = ByteString::from(format!("client-{number}"));
+        let facts = Arc::new(ConnectionFacts {
+            client_id: client,
+            client_id_assigned: false,
+            client_ip: None,
+            node_ip: None,
+            listener_port: None,
+            secure: false,
+            protocol: ProtocolVersion::V5,
+            username: None,
+            tls: TlsNames::default(),
+            connected_at_ms: 0,
+        });
+        Session::offline(facts, 1, Default::default())
+    }
+
+    #[test]
+    fn no_table_holds_more_than_a_small_share_of_the_sessions() {
+        const COUNT: usize = PARTS * 200;
+        let mut sessions = SessionTable::default();
+        (0..COUNT).chain(0..10).for_each(|number| sessions.insert(session(number)));
+        assert!(sessions.parts.iter().all(|part| part.len() < 2 * COUNT / PARTS));
+        assert_eq!((sessions.len(), sessions.unordered().count()), (COUNT, COUNT), "a replaced session counts once");
+        assert!((0..COUNT).all(|number| sessions.remove(&format!("client-{number}")).is_some()));
+        assert!(sessions.remove("client-0").is_none());
+        assert_eq!(sessions.len(), 0);
+    }
+}

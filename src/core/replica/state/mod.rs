@@ -1,0 +1,406 @@
+//! The state of one shard: its parts, read access to them, and their records. Commands change it only
+//! through `apply`.
+
+mod digest;
+mod disk;
+mod queues;
+mod records;
+mod sharing;
+mod write;
+
+#[cfg(test)]
+mod changes_test;
+#[cfg(test)]
+mod on_disk_test;
+#[cfg(test)]
+mod record_test;
+#[cfg(test)]
+mod sharing_test;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
+
+use crate::mqtt::{GroupId, Message};
+use crate::replica::channel::ChannelTable;
+use crate::replica::due::DueTimes;
+use crate::replica::ids::{Incarnation, NodeId, ShardId};
+use crate::replica::message::{shift, shifted};
+use crate::replica::outbox::{Outbox, OutboxEvent};
+use crate::replica::payloads::{DiskReader, PayloadStore};
+use crate::replica::queues::{Group, Groups, NewEntries, Queue, Queues};
+use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
+use crate::replica::retained::RetainedStore;
+use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
+use crate::replica::sessions::{
+    Checkpoint, ConsumerCommand, ConsumerState, Declaration, KEEP_EXPIRED, Session, Sessions, client_id, keeps_expired,
+    live_client_id, name_of,
+};
+use crate::replica::time::shifted_event;
+
+pub use crate::replica::records::{Record, RecordError};
+
+/// One shard's replicated state.
+#[derive(Debug)]
+pub struct State {
+    pub(super) shard: ShardId,
+    pub(super) head: Head,
+    pub(super) sessions: Sessions,
+    pub(super) groups: Groups,
+    pub(super) queues: Queues,
+    pub(super) channels: ChannelTable,
+    pub(super) retained: RetainedStore,
+    pub(super) outbox: Outbox,
+    /// Payloads that are stored apart from the messages above.
+    pub(super) payloads: PayloadStore,
+    /// The shard's time minus the wall clock, for the nodes where they differ.
+    pub(super) clock_skews: BTreeMap<NodeId, i64>,
+
+    /// Derived from the above; rebuilt by `finish_load`.
+    pub(super) due: DueTimes,
+    /// Records that the next `take_changes` returns.
+    pub(super) dirty: DirtyRecords,
+
+    /// The disk; `None`: everything is in memory.
+    pub(super) disk: Option<DiskReader>,
+    /// Queue entries among the changes that `take_changes` last returned.
+    just_written: Vec<NewEntries>,
+    /// `take_changes` was called, and `written` not yet.
+    is_writing: bool,
+    /// Sessions whose connections ended since the last `written`.
+    pub(super) disconnected: Vec<ByteString>,
+    /// A backup was restored since the last `take_changes`.
+    pub(super) has_restored: bool,
+    failure: OnceLock<ReadError>,
+    /// The shard's time minus this node's wall clock. Only reads use it, never `apply`.
+    local_skew_ms: AtomicI64,
+}
+
+/// The shard-wide part of the state. It is small, and changes with every log entry.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(super) struct Head {
+    /// The shard's time at the last entry, in ms. It never decreases.
+    pub last_at_ms: u64,
+    pub nodes: BTreeMap<NodeId, NodeProgress>,
+    /// How far this shard has consumed each outbox.
+    pub taken: BTreeMap<ShardId, Position>,
+    /// The last event put into the outbox, and the last trimmed.
+    pub outbox_last: Position,
+    pub outbox_trimmed: Position,
+}
+
+/// The progress of a node that submits commands.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(super) struct NodeProgress {
+    /// The newest incarnation that submitted something, and its last applied `seq`.
+    pub incarnation: Incarnation,
+    pub last_seq: u64,
+    /// This incarnation and all older ones are dead.
+    pub dead_through: Option<Incarnation>,
+}
+
+impl NodeProgress {
+    pub(super) fn is_dead(&self, incarnation: Incarnation) -> bool {
+        self.dead_through.is_some_and(|dead| incarnation <= dead)
+    }
+}
+
+impl State {
+    /// Creates a state that is held entirely in memory. See also `with_disk`.
+    pub fn new(shard: ShardId) -> Self {
+        Self {
+            shard,
+            head: Head::default(),
+            sessions: Sessions::default(),
+            groups: Groups::default(),
+            queues: Queues::default(),
+            channels: ChannelTable::default(),
+            retained: RetainedStore::default(),
+            outbox: Outbox::default(),
+            payloads: PayloadStore::default(),
+            clock_skews: BTreeMap::new(),
+            due: DueTimes::default(),
+            dirty: DirtyRecords::default(),
+            disk: None,
+            just_written: Vec::new(),
+            is_writing: false,
+            disconnected: Vec::new(),
+            has_restored: false,
+            failure: OnceLock::new(),
+            local_skew_ms: AtomicI64::new(0),
+        }
+    }
+
+    pub fn shard(&self) -> ShardId {
+        self.shard
+    }
+
+    /// The session of a client.
+    pub fn session(&self, client: &str) -> Option<&Session> {
+        self.sessions.get(client)
+    }
+
+    /// All sessions in client id order. This sorts them, so avoid it on hot paths.
+    pub fn sessions(&self) -> Box<dyn Iterator<Item = &Session> + '_> {
+        Box::new(self.sessions.table.in_order().into_iter())
+    }
+
+    /// The sessions whose client ids follow `after`, in order. The first call builds an index, and
+    /// later ones cost one search.
+    pub fn sessions_after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Session> + use<'a> {
+        self.sessions.table.after(after)
+    }
+
+    /// All sessions in arbitrary order, for counting.
+    pub fn sessions_to_count(&self) -> impl Iterator<Item = &Session> {
+        self.sessions.table.unordered()
+    }
+
+    pub fn session_count(&self) -> usize {
+        self.sessions.table.len()
+    }
+
+    /// Sessions that have a connection.
+    pub fn connected_count(&self) -> usize {
+        self.sessions.connected().values().sum()
+    }
+
+    pub fn consumer(&self, name: &str) -> Option<ConsumerState> {
+        let client = client_id(name);
+        let (session, bytes_max) = (self.sessions.get(&client)?, *self.sessions.consumers.get(&client)?);
+        let declaration = Declaration {
+            filters: session.subscriptions.keys().map(|filter| filter.filter.clone()).collect(),
+            no_local: session.subscriptions.values().any(|subscription| subscription.options.no_local),
+            messages_max: session.queue_head.limit,
+            bytes_max,
+            discard_oldest: session.queue_head.discard_oldest,
+        };
+        Some(ConsumerState {
+            epoch: session.facts.connected_at_ms,
+            declaration,
+            messages: session.queue.entries.len(),
+            bytes: session.queue.bytes(),
+            reserved_through: session.queue_head.sent_seq,
+        })
+    }
+
+    /// The names of this shard's durable consumers.
+    pub fn consumer_names(&self) -> impl Iterator<Item = &str> {
+        self.sessions.consumers.keys().filter_map(|client| name_of(client))
+    }
+
+    /// The sessions of this shard that belong to parts of the broker.
+    pub fn internal_sessions(&self) -> impl Iterator<Item = &Session> {
+        let live = self.head.nodes.keys().filter_map(|node| self.sessions.get(&live_client_id(*node)));
+        self.sessions.consumers.keys().filter_map(|client| self.sessions.get(client)).chain(live)
+    }
+
+    /// A checkpoint that was never written has revision 0 and no text.
+    #[doc(hidden)]
+    pub fn checkpoint(&self, name: &str) -> Checkpoint {
+        self.sessions.checkpoints.get(name).cloned().unwrap_or_default()
+    }
+
+    /// The command that changes whether a consumer keeps expired messages, or `None` if the setting is
+    /// `keep` already. It needs the cluster version of checkpoints, and may precede the declaration.
+    #[doc(hidden)]
+    pub fn keep_expired_command(&self, name: &str, keep: bool) -> Option<ConsumerCommand> {
+        let client = client_id(name);
+        let stored = self.checkpoint(&client);
+        let text = if keep { KEEP_EXPIRED } else { "" };
+        (keeps_expired(Some(&stored)) != keep)
+            .then(|| Checkpoint { revision: stored.revision + 1, text: text.into() }.into_command(&client))
+    }
+
+    pub fn group(&self, group: &GroupId) -> Option<&Group> {
+        self.groups.get(group)
+    }
+
+    pub fn groups(&self) -> Box<dyn Iterator<Item = (&GroupId, &Group)> + '_> {
+        Box::new(self.groups.by_id.iter())
+    }
+
+    /// Shared subscriptions that are declared, with the nodes that declare them.
+    pub fn declared(&self) -> impl Iterator<Item = (&GroupId, &BTreeSet<NodeId>)> {
+        self.groups.declared.iter()
+    }
+
+    pub fn is_declared(&self, group: &GroupId) -> bool {
+        self.groups.declared.contains_key(group)
+    }
+
+    /// Retained messages of this shard whose topic matches `filter`, none expired at `now_ms`.
+    pub fn retained_matching(&self, filter: &str, now_ms: u64) -> Vec<Arc<Message>> {
+        let now_ms = shift(now_ms, self.local_skew_ms());
+        let live = self.retained.tree.matching(filter).filter(|message| !message.is_expired(now_ms));
+        live.map(|message| self.in_local_time(message)).collect()
+    }
+
+    /// The unexpired messages among the next `max` retained messages that match `filter`. `after`
+    /// must match the filter.
+    pub fn retained_range(&self, filter: &str, after: Option<&str>, max: usize, now_ms: u64) -> RetainedRange {
+        let now_ms = shift(now_ms, self.local_skew_ms());
+        let mut matching = self.retained.tree.matching_after(filter, after);
+        let (mut messages, mut last) = (Vec::new(), None);
+        for message in matching.by_ref().take(max) {
+            last = Some(message);
+            if !message.is_expired(now_ms) {
+                messages.push(self.in_local_time(message));
+            }
+        }
+        // A copy, because the topic may share its allocation with a large payload.
+        let through = matching.next().and(last).map(|last| ByteString::from(&*last.topic));
+        RetainedRange { messages, through }
+    }
+
+    /// The subscriptions of a session that have retained messages left to queue, by Topic Filter.
+    pub fn retained_cursors(&self, client: &str) -> impl Iterator<Item = (&ByteString, &RetainedCursor)> {
+        self.retained.cursors.get(client).into_iter().flatten()
+    }
+
+    /// Whether a backup's retained message is newer than the one that its topic has.
+    pub fn would_restore_retained(&self, message: &Message) -> bool {
+        self.retained.tree.get(&message.topic).is_none_or(|present| present.received_at_ms < message.received_at_ms)
+    }
+
+    /// Bytes of the message retained for a topic, as `Message::size_bytes` counts them.
+    pub fn retained_size(&self, topic: &str) -> Option<usize> {
+        self.retained.tree.get(topic).map(|message| message.size_bytes())
+    }
+
+    pub fn retained_count(&self) -> usize {
+        self.retained.tree.len()
+    }
+
+    /// Bytes of all retained messages, as `Message::size_bytes` counts them.
+    pub fn retained_bytes(&self) -> usize {
+        self.retained.tree.bytes()
+    }
+
+    pub fn subscription_count(&self) -> usize {
+        self.sessions.subscription_count()
+    }
+
+    /// Up to `max` outbox events after `after`, in order.
+    pub fn outbox_after(&self, after: Position, max: usize) -> Vec<(Position, Arc<OutboxEvent>)> {
+        let start = self.outbox.events().partition_point(|(position, _)| *position <= after);
+        let by_ms = self.to_local_ms();
+        self.outbox.events().range(start..).take(max).map(|(position, event)| (*position, shifted_event(event, by_ms))).collect()
+    }
+
+    /// How many events there are in the outbox after `after`.
+    pub fn outbox_len_after(&self, after: Position) -> usize {
+        self.outbox.events().len() - self.outbox.events().partition_point(|(position, _)| *position <= after)
+    }
+
+    /// Messages with RETAIN in the outbox after `after`, in order: those their topics' shards will
+    /// retain.
+    pub fn to_retain_after(&self, after: Position) -> Vec<(Position, Arc<Message>)> {
+        let start = self.outbox.to_retain().partition_point(|(position, _)| *position <= after);
+        self.outbox.to_retain().range(start..).map(|(position, message)| (*position, self.in_local_time(message))).collect()
+    }
+
+    /// Number of messages with RETAIN in the outbox.
+    pub fn to_retain_count(&self) -> usize {
+        self.outbox.to_retain().len()
+    }
+
+    /// The memory that the outbox's messages take, including consumed events that are not trimmed
+    /// yet. Replicas may differ.
+    pub fn outbox_bytes(&self) -> usize {
+        self.outbox.bytes()
+    }
+
+    /// How far this shard has consumed the outbox of `source`, which may be this shard.
+    pub fn taken(&self, source: ShardId) -> Position {
+        self.head.taken.get(&source).copied().unwrap_or_default()
+    }
+
+    /// The position of the last outbox event, and of the last trimmed one.
+    pub fn outbox_bounds(&self) -> (Position, Position) {
+        (self.head.outbox_last, self.head.outbox_trimmed)
+    }
+
+    /// When `Command::Expire` has something to do next, in shard time.
+    pub fn next_expiry_ms(&self) -> Option<u64> {
+        self.due.next_ms()
+    }
+
+    /// The shard's time at the last entry, in ms; 0 before the first.
+    pub fn last_at_ms(&self) -> u64 {
+        self.head.last_at_ms
+    }
+
+    /// The skew that a node last stored with `Command::ClockSkew`.
+    pub fn clock_skew_ms(&self, node: NodeId) -> i64 {
+        self.clock_skews.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Sets this node's skew. From then on, reads of queues, retained messages and the outbox use
+    /// its wall clock.
+    pub fn set_local_skew_ms(&self, skew_ms: i64) {
+        // Readers on all threads call this, so avoid needless writes to the cache line.
+        if self.local_skew_ms() != skew_ms {
+            self.local_skew_ms.store(skew_ms, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn local_skew_ms(&self) -> i64 {
+        self.local_skew_ms.load(Ordering::Relaxed)
+    }
+
+    /// The shift from shard time to this node's wall clock.
+    pub(super) fn to_local_ms(&self) -> i64 {
+        self.local_skew_ms().saturating_neg()
+    }
+
+    /// A stored message on this node's wall clock.
+    pub fn in_local_time(&self, message: &Arc<Message>) -> Arc<Message> {
+        shifted(message, self.to_local_ms())
+    }
+
+    /// Highest applied `seq` of a node's incarnation; 0 where none is known.
+    pub fn applied_seq(&self, node: NodeId, incarnation: Incarnation) -> u64 {
+        match self.head.nodes.get(&node) {
+            Some(progress) if progress.incarnation == incarnation => progress.last_seq,
+            Some(_) | None => 0,
+        }
+    }
+
+    /// The newest known incarnation of a node, alive or dead; 0 if none is known.
+    pub fn newest_incarnation(&self, node: NodeId) -> Incarnation {
+        let progress = self.head.nodes.get(&node);
+        progress.map_or(0, |progress| progress.incarnation.max(progress.dead_through.unwrap_or(0)))
+    }
+
+    /// Client connection counts in this shard, with one pair per node incarnation.
+    pub fn connections_by_node(&self) -> Vec<(NodeId, u64)> {
+        let live: Vec<_> = self.internal_sessions().filter_map(|session| session.connection).collect();
+        let own = |of: &(NodeId, Incarnation)| live.iter().filter(|live| (live.node, live.incarnation) == *of).count();
+        self.sessions.connected().iter().map(|(of, count)| (of.0, (count - own(of)) as u64)).collect()
+    }
+
+    /// The node incarnations with connections or channel leases in this shard, used to find those
+    /// of dead nodes.
+    pub fn incarnations(&self) -> Vec<(NodeId, Incarnation)> {
+        let holders = self.channels.holders().filter(|holder| !self.sessions.connected().contains_key(holder));
+        self.sessions.connected().keys().copied().chain(holders).collect()
+    }
+}
+
+/// The queue of an owner. It borrows only these two parts, so the caller can change the others.
+pub(super) fn queue_mut<'a>(sessions: &'a mut Sessions, groups: &'a mut Groups, owner: &QueueOwner) -> Option<&'a mut Queue> {
+    match owner {
+        QueueOwner::Session(client) => sessions.get_mut(client).map(|session| &mut session.queue),
+        QueueOwner::Group(group) => groups.get_mut(group).map(|group| &mut group.queue),
+    }
+}
+
+/// All queues, in an arbitrary order that must not affect the replicated state.
+fn all_queues<'a>(sessions: &'a Sessions, groups: &'a Groups) -> impl Iterator<Item = (QueueOwner, &'a Queue)> {
+    let sessions = sessions.table.unordered().map(|session| (QueueOwner::Session(session.client.clone()), &session.queue));
+    sessions.chain(groups.by_id.iter().map(|(id, group)| (QueueOwner::Group(id.clone()), &group.queue)))
+}

@@ -1,0 +1,162 @@
+//! Read access to the queues of sessions and shared subscriptions.
+
+use bytestring::ByteString;
+
+use super::State;
+use crate::mqtt::{GroupId, Message, QoS};
+use crate::replica::command::restore::Restore;
+use crate::replica::message::shift;
+use crate::replica::queues::{Queue, QueueEntry, QueueRead, RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries};
+use crate::replica::records::QueueOwner;
+use crate::replica::sessions::Session;
+
+impl State {
+    pub(crate) fn queue_of(&self, owner: &QueueOwner) -> Option<&Queue> {
+        match owner {
+            QueueOwner::Session(client) => self.sessions.get(client).map(|session| &session.queue),
+            QueueOwner::Group(group) => self.groups.get(group).map(|group| &group.queue),
+        }
+    }
+
+    /// How many more messages a session's queue accepts. `None` if there is no such queue, or if it
+    /// discards its oldest entry when full.
+    pub fn free_capacity(&self, client: &str) -> Option<usize> {
+        self.sessions.get(client).and_then(|session| session.queue.free_capacity(&session.queue_head))
+    }
+
+    /// Like `free_capacity`, for a shared subscription.
+    pub fn group_free_capacity(&self, group: &GroupId) -> Option<usize> {
+        self.groups.get(group).and_then(|kept| kept.queue.free_capacity(&kept.queue_head))
+    }
+
+    /// Number of entries up to `seq` that are still in a session's queue. If all were sent, these
+    /// are the unacknowledged ones.
+    pub fn handed_out(&self, client: &str, seq: u64) -> usize {
+        self.sessions.get(client).map_or(0, |session| session.queue.entries.partition_point(|entry| entry.seq() <= seq))
+    }
+
+    /// Queued messages of all sessions and groups.
+    pub fn queued_count(&self) -> usize {
+        self.queues.entry_count()
+    }
+
+    /// The owner of the queue that most recently became nearly full since the last call: a client
+    /// id or `$share/<name>/<filter>`.
+    pub fn take_nearly_full(&mut self) -> Option<ByteString> {
+        self.queues.nearly_full.take().map(|owner| match owner {
+            QueueOwner::Session(client) => client,
+            QueueOwner::Group(group) => group.full(),
+        })
+    }
+
+    /// `None` until a node has set them, which needs cluster version 5.
+    pub fn limits(&self) -> Option<StoredLimits> {
+        self.queues.limits
+    }
+
+    /// Whether a session's queue would reject the message.
+    pub fn would_reject(&self, client: &str, message: &Message) -> bool {
+        let session = self.sessions.get(client).filter(|_| self.queues.rejects());
+        let bounds = self.sessions.bounds_for(client, self.queues.bounds());
+        let discards = |session: &Session| bounds.may_discard && session.queue_head.discard_oldest;
+        session.is_some_and(|session| !discards(session) && session.queue.is_full_for(&session.queue_head, message, bounds))
+    }
+
+    /// Like `would_reject`, for a shared subscription.
+    pub fn group_would_reject(&self, group: &GroupId, message: &Message) -> bool {
+        let kept = self.groups.get(group).filter(|_| self.queues.rejects());
+        kept.is_some_and(|kept| kept.queue.is_full_for(&kept.queue_head, message, self.queues.bounds()))
+    }
+
+    /// Whether a session's queue still has this entry.
+    pub fn is_queued(&self, client: &str, seq: u64) -> bool {
+        self.sessions.get(client).is_some_and(|session| session.queue.find(seq).is_some())
+    }
+
+    /// The groups of a member's assigned entries that were never sent. `sent_seq` is the highest
+    /// entry sent on the current connection.
+    pub fn assigned_after(&self, client: &ByteString, sent_seq: u64) -> impl Iterator<Item = &GroupId> {
+        let sent_seq = self.sessions.get(client).map_or(0, |session| session.queue_head.sent_seq).max(sent_seq);
+        let assigned = self.sessions.assigned.get(client).into_iter().flatten();
+        assigned.filter(move |(seq, _)| **seq > sent_seq).map(|(_, group)| group)
+    }
+
+    /// Whether a shared subscription has restored messages that stay although it has no member.
+    #[doc(hidden)]
+    pub fn waits_for_member(&self, group: &GroupId) -> bool {
+        self.groups
+            .get(group)
+            .is_some_and(|kept| kept.queue_head.limit == Restore::WAITING_LIMIT && !kept.queue.entries.is_empty())
+    }
+
+    /// How many more entries of retained origin a session's queue takes.
+    #[doc(hidden)]
+    pub fn retained_room(&self, client: &str) -> usize {
+        RETAINED_ORIGIN_MAX.saturating_sub(self.sessions.get(client).map_or(0, |session| session.queue.retained_count as usize))
+    }
+
+    /// Whether the entry at this position of a session's queue has had its PUBREC.
+    #[doc(hidden)]
+    pub fn awaits_pubcomp(&self, client: &str, seq: u64) -> bool {
+        let slot = self.sessions.get(client).and_then(|session| session.queue.entries.get(session.queue.find(seq)?));
+        slot.is_some_and(|slot| !slot.has_message())
+    }
+
+    /// Up to `max` entries of a session's queue with `seq > after`, in order.
+    pub fn read_queue(&self, client: &str, after: u64, max: usize) -> QueueRead {
+        let Some(session) = self.sessions.get(client) else { return QueueRead::default() };
+        QueueRead::of(&session.queue, (after, max), self.to_local_ms(), self.disk.as_ref(), || {
+            QueueOwner::Session(session.client.clone())
+        })
+    }
+
+    /// Like `read_queue`, for a shared subscription.
+    pub fn read_group_queue(&self, group: &GroupId, after: u64, max: usize) -> QueueRead {
+        let Some(kept) = self.groups.get(group) else { return QueueRead::default() };
+        QueueRead::of(&kept.queue, (after, max), self.to_local_ms(), self.disk.as_ref(), || QueueOwner::Group(group.clone()))
+    }
+
+    /// (`seq`, expiry in wall clock ms) of the reserved entries that can expire, among the first
+    /// `max` of a shared queue.
+    pub fn reserved_expiring(&self, group: &GroupId, max: usize) -> Vec<(u64, u64)> {
+        let Some(kept) = self.groups.get(group) else { return Vec::new() };
+        let reserved = kept.queue.after(0, max).take_while(|slot| slot.seq() <= kept.queue_head.sent_seq);
+        reserved.filter_map(|slot| Some((slot.seq(), shift(slot.expires_at_ms()?, self.to_local_ms())))).collect()
+    }
+
+    /// The entries of a session's send window with `seq > after` that have expired at `wall_ms`.
+    #[doc(hidden)]
+    pub fn expired_in_window(&self, client: &str, after: u64, wall_ms: u64) -> Vec<u64> {
+        let Some(session) = self.sessions.get(client) else { return Vec::new() };
+        let is_expired = |slot: &&Slot| slot.expires_at_ms().is_some_and(|at_ms| shift(at_ms, self.to_local_ms()) <= wall_ms);
+        // A QoS 2 delivery that has begun is completed [MQTT-4.3.3-7].
+        let may_expire = |slot: &&Slot| slot.qos() != QoS::ExactlyOnce || slot.seq() > session.queue_head.sent_seq;
+        let unsent = session.window().saturating_sub(self.handed_out(client, after));
+        session.queue.after(after, unsent).filter(is_expired).filter(may_expire).map(Slot::seq).collect()
+    }
+
+    /// The entries of `seqs` that are no longer in a shared subscription's queue.
+    pub fn missing_in_group(&self, group: &GroupId, seqs: impl Iterator<Item = u64>) -> Vec<u64> {
+        let queue = self.groups.get(group).map(|kept| &kept.queue);
+        seqs.filter(|seq| queue.is_none_or(|queue| queue.find(*seq).is_none())).collect()
+    }
+
+    /// Up to `max` entries of a session's queue with `seq > after`, in order. It blocks on the
+    /// disk, so use it only for checks.
+    pub fn queue_after(&self, client: &str, after: u64, max: usize) -> Vec<QueueEntry> {
+        self.read_after(&QueueOwner::Session(ByteString::from(client)), after, max)
+    }
+
+    /// Like `queue_after`, for a shared subscription.
+    pub fn group_queue_after(&self, group: &GroupId, after: u64, max: usize) -> Vec<QueueEntry> {
+        self.read_after(&QueueOwner::Group(group.clone()), after, max)
+    }
+
+    fn read_after(&self, owner: &QueueOwner, after: u64, max: usize) -> Vec<QueueEntry> {
+        let Some(queue) = self.queue_of(owner) else { return Vec::new() };
+        let read =
+            |seq| fetch_entries(self.disk.as_ref()?, owner, (seq, seq), true).map_err(|error| self.fail(error)).ok()??.pop();
+        let whole = |slot: &Slot| slot.entry().or_else(|| read(slot.seq()));
+        queue.after(after, max).filter_map(whole).collect()
+    }
+}

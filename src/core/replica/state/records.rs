@@ -1,0 +1,309 @@
+//! Maps the state to key-value records, and loads it back. The order of `records` determines the digest.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use serde::de::DeserializeOwned;
+
+use super::{Head, State, all_queues};
+use crate::mqtt::{GroupId, Message};
+use crate::replica::due::DueTimes;
+use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
+use crate::replica::payloads::PAYLOAD_MISSING;
+use crate::replica::queues::{Group, NO_MESSAGE, Queue, QueueEntry, QueueHead, SEQ_MAX, Slot, decode_entry};
+use crate::replica::records::{
+    ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, damaged, decode, decode_part,
+    decode_with_reference, encode, encode_part, encode_referring,
+};
+use crate::replica::sessions::{Session, SubscriptionRecord};
+
+impl State {
+    /// All records, for a snapshot. An owner precedes the records that belong to it.
+    pub fn records(&self) -> Box<dyn Iterator<Item = Record> + '_> {
+        let sorted = self.sessions.table.in_order();
+        let sessions = || sorted.clone().into_iter();
+        let head = std::iter::once_with(|| (RecordKey::Head.encode(), encode(&self.head)));
+        let live = self.referenced_payloads();
+        let payloads = self.payloads.parts(|id| live.contains(id)).into_iter().filter_map(|(id, ordinal)| {
+            let key = RecordKey::PayloadPart(id, ordinal);
+            Some((key.encode(), self.value(&key)?))
+        });
+        let skews = self.clock_skews.iter().map(|(node, skew_ms)| (RecordKey::ClockSkew(*node).encode(), encode(skew_ms)));
+        let limits = self.queues.limits.map(|limits| (RecordKey::Limits.encode(), encode(&limits)));
+        let of_sessions = sessions().map(|s| (RecordKey::Session(s.client.clone()).encode(), encode(s)));
+        let queue_heads = sessions().map(|s| (RecordKey::QueueHead(s.client.clone()).encode(), encode(&s.queue_head)));
+        let subscriptions = sessions().flat_map(|s| {
+            s.subscriptions
+                .iter()
+                .map(|(filter, kept)| (RecordKey::Subscription(s.client.clone(), filter.clone()).encode(), encode(kept)))
+        });
+        let received = sessions().flat_map(|s| {
+            s.received.iter().map(|packet_id| (RecordKey::Received(s.client.clone(), *packet_id).encode(), encode(&())))
+        });
+        let entries = sessions().flat_map(|s| self.entry_records(&s.queue, QueueOwner::Session(s.client.clone())));
+        let groups = self.groups.by_id.iter().map(|(id, group)| (RecordKey::Group(id.clone()).encode(), encode(group)));
+        let group_entries =
+            self.groups.by_id.iter().flat_map(|(id, group)| self.entry_records(&group.queue, QueueOwner::Group(id.clone())));
+        let assigned = self.sessions.assigned.iter().flat_map(|(client, groups)| {
+            groups.iter().map(|(seq, group)| (RecordKey::Assigned(client.clone(), *seq).encode(), encode(group)))
+        });
+        let cursors = self.retained.cursors.iter().flat_map(|(client, cursors)| {
+            cursors
+                .iter()
+                .map(|(filter, cursor)| (RecordKey::RetainedCursor(client.clone(), filter.clone()).encode(), encode(cursor)))
+        });
+        let windows =
+            sessions().filter(|s| s.window != 0).map(|s| (RecordKey::Window(s.client.clone()).encode(), encode(&s.window)));
+        let consumers = (self
+            .sessions
+            .consumers
+            .iter()
+            .map(|(client, bytes)| (ConsumerRecord::Limit(client.clone()), encode(bytes))))
+        .chain(self.sessions.checkpoints.iter().map(|(name, saved)| (ConsumerRecord::Checkpoint(name.clone()), encode(saved))))
+        .map(|(record, value)| (RecordKey::Consumer(record).encode(), value));
+        let declared = self.groups.declared.iter().map(|(id, nodes)| (RecordKey::Declared(id.clone()).encode(), encode(nodes)));
+        let retained = self.retained.tree.iter().map(|message| {
+            let key = RecordKey::Retained(message.topic.clone());
+            (key.encode(), retained_value(message, self.reference_of(&key)))
+        });
+        let outbox = self.outbox.events().iter().map(|(position, event)| {
+            let key = RecordKey::Outbox(*position);
+            (key.encode(), event_value(event, self.reference_of(&key)))
+        });
+        Box::new(
+            head.chain(payloads)
+                .chain(skews)
+                .chain(limits)
+                .chain(of_sessions)
+                .chain(queue_heads)
+                .chain(subscriptions)
+                .chain(received)
+                .chain(entries)
+                .chain(assigned)
+                .chain(windows)
+                .chain(cursors)
+                .chain(consumers)
+                .chain(groups)
+                .chain(group_entries)
+                .chain(declared)
+                .chain(retained)
+                .chain(outbox)
+                .chain(self.channel_records()),
+        )
+    }
+
+    /// Loads one record. Pass records in key order or in the order of `records`, then call
+    /// `finish_load`.
+    pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
+        let parsed = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
+        match parsed {
+            RecordKey::Head => self.head = decode::<Head>(key, value)?,
+            RecordKey::PayloadPart(id, ordinal) => {
+                let (bytes_total, part) = decode_part(key, value)?;
+                self.payloads.load((id, ordinal), bytes_total, part, self.disk.is_some()).map_err(|what| damaged(key, what))?;
+            }
+            RecordKey::ClockSkew(node) => {
+                self.clock_skews.insert(node, decode(key, value)?);
+            }
+            RecordKey::Channel(record) => self.load_channel_record(record, key, value)?,
+            RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
+            RecordKey::Session(client) => {
+                let session: Session = decode(key, value)?;
+                if session.client != client {
+                    return Err(damaged(key, "its client id does not match the key"));
+                }
+                self.sessions.load(session);
+            }
+            RecordKey::QueueHead(client) => {
+                let head = decode::<QueueHead>(key, value)?;
+                check_head(key, &head)?;
+                self.owner(key, &client)?.queue_head = head;
+            }
+            RecordKey::Subscription(client, filter) => {
+                let kept: SubscriptionRecord = decode(key, value)?;
+                if kept.filter != filter {
+                    return Err(damaged(key, "its filter does not match the key"));
+                }
+                self.owner(key, &client)?.subscriptions.insert(filter, kept);
+            }
+            RecordKey::Received(client, packet_id) => {
+                decode::<()>(key, value)?;
+                self.owner(key, &client)?.received.insert(packet_id);
+            }
+            RecordKey::Entry(QueueOwner::Session(client), seq) => {
+                check_order(&self.owner(key, &client)?.queue, key, seq)?;
+                let slot = self.load_slot(key, value, seq)?;
+                self.owner(key, &client)?.queue.append(slot);
+            }
+            RecordKey::Assigned(client, seq) => {
+                self.owner(key, &client)?;
+                let group: GroupId = decode(key, value)?;
+                self.sessions.assigned.entry(client).or_default().insert(seq, group);
+            }
+            RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => {
+                _ = self.sessions.checkpoints.insert(name, decode(key, value)?)
+            }
+            RecordKey::Consumer(ConsumerRecord::Limit(client)) => {
+                self.owner(key, &client)?;
+                self.sessions.consumers.insert(client, decode(key, value)?);
+            }
+            RecordKey::Window(client) => self.owner(key, &client)?.window = decode(key, value)?,
+            RecordKey::RetainedCursor(client, filter) => {
+                self.owner(key, &client)?;
+                self.retained.cursors.entry(client).or_default().insert(filter, decode(key, value)?);
+            }
+            RecordKey::Declared(id) => {
+                self.groups.declared.insert(id, decode(key, value)?);
+            }
+            RecordKey::Group(id) => {
+                let group = decode::<Group>(key, value)?;
+                check_head(key, &group.queue_head)?;
+                let queue = Queue { reserved_seq: group.queue_head.sent_seq, ..Queue::default() };
+                self.groups.by_id.insert(id, Group { queue, ..group });
+            }
+            RecordKey::Entry(QueueOwner::Group(id), seq) => {
+                let missing = || damaged(key, "its group is missing");
+                check_order(&self.groups.get(&id).ok_or_else(missing)?.queue, key, seq)?;
+                let slot = self.load_slot(key, value, seq)?;
+                self.groups.get_mut(&id).ok_or_else(missing)?.queue.append(slot);
+            }
+            RecordKey::Retained(topic) => {
+                let (message, id) = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
+                if message.topic != topic {
+                    return Err(damaged(key, "its topic does not match the key"));
+                }
+                self.payloads.refer(&RecordKey::Retained(topic), id);
+                self.retained.tree.insert(message);
+            }
+            RecordKey::Outbox(position) => {
+                if self.outbox.events().back().is_some_and(|(last, _)| *last >= position) {
+                    return Err(damaged(key, "it is out of order"));
+                }
+                let (event, id) = self.decode_with_payload(key, value, message_of_event_mut)?;
+                self.payloads.refer(&RecordKey::Outbox(position), id);
+                self.outbox.push(position, Arc::new(event));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rebuilds the derived state: deadlines, counts and connections per node.
+    pub fn finish_load(&mut self) {
+        if let Err(error) = self.payloads.finish_load(self.disk.as_ref()) {
+            self.fail(error);
+        }
+        self.due = DueTimes::default();
+        self.sessions.finish_load(&mut self.due);
+        self.queues.finish_load(all_queues(&self.sessions, &self.groups), &mut self.due);
+        self.retained.finish_load(&mut self.due);
+        self.finish_loading_channels();
+    }
+
+    fn owner(&mut self, key: &[u8], client: &ByteString) -> Result<&mut Session, RecordError> {
+        self.sessions.get_mut(client).ok_or_else(|| damaged(key, "its session is missing"))
+    }
+
+    /// The value of a record; `None` where the state has no such record.
+    pub(super) fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
+        match key {
+            RecordKey::Head => Some(encode(&self.head)),
+            RecordKey::PayloadPart(id, ordinal) => {
+                let Some((bytes_total, part)) = self.payloads.part(*id, *ordinal) else {
+                    return if self.payloads.is_stored(*id, *ordinal) { self.stored_value(key) } else { None };
+                };
+                Some(encode_part(bytes_total, part))
+            }
+            RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
+            RecordKey::Channel(record) => self.channels.changed_value(record),
+            RecordKey::Limits => self.queues.limits.as_ref().map(encode),
+            RecordKey::Session(client) => self.sessions.get(client).map(encode),
+            RecordKey::QueueHead(client) => self.sessions.get(client).map(|session| encode(&session.queue_head)),
+            RecordKey::Subscription(client, filter) => self.sessions.get(client)?.subscriptions.get(filter).map(encode),
+            RecordKey::Received(client, packet_id) => {
+                self.sessions.get(client)?.received.contains(packet_id).then(|| encode(&()))
+            }
+            RecordKey::Assigned(client, seq) => self.sessions.assigned.get(client)?.get(seq).map(encode),
+            RecordKey::Window(client) => {
+                let window = self.sessions.get(client)?.window;
+                (window != 0).then(|| encode(&window))
+            }
+            RecordKey::RetainedCursor(client, filter) => self.retained.cursors.get(client)?.get(filter).map(encode),
+            RecordKey::Consumer(ConsumerRecord::Limit(client)) => self.sessions.consumers.get(client).map(encode),
+            RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => self.sessions.checkpoints.get(name).map(encode),
+            RecordKey::Declared(id) => self.groups.declared.get(id).map(encode),
+            RecordKey::Group(id) => self.groups.get(id).map(encode),
+            RecordKey::Entry(owner, seq) => {
+                let queue = self.queue_of(owner)?;
+                self.slot_value(owner, queue.entries.get(queue.find(*seq)?)?)
+            }
+            RecordKey::Retained(topic) => {
+                self.retained.tree.get(topic).map(|message| retained_value(message, self.reference_of(key)))
+            }
+            RecordKey::Outbox(position) => self.outbox.get(*position).map(|event| event_value(event, self.reference_of(key))),
+        }
+    }
+
+    fn entry_records<'a>(&'a self, queue: &'a Queue, owner: QueueOwner) -> impl Iterator<Item = Record> + 'a {
+        queue.entries.iter().filter_map(move |slot| Some((owner.entry_key(slot.seq()), self.slot_value(&owner, slot)?)))
+    }
+
+    pub(super) fn slot_value(&self, owner: &QueueOwner, slot: &Slot) -> Option<Vec<u8>> {
+        match slot.entry() {
+            Some(entry) => Some(encode_referring(entry, self.payloads.id_of(slot.stored()), |entry| entry.message.as_mut())),
+            None => self.stored_value(&RecordKey::Entry(owner.clone(), slot.seq())),
+        }
+    }
+
+    /// Loads a queue entry. With a disk, its message stays there.
+    fn load_slot(&mut self, key: &[u8], value: &[u8], seq: u64) -> Result<Slot, RecordError> {
+        let (mut slot, id) = if self.disk.is_some() {
+            let (entry, reference) = decode_entry(key, value)?;
+            let bytes = match reference {
+                Some(Reference { id, .. }) if !self.payloads.is_complete(id) => return Err(damaged(key, PAYLOAD_MISSING)),
+                Some(Reference { id, message_bytes }) => message_bytes.unwrap_or(entry.size_bytes() + self.payloads.length(id)),
+                None => entry.size_bytes(),
+            };
+            (Slot::stub_of(&entry, bytes), reference.map(|reference| reference.id))
+        } else {
+            let (entry, id) = self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?;
+            (Slot::new(entry), id)
+        };
+        if slot.seq() != seq {
+            return Err(damaged(key, "its sequence number does not match the key"));
+        }
+        self.payloads.entry_added(slot.bytes());
+        slot.set_written(id, &mut self.payloads);
+        Ok(slot)
+    }
+
+    /// Decodes a record, and completes its message from the payload store if it refers to that.
+    fn decode_with_payload<T: DeserializeOwned>(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
+    ) -> Result<(T, Option<PayloadId>), RecordError> {
+        let (mut decoded, reference) = decode_with_reference::<T>(key, value)?;
+        let Some(Reference { id, .. }) = reference else { return Ok((decoded, None)) };
+        let message = message(&mut decoded).ok_or_else(|| damaged(key, NO_MESSAGE))?;
+        *message = self.payloads.resolve(message, id, self.disk.as_ref()).map_err(|error| damaged(key, error))?;
+        self.payloads.adopt(id, message);
+        Ok((decoded, Some(id)))
+    }
+}
+
+pub(super) fn retained_value(message: &Arc<Message>, id: Option<PayloadId>) -> Vec<u8> {
+    encode_referring(Arc::clone(message), id, |message| Some(message))
+}
+
+fn event_value(event: &OutboxEvent, id: Option<PayloadId>) -> Vec<u8> {
+    if id.is_some() { encode_referring(event.clone(), id, message_of_event_mut) } else { encode(event) }
+}
+
+fn check_head(key: &[u8], head: &QueueHead) -> Result<(), RecordError> {
+    if head.next_seq > SEQ_MAX { Err(damaged(key, "its sequence number is too large")) } else { Ok(()) }
+}
+
+fn check_order(queue: &Queue, key: &[u8], seq: u64) -> Result<(), RecordError> {
+    if queue.entries.back().is_some_and(|last| last.seq() >= seq) { Err(damaged(key, "it is out of order")) } else { Ok(()) }
+}

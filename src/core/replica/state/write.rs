@@ -1,0 +1,82 @@
+//! Turns the dirty records into the changes of one write, and evicts messages after it.
+
+use super::State;
+use super::records::retained_value;
+use crate::replica::queues::{NewEntries, RESIDENT_FIRST, Slot};
+use crate::replica::records::{QueueOwner, Unwritten};
+
+impl State {
+    /// Returns the records changed since the last call, in key order; `None` means deleted.
+    ///
+    /// Write them in one atomic batch with the applied index, then call `written` if the state has
+    /// a disk. Call this periodically even if nothing is stored, or the dirty keys accumulate.
+    pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        let with_start = |owner| Some(NewEntries { first: self.queue_of(&owner)?.first_unwritten(), owner });
+        let queues: Vec<NewEntries> = self.dirty.queues().filter_map(with_start).collect();
+        self.share_payloads(&queues);
+        self.is_writing = self.disk.is_some();
+        // Taken out, because `reference_of` hides the reference of a dirty record.
+        let mut dirty = std::mem::take(&mut self.dirty);
+        let mut changes = Vec::with_capacity(dirty.unwritten().records);
+        for NewEntries { owner, first } in &queues {
+            let head = owner.head_key();
+            changes.push((head.encode(), self.value(&head)));
+            let slots = self.queue_of(owner).into_iter().flat_map(|queue| queue.entries.range(*first..));
+            changes.extend(slots.map(|slot| (owner.entry_key(slot.seq()), self.slot_value(owner, slot))));
+        }
+        for (key, change) in dirty.changes() {
+            let value = match &change.retained {
+                Some(message) => Some(retained_value(message, self.reference_of(key))),
+                None => self.value(key),
+            };
+            changes.push((key.encode(), value));
+        }
+        dirty.clear();
+        self.dirty = dirty;
+        if self.disk.is_some() {
+            self.just_written = queues;
+        }
+        changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        // A record can be listed both by its key and through its queue. Both have its current value.
+        changes.dedup_by(|(one, _), (other, _)| one == other);
+        changes
+    }
+
+    /// Evicts messages that are not needed soon. Call it after the result of `take_changes` is
+    /// written, and before the next `apply`.
+    pub fn written(&mut self) {
+        let Some(disk) = &self.disk else { return };
+        self.is_writing = false;
+        for NewEntries { owner, first } in std::mem::take(&mut self.just_written) {
+            let (queue, is_served) = match &owner {
+                QueueOwner::Session(client) => {
+                    let Some(session) = self.sessions.get_mut(client) else { continue };
+                    (&mut session.queue, session.connection.is_some())
+                }
+                QueueOwner::Group(group) => {
+                    let Some(group) = self.groups.get_mut(group) else { continue };
+                    (&mut group.queue, true)
+                }
+            };
+            for (index, slot) in queue.entries.iter_mut().enumerate().skip(first).filter(|(_, slot)| slot.is_written()) {
+                if is_served && index < RESIDENT_FIRST {
+                    slot.keep_within(&disk.budget);
+                } else {
+                    slot.evict();
+                }
+            }
+        }
+        for client in std::mem::take(&mut self.disconnected) {
+            if let Some(session) = self.sessions.get_mut(&client).filter(|session| session.connection.is_none()) {
+                session.queue.entries.iter_mut().take(RESIDENT_FIRST).for_each(Slot::evict);
+            }
+        }
+        self.payloads.evict();
+        self.channels.written();
+    }
+
+    /// How much differs from what was last written.
+    pub fn unwritten(&self) -> Unwritten {
+        self.dirty.unwritten()
+    }
+}
