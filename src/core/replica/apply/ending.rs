@@ -31,7 +31,7 @@ impl State {
         }
         progress.dead_through = Some(incarnation);
         self.payloads.discard_upload(node, incarnation, &mut self.dirty);
-        self.end_channel_holders(node, incarnation);
+        self.update_channels().end_channel_holders(node, incarnation);
         let clients = self.sessions.connected_to(node, incarnation);
         let ending = Ending {
             initiator: Initiator::Unspecified,
@@ -102,7 +102,7 @@ impl State {
         let owner = QueueOwner::Session(client.clone());
         self.queues.forget_queue(&session.queue, &owner, &mut self.due, &mut self.dirty, &mut self.payloads);
         self.retained.forget_cursors(client, &mut self.dirty);
-        self.forget_store_positions(client);
+        self.update_channels().forget_store_positions(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);
         scope.emit_session_removed(client.clone(), expired_at_ms);
         if let Some(will) = session.will.as_ref().filter(|_| session.will_due_ms.is_some()) {

@@ -34,7 +34,7 @@ impl State {
             && let Some(Reverse((_, key, previous))) = due.pop()
         {
             let (step_entries, step_bytes) =
-                if let DueKey::Channel(id) = key { self.channel_step_cost(*id, now_ms) } else { (0, 0) };
+                if let DueKey::Channel(id) = key { self.channels.step_cost(*id, now_ms) } else { (0, 0) };
             if bytes >= batch.bytes_max && (matches!(key, DueKey::Queue(_)) || step_bytes > 0) {
                 break;
             }
@@ -96,7 +96,7 @@ impl State {
                 }
             }
         }
-        self.reschedule_channels(&channels);
+        self.update_channels().reschedule_channels(&channels);
     }
 
     /// Removes the queue's earliest expiring message. The caller has already popped the queue's

@@ -1,5 +1,6 @@
 //! Applies a Raft entry: advances the shard's time, skips resent commands and dispatches the rest.
 
+mod channel;
 mod connect;
 mod ending;
 mod enqueue;
@@ -30,8 +31,10 @@ mod queue_test;
 #[cfg(test)]
 mod retained_cursor_test;
 
+use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::ReasonCode;
+use crate::replica::channel::ChannelOutcome;
 use crate::replica::command::{Batch, Command, Proposal};
 use crate::replica::event::{Answer, Applied, Outcome};
 use crate::replica::ids::{Incarnation, NodeId};
@@ -43,7 +46,6 @@ pub use expiry::ExpiryBatch;
 pub use outbox::CONTENT_OMITTED;
 #[cfg(test)]
 pub(super) use outbox::REPORTED_BYTES_MAX;
-pub(super) use scope::Scope;
 
 /// What to do with a command of a batch.
 enum Admission {
@@ -151,7 +153,10 @@ impl State {
             Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
             Command::QueueRetained(page) => return self.queue_retained(scope, page),
             Command::Restore(restore) => self.restore(scope, restore),
-            Command::Channel(command) => return self.apply_channel(scope, command),
+            Command::Channel(command) => {
+                let outcome = self.update_channels().apply((scope.origin.0, scope.origin.1), command);
+                return Outcome::Channel(outcome.unwrap_or_else(ChannelOutcome::Refused));
+            }
             Command::Consumer(command) => return self.apply_consumer(scope, command),
             Command::Retain { message } => self.retained.retain(scope.now_ms, message, &mut self.due, &mut self.dirty),
             Command::Take(take) => return self.take(scope, take),

@@ -103,7 +103,7 @@ impl State {
         Some(message)
     }
 
-    pub(crate) fn report_dropped(
+    pub(super) fn report_dropped(
         &mut self,
         scope: &mut Scope,
         message: Arc<Message>,
@@ -118,14 +118,14 @@ impl State {
         self.append_outbox(scope, OutboxEvent::Dropped(dropped));
     }
 
-    pub(crate) fn report_expired(&mut self, scope: &mut Scope, message: Arc<Message>, qos: QoS, receiver: Receiver) {
+    pub(super) fn report_expired(&mut self, scope: &mut Scope, message: Arc<Message>, qos: QoS, receiver: Receiver) {
         let message =
             if is_in_namespace(&message.topic, Namespace::Expired) { Arc::new(without_content(&message)) } else { message };
         self.append_expired(scope, OutboxEvent::Expired, message, qos, receiver);
     }
 
     /// Reports an expired message only so that it is counted.
-    pub(crate) fn count_expired(&mut self, scope: &mut Scope, message: &Message, qos: QoS, receiver: Receiver) {
+    pub(super) fn count_expired(&mut self, scope: &mut Scope, message: &Message, qos: QoS, receiver: Receiver) {
         self.append_expired(scope, OutboxEvent::ExpiredUnheard, Arc::new(without_content(message)), qos, receiver);
     }
 

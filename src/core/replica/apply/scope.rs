@@ -13,7 +13,7 @@ use crate::replica::sessions::SubscriptionChange;
 
 /// The context of one log entry: its time, its index and the output so far.
 #[derive(Debug)]
-pub(crate) struct Scope {
+pub(super) struct Scope {
     pub now_ms: u64,
     pub index: u64,
     /// Ordinal of this entry's last outbox event; 0 before the first.
@@ -32,7 +32,7 @@ pub(crate) struct Scope {
 
 /// The queued messages that one log entry has reported.
 #[derive(Debug, Default)]
-pub(crate) struct Reported {
+pub(super) struct Reported {
     /// By topic, arrival time and size.
     pub messages: HashMap<(ByteString, u64, u64), Arc<Message>, RandomState>,
     pub bytes: u64,

@@ -42,7 +42,7 @@ impl State {
         let existed = self.sessions.unsubscribe(client, connection, filters, &mut self.dirty, scope.subscription_events(client));
         let Some(existed) = existed else { return superseded() };
         filters.iter().for_each(|filter| self.retained.forget_cursor(client, filter, &mut self.dirty));
-        filters.iter().for_each(|filter| self.forget_store_position(client, filter));
+        filters.iter().for_each(|filter| self.update_channels().forget_store_position(client, filter));
         Outcome::Unsubscribed(existed)
     }
 

@@ -5,24 +5,17 @@ use bytestring::ByteString;
 use super::command::{ChannelCommand, ChannelOutcome, HolderId, Refusal};
 use super::key::{ChannelKey, Pattern};
 use super::message::{Header, Traffic};
-use super::table::Edit;
+use super::table::{ChannelUpdate, Edit};
 use crate::fault_injection::{ChannelFault, is_channel_fault};
-use crate::replica::apply::Scope;
-use crate::replica::event::Outcome;
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::records::{ChannelId, ChannelRecord};
-use crate::replica::state::State;
 
 pub(super) type Applied = Result<ChannelOutcome, Refusal>;
 
-impl State {
-    pub(in crate::replica) fn apply_channel(&mut self, scope: &Scope, command: &ChannelCommand) -> Outcome {
-        Outcome::Channel(self.try_channel(scope, command).unwrap_or_else(ChannelOutcome::Refused))
-    }
-
-    fn try_channel(&mut self, scope: &Scope, command: &ChannelCommand) -> Applied {
+impl ChannelUpdate<'_> {
+    pub(crate) fn apply(&mut self, submitter: (NodeId, Incarnation), command: &ChannelCommand) -> Applied {
         if let Some(envelope) = command.envelope() {
-            return self.apply_durable(scope, &envelope.open()?);
+            return self.apply_durable(submitter, &envelope.open()?);
         }
         let store = |name: &ByteString| ChannelKey::new(Pattern::Store, name.clone());
         let queue = |name: &ByteString| ChannelKey::new(Pattern::Queues, name.clone());
@@ -45,7 +38,7 @@ impl State {
                 })
             }
             ChannelCommand::Join { name, group, member, start, channels_max } => {
-                check_holder(scope, *member)?;
+                check_holder(submitter, *member)?;
                 self.edit_or_create(store(name), *channels_max, |edit| edit.join(group, *member, *start))
             }
             ChannelCommand::Claim { name, group, member, done, wants_more } => {
@@ -62,7 +55,7 @@ impl State {
                 })
             }
             ChannelCommand::Receive(receive) => {
-                check_holder(scope, receive.lease)?;
+                check_holder(submitter, receive.lease)?;
                 self.edit_live(receive.channel, |edit| edit.receive(receive))
             }
             ChannelCommand::Settle { channel, lease, owner, sequences, settlement } => {
@@ -113,7 +106,7 @@ impl State {
     }
 
     /// Ends the leases and group memberships of this and earlier incarnations of a node.
-    pub(in crate::replica) fn end_channel_holders(&mut self, node: NodeId, through: Incarnation) {
+    pub(crate) fn end_channel_holders(&mut self, node: NodeId, through: Incarnation) {
         let holders = &mut self.channels.registry.holders;
         let before = holders.len();
         holders.retain(|(of, incarnation)| *of != node || *incarnation > through);
@@ -137,7 +130,6 @@ impl State {
 
 /// A holder of another incarnation than its submitter's might have ended already, and would then
 /// never be removed.
-pub(super) fn check_holder(scope: &Scope, holder: HolderId) -> Result<(), Refusal> {
-    let (node, incarnation, _) = scope.origin;
-    if (holder.node, holder.incarnation) == (node, incarnation) { Ok(()) } else { Err(Refusal::UnknownHolder) }
+pub(super) fn check_holder(submitter: (NodeId, Incarnation), holder: HolderId) -> Result<(), Refusal> {
+    if (holder.node, holder.incarnation) == submitter { Ok(()) } else { Err(Refusal::UnknownHolder) }
 }

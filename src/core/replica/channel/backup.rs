@@ -17,12 +17,10 @@ use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Header, StoredMessage, Traffic};
 use super::queue::Entry;
-use super::read::MessageRead;
 use super::record::{Place, Progress};
-use super::table::{ChannelHead, Edit, Registry};
+use super::table::{ChannelHead, ChannelTable, Edit, Registry};
 use crate::replica::ids::ShardId;
 use crate::replica::records::{ChannelId, ChannelRecord, RecordError, RecordKey, damaged, decode};
-use crate::replica::state::State;
 
 /// Larger sequences in a backup are refused, so that counting on cannot overflow.
 const SEQUENCE_MAX: u64 = u64::MAX / 2;
@@ -198,33 +196,32 @@ pub struct ImportTarget {
     pub restored_sequences: Range<u64>,
     /// An import into a queue needs a higher number than this.
     pub last_imported: u64,
-    id: ChannelId,
-    unread_events: Range<u64>,
+    pub(crate) id: ChannelId,
+    pub(crate) unread_events: Range<u64>,
     unread_entries: VecDeque<Entry>,
 }
 
-impl State {
-    /// The channel and transfer number of each staged message whose publisher is offline.
-    pub(in crate::replica) fn staged_by_offline_clients(&self) -> Vec<(ChannelKey, u64)> {
-        let is_offline = |client: &str| self.sessions.get(client).is_some_and(|session| session.connection.is_none());
-        let staged = self.channels.staged.by_number.iter().filter(|(_, staged)| is_offline(&staged.content.client_id));
-        staged.map(|(number, staged)| (staged.key.clone(), *number)).collect()
+impl ImportTarget {
+    /// Takes the next page of the unread queue messages.
+    pub(crate) fn next_entries(&mut self) -> Vec<Entry> {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while page.len() < STEP_MESSAGES
+            && bytes < PAGE_BYTES
+            && let Some(entry) = self.unread_entries.pop_front()
+        {
+            bytes += u64::from(entry.bytes);
+            page.push(entry);
+        }
+        page
     }
+}
 
-    /// The first event that a group of a store has yet to confirm.
-    #[doc(hidden)]
-    pub fn group_position(&self, store: &ByteString, group: &ByteString) -> Option<u64> {
-        let (_, channel) = self.channels.find(&ChannelKey::new(Pattern::Store, store.clone()))?;
-        Some(channel.groups.by_name.get(group)?.first_unconfirmed())
-    }
-
-    /// Lists a queue's messages in one step, because they move between places.
-    #[doc(hidden)]
-    pub fn import_target(&self, key: &ChannelKey) -> Option<ImportTarget> {
-        let (id, channel) = self.channels.find(key)?;
+impl ChannelTable {
+    pub(crate) fn import_target(&self, key: &ChannelKey) -> Option<ImportTarget> {
+        let (id, channel) = self.find(key)?;
         let (head, queue) = (&channel.head, &channel.queue);
         let leased = queue.leases.values().flat_map(|lease| &lease.entries);
-        let leaving = self.channels.transfers.values().filter(|transfer| transfer.channel == id).map(|transfer| &transfer.entry);
+        let leaving = self.transfers.values().filter(|transfer| transfer.channel == id).map(|transfer| &transfer.entry);
         Some(ImportTarget {
             retention: head.retention,
             messages: channel.messages(),
@@ -235,24 +232,5 @@ impl State {
             unread_events: head.first_sequence..head.first_sequence + channel.log.len(),
             unread_entries: queue.waiting.values().chain(queue.delayed.values()).chain(leased).chain(leaving).copied().collect(),
         })
-    }
-
-    /// The next page of the messages that the channel held at `import_target`. `None` after the last.
-    #[doc(hidden)]
-    pub fn read_import_target(&self, target: &mut ImportTarget) -> Option<MessageRead> {
-        if !target.unread_events.is_empty() {
-            let (read, next) = self.read_events(target.id, target.unread_events.clone())?;
-            target.unread_events.start = next;
-            return (!read.is_empty()).then_some(read);
-        }
-        let (mut page, mut bytes) = (Vec::new(), 0);
-        while page.len() < STEP_MESSAGES
-            && bytes < PAGE_BYTES
-            && let Some(entry) = target.unread_entries.pop_front()
-        {
-            bytes += u64::from(entry.bytes);
-            page.push(entry);
-        }
-        (!page.is_empty()).then(|| self.read_entries(target.id, &page))
     }
 }

@@ -16,7 +16,6 @@ use super::durable::DurableCommand;
 use super::key::{ChannelKey, Pattern};
 use super::message::{Content, Delivery, Traffic};
 use super::transfer::AcceptCommand;
-use crate::replica::command::Command;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::payloads::INLINE_BYTES_MAX;
 use crate::replica::records::ChannelId;
@@ -177,7 +176,7 @@ impl ChannelCommand {
     pub const SINCE: u16 = 6;
 
     /// The cluster version that this command requires.
-    pub(in crate::replica) fn since(&self) -> u16 {
+    pub(crate) fn since(&self) -> u16 {
         if self.envelope().is_some() { DurableCommand::SINCE } else { Self::SINCE }
     }
 
@@ -235,12 +234,12 @@ impl ChannelCommand {
     }
 
     /// Removes a body that is too large for one log entry (see `large_payload`).
-    pub(in crate::replica) fn take_large_body(&mut self) -> Option<Bytes> {
+    pub(crate) fn take_large_body(&mut self) -> Option<Bytes> {
         let content = self.content_mut().filter(|content| content.body.len() > INLINE_BYTES_MAX)?;
         Some(std::mem::take(&mut Arc::make_mut(content).body))
     }
 
-    pub(in crate::replica) fn set_body(&mut self, body: Bytes) {
+    pub(crate) fn set_body(&mut self, body: Bytes) {
         if let Some(content) = self.content_mut() {
             Arc::make_mut(content).body = body;
         }
@@ -251,11 +250,5 @@ impl ChannelCommand {
             return Some(content);
         }
         if let Self::Import { message, .. } = self { Some(&mut message.content) } else { None }
-    }
-}
-
-impl From<ChannelCommand> for Command {
-    fn from(command: ChannelCommand) -> Self {
-        Self::Channel(Box::new(command))
     }
 }

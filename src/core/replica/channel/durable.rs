@@ -12,11 +12,10 @@ use super::key::{ChannelKey, Pattern};
 use super::message::Content;
 use super::session_position::SessionPosition;
 use super::staged::Staged;
+use super::table::ChannelUpdate;
 use crate::mqtt::packet::PacketId;
-use crate::replica::apply::Scope;
-use crate::replica::ids::{ConnectionRef, ShardId};
+use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::replica::records::{decode, encode};
-use crate::replica::state::State;
 
 /// Submit it as a `ChannelCommand`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,12 +92,12 @@ impl From<DurableCommand> for ChannelCommand {
     }
 }
 
-impl State {
-    pub(super) fn apply_durable(&mut self, scope: &Scope, command: &DurableCommand) -> Applied {
+impl ChannelUpdate<'_> {
+    pub(super) fn apply_durable(&mut self, submitter: (NodeId, Incarnation), command: &DurableCommand) -> Applied {
         let store = |name: &ByteString| ChannelKey::new(Pattern::Store, name.clone());
         match command {
             DurableCommand::Join { name, group, member, owner, start, channels_max } => {
-                check_holder(scope, *member)?;
+                check_holder(submitter, *member)?;
                 self.edit_or_create(store(name), *channels_max, |edit| edit.join_durable(group, *member, *owner, *start))
             }
             DurableCommand::Claim { name, group, member, received, confirmed, events_max } => {

@@ -15,13 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::apply::Applied;
 use super::command::{ChannelOutcome, HolderId, Refusal, Start};
 use super::group::{Group, GroupTurn, MEMBERS_MAX};
-use super::key::ChannelKey;
 use super::message::Traffic;
-use super::table::Edit;
+use super::table::{Channel, Edit};
 use super::unconfirmed::{Returned, Unconfirmed};
 use crate::fault_injection::{ChannelFault, is_channel_fault};
 use crate::replica::records::ChannelRecord;
-use crate::replica::state::State;
 
 /// The groups of one channel. A further one replaces the one that has been without members longest.
 /// Changing it needs a new cluster version, as does `RESUME_WAIT_MS`.
@@ -35,7 +33,7 @@ pub(super) const GROUP_BYTES: u64 = 2048;
 
 /// The durable groups of one channel.
 #[derive(Debug, Default)]
-pub(super) struct DurableGroups {
+pub(crate) struct DurableGroups {
     pub by_name: BTreeMap<ByteString, DurableGroup>,
     /// The earliest `DurableGroup::due_ms`.
     pub due_ms: Option<u64>,
@@ -43,7 +41,7 @@ pub(super) struct DurableGroups {
 
 /// The record of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DurableGroup {
+pub(crate) struct DurableGroup {
     /// The first sequence that was never claimed.
     next_sequence: u64,
     /// The sequence that the first member asked for. Members that ask for it too are not resuming.
@@ -82,7 +80,7 @@ impl DurableGroups {
 
 impl DurableGroup {
     /// The first sequence that may have to be delivered.
-    pub(super) fn first_unconfirmed(&self) -> u64 {
+    pub(crate) fn first_unconfirmed(&self) -> u64 {
         self.held().chain(self.returned.first()).map(|range| range.start).fold(self.next_sequence, u64::min)
     }
 
@@ -280,15 +278,11 @@ impl Edit<'_> {
     }
 }
 
-impl State {
-    /// Whether a member of a durable group should claim events now. `received` is as in
-    /// `DurableCommand::Claim`.
-    #[doc(hidden)]
-    pub fn durable_turn(&self, key: &ChannelKey, group: &str, member: HolderId, received: u64) -> GroupTurn {
-        let Some((_, channel)) = self.channels.find(key) else { return GroupTurn::NotMember };
-        let Some(group) = channel.groups.by_name.get(group) else { return GroupTurn::NotMember };
+impl Channel {
+    pub(crate) fn durable_turn(&self, group: &str, member: HolderId, received: u64) -> GroupTurn {
+        let Some(group) = self.groups.by_name.get(group) else { return GroupTurn::NotMember };
         let Some(Member { claims, .. }) = group.members.get(&member) else { return GroupTurn::NotMember };
-        let events = channel.head.next_sequence.saturating_sub(group.next_sequence.max(channel.head.first_sequence));
+        let events = self.head.next_sequence.saturating_sub(group.next_sequence.max(self.head.first_sequence));
         if *claims > received || group.returned.first().is_some() {
             return GroupTurn::Own;
         }

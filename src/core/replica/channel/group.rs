@@ -12,10 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
 use super::command::{ChannelOutcome, HolderId, Refusal, Start};
-use super::key::ChannelKey;
 use super::message::Traffic;
-use super::table::Edit;
-use crate::replica::state::State;
+use super::table::{Channel, Edit};
 
 /// The members of all groups of one channel.
 pub const MEMBERS_MAX: usize = 1024;
@@ -133,13 +131,11 @@ impl Edit<'_> {
     }
 }
 
-impl State {
-    /// Whether a member should claim events now. `done` is as in `ChannelCommand::Claim`.
-    pub fn group_turn(&self, key: &ChannelKey, group: &str, member: HolderId, done: Option<u64>) -> GroupTurn {
-        let Some((_, channel)) = self.channels.find(key) else { return GroupTurn::NotMember };
-        let Some(group) = channel.head.groups.get(group) else { return GroupTurn::NotMember };
+impl Channel {
+    pub(crate) fn group_turn(&self, group: &str, member: HolderId, done: Option<u64>) -> GroupTurn {
+        let Some(group) = self.head.groups.get(group) else { return GroupTurn::NotMember };
         let Some(claim) = group.members.get(&member) else { return GroupTurn::NotMember };
-        let events = channel.head.next_sequence.saturating_sub(group.next_sequence.max(channel.head.first_sequence));
+        let events = self.head.next_sequence.saturating_sub(group.next_sequence.max(self.head.first_sequence));
         if claim.as_ref().is_some_and(|claim| Some(claim.start) != done) || !group.returned.is_empty() {
             return GroupTurn::Own;
         }

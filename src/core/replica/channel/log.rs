@@ -21,7 +21,7 @@ const AGE_INTERVAL_MS: u64 = 500;
 
 /// The index of a store: one slot for each event from `ChannelHead::first_sequence` on.
 #[derive(Debug, Default)]
-pub(super) struct Log {
+pub(crate) struct Log {
     slots: VecDeque<Slot>,
     pub bytes: u64,
 }
@@ -43,7 +43,7 @@ impl Log {
     }
 
     /// The sequence of the first event to read.
-    pub(super) fn position(&self, head: &ChannelHead, start: Start, now_ms: u64) -> u64 {
+    pub(crate) fn position(&self, head: &ChannelHead, start: Start, now_ms: u64) -> u64 {
         let from = |at_ms: u64| head.first_sequence + self.slots.partition_point(|slot| slot.at_ms < at_ms) as u64;
         let sequence = match start {
             Start::New => head.next_sequence,
@@ -57,7 +57,7 @@ impl Log {
     }
 
     /// The first page of the stored events among `sequences`.
-    pub(super) fn page(&self, head: &ChannelHead, sequences: Range<u64>) -> Range<u64> {
+    pub(crate) fn page(&self, head: &ChannelHead, sequences: Range<u64>) -> Range<u64> {
         let start = sequences.start.max(head.first_sequence);
         let skipped = usize::try_from(start - head.first_sequence).unwrap_or(usize::MAX).min(self.slots.len());
         let (mut end, mut bytes) = (start, 0);

@@ -53,4 +53,6 @@ pub use {
     staged::Staged,
 };
 
-pub(super) use table::ChannelTable;
+pub(super) use backup::ImportTarget;
+pub(super) use queue::Entry;
+pub(super) use table::{Channel, ChannelTable, ChannelUpdate};

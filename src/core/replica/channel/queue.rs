@@ -23,7 +23,7 @@ pub(super) const ENTRY_BYTES: u64 = 112;
 
 /// The index of a queue.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     /// By sequence.
     pub waiting: BTreeMap<u64, Entry>,
     /// The expiry time and sequence of the waiting messages that expire.
@@ -44,7 +44,7 @@ pub(super) struct Queue {
 
 /// A queue message without its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// The number in the keys of its records.
     pub number: u64,
     pub sequence: u64,
@@ -58,8 +58,8 @@ pub(super) struct Entry {
 }
 
 #[derive(Debug)]
-pub(super) struct Lease {
-    pub terms: LeaseTerms,
+pub(crate) struct Lease {
+    pub(super) terms: LeaseTerms,
     /// The holder's node has died.
     is_orphaned: bool,
     /// In the order of their sequences.
@@ -86,12 +86,12 @@ impl Entry {
         }
     }
 
-    pub(super) fn is_expired(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
     }
 
     /// Whether it has had its last allowed delivery.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.receives_max != 0 && self.receives >= self.receives_max
     }
 }
@@ -112,7 +112,7 @@ impl Lease {
 
 impl Queue {
     /// An empty queue takes one message of any size.
-    pub(super) fn check_room(&self, capacity: Capacity, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_room(&self, capacity: Capacity, bytes: u64) -> Result<(), Refusal> {
         let is_full = (capacity.messages > 0 && self.messages >= capacity.messages)
             || (capacity.bytes > 0 && self.messages > 0 && self.bytes + bytes > capacity.bytes);
         if is_full { Err(Refusal::QueueFull) } else { Ok(()) }
@@ -162,7 +162,7 @@ impl Queue {
         Some(lease)
     }
 
-    pub(super) fn lease_of(&self, id: HolderId, owner: u64) -> Result<&Lease, Refusal> {
+    pub(crate) fn lease_of(&self, id: HolderId, owner: u64) -> Result<&Lease, Refusal> {
         self.leases.get(&id).filter(|lease| lease.terms.owner == owner).ok_or(Refusal::UnknownHolder)
     }
 

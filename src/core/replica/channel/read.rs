@@ -2,24 +2,15 @@
 //!
 //! Messages are selected under the shard's lock, and read from disk afterwards (`MessageRead`).
 
-use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use bytestring::ByteString;
-
-use super::command::{HolderId, Start};
-use super::key::{ChannelKey, Pattern};
+use super::key::ChannelKey;
 use super::message::{Content, Header, StoredMessage, Traffic};
-use super::queue::Entry;
-use super::table::Channel;
+use super::table::{Channel, ChannelTable};
 use crate::replica::ids::NodeId;
 use crate::replica::message::shift;
 use crate::replica::payloads::DiskReader;
 use crate::replica::records::{ChannelId, ChannelRecord, ReadError, decode};
-use crate::replica::state::State;
-
-/// The most expired messages that a peek skips.
-const SKIPPED_MAX: usize = 65_536;
 
 /// The statistics of a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -159,43 +150,17 @@ fn fill(disk: &DiskReader, channel: ChannelId, run: &mut [Wanted]) -> Result<(),
     failed.map_or(Ok(()), Err)
 }
 
-impl State {
-    pub fn channel_id(&self, key: &ChannelKey) -> Option<ChannelId> {
-        self.channels.by_key.get(key).copied()
-    }
-
-    pub fn channel_count(&self, pattern: Pattern) -> u32 {
-        self.channels.counts[pattern as usize]
-    }
-
-    /// The approximate memory that the channels and the indexes of their messages take.
-    pub fn channel_memory_bytes(&self) -> u64 {
-        self.channels.usage.memory_bytes
-    }
-
-    pub fn channel_summary(&self, key: &ChannelKey) -> Option<ChannelSummary> {
-        self.channels.find(key).map(|(id, channel)| self.summarize(id, channel))
-    }
-
-    /// The channels of a pattern in the order of their names, beginning after a name.
-    pub fn channels_after(&self, pattern: Pattern, after: Option<&ByteString>) -> impl Iterator<Item = &ChannelKey> {
-        let start = match after {
-            Some(name) => Bound::Excluded(ChannelKey::new(pattern, name.clone())),
-            None => Bound::Included(ChannelKey::new(pattern, ByteString::new())),
-        };
-        self.channels.by_key.range((start, Bound::Unbounded)).map(|(key, _)| key).take_while(move |key| key.pattern == pattern)
-    }
-
-    fn summarize(&self, id: ChannelId, channel: &Channel) -> ChannelSummary {
-        let Channel { head, log, queue, .. } = channel;
+impl Channel {
+    pub(crate) fn summary(&self, id: ChannelId, to_local_ms: i64) -> ChannelSummary {
+        let Self { head, log, queue, .. } = self;
         let first_stored = (log.len() > 0).then_some(head.first_sequence);
         ChannelSummary {
             id,
             key: head.key.clone(),
-            last_activity_ms: shift(head.last_activity_ms, self.to_local_ms()),
+            last_activity_ms: shift(head.last_activity_ms, to_local_ms),
             traffic: head.traffic,
-            messages: channel.messages(),
-            bytes: channel.bytes(),
+            messages: self.messages(),
+            bytes: self.bytes(),
             first_sequence: first_stored.or_else(|| queue.waiting.keys().next().copied()).unwrap_or(0),
             last_sequence: head.next_sequence - 1,
             waiting: queue.waiting.len() as u64,
@@ -203,76 +168,30 @@ impl State {
             leased: queue.leases.values().map(|lease| lease.entries.len() as u64).sum(),
             expired: head.expired,
             discarded: head.discarded,
-            holders: (queue.leases.len() + channel.members()) as u64,
+            holders: (queue.leases.len() + self.members()) as u64,
         }
     }
+}
 
-    /// A store and the sequence at which `start` is now.
-    pub fn store_position(&self, key: &ChannelKey, start: Start) -> Option<(ChannelId, u64)> {
-        let (id, channel) = self.channels.find(key)?;
-        Some((id, channel.log.position(&channel.head, start, self.head.last_at_ms)))
-    }
-
-    /// The first page of the stored events among `sequences`, and the sequence that follows it.
-    pub fn read_events(&self, id: ChannelId, sequences: Range<u64>) -> Option<(MessageRead, u64)> {
-        let channel = self.channels.get(id)?;
-        let page = channel.log.page(&channel.head, sequences);
-        let end = page.end;
-        Some((self.read_messages(id, page.map(|sequence| (sequence, sequence, 0))), end))
-    }
-
-    pub fn queue_head(&self, key: &ChannelKey) -> Option<QueueHead> {
-        let (id, Channel { head, queue, .. }) = self.channels.find(key)?;
-        let (has_expired, next_node) = (head.expired != head.expired_reported, queue.passed_over.front().copied());
-        Some(QueueHead { id, waiting: queue.waiting.len(), has_expired, next_node })
-    }
-
-    /// The first waiting messages of a queue that have not expired at `now_ms`, in shard time. The
-    /// first of them may exceed `bytes_max`.
-    pub fn peek_queue(&self, key: &ChannelKey, messages_max: usize, bytes_max: u64, now_ms: u64) -> Option<MessageRead> {
-        let (id, channel) = self.channels.find(key)?;
-        let scanned = channel.queue.waiting.values().take(messages_max.saturating_add(SKIPPED_MAX));
-        let mut bytes = 0;
-        let fits = |(at, entry): &(usize, &Entry)| {
-            bytes += u64::from(entry.bytes);
-            *at == 0 || bytes <= bytes_max
-        };
-        let entries = scanned.filter(|entry| !entry.is_expired(now_ms)).take(messages_max).enumerate().take_while(fits);
-        Some(self.read_entries(id, entries.map(|(_, entry)| entry)))
-    }
-
-    /// The waiting message of a queue that has this sequence.
-    pub fn read_waiting(&self, key: &ChannelKey, sequence: u64) -> Option<MessageRead> {
-        let (id, channel) = self.channels.find(key)?;
-        Some(self.read_entries(id, [channel.queue.waiting.get(&sequence)?]))
-    }
-
-    /// The sequences that a lease holds. `None` if it has ended or has another owner.
-    pub fn leased_sequences(&self, id: ChannelId, lease: HolderId, owner: u64) -> Option<impl Iterator<Item = u64>> {
-        Some(self.channels.get(id)?.queue.lease_of(lease, owner).ok()?.entries.iter().map(|entry| entry.sequence))
-    }
-
-    /// The messages that a lease holds.
-    pub fn read_lease(&self, id: ChannelId, lease: HolderId) -> Option<MessageRead> {
-        Some(self.read_entries(id, &self.channels.get(id)?.queue.leases.get(&lease)?.entries))
-    }
-
-    pub(super) fn read_entries<'a>(&self, id: ChannelId, entries: impl IntoIterator<Item = &'a Entry>) -> MessageRead {
-        self.read_messages(id, entries.into_iter().map(|entry| (entry.number, entry.sequence, entry.receives)))
-    }
-
-    fn read_messages(&self, channel: ChannelId, messages: impl Iterator<Item = (u64, u64, u32)>) -> MessageRead {
-        let unwritten = &self.channels.unwritten.messages;
+impl ChannelTable {
+    /// Prepares a read of messages, each given by its number, sequence and receive count.
+    pub(crate) fn read(
+        &self,
+        channel: ChannelId,
+        messages: impl Iterator<Item = (u64, u64, u32)>,
+        disk: Option<&DiskReader>,
+        to_local_ms: i64,
+    ) -> MessageRead {
+        let unwritten = &self.unwritten.messages;
         let wanted = |(number, sequence, receives)| Wanted {
             number,
             sequence,
             receives,
             stored: unwritten.get(&(channel, number)).cloned(),
         };
-        let mut read =
-            MessageRead { channel, disk: None, to_local_ms: self.to_local_ms(), wanted: messages.map(wanted).collect() };
+        let mut read = MessageRead { channel, disk: None, to_local_ms, wanted: messages.map(wanted).collect() };
         if read.needs_disk() {
-            read.disk = self.disk.clone();
+            read.disk = disk.cloned();
         }
         read
     }

@@ -11,11 +11,10 @@ use super::command::HolderId;
 use super::key::Pattern;
 use super::message::{Content, StoredMessage};
 use super::queue::{Entry, Lease, LeaseTerms};
-use super::table::{Channel, ChannelHead, ChannelTable, Edit, Registry};
+use super::table::{Channel, ChannelHead, ChannelTable, ChannelUpdate, Edit, Registry};
 use super::transfer::Transfer;
 use crate::fault_injection::{ChannelFault, is_channel_fault};
-use crate::replica::records::{ChannelId, ChannelRecord, ReadError, Record, RecordError, damaged, decode, encode};
-use crate::replica::state::State;
+use crate::replica::records::{ChannelId, ChannelRecord, ReadError, Record, RecordError, RecordKey, damaged, decode, encode};
 
 /// The value of `ChannelRecord::Progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +78,7 @@ impl Entry {
 
 impl ChannelTable {
     /// The value of a record that has changed; `None` if it was deleted.
-    pub(in crate::replica) fn changed_value(&self, record: &ChannelRecord) -> Option<Vec<u8>> {
+    pub(crate) fn changed_value(&self, record: &ChannelRecord) -> Option<Vec<u8>> {
         match *record {
             ChannelRecord::Registry => Some(encode(&self.registry)),
             ChannelRecord::Head(id) => self.by_id.get(&id).map(|channel| encode(&channel.head)),
@@ -94,7 +93,7 @@ impl ChannelTable {
     }
 
     /// Drops the values that are now on disk.
-    pub(in crate::replica) fn written(&mut self) {
+    pub(crate) fn written(&mut self) {
         let UnwrittenValues { messages, progress } = &mut self.unwritten;
         messages.clear();
         messages.shrink_to(KEPT_CAPACITY);
@@ -163,76 +162,70 @@ fn encode_message(message: &StoredMessage) -> Vec<u8> {
     encode(message)
 }
 
-impl State {
-    /// All records of channels, in an order that `load` accepts.
-    pub(in crate::replica) fn channel_records(&self) -> impl Iterator<Item = Record> + '_ {
-        let table = &self.channels;
-        let registry = (table.registry != Registry::default()).then(|| (ChannelRecord::Registry.key(), encode(&table.registry)));
-        let heads = table.by_id.iter().map(|(id, channel)| (ChannelRecord::Head(*id).key(), encode(&channel.head)));
-        let progress = table.entries().filter(|(_, entry, _)| entry.has_progress);
+impl ChannelTable {
+    /// All records of channels, in an order that `load` accepts. `stored` reads a message from disk.
+    pub(crate) fn records(&self, stored: impl Fn(&RecordKey) -> Option<Vec<u8>>) -> impl Iterator<Item = Record> {
+        let registry = (self.registry != Registry::default()).then(|| (ChannelRecord::Registry.key(), encode(&self.registry)));
+        let heads = self.by_id.iter().map(|(id, channel)| (ChannelRecord::Head(*id).key(), encode(&channel.head)));
+        let progress = self.entries().filter(|(_, entry, _)| entry.has_progress);
         let progress =
             progress.map(|(id, entry, place)| (ChannelRecord::Progress(id, entry.number).key(), encode(&entry.progress(place))));
-        let events = table.by_id.iter().flat_map(|(id, channel)| {
+        let events = self.by_id.iter().flat_map(|(id, channel)| {
             (0..channel.log.len()).map(move |at| ChannelRecord::Message(*id, channel.head.first_sequence + at))
         });
-        let messages = events.chain(table.entries().map(|(id, entry, _)| ChannelRecord::Message(id, entry.number)));
-        let messages = messages.filter_map(move |record| {
-            Some((record.key(), table.changed_value(&record).or_else(|| self.stored_value(&record.into()))?))
-        });
-        let groups = table.by_id.iter().flat_map(|(id, channel)| {
+        let messages = events.chain(self.entries().map(|(id, entry, _)| ChannelRecord::Message(id, entry.number)));
+        let messages = messages
+            .filter_map(move |record| Some((record.key(), self.changed_value(&record).or_else(|| stored(&record.into()))?)));
+        let groups = self.by_id.iter().flat_map(|(id, channel)| {
             channel.groups.by_name.iter().map(move |(name, group)| (ChannelRecord::Group(*id, name.clone()).key(), encode(group)))
         });
-        let positions = table.positions.iter().flat_map(|(client, positions)| {
+        let positions = self.positions.iter().flat_map(|(client, positions)| {
             positions.iter().map(move |(filter, at)| (ChannelRecord::Position(client.clone(), filter.clone()).key(), encode(at)))
         });
         let staged =
-            table.staged.by_number.iter().map(|(number, message)| (ChannelRecord::Staged(*number).key(), encode(message)));
+            self.staged.by_number.iter().map(|(number, message)| (ChannelRecord::Staged(*number).key(), encode(message)));
         registry.into_iter().chain(heads).chain(progress).chain(messages).chain(groups).chain(positions).chain(staged)
     }
 
-    pub(in crate::replica) fn load_channel_record(
-        &mut self,
-        record: ChannelRecord,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<(), RecordError> {
-        let table = &mut self.channels;
+    pub(crate) fn load(&mut self, record: ChannelRecord, key: &[u8], value: &[u8], has_disk: bool) -> Result<(), RecordError> {
         match record {
-            ChannelRecord::Registry => table.registry = decode(key, value)?,
+            ChannelRecord::Registry => self.registry = decode(key, value)?,
             ChannelRecord::Head(id) => {
                 let head: ChannelHead = decode(key, value)?;
-                if !(1..=head.next_sequence).contains(&head.first_sequence) || id > table.registry.last_channel {
+                if !(1..=head.next_sequence).contains(&head.first_sequence) || id > self.registry.last_channel {
                     return Err(damaged(key, "its numbers are inconsistent"));
                 }
                 if !head.is_deleted {
-                    table.list(head.key.clone(), id);
+                    self.list(head.key.clone(), id);
                 }
-                table.by_id.insert(id, Channel::new(head));
+                self.by_id.insert(id, Channel::new(head));
             }
             ChannelRecord::Progress(id, number) => {
-                table.unwritten.progress.insert((id, number), decode(key, value)?);
+                self.unwritten.progress.insert((id, number), decode(key, value)?);
             }
             ChannelRecord::Message(id, number) => {
                 let message: StoredMessage = decode(key, value)?;
-                table.load_message((id, number), &message).map_err(|what| damaged(key, what))?;
-                if self.disk.is_none() {
-                    table.unwritten.messages.insert((id, number), Arc::new(message));
+                self.load_message((id, number), &message).map_err(|what| damaged(key, what))?;
+                if !has_disk {
+                    self.unwritten.messages.insert((id, number), Arc::new(message));
                 }
             }
             ChannelRecord::Group(id, name) => {
-                let channel = table.by_id.get_mut(&id).ok_or_else(|| damaged(key, "its channel is missing"))?;
+                let channel = self.by_id.get_mut(&id).ok_or_else(|| damaged(key, "its channel is missing"))?;
                 channel.groups.by_name.insert(name, decode(key, value)?);
             }
             ChannelRecord::Position(client, filter) => {
-                table.positions.entry(client).or_default().insert(filter, decode(key, value)?);
+                self.positions.entry(client).or_default().insert(filter, decode(key, value)?);
             }
-            ChannelRecord::Staged(number) => table.staged.insert(number, decode(key, value)?),
+            ChannelRecord::Staged(number) => self.staged.insert(number, decode(key, value)?),
         }
         Ok(())
     }
+}
 
+impl ChannelUpdate<'_> {
     /// Rebuilds the deadlines, which the caller has cleared, and checks that no message is missing.
-    pub(in crate::replica) fn finish_loading_channels(&mut self) {
+    pub(crate) fn finish_load(&mut self) -> Result<(), ReadError> {
         let ChannelTable { registry, by_id, unwritten, .. } = &mut self.channels;
         let mut incomplete = unwritten.progress.keys().map(|(id, _)| *id).min();
         for (id, channel) in by_id.iter_mut() {
@@ -247,9 +240,8 @@ impl State {
         }
         let ids: Vec<ChannelId> = by_id.keys().copied().collect();
         self.reschedule_channels(&ids);
-        if let Some(id) = incomplete {
-            let name = self.channels.by_id.get(&id).map(|channel| channel.head.key.topic()).unwrap_or_default();
-            self.fail(ReadError(format!("a message of channel {id} ({name}) is missing")));
-        }
+        let Some(id) = incomplete else { return Ok(()) };
+        let name = self.channels.by_id.get(&id).map(|channel| channel.head.key.topic()).unwrap_or_default();
+        Err(ReadError(format!("a message of channel {id} ({name}) is missing")))
     }
 }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::table::ChannelUpdate;
 use crate::mqtt::SubscriptionFilter;
 use crate::replica::records::{ChannelId, ChannelRecord};
-use crate::replica::state::State;
 
 /// By client id and stored filter.
 pub(super) type SessionPositions = BTreeMap<ByteString, BTreeMap<ByteString, SessionPosition>>;
@@ -26,13 +26,7 @@ pub struct SessionPosition {
     pub unsent: u64,
 }
 
-impl State {
-    /// The position of the subscription that a session of this shard stores under `filter`.
-    #[doc(hidden)]
-    pub fn session_position(&self, client: &str, filter: &str) -> Option<&SessionPosition> {
-        self.channels.positions.get(client)?.get(filter)
-    }
-
+impl ChannelUpdate<'_> {
     /// A position only moves forward, so a late command of an earlier connection does no harm.
     pub(super) fn advance_position(&mut self, client: &ByteString, filter: &ByteString, position: &SessionPosition) {
         let stored = SubscriptionFilter { share: None, filter: filter.clone() };
@@ -49,7 +43,7 @@ impl State {
         self.dirty.mark(ChannelRecord::Position(client.clone(), filter.clone()).into());
     }
 
-    pub(in crate::replica) fn forget_store_position(&mut self, client: &ByteString, filter: &SubscriptionFilter) {
+    pub(crate) fn forget_store_position(&mut self, client: &ByteString, filter: &SubscriptionFilter) {
         let Some(positions) = self.channels.positions.get_mut(client).filter(|_| filter.share.is_none()) else { return };
         if positions.remove(&filter.filter).is_some() {
             self.dirty.gone(ChannelRecord::Position(client.clone(), filter.filter.clone()).into());
@@ -59,7 +53,7 @@ impl State {
         }
     }
 
-    pub(in crate::replica) fn forget_store_positions(&mut self, client: &ByteString) {
+    pub(crate) fn forget_store_positions(&mut self, client: &ByteString) {
         for filter in self.channels.positions.remove(client).unwrap_or_default().into_keys() {
             self.dirty.gone(ChannelRecord::Position(client.clone(), filter).into());
         }

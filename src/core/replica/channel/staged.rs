@@ -10,15 +10,15 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::{Capacity, ChannelOutcome, Refusal, Retention};
+use super::command::{ChannelOutcome, Refusal, Retention};
 use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Delivery, Header, Traffic};
+use super::table::{ChannelTable, ChannelUpdate};
 use crate::mqtt::packet::PacketId;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::records::{ChannelRecord, RecordKey};
-use crate::replica::state::State;
 
 /// A shard refuses to stage more than this. Changing it needs a new cluster version.
 const STAGED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -44,7 +44,7 @@ impl Staged {
 
 /// The staged messages of a shard, by the numbers of their transfers.
 #[derive(Debug, Default)]
-pub(super) struct StagedMessages {
+pub(crate) struct StagedMessages {
     pub by_number: BTreeMap<u64, Staged>,
     bytes: usize,
 }
@@ -60,7 +60,20 @@ impl StagedMessages {
     }
 }
 
-impl State {
+impl ChannelTable {
+    pub(crate) fn staged_page(&self) -> Vec<(u64, Staged)> {
+        let (end, mut bytes) = (self.transfers.keys().next().copied().unwrap_or(u64::MAX), 0);
+        let fits = |(_, message): &(&u64, &Staged)| {
+            let has_room = bytes < PAGE_BYTES;
+            bytes += message.size_bytes() as u64;
+            has_room
+        };
+        let page = self.staged.by_number.range(..end).take(STEP_MESSAGES).take_while(fits);
+        page.map(|(number, message)| (*number, message.clone())).collect()
+    }
+}
+
+impl ChannelUpdate<'_> {
     pub(super) fn stage(&mut self, client: &ByteString, on: ConnectionRef, id: PacketId, message: Option<&Staged>) -> Applied {
         let session = self.sessions.table.current_mut(client, on).ok_or(Refusal::UnknownHolder)?;
         // [MQTT-4.3.3-10]
@@ -78,26 +91,7 @@ impl State {
         self.channels.staged.insert(number, message.clone());
         self.dirty.mark(ChannelRecord::Registry.into());
         self.dirty.created(ChannelRecord::Staged(number).into());
-        Ok(ChannelOutcome::Stored { sequence: number, at_ms: self.head.last_at_ms })
-    }
-
-    /// The first page of the staged messages that precede all of `pending_transfers`, with their numbers.
-    #[doc(hidden)]
-    pub fn staged_messages(&self) -> Vec<(u64, Staged)> {
-        let (end, mut bytes) = (self.channels.transfers.keys().next().copied().unwrap_or(u64::MAX), 0);
-        let fits = |(_, message): &(&u64, &Staged)| {
-            let has_room = bytes < PAGE_BYTES;
-            bytes += message.size_bytes() as u64;
-            has_room
-        };
-        let page = self.channels.staged.by_number.range(..end).take(STEP_MESSAGES).take_while(fits);
-        page.map(|(number, message)| (*number, message.clone())).collect()
-    }
-
-    /// Whether a queue would accept a message of this size now.
-    #[doc(hidden)]
-    pub fn queue_has_room(&self, key: &ChannelKey, capacity: Capacity, bytes: u64) -> bool {
-        self.channels.find(key).is_none_or(|(_, channel)| channel.queue.check_room(capacity, bytes).is_ok())
+        Ok(ChannelOutcome::Stored { sequence: number, at_ms: self.now_ms })
     }
 
     pub(super) fn store_staged(&mut self, Staged { key, content, retention, delivery }: &Staged) -> Applied {

@@ -17,34 +17,34 @@ use super::record::UnwrittenValues;
 use super::session_position::SessionPositions;
 use super::staged::StagedMessages;
 use super::transfer::Transfer;
-use crate::replica::due::DueKey;
+use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
 use crate::replica::records::{ChannelId, ChannelRecord, DirtyRecords};
-use crate::replica::state::State;
+use crate::replica::sessions::Sessions;
 
 /// The approximate memory of a channel without messages.
 const CHANNEL_BYTES: u64 = 1024;
 
 /// All channels of a shard.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct ChannelTable {
-    pub(super) registry: Registry,
+pub(crate) struct ChannelTable {
+    pub(crate) registry: Registry,
     /// Includes deleted channels whose messages are not all removed yet.
     pub(super) by_id: BTreeMap<ChannelId, Box<Channel>>,
-    pub(super) by_key: BTreeMap<ChannelKey, ChannelId>,
+    pub(crate) by_key: BTreeMap<ChannelKey, ChannelId>,
     pub(super) transfers: BTreeMap<u64, Transfer>,
-    pub(super) staged: StagedMessages,
-    pub(super) positions: SessionPositions,
+    pub(crate) staged: StagedMessages,
+    pub(crate) positions: SessionPositions,
     pub(super) unwritten: UnwrittenValues,
     /// The channels in `by_key`, by pattern.
-    pub(super) counts: [u32; Pattern::ALL.len()],
-    pub(super) usage: Usage,
+    pub(crate) counts: [u32; Pattern::ALL.len()],
+    pub(crate) usage: Usage,
     changed: BTreeMap<ChannelId, ChannelKey>,
 }
 
 /// The record of what all channels of a shard share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Registry {
+pub(crate) struct Registry {
     pub last_channel: ChannelId,
     pub last_transfer: u64,
     /// The last transfer that this shard accepted from each shard.
@@ -54,7 +54,7 @@ pub(super) struct Registry {
 }
 
 #[derive(Debug)]
-pub(super) struct Channel {
+pub(crate) struct Channel {
     pub head: ChannelHead,
     pub log: Log,
     pub queue: Queue,
@@ -66,7 +66,7 @@ pub(super) struct Channel {
 
 /// The record of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ChannelHead {
+pub(crate) struct ChannelHead {
     pub key: ChannelKey,
     /// It was created explicitly.
     pub is_declared: bool,
@@ -78,7 +78,7 @@ pub(super) struct ChannelHead {
     // Stores only.
     pub first_sequence: u64,
     pub retention: Retention,
-    pub groups: BTreeMap<ByteString, Group>,
+    pub(super) groups: BTreeMap<ByteString, Group>,
 
     // Queues only.
     /// The last number used in the key of a message. In a store, that number is the sequence.
@@ -95,7 +95,7 @@ pub(super) struct ChannelHead {
 
 /// The bytes that channels take.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     pub stored_bytes: u64,
     pub memory_bytes: u64,
 }
@@ -107,6 +107,15 @@ pub struct ChangedChannels {
     pub channels: Vec<ChannelKey>,
     /// Messages wait to be transferred to other queues.
     pub has_transfers: bool,
+}
+
+/// The channels while a log entry changes them, with the other parts of the state that a change affects.
+pub(crate) struct ChannelUpdate<'a> {
+    pub channels: &'a mut ChannelTable,
+    pub sessions: &'a mut Sessions,
+    pub due: &'a mut DueTimes,
+    pub dirty: &'a mut DirtyRecords,
+    pub now_ms: u64,
 }
 
 /// One channel during a change. Its methods are in the modules of the patterns.
@@ -170,11 +179,11 @@ impl Channel {
 
 impl ChannelTable {
     /// A channel that is not deleted.
-    pub(super) fn get(&self, id: ChannelId) -> Option<&Channel> {
+    pub(crate) fn get(&self, id: ChannelId) -> Option<&Channel> {
         self.by_id.get(&id).map(|channel| &**channel).filter(|channel| !channel.head.is_deleted)
     }
 
-    pub(super) fn find(&self, key: &ChannelKey) -> Option<(ChannelId, &Channel)> {
+    pub(crate) fn find(&self, key: &ChannelKey) -> Option<(ChannelId, &Channel)> {
         let id = *self.by_key.get(key)?;
         Some((id, self.get(id)?))
     }
@@ -184,22 +193,21 @@ impl ChannelTable {
         self.by_key.insert(key, id);
     }
 
-    pub(in crate::replica) fn stored_bytes(&self) -> u64 {
+    pub(crate) fn take_changed(&mut self) -> ChangedChannels {
+        let channels = std::mem::take(&mut self.changed).into_values().collect();
+        ChangedChannels { channels, has_transfers: self.first_transfer().is_some() }
+    }
+
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.usage.stored_bytes
     }
 
-    pub(in crate::replica) fn holders(&self) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
         self.registry.holders.iter().copied()
     }
 }
 
-impl State {
-    /// Takes the channels that have changed, so that their readers can be woken.
-    pub fn take_changed_channels(&mut self) -> ChangedChannels {
-        let channels = std::mem::take(&mut self.channels.changed).into_values().collect();
-        ChangedChannels { channels, has_transfers: self.first_transfer().is_some() }
-    }
-
+impl ChannelUpdate<'_> {
     /// Returns the channel with this key, which is created if needed.
     pub(super) fn ensure_channel(&mut self, key: ChannelKey, channels_max: u32) -> Result<ChannelId, Refusal> {
         let table = &mut self.channels;
@@ -215,7 +223,7 @@ impl State {
             key: key.clone(),
             is_declared: false,
             is_deleted: false,
-            last_activity_ms: self.head.last_at_ms,
+            last_activity_ms: self.now_ms,
             traffic: Traffic::default(),
             next_sequence: 1,
             first_sequence: 1,
@@ -254,7 +262,7 @@ impl State {
             changed.entry(id).or_insert_with(|| head.key.clone());
         }
         self.dirty.mark(ChannelRecord::Head(id).into());
-        let (now_ms, dirty) = (self.head.last_at_ms, &mut self.dirty);
+        let (now_ms, dirty) = (self.now_ms, &mut self.dirty);
         let result = change(&mut Edit { id, now_ms, head, log, queue, groups, registry, transfers, unwritten, dirty });
         self.refresh_channel(id);
         Ok(result)

@@ -20,10 +20,9 @@ use super::message::{Content, Delivery, Header};
 use super::queue::Entry;
 use super::read::{ChannelMessage, MessageRead};
 use super::record::Place;
-use super::table::Edit;
+use super::table::{ChannelTable, ChannelUpdate, Edit};
 use crate::replica::ids::ShardId;
 use crate::replica::records::{ChannelId, ChannelRecord};
-use crate::replica::state::State;
 
 /// A message that is leaving its queue.
 #[derive(Debug)]
@@ -84,38 +83,32 @@ impl Edit<'_> {
     }
 }
 
-impl State {
-    /// The first page of this shard's transfers, up to the first staged message.
-    pub fn pending_transfers(&self) -> Vec<PendingTransfer> {
+impl ChannelTable {
+    pub(crate) fn pending_transfers(
+        &self,
+        source: ShardId,
+        read: impl Fn(ChannelId, &Entry) -> MessageRead,
+    ) -> Vec<PendingTransfer> {
         let (mut pending, mut bytes) = (Vec::new(), 0);
-        let end = self.channels.staged.first().unwrap_or(u64::MAX);
-        for (number, Transfer { channel, entry, target }) in self.channels.transfers.range(..end).take(STEP_MESSAGES) {
-            let Some(from) = self.channels.by_id.get(channel).filter(|_| bytes < PAGE_BYTES) else { break };
+        let end = self.staged.first().unwrap_or(u64::MAX);
+        for (number, Transfer { channel, entry, target }) in self.transfers.range(..end).take(STEP_MESSAGES) {
+            let Some(from) = self.by_id.get(channel).filter(|_| bytes < PAGE_BYTES) else { break };
             bytes += u64::from(entry.bytes);
-            let (from, read) = (from.head.key.name.clone(), self.read_entries(*channel, [entry]));
-            pending.push(PendingTransfer { number: *number, read, source: self.shard, from, target: target.clone() });
+            let (from, read) = (from.head.key.name.clone(), read(*channel, entry));
+            pending.push(PendingTransfer { number: *number, read, source, from, target: target.clone() });
         }
         pending
     }
 
-    /// The number of this shard's oldest transfer.
-    pub fn first_transfer(&self) -> Option<u64> {
-        self.channels.transfers.keys().next().copied().into_iter().chain(self.channels.staged.first()).min()
+    pub(crate) fn first_transfer(&self) -> Option<u64> {
+        self.transfers.keys().next().copied().into_iter().chain(self.staged.first()).min()
     }
+}
 
-    /// The number of this shard's newest transfer; 0 before the first.
-    pub fn last_transfer(&self) -> u64 {
-        self.channels.registry.last_transfer
-    }
-
-    /// The last transfer that this shard has accepted from `source`.
-    pub fn accepted_transfers(&self, source: ShardId) -> u64 {
-        self.channels.registry.accepted.get(&source).copied().unwrap_or(0)
-    }
-
+impl ChannelUpdate<'_> {
     /// Stores the number of a transfer, unless `after` is not the last one that was accepted.
     pub(super) fn count_accepted(&mut self, source: ShardId, after: u64, number: u64) -> Result<(), Refusal> {
-        if after != self.accepted_transfers(source) || number <= after {
+        if after != self.channels.registry.accepted.get(&source).copied().unwrap_or(0) || number <= after {
             return Err(Refusal::Stale);
         }
         self.channels.registry.accepted.insert(source, number);

@@ -325,6 +325,12 @@ impl Command {
     }
 }
 
+impl From<ChannelCommand> for Command {
+    fn from(command: ChannelCommand) -> Self {
+        Self::Channel(Box::new(command))
+    }
+}
+
 /// The content of `Command::Connect`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ConnectCommand {

@@ -1,6 +1,7 @@
 //! The state of one shard: its parts, read access to them, and their records. Commands change it only
 //! through `apply`.
 
+mod channels;
 mod digest;
 mod disk;
 mod queues;
@@ -25,7 +26,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message};
-use crate::replica::channel::ChannelTable;
+use crate::replica::channel::{ChannelTable, ChannelUpdate};
 use crate::replica::due::DueTimes;
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
 use crate::replica::message::{shift, shifted};
@@ -136,6 +137,11 @@ impl State {
 
     pub fn shard(&self) -> ShardId {
         self.shard
+    }
+
+    pub(super) fn update_channels(&mut self) -> ChannelUpdate<'_> {
+        let Self { channels, sessions, due, dirty, head, .. } = self;
+        ChannelUpdate { channels, sessions, due, dirty, now_ms: head.last_at_ms }
     }
 
     /// The session of a client.

@@ -88,7 +88,7 @@ impl State {
                 .chain(declared)
                 .chain(retained)
                 .chain(outbox)
-                .chain(self.channel_records()),
+                .chain(self.channels.records(|key| self.stored_value(key))),
         )
     }
 
@@ -105,7 +105,7 @@ impl State {
             RecordKey::ClockSkew(node) => {
                 self.clock_skews.insert(node, decode(key, value)?);
             }
-            RecordKey::Channel(record) => self.load_channel_record(record, key, value)?,
+            RecordKey::Channel(record) => self.channels.load(record, key, value, self.disk.is_some())?,
             RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
             RecordKey::Session(client) => {
                 let session: Session = decode(key, value)?;
@@ -196,7 +196,9 @@ impl State {
         self.sessions.finish_load(&mut self.due);
         self.queues.finish_load(all_queues(&self.sessions, &self.groups), &mut self.due);
         self.retained.finish_load(&mut self.due);
-        self.finish_loading_channels();
+        if let Err(error) = self.update_channels().finish_load() {
+            self.fail(error);
+        }
     }
 
     fn owner(&mut self, key: &[u8], client: &ByteString) -> Result<&mut Session, RecordError> {

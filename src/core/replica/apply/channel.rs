@@ -1,0 +1,71 @@
+//! Does the due work of channels, and reports the messages that their queues lose.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::scope::Scope;
+use crate::mqtt::{Message, Origin, QoS};
+use crate::replica::channel::{ChannelId, ChannelKey, Content, Entry};
+use crate::replica::records::ReadError;
+use crate::replica::state::State;
+use crate::signal::{DropReason, Receiver};
+
+/// The user property that says why a queue discarded a message.
+const DROP_CAUSE: (&str, &str) = ("troupemq-drop-cause", "max-receive-count");
+
+impl State {
+    /// Does one step for a channel whose deadline the caller has popped. The channel gets its next
+    /// deadline from `reschedule_channels`, so one command does one step, as `due_within` assumes.
+    pub(super) fn step_channel(&mut self, scope: &mut Scope, id: ChannelId, is_heard: bool) {
+        let Some((key, losses)) = self.update_channels().begin_step(id) else { return };
+        self.report_losses(scope, (id, &key), &losses, is_heard);
+        self.update_channels().finish_step(id, losses);
+    }
+
+    /// Unless `is_heard`, the losses are only counted, and their messages are not read.
+    fn report_losses(&mut self, scope: &mut Scope, (id, key): (ChannelId, &ChannelKey), losses: &[Entry], is_heard: bool) {
+        if losses.is_empty() {
+            return;
+        }
+        let messages = match is_heard.then(|| self.read_entries(id, losses).run()) {
+            None => Vec::new(),
+            Some(Ok(messages)) if messages.len() == losses.len() => messages,
+            Some(Ok(_)) => return self.fail(ReadError(format!("a message of queue {:?} is missing", key.name))),
+            Some(Err(error)) => return self.fail(error),
+        };
+        let (topic, empty) = (key.topic(), Content::default());
+        for (at, entry) in losses.iter().enumerate() {
+            let mut message = to_mqtt(&topic, messages.get(at).map_or(&empty, |message| message.content()), scope.now_ms);
+            let receiver = Receiver::Consumer(topic.clone());
+            if entry.is_exhausted() {
+                message.user_properties.push((ByteString::from_static(DROP_CAUSE.0), ByteString::from_static(DROP_CAUSE.1)));
+                self.report_dropped(scope, Arc::new(message), QoS::AtLeastOnce, receiver, DropReason::ExtensionPreventedOutbound);
+            } else if is_heard {
+                self.report_expired(scope, Arc::new(message), QoS::AtLeastOnce, receiver);
+            } else {
+                self.count_expired(scope, &message, QoS::AtLeastOnce, receiver);
+            }
+        }
+    }
+}
+
+/// Tags that MQTT cannot encode are left out.
+fn to_mqtt(topic: &ByteString, content: &Content, now_ms: u64) -> Message {
+    let is_valid = |text: &str| u16::try_from(text.len()).is_ok() && !text.contains('\0');
+    let has_sender = !content.client_id.is_empty() && is_valid(&content.client_id);
+    Message {
+        topic: topic.clone(),
+        payload: content.body.clone(),
+        qos: QoS::AtLeastOnce,
+        retain: false,
+        payload_format_indicator: None,
+        content_type: None,
+        response_topic: None,
+        correlation_data: None,
+        user_properties: content.tags.iter().filter(|(name, value)| is_valid(name) && is_valid(value)).cloned().collect(),
+        message_expiry_interval: None,
+        received_at_ms: now_ms,
+        origin: if has_sender { Origin::Client(content.client_id.clone()) } else { Origin::Extension },
+    }
+}
