@@ -4,6 +4,26 @@ use super::source::{self, Source};
 
 /// Lowest first. Modules in one layer may import each other.
 const ACTOR: &[&str] = &["mailbox", "flow", "auth", "context", "publish", "worker", "shared", "client", "control", "mod compat"];
+const REPLICA: &[&str] = &[
+    "ids message",
+    "meta",
+    "records",
+    "due",
+    "payloads",
+    "queues",
+    "sessions",
+    "retained",
+    "outbox",
+    "channel",
+    "command",
+    "event",
+    "large_payload",
+    "time",
+    "state",
+    "backup",
+    "apply",
+    "mod",
+];
 const CLUSTER: &[&str] = &[
     "env",
     "protocol",
@@ -25,6 +45,11 @@ const BELOW_CLUSTER: &[&str] = &["config", "fault_injection", "mqtt", "replica",
 #[test]
 fn actor_folders_import_only_from_lower_layers() {
     check("server/actor", "crate::actor::", ACTOR, &[]);
+}
+
+#[test]
+fn replica_folders_import_only_from_lower_layers() {
+    check("core/replica", "crate::replica::", REPLICA, &[]);
 }
 
 #[test]

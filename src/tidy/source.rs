@@ -31,7 +31,7 @@ pub(super) fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn is_test(path: &Path) -> bool {
-    const SUPPORT: &[&str] = &["arbitrary", "fixture", "fuzz", "released_api", "test_kit", "testing", "tidy"];
+    const SUPPORT: &[&str] = &["arbitrary", "fixture", "fuzz", "released_api", "test_kit", "testing", "tests", "tidy"];
     path.components().any(|part| {
         let name = part.as_os_str().to_string_lossy();
         let stem = name.strip_suffix(".rs").unwrap_or(&name);

@@ -3,6 +3,8 @@
 //! `State::apply` is deterministic, so every node that applies the same log holds the same state.
 //! It cannot fail, and it uses no clock or randomness: the leader stamps each proposal with the
 //! time. No result depends on the iteration order of a hash table.
+//!
+//! ARCHITECTURE.md lists the layers. The inline modules below only re-export, for other crates.
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
