@@ -1,5 +1,5 @@
-//! Commands for the queues of shared subscriptions, and the moves of QoS 2 messages between such a queue
-//! and a member's session.
+//! Commands for the queues of shared subscriptions, and the moves of QoS 2 messages between such a
+//! queue and a member's session.
 
 use std::sync::Arc;
 

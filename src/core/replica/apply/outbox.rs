@@ -1,5 +1,6 @@
-//! Appends events to this shard's outbox, and consumes those of any outbox. The events include reports of
-//! dropped and expired messages, for which one log entry may load a bounded number of bytes.
+//! Appends events to this shard's outbox, and consumes those of any outbox. The events include
+//! reports of dropped and expired messages, for which one log entry may load a bounded number of
+//! bytes.
 
 use std::sync::Arc;
 

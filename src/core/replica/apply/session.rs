@@ -1,5 +1,5 @@
-//! Commands for one session: subscriptions, their retained messages, QoS 2 messages, and changes to a
-//! durable consumer.
+//! Commands for one session: subscriptions, their retained messages, QoS 2 messages, and changes to
+//! a durable consumer.
 
 use std::sync::Arc;
 
@@ -68,8 +68,8 @@ impl State {
         Outcome::Done
     }
 
-    /// Stores the Packet Identifier with the message that is passed on (MQTT 5 section 4.3.3, Method
-    /// B). A message whose identifier is stored already is a resend and not published again
+    /// Stores the Packet Identifier with the message that is passed on (MQTT 5 section 4.3.3,
+    /// Method B). A message whose identifier is stored already is a resend and not published again
     /// [MQTT-4.3.3-10].
     pub(super) fn receive(
         &mut self,

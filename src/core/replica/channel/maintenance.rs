@@ -51,8 +51,8 @@ impl ChannelTable {
 }
 
 impl ChannelUpdate<'_> {
-    /// Begins a step for a channel whose deadline the caller has popped, and returns the messages to report.
-    /// `None` means that the step is over.
+    /// Begins a step for a channel whose deadline the caller has popped, and returns the messages
+    /// to report. `None` means that the step is over.
     pub(crate) fn begin_step(&mut self, id: ChannelId) -> Option<(ChannelKey, Vec<Entry>)> {
         let channel = self.channels.by_id.get_mut(&id)?;
         channel.due_ms = None;

@@ -163,7 +163,8 @@ fn encode_message(message: &StoredMessage) -> Vec<u8> {
 }
 
 impl ChannelTable {
-    /// All records of channels, in an order that `load` accepts. `stored` reads a message from disk.
+    /// All records of channels, in an order that `load` accepts. `stored` reads a message from
+    /// disk.
     pub(crate) fn records(&self, stored: impl Fn(&RecordKey) -> Option<Vec<u8>>) -> impl Iterator<Item = Record> {
         let registry = (self.registry != Registry::default()).then(|| (ChannelRecord::Registry.key(), encode(&self.registry)));
         let heads = self.by_id.iter().map(|(id, channel)| (ChannelRecord::Head(*id).key(), encode(&channel.head)));

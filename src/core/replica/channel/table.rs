@@ -109,7 +109,8 @@ pub struct ChangedChannels {
     pub has_transfers: bool,
 }
 
-/// The channels while a log entry changes them, with the other parts of the state that a change affects.
+/// The channels while a log entry changes them, with the other parts of the state that a change
+/// affects.
 pub(crate) struct ChannelUpdate<'a> {
     pub channels: &'a mut ChannelTable,
     pub sessions: &'a mut Sessions,

@@ -1,5 +1,5 @@
-//! The outbox: a shard's ordered list of events. Every shard consumes it exactly once and stores its own
-//! position in it.
+//! The outbox: a shard's ordered list of events. Every shard consumes it exactly once and stores
+//! its own position in it.
 
 mod event;
 mod log;

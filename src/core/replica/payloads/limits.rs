@@ -1,5 +1,5 @@
-//! The sizes that decide how a payload is sent and stored, and the memory budgets for messages that are
-//! also on disk.
+//! The sizes that decide how a payload is sent and stored, and the memory budgets for messages that
+//! are also on disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! Payloads that are stored apart from the records that refer to them. `PayloadStore` owns them and counts
-//! their references, and `DiskReader` loads them.
+//! Payloads that are stored apart from the records that refer to them. `PayloadStore` owns them and
+//! counts their references, and `DiskReader` loads them.
 
 mod limits;
 mod loaded;

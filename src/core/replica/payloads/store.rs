@@ -1,9 +1,9 @@
 //! The payload store of a shard: payloads that are stored apart from the records that refer to them.
 //!
 //! A payload gets here by upload (see `large_payload`) or when its records are written (see
-//! `state::sharing`). It is stored in parts, and deleted in the same batch as the last record that refers
-//! to it. A queue entry holds its reference in its `Slot`. Those of retained messages and outbox
-//! events are in a table here.
+//! `state::sharing`). It is stored in parts, and deleted in the same batch as the last record that
+//! refers to it. A queue entry holds its reference in its `Slot`. Those of retained messages and
+//! outbox events are in a table here.
 //!
 //! With a disk, a written payload stays in memory only while a message holds it.
 

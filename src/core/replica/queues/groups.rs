@@ -60,7 +60,8 @@ impl Groups {
     }
 
     /// Replaces a node's declared shared subscriptions in this shard, and creates their queues with
-    /// `head`. Calls `on_change` when one gets its first declaring node (true) or loses its last (false).
+    /// `head`. Calls `on_change` when one gets its first declaring node (true) or loses its last
+    /// (false).
     pub(crate) fn declare(
         &mut self,
         node: NodeId,

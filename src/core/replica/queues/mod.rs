@@ -1,5 +1,5 @@
-//! Replicated queues. `Queue` is one queue, `Queues` holds the limits and counts of all queues of a shard,
-//! and `Groups` owns the queues of shared subscriptions.
+//! Replicated queues. `Queue` is one queue, `Queues` holds the limits and counts of all queues of a
+//! shard, and `Groups` owns the queues of shared subscriptions.
 
 mod groups;
 mod limits;

@@ -122,8 +122,8 @@ impl Queues {
         self.read_ahead.forget(owner);
     }
 
-    /// Applies delivery steps to a queue, skipping unknown sequence numbers. Returns the entries that
-    /// the steps dropped or expired.
+    /// Applies delivery steps to a queue, skipping unknown sequence numbers. Returns the entries
+    /// that the steps dropped or expired.
     pub(crate) fn apply_steps(
         &mut self,
         queue: &mut Queue,
@@ -160,7 +160,8 @@ impl Queues {
         lost
     }
 
-    /// Rebuilds the count and the deadlines, which the caller has cleared, from all queues of the shard.
+    /// Rebuilds the count and the deadlines, which the caller has cleared, from all queues of the
+    /// shard.
     pub(crate) fn finish_load<'a>(&mut self, queues: impl Iterator<Item = (QueueOwner, &'a Queue)>, due: &mut DueTimes) {
         self.entry_count = 0;
         for (owner, queue) in queues {

@@ -1,5 +1,5 @@
-//! A queue entry, and its in-memory form: the whole entry, or only its metadata while the message is
-//! on disk.
+//! A queue entry, and its in-memory form: the whole entry, or only its metadata while the message
+//! is on disk.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Changes to the retained messages of a shard, and to the cursors of the subscriptions that await them.
+//! Changes to the retained messages of a shard, and to the cursors of the subscriptions that await
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -68,7 +68,8 @@ impl Sessions {
         clients
     }
 
-    /// Detaches a session's connection, and schedules the Will and the expiry of a session that continues.
+    /// Detaches a session's connection, and schedules the Will and the expiry of a session that
+    /// continues.
     pub(crate) fn end_connection(
         &mut self,
         client: &ByteString,

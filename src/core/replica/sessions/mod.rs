@@ -1,4 +1,5 @@
-//! The sessions of a shard, including durable consumers. `Sessions` owns them, and each has a queue.
+//! The sessions of a shard, including durable consumers. `Sessions` owns them, and each has a
+//! queue.
 
 mod assigned;
 mod checkpoint;

@@ -133,8 +133,8 @@ impl Sessions {
         self.table.insert(Session { queue: Queue { shielded: u32::MAX, ..Queue::default() }, ..session });
     }
 
-    /// Rebuilds the counts, the queues' expiry indexes, and the deadlines of sessions and Wills, which the
-    /// caller has cleared.
+    /// Rebuilds the counts, the queues' expiry indexes, and the deadlines of sessions and Wills,
+    /// which the caller has cleared.
     pub(crate) fn finish_load(&mut self, due: &mut DueTimes) {
         self.connected.clear();
         self.subscription_count = 0;

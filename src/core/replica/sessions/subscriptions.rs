@@ -21,8 +21,8 @@ pub(crate) enum SubscriptionChange {
 }
 
 impl Sessions {
-    /// Adds or replaces subscriptions [MQTT-3.8.4-3]. Returns for each whether it existed, or `None` if
-    /// `connection` is not the current one.
+    /// Adds or replaces subscriptions [MQTT-3.8.4-3]. Returns for each whether it existed, or
+    /// `None` if `connection` is not the current one.
     pub(crate) fn subscribe(
         &mut self,
         client: &ByteString,
@@ -50,7 +50,8 @@ impl Sessions {
         Some(existed)
     }
 
-    /// Removes subscriptions; queued messages stay [MQTT-3.10.4-3]. The result is as for `subscribe`.
+    /// Removes subscriptions; queued messages stay [MQTT-3.10.4-3]. The result is as for
+    /// `subscribe`.
     pub(crate) fn unsubscribe(
         &mut self,
         client: &ByteString,

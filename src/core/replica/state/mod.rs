@@ -1,5 +1,5 @@
-//! The state of one shard: its parts, read access to them, and their records. Commands change it only
-//! through `apply`.
+//! The state of one shard: its parts, read access to them, and their records. Commands change it
+//! only through `apply`.
 
 mod channels;
 mod digest;

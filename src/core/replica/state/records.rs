@@ -1,4 +1,5 @@
-//! Maps the state to key-value records, and loads it back. The order of `records` determines the digest.
+//! Maps the state to key-value records, and loads it back. The order of `records` determines the
+//! digest.
 
 use std::sync::Arc;
 

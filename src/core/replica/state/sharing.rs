@@ -18,8 +18,8 @@ use crate::replica::queues::{NewEntries, Slot, decode_entry};
 use crate::replica::records::{PayloadId, RecordKey, encode};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 
-/// Between `SMALL_BYTES_MAX` and `APART_BYTES_MIN`, sharing must save this much, because each stored
-/// payload takes some memory.
+/// Between `SMALL_BYTES_MAX` and `APART_BYTES_MIN`, sharing must save this much, because each
+/// stored payload takes some memory.
 const SAVED_BYTES_MIN: usize = 1024;
 /// Payloads that may recur are found by their hash within this range. Hashing a longer one would
 /// hold up the shard.
