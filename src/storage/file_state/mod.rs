@@ -31,7 +31,7 @@ use crate::interface::error::{StorageError, closed};
 use crate::interface::state::{Changes, Incoming, Reads, StateStore};
 use crate::interface::stats::{self, Health};
 
-use reclaim::{Garbage, Pressure};
+use reclaim::{Deleted, Garbage, Pressure};
 
 const CONTROL: &str = "control";
 /// Written after each flush. If it appears after damage in a journal, the damaged bytes had been
@@ -69,6 +69,8 @@ struct Shared {
     fail_next_sync: std::sync::atomic::AtomicBool,
     #[cfg(test)]
     before_next_mark: Mutex<Option<Box<dyn FnOnce() + Send>>>,
+    #[cfg(test)]
+    before_next_write: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     /// By group.
     garbage: Vec<Garbage>,
     /// Held during a compaction, an idle flush or a journal reset.
@@ -178,6 +180,8 @@ impl FileStates {
             fail_next_sync: false.into(),
             #[cfg(test)]
             before_next_mark: Mutex::default(),
+            #[cfg(test)]
+            before_next_write: Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -235,6 +239,12 @@ impl FileStates {
         *self.shared.before_next_mark.lock() = Some(Box::new(hook));
     }
 
+    /// Runs `hook` in the next write, just before its batch is committed.
+    #[cfg(test)]
+    pub(super) fn before_next_write(&self, hook: impl FnOnce() + Send + 'static) {
+        *self.shared.before_next_write.lock() = Some(Box::new(hook));
+    }
+
     #[cfg(test)]
     pub(super) fn memtable_bytes(&self) -> u64 {
         let groups = self.shared.engine().map(|engine| engine.groups).unwrap_or_default();
@@ -286,16 +296,21 @@ impl StateStore for FileState {
         let records = last_of_each(changes);
         let mut batch = engine.db.batch();
         let garbage = self.shared.garbage.get(usize::from(self.group)).ok_or_else(closed)?;
+        let mut deleted = Deleted::default();
         for (key, value) in records {
             let stored = long_key::stored(&key).0;
-            garbage.count(&generation.keyspace, &stored, value.as_ref().map(Vec::len));
+            garbage.measure(&generation.keyspace, &stored, value.as_ref().map(Vec::len), &mut deleted);
             match value {
                 Some(value) => put(&mut batch, &generation.keyspace, &key, &value),
                 None => batch.remove(&generation.keyspace, &*stored),
             }
         }
         put(&mut batch, &generation.keyspace, APPLIED_KEY, &applied);
-        self.shared.commit(batch, &self.place("write"))
+        #[cfg(test)]
+        self.shared.before_next_write.lock().take().into_iter().for_each(|hook| hook());
+        self.shared.commit(batch, &self.place("write"))?;
+        garbage.add(&deleted);
+        Ok(())
     }
 
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError> {

@@ -48,6 +48,13 @@ pub(super) struct Garbage {
     postponed: Mutex<Option<Instant>>,
 }
 
+/// The garbage that one batch makes.
+#[derive(Debug, Default)]
+pub(super) struct Deleted {
+    records: u64,
+    blob_bytes: u64,
+}
+
 impl Garbage {
     pub(super) fn new(keyspace: &Keyspace) -> Self {
         // The memtable was replayed from the journal, and may hold large values.
@@ -66,11 +73,11 @@ impl Garbage {
         self.has_blobs.store(Self::new(keyspace).has_blobs.into_inner(), Ordering::Relaxed);
     }
 
-    /// Counts a change before it is written. `len` is the length of the new value, or `None` for a
+    /// Measures a change before it is written. `len` is the length of the new value, or `None` for a
     /// deletion.
-    pub(super) fn count(&self, keyspace: &Keyspace, key: &[u8], len: Option<usize>) {
+    pub(super) fn measure(&self, keyspace: &Keyspace, key: &[u8], len: Option<usize>, deleted: &mut Deleted) {
         match len {
-            None => _ = self.records.fetch_add(1, Ordering::Relaxed),
+            None => deleted.records += 1,
             Some(len) if len >= BLOB_BYTES_MIN as usize => self.has_blobs.store(true, Ordering::Relaxed),
             Some(_) => return,
         }
@@ -78,8 +85,15 @@ impl Garbage {
         if self.has_blobs.load(Ordering::Relaxed)
             && let Ok(Some(old @ BLOB_BYTES_MIN..)) = keyspace.size_of(key)
         {
-            self.blob_bytes.fetch_add(u64::from(old), Ordering::Relaxed);
+            deleted.blob_bytes += u64::from(old);
         }
+    }
+
+    /// Counts a batch after it is written. A compaction clears the counts that it began with, so it
+    /// would forget garbage that was counted before it existed.
+    pub(super) fn add(&self, deleted: &Deleted) {
+        self.records.fetch_add(deleted.records, Ordering::Release);
+        self.blob_bytes.fetch_add(deleted.blob_bytes, Ordering::Release);
     }
 }
 
@@ -133,7 +147,7 @@ impl Shared {
             return Ok(());
         }
         let keyspace = &generation.keyspace;
-        let counted = [&garbage.records, &garbage.blob_bytes].map(|counter| (counter, counter.load(Ordering::Relaxed)));
+        let counted = [&garbage.records, &garbage.blob_bytes].map(|counter| (counter, counter.load(Ordering::Acquire)));
         let stale_before = if garbage.is_unknown.load(Ordering::Relaxed) { 0 } else { keyspace.fragmented_blob_bytes() };
         let compact = || {
             let is_done = engine::compact(&engine.db, &self.dir, keyspace, || self.release_obsolete(&engine))?;

@@ -116,6 +116,21 @@ fn a_state_without_blob_files_is_migrated_whole() {
 }
 
 #[test]
+fn deletions_that_are_being_written_during_a_compaction_are_reclaimed_by_the_next() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = Arc::new(open(dir.path()));
+    let state = storage.state(1).unwrap();
+    state.write((0..32).map(|number| (key(number), Some(large(number).to_vec()))).collect(), vec![1]).unwrap();
+    storage.reclaim(&full_volume()).unwrap();
+    assert!(disk_bytes(&dir.path().join("state")) > 8 * MIB);
+    let compacting = Arc::clone(&storage);
+    storage.file_states().before_next_write(move || compacting.reclaim(&full_volume()).unwrap());
+    state.write((0..32).map(|number| (key(number), None)).collect(), vec![2]).unwrap();
+    storage.reclaim(&full_volume()).unwrap();
+    assert!(disk_bytes(&dir.path().join("state")) < MIB);
+}
+
+#[test]
 fn journal_resets_free_the_space_and_lose_nothing_that_is_written_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
