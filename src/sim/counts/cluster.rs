@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use tokio::runtime::{Handle, RuntimeMetrics};
+
 use crate::sim::pipe::Pipe;
 use crate::sim::test_kit::{NODES, WAIT_MS_MAX, balance};
 use crate::sim::world::World;
@@ -21,6 +23,10 @@ pub(super) type PerOperation = (&'static str, BTreeMap<&'static str, f64>);
 pub(super) struct Counted {
     world: World,
     allocations: u64,
+    /// Each node's runtime, and its task polls up to the last millisecond.
+    runtimes: Vec<(RuntimeMetrics, u64)>,
+    /// The milliseconds in which a node polled a task.
+    wakeups: u64,
     results: Vec<PerOperation>,
 }
 
@@ -38,7 +44,15 @@ impl Counted {
             world.start_nodes();
         }
         assert_eq!(world.oracle.failure, None);
-        Self { world, allocations: 0, results: Vec::new() }
+        let mut runtimes = Vec::new();
+        for node in &mut world.nodes {
+            node.spawn(&world.net, |_| {
+                runtimes.push((Handle::current().metrics(), 0));
+                std::future::ready(())
+            });
+        }
+        assert_eq!(runtimes.len(), nodes);
+        Self { world, allocations: 0, runtimes, wakeups: 0, results: Vec::new() }
     }
 
     #[expect(clippy::cast_precision_loss, reason = "counts far below 2^53")]
@@ -64,6 +78,10 @@ impl Counted {
             net.step(*now_ms, |_| true);
             self.allocations +=
                 allocation_counter::measure(|| nodes.iter_mut().for_each(|node| node.turn(net, 1, *now_ms))).count_total;
+            for (runtime, before) in &mut self.runtimes {
+                let polls = task_polls(runtime);
+                self.wakeups += u64::from(std::mem::replace(before, polls) != polls);
+            }
         }
         assert!(*now_ms < WAIT_MS_MAX + END_MS, "the scenario does not end");
     }
@@ -109,8 +127,20 @@ impl Counted {
             ("bytes", written.iter().map(|written| written.bytes).sum()),
             ("frames", self.world.net.frames()),
             ("allocations", self.allocations),
+            ("wakeups", self.wakeups),
         ])
     }
+}
+
+/// The polls of tasks from `tokio::spawn`. Tokio does not count those of actors, which are local tasks.
+#[cfg(tokio_unstable)]
+fn task_polls(runtime: &RuntimeMetrics) -> u64 {
+    runtime.worker_poll_count(0)
+}
+
+#[cfg(not(tokio_unstable))]
+fn task_polls(_: &RuntimeMetrics) -> u64 {
+    panic!("counting wake-ups needs `--cfg tokio_unstable` from .cargo/config.toml, which RUSTFLAGS overrides")
 }
 
 fn subtract(counts: &mut Counts, other: &Counts) {
