@@ -430,8 +430,8 @@ impl Group {
         response
     }
 
-    /// Keeps the leader view up to date and calls `changed` when `leads` changes. Runs until the
-    /// group or the node stops.
+    /// Keeps the leader view up to date and calls `changed` when `leads` changes. Suspends Raft's
+    /// ticks while this node leads as the only member. Runs until the group or the node stops.
     pub async fn watch_leader(self: Arc<Self>, cancel: CancellationToken, changed: impl Fn(bool) + Send + 'static) {
         use openraft::async_runtime::watch::WatchReceiver;
         let mut metrics = self.raft.metrics();
@@ -440,11 +440,16 @@ impl Group {
         let mut seen = None;
         loop {
             self.transfers.forget_idle();
-            let (view, read, progress) = {
+            let (view, read, progress, is_alone) = {
                 let metrics = metrics.borrow_watched();
-                self.log.set_alone(alone_since(self.node, &metrics));
-                (self.leader_view(&metrics), read_by_all(&metrics), (metrics.last_log_index, metrics.last_applied))
+                let alone = alone_since(self.node, &metrics);
+                self.log.set_alone(alone);
+                let progress = (metrics.last_log_index, metrics.last_applied);
+                (self.leader_view(&metrics), read_by_all(&metrics), progress, alone.is_some())
             };
+            // A tick only starts elections and sends heartbeats, so a leader without other members needs none.
+            // A change of the members or of the leader wakes this loop, which resumes the ticks.
+            self.raft.runtime_config().tick(!(is_alone && view.leads));
             let moves = seen.replace(progress) != Some(progress);
             self.log.release(read);
             let mut is_stable = view.caught_up && view.reachable;
