@@ -11,6 +11,7 @@ use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
 use crate::cluster::blocking::blocking;
+use crate::cluster::clock::sleep_aligned;
 use crate::edge::{DiskHealth, DiskState};
 use crate::storage::{DiskSpace, Storage};
 
@@ -43,7 +44,7 @@ impl DiskMonitor {
     /// Samples until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            sleep_aligned(SAMPLE_INTERVAL).await;
             self.sample().await;
         }
     }

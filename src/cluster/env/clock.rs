@@ -1,7 +1,9 @@
 //! The crate's clocks: the wall clock for timestamps only, and a monotonic clock for durations.
 
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use tokio::time::{self, Sleep};
 
 /// Wall clock, milliseconds since 1970.
 #[expect(clippy::disallowed_methods, reason = "this module is the only place that reads the wall clock")]
@@ -35,4 +37,63 @@ pub fn monotonic_ms() -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let since = START.get_or_init(Instant::now).elapsed();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX).saturating_add(1)
+}
+
+/// The pause of a periodic poll. See [`aligned_deadline`].
+#[doc(hidden)]
+pub fn sleep_aligned(period: Duration) -> Sleep {
+    time::sleep_until(aligned_deadline(period))
+}
+
+/// When a periodic poll is next due: after 90 to 100 % of `period`.
+///
+/// Within ten rounds the deadlines reach the multiples of `period` since a common origin. Polls
+/// with the same period, or a multiple of it, then share one wake-up of their thread.
+#[doc(hidden)]
+pub fn aligned_deadline(period: Duration) -> time::Instant {
+    // The first call sets the origin, so it is read before the time.
+    let (origin, now) = (origin(), time::Instant::now());
+    now + aligned_pause(now.saturating_duration_since(origin), period)
+}
+
+fn origin() -> time::Instant {
+    #[cfg(feature = "sim")]
+    if let Some(origin) = super::simulated::origin() {
+        return origin;
+    }
+    static ORIGIN: OnceLock<time::Instant> = OnceLock::new();
+    *ORIGIN.get_or_init(time::Instant::now)
+}
+
+fn aligned_pause(since_origin: Duration, period: Duration) -> Duration {
+    let late_ns = since_origin.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    let late = Duration::from_nanos(u64::try_from(late_ns).unwrap_or(u64::MAX));
+    period.saturating_sub(late.min(period / 10))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn polls_of_any_phase_align_and_keep_nine_tenths_of_their_period() {
+        let period = Duration::from_millis(100);
+        for start_us in (0..250_000).step_by(137) {
+            let mut at = Duration::from_micros(start_us);
+            for _ in 0..10 {
+                let pause = aligned_pause(at, period);
+                assert!((period * 9 / 10..=period).contains(&pause), "{pause:?} at {at:?}");
+                at += pause;
+            }
+            assert_eq!(at.as_nanos() % period.as_nanos(), 0, "from {start_us} µs");
+        }
+    }
+
+    #[test]
+    fn a_late_wake_up_does_not_move_the_next_deadline() {
+        let ms = Duration::from_millis;
+        assert_eq!(aligned_pause(ms(300), ms(100)), ms(100));
+        assert_eq!(aligned_pause(ms(303), ms(100)), ms(97));
+        assert_eq!(aligned_pause(ms(303), Duration::ZERO), Duration::ZERO);
+    }
 }

@@ -83,6 +83,10 @@ pub(super) fn monotonic_ms() -> Option<u64> {
     TURN.with_borrow(|turn| turn.as_ref().map(|turn| turn.elapsed_ms() + 1))
 }
 
+pub(super) fn origin() -> Option<Instant> {
+    TURN.with_borrow(|turn| turn.as_ref().map(|turn| turn.origin))
+}
+
 pub(super) fn with_rng<T>(draw: impl FnOnce(&mut StdRng) -> T) -> Option<T> {
     TURN.with_borrow_mut(|turn| turn.as_mut().map(|turn| draw(&mut turn.rng)))
 }

@@ -21,10 +21,10 @@ use openraft::vote::RaftLeaderId;
 use openraft::{Config, Instant, OptionalSend, RaftMetrics, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, RwLock, watch};
-use tokio::time::timeout;
+use tokio::time::{self, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::env::clock::monotonic_ms;
+use crate::env::clock::{aligned_deadline, monotonic_ms};
 use crate::error::ClusterError;
 use crate::protocol::control::LeaderId;
 use crate::protocol::ids::{META_GROUP, group_name};
@@ -468,13 +468,13 @@ impl Group {
             }
             // openraft's metrics change on every tick (25 per second with the default heartbeat),
             // even when idle.
-            let patience = if is_stable && moves { PROGRESS_POLL_INTERVAL } else { POLL_INTERVAL };
+            let due = aligned_deadline(if is_stable && moves { PROGRESS_POLL_INTERVAL } else { POLL_INTERVAL });
             let lease_ends = self.short_lease.as_ref().and_then(|lease| lease.remaining_ms(monotonic_ms()));
-            let patience = lease_ends.map_or(patience, |ms| patience.min(Duration::from_millis(ms)));
+            let due = lease_ends.map_or(due, |ms| due.min(time::Instant::now() + Duration::from_millis(ms)));
             let changed_at_all = async { if is_stable { leadership.changed().await } else { metrics.changed().await } };
             let is_over = tokio::select! {
                 biased;
-                polled = timeout(patience, changed_at_all) => matches!(polled, Ok(Err(_))),
+                polled = timeout_at(due, changed_at_all) => matches!(polled, Ok(Err(_))),
                 () = self.leader_notify.notified() => false,
                 // This task holds the group, so it must end for the group to be dropped.
                 () = cancel.cancelled() => true,

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::clock::monotonic_ms;
+use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
 use crate::protocol::control::{Control, FEATURES};
 use crate::replica::NodeId;
@@ -52,7 +52,7 @@ pub async fn run(node: Arc<ClusterState>) {
         }
         tokio::select! {
             biased;
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = sleep_aligned(POLL_INTERVAL) => {}
             () = node.drain_notify.notified() => {}
         }
     }

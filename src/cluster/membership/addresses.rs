@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::env::clock::sleep_aligned;
 use crate::protocol::control::{Control, PeerAddress};
 use crate::replica::NodeId;
 use crate::state::ClusterState;
@@ -41,7 +42,7 @@ pub async fn probe_seed_service(node: Arc<ClusterState>) {
             probes.spawn(async move { transport.meet_behind(&service).await });
         }
         let is_eager = missing_since.is_none_or(|since| since.elapsed() < EAGER_FOR);
-        tokio::time::sleep(if is_eager { EAGER_INTERVAL } else { PROBE_INTERVAL }).await;
+        sleep_aligned(if is_eager { EAGER_INTERVAL } else { PROBE_INTERVAL }).await;
     }
 }
 
@@ -52,7 +53,7 @@ pub async fn run(node: Arc<ClusterState>) {
     // The link epoch in which each peer got `known`.
     let mut sent: BTreeMap<NodeId, u64> = BTreeMap::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_aligned(POLL_INTERVAL).await;
         let addresses = transport.ip_addresses();
         if addresses != known {
             known = addresses;

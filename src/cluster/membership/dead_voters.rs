@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::leadership::drain;
 use crate::replica::NodeId;
@@ -32,7 +33,7 @@ pub async fn run(node: Arc<ClusterState>) {
     let Some(after) = node.policy.demote_dead_voters_after else { return };
     let mut dead_since: BTreeMap<NodeId, Instant> = BTreeMap::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_aligned(POLL_INTERVAL).await;
         let dead = dead_members(&node);
         dead_since = dead.iter().map(|id| (*id, dead_since.get(id).copied().unwrap_or_else(Instant::now))).collect();
         let overdue = dead_since.iter().filter(|(_, since)| since.elapsed() >= after).map(|(id, _)| *id).collect();

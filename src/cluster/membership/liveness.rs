@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::env::blocking::blocking;
-use crate::env::clock::{monotonic_ms, wall_ms};
+use crate::env::clock::{monotonic_ms, sleep_aligned, wall_ms};
 use crate::replica::Incarnation;
 use crate::state::ClusterState;
 use crate::visibility::tracker::Tracker;
@@ -42,7 +42,7 @@ pub async fn run(node: Arc<ClusterState>) {
         }
         tokio::select! {
             biased;
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = sleep_aligned(POLL_INTERVAL) => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
         }
     }

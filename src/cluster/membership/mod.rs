@@ -48,10 +48,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use crate::env::blocking::blocking;
-use crate::env::clock::monotonic_ms;
+use crate::env::clock::{aligned_deadline, monotonic_ms};
 use crate::group::{Group, empty_replica};
 use crate::protocol::control::{Control, FEATURES, LEADER_IDS, LeaderId};
 use crate::protocol::ids::node_id;
@@ -121,7 +121,7 @@ pub async fn keep_member(node: Arc<ClusterState>) {
         }
         tokio::select! {
             biased;
-            _ = timeout(POLL_INTERVAL, leader.changed()) => {}
+            _ = timeout_at(aligned_deadline(POLL_INTERVAL), leader.changed()) => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
             () = wait_for_replicas(&node), if is_catching_up => {}
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::env::clock::sleep_aligned;
 use crate::protocol::control::{Control, FEATURES};
 use crate::replica::NodeId;
 use crate::state::ClusterState;
@@ -33,7 +34,7 @@ pub async fn run(node: Arc<ClusterState>) {
                 sent.insert(peer.id, (epoch, Instant::now()));
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_aligned(POLL_INTERVAL).await;
     }
 }
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::env::clock::sleep_aligned;
 use crate::replica::meta::MetaCommand;
 use crate::state::ClusterState;
 use crate::state::queries::{common_version, is_raising, propose_meta};
@@ -43,7 +44,7 @@ pub async fn run(node: Arc<ClusterState>) {
             propose_meta(&node, vec![MetaCommand::Raise { level: all }]).await;
         }
         let is_new = node.cluster_id().is_none() || is_raising(&node);
-        tokio::time::sleep(if is_new { BOOTSTRAP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        sleep_aligned(if is_new { BOOTSTRAP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use tokio::time::timeout;
 
+use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::group::placement::{Candidates, VOTERS_MAX, placement};
 use crate::leadership::drain;
@@ -30,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Demotes the surplus voters of the groups that this node leads.
 pub async fn run(node: Arc<ClusterState>) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_aligned(POLL_INTERVAL).await;
         for group in node.groups.iter().filter(|group| group.view().leads) {
             if let Some(id) = surplus_voter(&node, group)
                 && demote(group, id).await

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::env::clock::sleep_aligned;
 use crate::group::placement::{Candidates, Zones, critical_zone, placement};
 use crate::protocol::control::ZONES;
 use crate::protocol::ids::META_GROUP;
@@ -25,7 +26,7 @@ pub async fn run(node: Arc<ClusterState>) {
     let mut current: Option<String> = None;
     let mut log_at: Option<Instant> = None;
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_aligned(POLL_INTERVAL).await;
         if node.meta_group().view().leads && node.cluster_version() >= ZONES {
             let changes = unrecorded(&node);
             if !changes.is_empty() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::env::clock::monotonic_ms;
+use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
 use crate::protocol::control::{Control, ZONES};
 use crate::replica::NodeId;
@@ -78,7 +78,7 @@ pub async fn report_to_followers(node: Arc<ClusterState>) {
     let mut previous: BTreeSet<(u16, u64)> = BTreeSet::new();
     let mut has_reported = false;
     loop {
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        sleep_aligned(REPORT_INTERVAL).await;
         let views = node.groups.iter().map(|group| (group.index, group.view()));
         let lacking = views.filter(|(_, view)| view.leader == Some(node.id) && !view.reachable);
         let current: BTreeSet<(u16, u64)> = lacking.map(|(index, view)| (index, view.term)).collect();

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::env::blocking::blocking;
+use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::state::ClusterState;
 use crate::storage::DiskSpace;
@@ -75,7 +76,7 @@ async fn reclaim_when_idle(node: &ClusterState) {
     let at_start = Seen { cut_bytes: compacted_bytes, ..Seen::default() };
     let mut seen: Vec<Seen> = node.groups.iter().map(|_| at_start).collect();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        sleep_aligned(INTERVAL).await;
         let all_here = all_here(node);
         let mut quiet = true;
         for (group, seen) in node.groups.iter().zip(&mut seen) {
@@ -113,7 +114,7 @@ async fn reclaim_for_space(node: &ClusterState) {
     let mut compacted = None;
     let mut applied = vec![0; node.groups.len()];
     loop {
-        tokio::time::sleep(SPACE_INTERVAL).await;
+        sleep_aligned(SPACE_INTERVAL).await;
         if node.cluster_version() >= SEGMENTS_VERSION {
             node.storage.allow_log_segments();
         }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::env::blocking::spawn_detached;
+use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::protocol::ids::META_GROUP;
@@ -54,23 +55,23 @@ pub async fn run(node: Arc<ClusterState>) {
 
 async fn tick(node: Arc<ClusterState>) {
     let in_flight: Vec<Arc<Mutex<InFlight>>> = node.shards.iter().map(|_| Arc::default()).collect();
-    let (mut trimmed, mut flushed) = (Instant::now(), Instant::now());
+    let (mut trim_at, mut flush_at) = (aligned_deadline(TRIM_INTERVAL), aligned_deadline(FLUSH_INTERVAL));
     let flushing = Arc::new(AtomicBool::new(false));
     let mut logged: Vec<Logged> = node.groups.iter().map(|_| Logged::default()).collect();
     let mut meta_changed = node.meta.watch();
     loop {
         tokio::select! {
             biased;
-            () = tokio::time::sleep(TICK) => {}
+            () = sleep_aligned(TICK) => {}
             changed = meta_changed.changed() => if changed.is_err() { return },
         }
         node.waiting();
-        let trim = trimmed.elapsed() >= TRIM_INTERVAL;
+        let trim = Instant::now() >= trim_at;
         if trim {
-            trimmed = Instant::now();
+            trim_at = aligned_deadline(TRIM_INTERVAL);
         }
-        if flushed.elapsed() >= FLUSH_INTERVAL {
-            flushed = Instant::now();
+        if Instant::now() >= flush_at {
+            flush_at = aligned_deadline(FLUSH_INTERVAL);
             flush_state(&node, &flushing);
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);

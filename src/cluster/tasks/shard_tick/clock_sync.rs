@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::env::clock::wall_ms;
+use crate::env::clock::{sleep_aligned, wall_ms};
 use crate::group::Group;
 use crate::replica::{Command, Position};
 use crate::shard::Shard;
@@ -55,7 +55,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
             // A failed command is repeated in the next round.
             let _ = submit(shard, group, Command::ClockSkew { skew_ms }).await;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        sleep_aligned(POLL_INTERVAL).await;
     }
 }
 

@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 use crate::actor::mailbox::clock;
+use crate::cluster::clock::aligned_deadline;
 use crate::telemetry::Metrics;
 
 /// Interval between samples.
@@ -57,7 +58,7 @@ impl LoopLags {
         async move {
             let mut samples = [Duration::ZERO; SAMPLES as usize];
             for place in (0..samples.len()).cycle() {
-                let due = Instant::now() + PERIOD;
+                let due = aligned_deadline(PERIOD);
                 lag.due_ms.store(clock::now().mono_ms + PERIOD_MS, Ordering::Relaxed);
                 sleep_until(due).await;
                 let late = due.elapsed();
