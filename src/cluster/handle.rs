@@ -421,7 +421,7 @@ impl Cluster {
     pub fn quorum(&self) -> Option<Quorum> {
         let node = &self.inner.node;
         let voters = |group: &Arc<Group>| {
-            let membership = group.metrics().membership_config;
+            let membership = group.membership();
             membership.voter_ids().filter_map(|id| Some(membership.get_node(&id)?.name.clone())).collect()
         };
         Quorum::weakest(node.groups.iter().map(voters), |name| node.is_connected_to(node_id(name)))
@@ -530,7 +530,7 @@ impl Cluster {
         let mut loss = Loss::default();
         for group in &node.groups {
             let votes = group.may_vote();
-            let knows_voters = !members(&group.metrics()).is_empty();
+            let knows_voters = !group.read_metrics(members).is_empty();
             let kind = match (votes, group.view().reachable) {
                 (true, true) => continue,
                 (false, true) => &mut loss.led,

@@ -32,7 +32,7 @@ use crate::raft::log_store::RaftLog;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedState, Machine, StateMachine};
 use crate::raft::transfers::Transfers;
-use crate::raft::type_config::LogId;
+use crate::raft::type_config::{LogId, StoredMembership};
 use crate::raft::{Raft, TypeConfig};
 use crate::replica::{NodeId, ShardId};
 use crate::settings::ClusterSettings;
@@ -297,29 +297,30 @@ impl Group {
 
     /// The error that stopped the replica permanently, such as a storage failure.
     pub fn failure(&self) -> Option<String> {
-        self.metrics().running_state.err().map(|error| error.to_string()).or_else(|| self.divergence.get().cloned())
+        let stopped = self.read_metrics(|metrics| metrics.running_state.as_ref().err().map(ToString::to_string));
+        stopped.or_else(|| self.divergence.get().cloned())
     }
 
     /// The index of the current membership entry, if it is applied locally.
     pub fn applied_membership(&self) -> Option<u64> {
-        let metrics = self.metrics();
-        let index = (*metrics.membership_config.log_id()).as_ref()?.index();
-        metrics.last_applied.is_some_and(|applied| applied.index() >= index).then_some(index)
+        self.read_metrics(|metrics| {
+            let index = (*metrics.membership_config.log_id()).as_ref()?.index();
+            metrics.last_applied.is_some_and(|applied| applied.index() >= index).then_some(index)
+        })
     }
 
     /// Whether the group is in joint consensus: only the first step of a membership change is done.
     pub fn is_joint(&self) -> bool {
-        self.metrics().membership_config.membership().get_joint_config().len() > 1
+        self.membership().membership().get_joint_config().len() > 1
     }
 
     /// The index of the last log entry, committed or not.
     pub fn last_index(&self) -> u64 {
-        self.metrics().last_log_index.unwrap_or(0)
+        self.read_metrics(|metrics| metrics.last_log_index.unwrap_or(0))
     }
 
     pub fn applied_index(&self) -> u64 {
-        use openraft::async_runtime::watch::WatchReceiver;
-        self.raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.index())
+        self.read_metrics(|metrics| metrics.last_applied.map_or(0, |id| id.index()))
     }
 
     /// Returns `None` while another membership change is in progress.
@@ -330,14 +331,15 @@ impl Group {
 
     /// Entries that this replica knows to be committed and has not applied.
     pub fn lag(&self) -> u64 {
-        let metrics = self.metrics();
-        let committed = metrics.cluster_committed.map_or(0, |id| id.index());
-        committed.saturating_sub(metrics.last_applied.map_or(0, |id| id.index()))
+        self.read_metrics(|metrics| {
+            let committed = metrics.cluster_committed.map_or(0, |id| id.index());
+            committed.saturating_sub(metrics.last_applied.map_or(0, |id| id.index()))
+        })
     }
 
     /// Whether openraft considers this node the leader, even if it cannot commit.
     pub fn is_leader(&self) -> bool {
-        self.metrics().state.is_leader()
+        self.read_metrics(|metrics| metrics.state.is_leader())
     }
 
     /// The most up-to-date connected voter, if this node leads. Ties go to the preferred leader.
@@ -377,9 +379,23 @@ impl Group {
         self.log.appended_bytes()
     }
 
+    /// A copy of the metrics, which allocates. Frequent callers use [`Self::read_metrics`].
     pub fn metrics(&self) -> RaftMetrics<TypeConfig> {
+        self.read_metrics(Clone::clone)
+    }
+
+    /// Reads the metrics in place. Raft cannot update them meanwhile, so `read` must be short, take
+    /// no lock and not read them again.
+    pub fn read_metrics<R>(&self, read: impl FnOnce(&RaftMetrics<TypeConfig>) -> R) -> R {
         use openraft::async_runtime::watch::WatchReceiver;
-        self.raft.metrics().borrow_watched().clone()
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        read(&metrics)
+    }
+
+    /// The newest membership in the log, committed or not.
+    pub fn membership(&self) -> Arc<StoredMembership> {
+        self.read_metrics(|metrics| Arc::clone(&metrics.membership_config))
     }
 
     /// Executes a peer's RPC.

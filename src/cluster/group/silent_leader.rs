@@ -95,7 +95,7 @@ impl Group {
         if !self.may_vote() || self.restart_lease.blocks(&request, monotonic_ms()) {
             return false;
         }
-        let membership = self.metrics().membership_config;
+        let membership = self.membership();
         let ask = |voter: NodeId| {
             let call = transport.call(voter, self.index, request.clone(), Duration::from_millis(self.lease_ms));
             async move { (voter, call.await) }

@@ -166,7 +166,7 @@ impl Congestion {
         };
         let mut has_asked = false;
         for group in stalled_shards(node, leader) {
-            let Some(to) = group.metrics().membership_config.voter_ids().find(is_fit) else { continue };
+            let Some(to) = group.membership().voter_ids().find(is_fit) else { continue };
             tracing::warn!(
                 group = group.name(),
                 leader = node.name_of(leader),

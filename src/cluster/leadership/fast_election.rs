@@ -128,7 +128,7 @@ pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
 }
 
 fn is_reported_by_majority(node: &ClusterState, peer: NodeId) -> bool {
-    let voters = node.meta_group().metrics().membership_config.voter_ids().collect();
+    let voters = node.meta_group().membership().voter_ids().collect();
     is_majority(&voters, peer, |voter| node.failure_reports.of(peer).contains_key(&voter))
 }
 

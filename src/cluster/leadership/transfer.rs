@@ -161,7 +161,7 @@ fn member(node: &ClusterState, name: &str) -> Result<NodeId, String> {
 }
 
 fn check_voter(node: &ClusterState, group: &Group, to: NodeId) -> Result<(), String> {
-    if group.metrics().membership_config.voter_ids().any(|voter| voter == to) {
+    if group.membership().voter_ids().any(|voter| voter == to) {
         return Ok(());
     }
     Err(format!("{} is not a voter of group {} and cannot lead it", node.name_of(to), group_name(group.index)))

@@ -275,7 +275,7 @@ async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerN
         ..Candidates::default()
     };
     for group in &node.groups {
-        if members(&group.metrics()).is_empty() {
+        if group.read_metrics(members).is_empty() {
             // In a large cluster only some nodes start as voters, and the rest join later. The
             // bootstrap node always votes, so that it can start the group.
             let voters = placement(group.index, &candidates);
@@ -315,7 +315,7 @@ async fn elect(node: &ClusterState) -> Result<(), ClusterError> {
 /// A single voter need not wait for an election timeout after a restart.
 async fn elect_if_sole_voter(node: &ClusterState) -> Result<(), ClusterError> {
     for group in &node.groups {
-        let voters: Vec<NodeId> = group.metrics().membership_config.voter_ids().collect();
+        let voters: Vec<NodeId> = group.membership().voter_ids().collect();
         if voters == [node.id] {
             group.raft.trigger().elect(false).await.map_err(|error| ClusterError::Raft(error.to_string()))?;
         }

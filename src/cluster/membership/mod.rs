@@ -185,7 +185,7 @@ fn dial_members(node: &ClusterState) {
         transport.ensure_peer(&member.name, &member.address);
     }
     if node.is_established() {
-        let groups = node.groups.iter().flat_map(|group| members(&group.metrics()).into_keys());
+        let groups = node.groups.iter().flat_map(|group| group.read_metrics(members).into_keys());
         let known: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).chain(groups).collect();
         transport.forget_non_members(&known);
     }
@@ -216,8 +216,8 @@ pub fn join(node: &ClusterState, version: u16) -> Control {
 }
 
 fn misses(node: &ClusterState, group: &Group) -> bool {
-    let metrics = group.metrics();
-    let Some(known) = members(&metrics).remove(&node.id) else { return true };
+    let membership = group.membership();
+    let Some(known) = membership.get_node(&node.id) else { return true };
     let moved = known.address != node.settings.advertised;
     // A learner keeps asking, so that the leader checks whether it has caught up.
     let is_to_vote = voters::is_to_be_promoted(node, group, node.id);

@@ -87,7 +87,7 @@ fn is_anywhere(node: &ClusterState, id: NodeId) -> bool {
 
 /// Whether the node may be a member of the group. An uncommitted change may still be undone.
 fn holds(group: &Group, id: NodeId) -> bool {
-    members(&group.metrics()).contains_key(&id) || group.applied_membership().is_none()
+    group.read_metrics(members).contains_key(&id) || group.applied_membership().is_none()
 }
 
 /// Describes what blocks a removal.

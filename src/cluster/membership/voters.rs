@@ -21,8 +21,8 @@ use crate::group::placement::{Candidates, VOTERS_MAX, placement};
 use crate::leadership::drain;
 use crate::protocol::control::ZONES;
 use crate::replica::NodeId;
+use crate::state::ClusterState;
 use crate::state::queries::voters;
-use crate::state::{ClusterState, members};
 
 use super::{CHANGE_TIMEOUT, zones};
 
@@ -79,11 +79,11 @@ fn next_surplus(voters: &BTreeSet<NodeId>, placed: &BTreeSet<NodeId>, is_availab
 /// The voters and the live learners. `asking` counts as alive. The choice is that of this node as
 /// the leader.
 fn candidates(node: &ClusterState, group: &Group, asking: NodeId) -> Candidates {
-    let metrics = group.metrics();
-    let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
+    let membership = group.membership();
+    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
     let is_alive = |id: &NodeId| if *id == asking { Some(true) } else { node.meta.member(*id).map(|member| member.alive) };
     Candidates {
-        members: members(&metrics).into_keys().filter(|id| voters.contains(id) || is_alive(id) == Some(true)).collect(),
+        members: membership.nodes().map(|(&id, _)| id).filter(|id| voters.contains(id) || is_alive(id) == Some(true)).collect(),
         dead: voters.iter().copied().filter(|id| is_alive(id) == Some(false)).collect(),
         leader: Some(node.id).filter(|own| voters.contains(own)),
         zones: node.meta.zones(),

@@ -48,7 +48,7 @@ impl ClusterState {
         let has_majority = |voters: &BTreeSet<NodeId>| {
             voters.is_empty() || voters.iter().filter(|voter| **voter == self.id || is_recent(**voter)).count() * 2 > voters.len()
         };
-        group.metrics().membership_config.membership().get_joint_config().iter().all(has_majority)
+        group.membership().membership().get_joint_config().iter().all(has_majority)
     }
 
     /// Whether the group's leader reports that no majority responds to it.

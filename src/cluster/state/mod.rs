@@ -333,7 +333,7 @@ impl ClusterState {
 
     /// The Raft members of `meta`.
     pub fn raft_members(&self) -> BTreeMap<NodeId, PeerNode> {
-        members(&self.meta_group().metrics())
+        self.meta_group().read_metrics(members)
     }
 
     /// What this node waits for before it is ready. `None` if it is ready.

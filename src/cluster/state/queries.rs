@@ -74,7 +74,7 @@ pub fn reachability(node: &ClusterState) -> String {
 
 /// The voters of a group. During a membership change, these are the old and the new ones.
 pub fn voters(group: &Group) -> BTreeSet<NodeId> {
-    group.metrics().membership_config.voter_ids().collect()
+    group.membership().voter_ids().collect()
 }
 
 /// `groups meta, 0 and 3`, or `group 1`.
@@ -98,7 +98,7 @@ pub fn is_raising(node: &ClusterState) -> bool {
 /// The newest version that every member supports, if all of them are connected.
 pub fn common_version(node: &ClusterState) -> Option<u16> {
     node.cluster_id()?;
-    let in_groups = node.groups.iter().flat_map(|group| members(&group.metrics()).into_keys());
+    let in_groups = node.groups.iter().flat_map(|group| group.read_metrics(members).into_keys());
     let all: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).chain(in_groups).collect();
     let version = |id: NodeId| match &node.transport {
         // A member that is away may be rolling back to the previous release.

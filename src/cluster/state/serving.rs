@@ -1,5 +1,6 @@
 //! Gives the lease tracker of [`crate::visibility`] this node's present state.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::clock::monotonic_ms;
@@ -54,8 +55,8 @@ impl ClusterState {
         let members = self.meta.members();
         let is_registered = members.iter().any(|(id, own)| *id == self.id && own.alive && own.incarnation == incarnation);
         let peers = members.into_iter().filter(|(id, _)| *id != self.id);
-        let metrics = group.metrics();
-        let voters = &metrics.membership_config;
+        let (voters, meta_index) =
+            group.read_metrics(|metrics| (Arc::clone(&metrics.membership_config), metrics.last_log_index.unwrap_or(0)));
         let now_ms = monotonic_ms();
         Local {
             id: self.id,
@@ -64,7 +65,7 @@ impl ClusterState {
             is_registered,
             members: peers.map(|(id, member)| (id, (member.incarnation, member.alive))).collect(),
             meta_applied,
-            meta_index: metrics.last_log_index.unwrap_or(0),
+            meta_index,
             meta_leader: view.leader.filter(|_| view.caught_up).map(|node| LeaderId { term: view.term, node }),
             voters: Voters {
                 id: voters.log_id().map_or((0, 0), |id| (id.committed_leader_id().term, id.index())),

@@ -51,7 +51,7 @@ fn nobody_knows(node: &ClusterState, shard: &Shard) -> bool {
         return true;
     }
     let Some(group) = node.group_of(shard.id) else { return false };
-    let voters: BTreeSet<NodeId> = group.metrics().membership_config.voter_ids().collect();
+    let voters: BTreeSet<NodeId> = group.membership().voter_ids().collect();
     let told = shard.clock.told_by.lock();
     voters.iter().filter(|voter| **voter == node.id || told.contains(voter)).count() * 2 > voters.len()
 }
