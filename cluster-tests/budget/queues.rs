@@ -64,8 +64,14 @@ async fn stalled_subscribers_stay_within_the_budget_and_a_healthy_one_loses_noth
     assert!(node.metric("com_hivemq_overload_protection_level") >= 5.0);
     assert_eq!(node.metric("troupemq_addon_signals_lost_total"), 0.0);
 
-    let nearly_full = || node.metric("troupemq_queues_nearly_full");
-    wait::until("the stalled queues are shown as full", SOON, || (nearly_full() >= SUBSCRIBERS as f64).then_some(()));
+    // Stalled queues give memory back, which can leave room in all of them and empty the shortest. So the publisher goes on.
+    wait::until_async("most stalled queues are shown as full", SOON, async || {
+        for number in 0..SUBSCRIBERS {
+            publisher.publish(&format!("t/{number}"), &payload, QOS).await;
+        }
+        (node.metric("troupemq_queues_nearly_full") > (SUBSCRIBERS / 2) as f64).then_some(())
+    })
+    .await;
 
     let report = watcher.message().await;
     assert_eq!(user_property(&report, "hmq-drop-reason"), Some("Client Message Queue Full"));
