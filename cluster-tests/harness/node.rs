@@ -268,6 +268,19 @@ impl Node {
     pub fn signal(&mut self, signal: Signal) {
         let pid = Pid::from_child(self.child());
         kill_process(pid, signal).expect("the process can be signalled");
+        if signal == Signal::STOP {
+            // The other threads run on until the thread that received the signal gets a processor.
+            wait::until("all threads have stopped", STOP, || self.is_paused().then_some(()));
+        }
+    }
+
+    /// Whether no thread of the process runs or sleeps interruptibly. A thread that waits for the disk stops when it returns.
+    fn is_paused(&mut self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child().id())).expect("the process exists");
+        let state =
+            |thread: fs::DirEntry| fs::read_to_string(thread.path().join("stat")).ok()?.rsplit_once(") ")?.1.chars().next();
+        let states: Vec<char> = threads.flatten().filter_map(state).collect();
+        states.iter().all(|state| !matches!(state, 'R' | 'S')) && states.iter().any(|state| *state != 'D')
     }
 
     /// A file of the process in `/proc`.
