@@ -216,11 +216,13 @@ impl Submitter {
                 None => true,
             };
             let pause = if sent_all { TICK } else { RETRY };
+            // The first command wakes this loop.
+            let is_idle = self.pending.lock().is_empty();
             tokio::select! {
                 biased;
                 () = self.notifier.notified(), if sent_all => {}
                 changed = leader.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => {
+                () = tokio::time::sleep(pause), if !(is_idle && sent_all) => {
                     let link = transport.as_ref().zip(view.leader.filter(|leader| *leader != self.node));
                     self.check_timeouts(&mut resend, link.map_or(u64::MAX, |(transport, to)| transport.messages_read_ms(to)));
                 }

@@ -17,6 +17,7 @@ use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets};
 use crate::actor::publish::forward;
+use crate::cluster::clock::aligned_deadline;
 use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, ReasonCode, Source};
 use crate::replica::{ConnectionRef, ShardId, State};
@@ -343,19 +344,30 @@ impl Actor for Hub {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         watch_inbox(ctx);
-        ctx.run_interval(timers::TICK, |hub, _| {
-            let now = clock::now();
-            hub.local.fire_timers(now.mono_ms);
-            hub.ticks += 1;
-            if hub.local.arbiter == 0 {
-                forward::tick(&hub.local.node);
-            }
-            if hub.ticks.is_multiple_of(QUEUE_TICKS) {
-                for connection in hub.local.ticking.take() {
-                    hub.local.post_existing(connection, QueueItem::Tick);
-                }
-            }
+        Self::tick_later(ctx);
+    }
+}
+
+impl Hub {
+    fn tick_later(ctx: &mut Context<Self>) {
+        let pause = aligned_deadline(timers::TICK).saturating_duration_since(tokio::time::Instant::now());
+        ctx.run_later(pause, |hub, ctx| {
+            hub.tick();
+            Self::tick_later(ctx);
         });
+    }
+
+    fn tick(&mut self) {
+        self.local.fire_timers(clock::now().mono_ms);
+        self.ticks += 1;
+        if self.local.arbiter == 0 {
+            forward::tick(&self.local.node);
+        }
+        if self.ticks.is_multiple_of(QUEUE_TICKS) {
+            for connection in self.local.ticking.take() {
+                self.local.post_existing(connection, QueueItem::Tick);
+            }
+        }
     }
 }
 
