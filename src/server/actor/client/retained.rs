@@ -9,7 +9,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::worker::queue::QueueItem;
 pub(super) use crate::actor::worker::retained::Watch;
-use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, store};
+use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, is_nothing_retained, store};
 use crate::mqtt::packet::RetainHandling;
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::{ConnectionRef, State};
@@ -37,6 +37,10 @@ impl Client {
     ) {
         let codes: Vec<ReasonCode> = subscriptions.iter().map(|subscription| granted(subscription.options.qos)).collect();
         let connection = self.connection.connection;
+        let has_feed = self.local.queue(connection).is_some_and(|queue| queue.retained.borrow().is_some());
+        if !has_feed && is_nothing_retained(self.local.node()) {
+            return self.machine.handle_subscribed(ticket, &codes, self.now, &mut self.effects);
+        }
         let (mut feed, page) = self.first_page(&watch, subscriptions, existed, identity);
         let page = page.for_shard(identity.client(), self.connection);
         if page.is_some() {

@@ -13,5 +13,6 @@ mod store;
 mod watch;
 
 pub(crate) use feed::{Page, RetainedFeed, Wanted};
+pub(crate) use source::is_nothing_retained;
 pub(crate) use store::store;
 pub(crate) use watch::{Watch, Watches};

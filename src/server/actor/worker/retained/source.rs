@@ -73,6 +73,15 @@ impl RetainedSource for ServerContext {
     }
 }
 
+/// Whether no shard or outbox holds a retained message. It takes no lock.
+pub(crate) fn is_nothing_retained(node: &ServerContext) -> bool {
+    let Some(cluster) = node.cluster() else { return false };
+    let are_empty =
+        || cluster.local_shards().iter().all(|shard| shard.retained_totals().is_some_and(|(messages, _)| messages == 0));
+    // One pass could miss a message that moves from an outbox to a shard that the pass has read.
+    are_empty() && are_empty()
+}
+
 /// Applies an outbox message to messages in topic order, as the topic's shard will.
 fn put(messages: &mut Vec<Arc<Message>>, message: Arc<Message>, now_ms: u64) {
     let at = match messages.binary_search_by(|known| topic_order(&known.topic, &message.topic)) {
