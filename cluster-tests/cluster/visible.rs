@@ -325,3 +325,37 @@ async fn what_is_published_anywhere_after_a_suback_comes_behind_the_retained_mes
         subscriber.disconnect().await;
     }
 }
+
+/// A SUBSCRIBE that changes nothing is answered without a command.
+#[tokio::test]
+async fn a_repeated_subscribe_is_in_effect_everywhere_and_gets_the_retained_message() {
+    let trio = quiet_trio(Weight::Cluster);
+    let mut publishers = one_on_each(&trio, "publisher").await;
+    publishers[0].publish_retained("repeated", b"retained", QoS::AtLeastOnce).await;
+    for round in 0..12 {
+        let mut subscriber = Client::connect(trio.mqtt(round % 3), &Options::v5("returning").persistent()).await;
+        subscriber.subscribe("repeated", QoS::AtMostOnce).await;
+        // QoS 0 is not queued, so the publisher's node must know the new connection.
+        publishers[(round + 1) % 3].start_publish(publish("repeated", b"live", QoS::AtMostOnce)).await.unwrap();
+        assert_eq!([subscriber.text().await, subscriber.text().await], ["retained", "live"], "round {round}");
+        subscriber.disconnect().await;
+    }
+}
+
+#[tokio::test]
+async fn a_subscribe_behind_a_pending_unsubscribe_or_with_other_options_is_stored() {
+    let trio = quiet_trio(Weight::Cluster);
+    let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5("subscriber").persistent()).await;
+    let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("publisher")).await;
+    subscriber.subscribe("t", QoS::AtMostOnce).await;
+    // UNSUBSCRIBE and SUBSCRIBE for "t" at QoS 0, in one write.
+    subscriber.send_bytes(b"\xa2\x06\x01\x01\x00\x00\x01t\x82\x07\x01\x02\x00\x00\x01t\x00").await.unwrap();
+    assert!(matches!(subscriber.next_packet(SOON).await, Ok(Packet::Unsuback(_))));
+    assert!(matches!(subscriber.next_packet(SOON).await, Ok(Packet::Suback(_))));
+    assert_eq!(publisher.publish("t", b"", QoS::AtLeastOnce).await, ReasonCode::Success);
+    assert_eq!(subscriber.message().await.qos, QoS::AtMostOnce);
+
+    subscriber.subscribe("t", QoS::AtLeastOnce).await;
+    publisher.publish("t", b"", QoS::AtLeastOnce).await;
+    assert_eq!(subscriber.message().await.qos, QoS::AtLeastOnce);
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytestring::ByteString;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -12,7 +13,6 @@ use crate::config::process_env;
 use crate::config::settings::MembershipPolicy;
 use crate::env::clock::monotonic_ms;
 use crate::env::clock::wall_ms;
-use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::Group;
 use crate::group::placement::VOTERS_MAX;
 use crate::hooks::Hooks;
@@ -23,6 +23,7 @@ use crate::membership::{dead_voters, node_info, zones};
 use crate::protocol::control::{Control, FEATURES};
 use crate::protocol::ids::{group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
+use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::meta::Member;
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId, State};
@@ -37,7 +38,7 @@ use crate::state::{ClusterState, members};
 use crate::storage::Storage;
 use crate::telemetry::PeerLinkSample;
 use crate::telemetry::histogram::{Histogram, SECONDS};
-use crate::visibility::EVERYWHERE_MAX;
+use crate::visibility::CONNECTS_REPORTED_SINCE;
 
 #[doc(hidden)]
 pub use crate::compat::GOODBYE;
@@ -184,14 +185,29 @@ impl Cluster {
         let visibility = Arc::clone(&self.inner.node.visibility);
         async move {
             let completed = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
-            if visibility.transport.is_some() && !is_injected(InjectedFault::SubackNotVisible) {
-                // On a timeout some node may lack the command, so it is not acknowledged. Boxed, because
-                // a single node would pay for the size of this future.
-                let applied = Box::pin(timeout(EVERYWHERE_MAX, visibility.everywhere(shard, completed.index)));
-                applied.await.map_err(|_| SubmitError::Unknown)?;
-            }
+            visibility.await_peers(shard, completed.index).await?;
             Ok(completed.outcome)
         }
+    }
+
+    /// Confirms subscriptions without a command, if the connection's session has them all with the same options.
+    /// Resolves when all nodes that serve clients know the connection and the subscriptions. The connection must
+    /// have no pending command that changes its subscriptions.
+    #[doc(hidden)]
+    pub fn confirm_subscriptions(
+        &self,
+        shard: ShardId,
+        (client, connection): (&ByteString, ConnectionRef),
+        subscriptions: &[SubscriptionRecord],
+    ) -> Option<impl Future<Output = Result<(), SubmitError>> + Send + use<>> {
+        let (replica, _) = self.shard(shard).filter(|_| self.cluster_version() >= CONNECTS_REPORTED_SINCE)?;
+        let has_all = |state: &State| {
+            let session = state.session(client).filter(|session| session.connection == Some(connection))?;
+            subscriptions.iter().all(|wanted| session.subscriptions.get(&wanted.filter) == Some(wanted)).then_some(())
+        };
+        replica.read(has_all)??;
+        let (index, visibility) = (replica.last_connect_index()?, Arc::clone(&self.inner.node.visibility));
+        Some(async move { visibility.await_peers(shard, index).await })
     }
 
     fn enqueue(

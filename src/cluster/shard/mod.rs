@@ -18,7 +18,7 @@ use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::Applied;
 use crate::replica::time;
-use crate::replica::{Command, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten};
+use crate::replica::{Batch, Command, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten};
 use crate::storage::state::{Changes, Incoming, Reads};
 use crate::storage::{StateStore, StorageError};
 use crate::telemetry::Metrics;
@@ -54,6 +54,8 @@ pub struct Shard {
     stored_bytes: AtomicU64,
     outbox_bytes: AtomicUsize,
     retained: RetainedTotals,
+    /// See [`Self::last_connect_index`]. 0 stands for `None`.
+    connect_index: AtomicU64,
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
@@ -101,12 +103,16 @@ struct Unpublished {
     /// Peers that wait for this node to apply these entries before they acknowledge them to
     /// clients.
     origins: Vec<NodeId>,
+    /// The last such entry with a connect of this node, unless a later one restores.
+    connect_index: Option<u64>,
 }
 
 impl Unpublished {
     fn add_origins(&mut self, proposal: &Proposal, own: NodeId) {
         for batch in &proposal.batches {
-            let waits = || batch.commands.iter().any(Command::is_acknowledged_as_effective);
+            // A SUBSCRIBE that changes nothing waits for its connect.
+            let is_awaited = |command: &Command| command.is_acknowledged_as_effective() || command.connecting().is_some();
+            let waits = || batch.commands.iter().any(is_awaited);
             if batch.node != own && !self.origins.contains(&batch.node) && waits() {
                 self.origins.push(batch.node);
             }
@@ -141,6 +147,7 @@ impl Shard {
             stored_bytes: state.stored_bytes().into(),
             outbox_bytes: state.outbox_bytes().into(),
             retained: RetainedTotals::of(&state),
+            connect_index: AtomicU64::new(0),
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
@@ -183,6 +190,12 @@ impl Shard {
         self.retained.get()
     }
 
+    /// The last entry with a connect of this node. Up to it, or by their own SUBSCRIBE, this node's clients
+    /// got all their subscriptions. `None` if a restore or a snapshot may have added some since.
+    pub(crate) fn last_connect_index(&self) -> Option<u64> {
+        Some(self.connect_index.load(Ordering::Acquire)).filter(|index| *index > 0)
+    }
+
     pub fn outbox_bytes_max(&self) -> usize {
         self.disk.resident_bytes_max.saturating_mul(OUTBOX_PER_RESIDENT).max(OUTBOX_BYTES_MIN)
     }
@@ -221,6 +234,10 @@ impl Machine for Shard {
             tracing::error!(index, shard = self.id.0, "ignoring a log entry meant for another kind of group");
             return;
         };
+        let restores = proposal.batches.iter().flat_map(|batch| batch.commands.iter()).any(is_restore);
+        if restores {
+            self.connect_index.store(0, Ordering::Release);
+        }
         let mut applied = self.state.write().apply(index, proposal);
         self.clock.follow(proposal.at_ms);
         time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
@@ -229,6 +246,13 @@ impl Machine for Shard {
         unpublished.applied.events.append(&mut applied.events);
         unpublished.index = index;
         unpublished.add_origins(proposal, self.node);
+        let connects =
+            |batch: &Batch| batch.node == self.node && batch.commands.iter().any(|command| command.connecting().is_some());
+        if proposal.batches.iter().any(connects) {
+            unpublished.connect_index = Some(index);
+        } else if restores {
+            unpublished.connect_index = None;
+        }
     }
 
     fn take_changes(&self) -> io::Result<Changes> {
@@ -259,11 +283,15 @@ impl Machine for Shard {
         if let Some(owner) = filling.filter(|_| self.leads()) {
             warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped when it is full");
         }
-        let Unpublished { applied: Applied { answers, events }, index, origins } = std::mem::take(&mut *self.unpublished.lock());
+        let Unpublished { applied: Applied { answers, events }, index, origins, connect_index } =
+            std::mem::take(&mut *self.unpublished.lock());
         if !events.is_empty() {
             self.hooks.applied(self.id, &events, self.leads());
         }
         self.visibility.applied_here(self.id, index, &origins);
+        if let Some(index) = connect_index {
+            self.connect_index.store(index, Ordering::Release);
+        }
         self.submitter.complete(answers, |node, incarnation| self.state.read().applied_seq(node, incarnation));
         Ok(())
     }
@@ -278,6 +306,8 @@ impl Machine for Shard {
         state.finish_load();
         check_intact(&state)?;
         incoming.flush().map_err(io::Error::other)?;
+        self.connect_index.store(0, Ordering::Release);
+        self.unpublished.lock().connect_index = None;
         let mut present = self.state.write();
         // Done under the lock, so that a reader of the state always finds that state's records in
         // the store.
@@ -293,6 +323,13 @@ impl Machine for Shard {
         drop(previous);
         self.channel_watchers.wake_all();
         self.publish()
+    }
+}
+
+fn is_restore(command: &Command) -> bool {
+    match command {
+        Command::Whole { command, .. } | Command::Unheard(command) => is_restore(command),
+        command => matches!(command, Command::Restore(_)),
     }
 }
 

@@ -28,6 +28,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot};
 
 use crate::env::clock::monotonic_ms;
+use crate::error::SubmitError;
+use crate::fault_injection::{InjectedFault, is_injected};
 use crate::protocol::control::Progress;
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::telemetry::RateLimited;
@@ -38,6 +40,8 @@ use tracker::Tracker;
 
 /// A command that is not applied everywhere within this time is not acknowledged.
 pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
+/// From this cluster version on, a node reports every connect that it has applied to its origin.
+pub(crate) const CONNECTS_REPORTED_SINCE: u16 = 7;
 /// A healthy peer applies a command within this time.
 const LATE_MS: u64 = 100;
 /// Minimum time between two warnings about one node.
@@ -121,6 +125,15 @@ impl Visibility {
                 return;
             }
         }
+    }
+
+    /// Like `everywhere`, for at most `EVERYWHERE_MAX`. After that some node may lack the entry, so it is not acknowledged.
+    pub(crate) async fn await_peers(&self, shard: ShardId, index: u64) -> Result<(), SubmitError> {
+        if self.transport.is_none() || is_injected(InjectedFault::SubackNotVisible) {
+            return Ok(());
+        }
+        // Boxed, because a single node would pay for the size of this future.
+        Box::pin(tokio::time::timeout(EVERYWHERE_MAX, self.everywhere(shard, index))).await.map_err(|_| SubmitError::Unknown)
     }
 
     /// Whether `everywhere` would resolve at once.

@@ -21,7 +21,21 @@ type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
 pub(super) enum Deferred {
     /// A message that is being stored. It is the most common request, and needs no further allocation.
     Publish(Stored, Storing),
-    Other(Pin<Box<dyn Future<Output = Continuation>>>),
+    /// A request that submits no command.
+    Reading(Request),
+    Other(Request),
+}
+
+type Request = Pin<Box<dyn Future<Output = Continuation>>>;
+
+fn request<T: 'static>(
+    future: impl Future<Output = T> + 'static,
+    then: impl FnOnce(T, &mut Client, &mut Context<Client>) + 'static,
+) -> Request {
+    Box::pin(async move {
+        let answer = future.await;
+        Box::new(move |client: &mut Client, ctx: &mut Context<Client>| then(answer, client, ctx)) as Continuation
+    })
 }
 
 impl Client {
@@ -31,10 +45,21 @@ impl Client {
         future: impl Future<Output = T> + 'static,
         then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
     ) {
-        self.deferred.push_back(Deferred::Other(Box::pin(async move {
-            let answer = future.await;
-            Box::new(move |client: &mut Self, ctx: &mut Context<Self>| then(answer, client, ctx)) as Continuation
-        })));
+        self.deferred.push_back(Deferred::Other(request(future, then)));
+    }
+
+    /// Like `defer`, for a request that submits no command.
+    pub(super) fn defer_reading<T: 'static>(
+        &mut self,
+        future: impl Future<Output = T> + 'static,
+        then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
+    ) {
+        self.deferred.push_back(Deferred::Reading(request(future, then)));
+    }
+
+    /// Whether a pending request may still change the session's subscriptions.
+    pub(super) fn may_change_subscriptions(&self) -> bool {
+        self.deferred.get().is_some_and(|deferred| deferred.iter().any(|request| matches!(request, Deferred::Other(_))))
     }
 
     /// Like `defer`, for a follow-up request that keeps the position of the one just completed.
@@ -60,8 +85,8 @@ impl Client {
                     self.stored(storing, result, ctx);
                     has_stored = true;
                 }
-                Deferred::Other(_) if std::mem::take(&mut has_stored) => self.run_effects(ctx),
-                Deferred::Other(request) => {
+                Deferred::Reading(_) | Deferred::Other(_) if std::mem::take(&mut has_stored) => self.run_effects(ctx),
+                Deferred::Reading(request) | Deferred::Other(request) => {
                     let Poll::Ready(go_on) = request.as_mut().poll(cx) else { break };
                     deferred.pop_front();
                     if deferred.is_empty() && self.sequence.is_none() {

@@ -13,11 +13,10 @@ use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
 use crate::cluster::SubmitError;
-use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source, SubscriptionFilter};
-use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver, WillRecord};
-use crate::replica::event::Outcome;
+use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
+use crate::replica::command::{QueueStep, TakeOver, WillRecord};
 use crate::replica::{Command, ConnectCommand, ConnectionRef, IN_FLIGHT_MAX};
-use crate::session::{AckOutcome, Effect, End, Registered, Registration, Stage, Subscription, Ticket};
+use crate::session::{AckOutcome, Effect, End, Registered, Registration, Stage};
 use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
 
@@ -44,11 +43,6 @@ fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
         Some((of, text)) if *of == ip => text.clone(),
         _ => known.insert((ip, ip.to_string().into())).1.clone(),
     })
-}
-
-/// What a filter takes of its shard's limit on pending commands, which one client must not use up.
-fn pending_bytes(filter: &SubscriptionFilter) -> usize {
-    size_of::<SubscriptionRecord>() + filter.filter.len() + filter.share.as_ref().map_or(0, |share| share.len())
 }
 
 impl Client {
@@ -290,55 +284,6 @@ impl Client {
             };
             self.local.grant(self.connection.connection, grant, resumed);
         }
-    }
-
-    fn subscribe(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
-        let Some(identity) = self.identity.clone() else { return };
-        self.restore(subscriptions.iter().map(|subscription| &subscription.filter));
-        let Some(cluster) = self.local.node().cluster() else { return };
-        let records: Vec<SubscriptionRecord> = subscriptions
-            .iter()
-            .map(|s| SubscriptionRecord { filter: s.filter.clone(), options: s.options, identifier: s.identifier })
-            .collect();
-        let command =
-            Command::Subscribe { client: identity.client().clone(), connection: self.connection, subscriptions: records };
-        let watch = self.watch_retained(&identity);
-        let submitted = cluster.submit_everywhere(identity.shard, command);
-        let bytes: usize = subscriptions.iter().map(|subscription| pending_bytes(&subscription.filter)).sum();
-        self.storing_bytes += bytes;
-        self.defer(submitted, move |outcome, client, ctx| {
-            client.storing_bytes -= bytes;
-            match outcome {
-                Ok(Outcome::Subscribed(existed)) => client.subscribed((ticket, watch), &subscriptions, &existed, &identity),
-                Ok(Outcome::Refused(code)) if code != ReasonCode::SessionTakenOver => {
-                    let codes = vec![code; subscriptions.len()];
-                    client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
-                }
-                Ok(_) => {} // the connection was taken over, and `Close` will follow
-                Err(_) => client.unavailable(),
-            }
-            client.run_effects(ctx);
-        });
-    }
-
-    fn unsubscribe(&mut self, ticket: Ticket, filters: Vec<SubscriptionFilter>) {
-        let Some(identity) = &self.identity else { return };
-        let Some(cluster) = self.local.node().cluster() else { return };
-        let bytes: usize = filters.iter().map(pending_bytes).sum();
-        self.storing_bytes += bytes;
-        let command = Command::Unsubscribe { client: identity.client().clone(), connection: self.connection, filters };
-        let submitted = cluster.submit_everywhere(identity.shard, command);
-        self.defer(submitted, move |outcome, client, ctx| {
-            client.storing_bytes -= bytes;
-            match outcome {
-                Ok(Outcome::Unsubscribed(existed)) => {
-                    client.machine.handle_unsubscribed(ticket, &existed, client.now, &mut client.effects);
-                }
-                Ok(_) => {}
-                Err(_) => client.unavailable(),
-            }
-            client.run_effects(ctx);
-        });
     }
 
     /// Disconnects because the shard is unreachable. The client can resume its session on another

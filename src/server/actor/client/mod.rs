@@ -29,6 +29,7 @@ pub mod retained;
 mod shared_entries;
 mod startup;
 mod state;
+mod subscriptions;
 pub mod takeover;
 pub(crate) mod will_order;
 mod write_buffer;

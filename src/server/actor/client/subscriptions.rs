@@ -1,0 +1,75 @@
+//! Stores a client's SUBSCRIBE and UNSUBSCRIBE in its shard, and answers them.
+
+use actix::Context;
+
+use crate::cluster::SubmitError;
+use crate::mqtt::{ReasonCode, SubscriptionFilter};
+use crate::replica::Command;
+use crate::replica::command::SubscriptionRecord;
+use crate::replica::event::Outcome;
+use crate::session::{Subscription, Ticket};
+
+use super::Client;
+
+/// What a filter takes of its shard's limit on pending commands, which one client must not use up.
+fn pending_bytes(filter: &SubscriptionFilter) -> usize {
+    size_of::<SubscriptionRecord>() + filter.filter.len() + filter.share.as_ref().map_or(0, |share| share.len())
+}
+
+impl Client {
+    /// A SUBSCRIBE that changes nothing needs no command. So a returning client costs one commit.
+    pub(super) fn subscribe(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
+        let Some(identity) = self.identity.clone() else { return };
+        self.restore(subscriptions.iter().map(|subscription| &subscription.filter));
+        let Some(cluster) = self.local.node().cluster() else { return };
+        let records: Vec<SubscriptionRecord> = subscriptions
+            .iter()
+            .map(|s| SubscriptionRecord { filter: s.filter.clone(), options: s.options, identifier: s.identifier })
+            .collect();
+        let (shard, id, connection) = (identity.shard, identity.client().clone(), self.connection);
+        let watch = self.watch_retained(&identity);
+        let bytes: usize = subscriptions.iter().map(|subscription| pending_bytes(&subscription.filter)).sum();
+        self.storing_bytes += bytes;
+        let answer = move |outcome: Result<Outcome, SubmitError>, client: &mut Self, ctx: &mut Context<Self>| {
+            client.storing_bytes -= bytes;
+            match outcome {
+                Ok(Outcome::Subscribed(existed)) => client.subscribed((ticket, watch), &subscriptions, &existed, &identity),
+                Ok(Outcome::Refused(code)) if code != ReasonCode::SessionTakenOver => {
+                    let codes = vec![code; subscriptions.len()];
+                    client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
+                }
+                Ok(_) => {} // the connection was taken over, and `Close` will follow
+                Err(_) => client.unavailable(),
+            }
+            client.run_effects(ctx);
+        };
+        if !self.may_change_subscriptions()
+            && let Some(confirmed) = cluster.confirm_subscriptions(shard, (&id, connection), &records)
+        {
+            let existed = vec![true; records.len()];
+            return self.defer_reading(async move { confirmed.await.map(|()| Outcome::Subscribed(existed)) }, answer);
+        }
+        let submitted = cluster.submit_everywhere(shard, Command::Subscribe { client: id, connection, subscriptions: records });
+        self.defer(submitted, answer);
+    }
+
+    pub(super) fn unsubscribe(&mut self, ticket: Ticket, filters: Vec<SubscriptionFilter>) {
+        let Some(identity) = &self.identity else { return };
+        let Some(cluster) = self.local.node().cluster() else { return };
+        let bytes: usize = filters.iter().map(pending_bytes).sum();
+        self.storing_bytes += bytes;
+        let command = Command::Unsubscribe { client: identity.client().clone(), connection: self.connection, filters };
+        let submitted = cluster.submit_everywhere(identity.shard, command);
+        self.defer(submitted, move |outcome, client, ctx| {
+            client.storing_bytes -= bytes;
+            match outcome {
+                Ok(Outcome::Unsubscribed(existed)) => {
+                    client.machine.handle_unsubscribed(ticket, &existed, client.now, &mut client.effects);
+                }
+                Ok(_) => {}
+                Err(_) => client.unavailable(),
+            }
+            client.run_effects(ctx);
+        });
+    }
+}
