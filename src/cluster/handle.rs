@@ -276,6 +276,14 @@ impl Cluster {
         shard.submitter.submit_nowait(command)
     }
 
+    /// Like `submit_nowait`, for a small command that nothing waits for. It shares the entry of this node's next
+    /// command, or is sent after 20 ms.
+    #[doc(hidden)]
+    pub fn submit_with_next(&self, shard: ShardId, command: Command) -> Result<(), SubmitError> {
+        let (shard, _) = self.shard(shard).ok_or(SubmitError::Unavailable)?;
+        shard.submitter.submit_with_next(command)
+    }
+
     /// Reads the local replica of a shard under its lock, so `f` must be short. Returns `None` if
     /// the replica has failed.
     pub fn read<R>(&self, shard: ShardId, f: impl FnOnce(&State) -> R) -> Option<R> {

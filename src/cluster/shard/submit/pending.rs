@@ -11,6 +11,7 @@
 //!
 //! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
 //! when they are applied, so behind a backlog of publishes it would get less the more is published.
+//! An acknowledgement that nothing waits for is held for the next batch, to save an entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,6 +42,8 @@ pub const PENDING_BULK_BYTES_MAX: usize = 1024 * 1024 * 1024;
 pub const WINDOW_BATCHES: usize = 16;
 /// The same limit once the batches in flight fill a whole entry.
 pub const WINDOW_LARGE_BATCHES: usize = 4;
+/// A held command is sent after this long at the latest.
+pub(super) const HOLD_MS: u64 = 20;
 /// A waiter fails after this long without an outcome or progress.
 pub const GIVE_UP_MS: u64 = 10_000;
 
@@ -99,6 +102,8 @@ pub struct Pending {
     unsent: VecDeque<Unsent>,
     /// This many commands at the front of `unsent` are acknowledgements.
     ahead: usize,
+    /// Set while all unsent commands are held: when they must be sent.
+    held_until_ms: Option<u64>,
     bulk: VecDeque<Bulk>,
     /// The number of commands in `bulk` per publisher.
     bulk_publishers: AHashMap<ByteString, usize>,
@@ -162,6 +167,7 @@ impl Pending {
             resend: 0,
             unsent: VecDeque::new(),
             ahead: 0,
+            held_until_ms: None,
             bulk: VecDeque::new(),
             bulk_publishers: AHashMap::new(),
             commands: 0,
@@ -205,6 +211,21 @@ impl Pending {
         self.enqueue(command, waiter, now_ms).inspect_err(|_| sequence.iter().for_each(|sequence| sequence.mark_broken()))
     }
 
+    /// Adds a command that waits for the next batch, or for `HOLD_MS`. Returns whether it is the first one held.
+    pub(super) fn hold(&mut self, command: Cut, now_ms: u64) -> Result<bool, SubmitError> {
+        let is_first = self.unsent.is_empty();
+        let until_ms = if is_first { Some(now_ms + HOLD_MS) } else { self.held_until_ms };
+        self.enqueue(command, None, now_ms)?;
+        self.held_until_ms = until_ms.filter(|_| self.unsent.len() < COMMANDS_MAX);
+        Ok(is_first)
+    }
+
+    /// Releases the held commands if they are due. Otherwise returns the time until then.
+    pub(super) fn release_due(&mut self, now_ms: u64) -> Option<u64> {
+        self.held_until_ms = self.held_until_ms.filter(|until_ms| *until_ms > now_ms);
+        self.held_until_ms.map(|until_ms| until_ms - now_ms)
+    }
+
     /// The fill ratio of the resource that is closest to its limit.
     #[expect(clippy::cast_precision_loss, reason = "a share of at most 2^30 bytes")]
     pub fn fullness(&self) -> f64 {
@@ -238,6 +259,7 @@ impl Pending {
             !self.bulk.is_empty() && publisher(&command).is_some_and(|publisher| self.bulk_publishers.contains_key(publisher));
         self.commands += 1;
         self.bytes += bytes;
+        self.held_until_ms = None;
         let unsent = Unsent { command, waiter, bytes, submitted_ms: now_ms };
         if is_acknowledgement(&unsent.command) {
             self.unsent.insert(self.ahead, unsent);
@@ -259,7 +281,8 @@ impl Pending {
 
     /// Whether a batch can be sent now, without waiting for an outcome.
     pub fn has_next(&self) -> bool {
-        self.resend < self.sent.len() || (self.has_capacity() && !(self.unsent.is_empty() && self.bulk.is_empty()))
+        let has_due = !self.bulk.is_empty() || (!self.unsent.is_empty() && self.held_until_ms.is_none());
+        self.resend < self.sent.len() || (has_due && self.has_capacity())
     }
 
     fn has_capacity(&self) -> bool {
@@ -289,6 +312,7 @@ impl Pending {
     }
 
     fn number_batch(&mut self) -> Sent {
+        self.held_until_ms = None;
         let mut commands = Vec::with_capacity(self.unsent.len().min(COMMANDS_MAX));
         let mut waiters = Vec::with_capacity(commands.capacity());
         let mut bytes = 0;

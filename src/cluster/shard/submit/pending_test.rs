@@ -387,3 +387,17 @@ fn acknowledgements_go_ahead_of_unsent_commands_even_when_the_queue_is_full() {
     }
     assert_eq!(pending.next_batch().unwrap().commands[..3], [acknowledge("a"), acknowledge("b"), command()]);
 }
+
+#[test]
+fn held_commands_go_with_the_next_command_or_when_the_first_is_due() {
+    let mut pending = pending();
+    let hold = |pending: &mut Pending, now_ms| pending.hold(Cut::Small(command()), now_ms).unwrap();
+    assert_eq!([hold(&mut pending, 0), hold(&mut pending, 15)], [true, false]);
+    assert_eq!((pending.release_due(HOLD_MS - 1), send(&mut pending)), (Some(1), None));
+    assert_eq!((pending.release_due(HOLD_MS), send(&mut pending)), (None, Some((1, 2))));
+
+    assert!(hold(&mut pending, 30));
+    let _urgent = push(&mut pending, 31);
+    assert!(!hold(&mut pending, 32));
+    assert_eq!((pending.release_due(32), send(&mut pending)), (None, Some((3, 3))));
+}

@@ -114,6 +114,18 @@ impl Submitter {
         self.push(command, None)
     }
 
+    /// Like `submit_nowait`, but the command waits up to 20 ms for others to share its entry.
+    pub(crate) fn submit_with_next(&self, command: Command) -> Result<(), SubmitError> {
+        let must_wake = {
+            let mut pending = self.pending.lock();
+            pending.hold(Cut::Small(command), monotonic_ms())? || pending.has_next()
+        };
+        if must_wake {
+            self.notifier.wake_deferred();
+        }
+        Ok(())
+    }
+
     /// Wakes the sender only if it can send. Under load, most pushes find the window full.
     fn push(&self, command: Cut, waiter: Option<Waiter>) -> Result<(), SubmitError> {
         let has_next = {
@@ -211,11 +223,12 @@ impl Submitter {
                 route = now_route;
                 self.pending.lock().rewind();
             }
+            let held_ms = self.pending.lock().release_due(monotonic_ms());
             let sent_all = match view.leader.filter(|_| view.reachable) {
                 Some(node) => self.send_all(node, &proposer, transport.as_deref()),
                 None => true,
             };
-            let pause = if sent_all { TICK } else { RETRY };
+            let pause = if sent_all { held_ms.map_or(TICK, Duration::from_millis) } else { RETRY };
             // The first command wakes this loop.
             let is_idle = self.pending.lock().is_empty();
             tokio::select! {

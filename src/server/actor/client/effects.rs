@@ -12,10 +12,10 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
-use crate::cluster::SubmitError;
+use crate::cluster::{Cluster, SubmitError};
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, TakeOver, WillRecord};
-use crate::replica::{Command, ConnectCommand, ConnectionRef, IN_FLIGHT_MAX};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, IN_FLIGHT_MAX, State};
 use crate::session::{AckOutcome, Effect, End, Registered, Registration, Stage};
 use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
@@ -42,6 +42,17 @@ fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
     NODE_IP.with_borrow_mut(|known| match known {
         Some((of, text)) if *of == ip => text.clone(),
         _ => known.insert((ip, ip.to_string().into())).1.clone(),
+    })
+}
+
+/// Whether a session's entries take so little of its window and its limits that their removal can wait.
+fn is_queue_short(state: &State, identity: &Identity, window: u16) -> bool {
+    const BYTES_MAX: u64 = 16 * 1024;
+    state.session(identity.client()).is_some_and(|session| {
+        let entries = session.queue.entries.len();
+        entries * 2 < usize::from(window)
+            && entries * 100 <= session.queue_head.limit as usize
+            && session.queue.bytes() <= BYTES_MAX
     })
 }
 
@@ -380,9 +391,12 @@ impl Client {
         let Some(cluster) = self.local.node().cluster() else { return };
         let received: Vec<u64> = steps.iter().filter(|(_, s)| *s == QueueStep::Received).map(|(seq, _)| *seq).collect();
         let expired = steps.iter().rfind(|(_, step)| *step == QueueStep::Expired).map(|(seq, _)| *seq);
+        let may_wait = steps.iter().all(|(_, step)| *step == QueueStep::Completed)
+            && cluster.read(identity.shard, |state| is_queue_short(state, identity, self.window)).unwrap_or(false);
         let command = Command::Acknowledge { client: identity.client().clone(), connection: self.connection, steps };
         if received.is_empty() && expired.is_none() {
-            if cluster.submit_nowait(identity.shard, command).is_err() {
+            let submit = if may_wait { Cluster::submit_with_next } else { Cluster::submit_nowait };
+            if submit(cluster, identity.shard, command).is_err() {
                 // Not stored, so the messages count as unacknowledged and are sent again on the
                 // next connection.
                 self.unavailable();
