@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ahash::RandomState;
 use bytestring::ByteString;
@@ -48,6 +48,7 @@ pub struct Table {
     subscriptions: AtomicUsize,
     /// Number of subscriptions and declared groups whose filter may match an add-on topic.
     dollar: AtomicUsize,
+    generation: AtomicU64,
 }
 
 /// A client and its filters. Many clients have none, so the entry is kept small.
@@ -85,6 +86,19 @@ impl Table {
             wildcards.matching(topic, &mut nodes);
         }
         collect(nodes, publisher)
+    }
+
+    /// A counter of the changes to subscriptions and declared groups. Read it before `matches`: the result is
+    /// then valid for as long as the counter has the same value. A client's `RouteState` is not part of the result.
+    #[doc(hidden)]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Call it after each change to a filter, before the filter's lock is released. The counter has then changed
+    /// before a reader can see the change, and before the node reports its log entry as applied.
+    fn advance_generation(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Adds or replaces a subscription [MQTT-3.8.4-3], creating the client if needed.
@@ -210,6 +224,7 @@ impl Table {
                 trie.change(filter, set);
             }
             self.wildcard_filters.store(trie.len(), Ordering::Release);
+            self.advance_generation();
             return;
         }
         let mut part = self.exact.part(filter).write();
@@ -221,6 +236,7 @@ impl Table {
             if node.is_empty() {
                 part.remove(&**filter);
             }
+            self.advance_generation();
         }
     }
 
@@ -264,6 +280,7 @@ impl Table {
             self.note_made(&inserted);
             let text = Arc::clone(&terminal.filter);
             self.wildcard_filters.store(trie.len(), Ordering::Release);
+            self.advance_generation();
             (text, inserted)
         } else {
             let mut part = self.exact.part(&filter.filter).write();
@@ -271,6 +288,7 @@ impl Table {
                 part.get_key_value(&*filter.filter).map_or_else(|| Arc::from(&*filter.filter), |(text, _)| Arc::clone(text));
             let inserted = part.entry(Arc::clone(&text)).or_default().insert(share, &filter.filter, subscriber);
             self.note_made(&inserted);
+            self.advance_generation();
             (text, inserted)
         };
         (FilterKey { filter: text, share: inserted.share }, inserted.new)
@@ -305,6 +323,7 @@ impl Table {
             let mut trie = self.wildcards.write();
             trie.change(&key.filter, take);
             self.wildcard_filters.store(trie.len(), Ordering::Release);
+            self.advance_generation();
             return;
         }
         let mut part = self.exact.part(&key.filter).write();
@@ -314,6 +333,7 @@ impl Table {
                 part.remove(&*key.filter);
                 shrink(&mut part);
             }
+            self.advance_generation();
         }
     }
 

@@ -518,3 +518,26 @@ fn whether_anybody_hears_dollar_topics_follows_every_way_to_subscribe() {
         assert!(!table.has_dollar_filters());
     }
 }
+
+#[test]
+fn the_generation_advances_with_each_change_that_affects_a_match() {
+    for filter in ["a/b", "a/+"] {
+        let (table, client) = (Table::new(), ByteString::from("c"));
+        let advances = |change: &dyn Fn()| {
+            let before = table.generation();
+            change();
+            table.generation() > before
+        };
+        for filter in [plain(filter), shared("g", filter)] {
+            assert!(advances(&|| table.subscribe(0, &client, &filter, options(0), None)));
+            assert!(advances(&|| table.subscribe(0, &client, &filter, options(1), Some(7))), "a replacement");
+            assert!(advances(&|| table.unsubscribe(&client, &filter)));
+            table.subscribe(0, &client, &filter, options(0), None);
+            assert!(advances(&|| table.remove_client(&client)));
+        }
+        assert!(advances(&|| table.set_declared(&group("g", filter), true)));
+        assert!(advances(&|| table.set_declared(&group("g", filter), false)));
+        assert!(!advances(&|| table.set_state(0, &client, RouteState { connection: Some((1, 1, 1)), persistent: false })));
+        assert!(!advances(&|| table.remove_client(&client)), "a client without subscriptions");
+    }
+}

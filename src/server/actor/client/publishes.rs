@@ -128,8 +128,8 @@ impl Client {
         let can_reject =
             self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
         let exchange = self.identity.as_ref().map(|identity| identity.client()).zip(request.receive);
-        let (matches, offer) =
-            (publish::matches(node, message), position.map(|(has_turn, behind)| Offer { node, has_turn, behind }));
+        let matches = self.local.matches(self.connection.connection, message);
+        let offer = position.map(|(has_turn, behind)| Offer { node, has_turn, behind });
         let published = match (admit(node, message, &matches, Request { can_reject, exchange, offer }), exchange) {
             (Admission::Accept(reserved), None) => publish::route(node, message, &matches, reserved, Some(sequence)),
             (Admission::Accept(reserved), Some((client, packet_id))) => {

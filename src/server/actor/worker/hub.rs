@@ -16,16 +16,18 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets};
-use crate::actor::publish::forward;
+use crate::actor::publish::{self, forward};
 use crate::cluster::clock::aligned_deadline;
 use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, ReasonCode, Source};
 use crate::replica::{ConnectionRef, ShardId, State};
+use crate::routing::Matches;
 use crate::signal::ConnectionFacts;
 
 use super::close_pacer::ClosePacer;
 use super::inspection::{self, Negotiated};
 use super::ledger::Ledger;
+use super::match_cache::MatchCache;
 use super::paused_reads::PausedReads;
 use super::queue::{Queue, QueueItem, QueueMailbox};
 use super::retained::Watches;
@@ -68,6 +70,7 @@ pub struct Local {
     timers: RefCell<Timers>,
     /// Connections whose queues hold messages that may expire, or have a backlog.
     ticking: RefCell<Vec<u64>>,
+    match_cache: RefCell<MatchCache>,
     pub(super) ledger: Ledger,
     pub(super) retained_watches: Watches,
     pub(crate) paused_reads: PausedReads,
@@ -84,6 +87,7 @@ impl Local {
             clients,
             timers: RefCell::default(),
             ticking: RefCell::default(),
+            match_cache: RefCell::default(),
             ledger: Ledger::default(),
             retained_watches: Watches::default(),
             paused_reads: PausedReads::default(),
@@ -98,6 +102,16 @@ impl Local {
 
     pub fn arbiter(&self) -> usize {
         self.arbiter
+    }
+
+    /// Like `publish::matches`, for a message of one of the arbiter's connections. A result that depends on
+    /// ACLs is not cached, because they change independently of the routing table.
+    pub(crate) fn matches(&self, connection: u64, message: &Message) -> Rc<Matches> {
+        let has_acls = self.node.auth_service().is_some_and(|service| service.session_acls().is_some());
+        match message.publisher().filter(|_| !has_acls) {
+            Some(publisher) => self.match_cache.borrow_mut().matches(&self.node.routing, connection, &message.topic, publisher),
+            None => Rc::new(publish::matches(&self.node, message)),
+        }
     }
 
     /// Adds a connection, so that it can receive deliveries.
@@ -364,6 +378,7 @@ impl Hub {
             forward::tick(&self.local.node);
         }
         if self.ticks.is_multiple_of(QUEUE_TICKS) {
+            self.local.match_cache.borrow_mut().remove_outdated(&self.local.node.routing);
             for connection in self.local.ticking.take() {
                 self.local.post_existing(connection, QueueItem::Tick);
             }
@@ -371,7 +386,7 @@ impl Hub {
     }
 }
 
-/// Ticks between checks for expired messages and stalled receivers.
+/// Ticks between checks for expired messages, stalled receivers and outdated matches.
 const QUEUE_TICKS: u64 = 5;
 
 impl InboxHandler for Hub {

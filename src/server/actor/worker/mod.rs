@@ -6,6 +6,7 @@ pub(crate) mod fetch;
 pub mod hub;
 pub mod inspection;
 mod ledger;
+mod match_cache;
 mod memory_queue;
 pub mod paused_reads;
 pub mod queue;
