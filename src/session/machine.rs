@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::BytesMut;
+
 use super::lazy_box::LazyBox;
 use crate::auth::{Principal, Refusal, Verdict};
 use crate::connection::authenticate::{Authentication, Exchanged};
@@ -415,6 +417,17 @@ impl Machine {
             | State::Closing(_)
             | State::Closed => false,
         }
+    }
+
+    /// Like `deliver`, but appends the encoded PUBLISH to `out`. The caller must have run all earlier effects.
+    ///
+    /// Returns false and changes nothing if the packet is larger than `max_bytes`, may get a Topic Alias, or
+    /// is not the only effect of the delivery. Use `deliver` then.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode_delivery(&mut self, delivery: &Delivery, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
+        let State::Connected(connected) = &mut self.state else { return false };
+        connected.outbound.encode(delivery, &connected.peer, now, max_bytes, out)
     }
 
     /// Resends PUBREL for a resumed queue entry whose PUBREC is stored [MQTT-4.4.0-1]. It counts

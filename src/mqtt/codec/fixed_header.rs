@@ -1,7 +1,7 @@
 //! The first byte of a packet: type and flags (MQTT 5 section 2.1).
 
 use super::DecodeError;
-use crate::packet::Publish;
+use crate::packet::{PacketId, Publish};
 use crate::{Packet, ProtocolVersion, QoS};
 
 pub(super) const CONNECT: u8 = 1;
@@ -69,11 +69,15 @@ pub(super) fn first_byte(packet: &Packet) -> u8 {
     }
 }
 
+pub(super) fn publish_first_byte(publish: &Publish) -> u8 {
+    publish_first_byte_of(publish.qos, publish.packet_id, publish.dup, publish.retain)
+}
+
 /// A PUBLISH without a Packet Identifier is written as QoS 0, because it could not be decoded
 /// otherwise.
-pub(super) fn publish_first_byte(publish: &Publish) -> u8 {
-    let qos = if publish.packet_id.is_some() { publish.qos } else { QoS::AtMostOnce };
+pub(super) fn publish_first_byte_of(qos: QoS, packet_id: Option<PacketId>, dup: bool, retain: bool) -> u8 {
+    let qos = if packet_id.is_some() { qos } else { QoS::AtMostOnce };
     // [MQTT-3.3.1-2]
-    let dup = publish.dup && qos != QoS::AtMostOnce;
-    PUBLISH << 4 | u8::from(dup) << 3 | (qos as u8) << 1 | u8::from(publish.retain)
+    let dup = dup && qos != QoS::AtMostOnce;
+    PUBLISH << 4 | u8::from(dup) << 3 | (qos as u8) << 1 | u8::from(retain)
 }

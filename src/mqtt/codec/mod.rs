@@ -5,6 +5,7 @@
 //! act as clients.
 
 mod connect;
+mod delivery;
 mod error;
 mod fixed_header;
 mod reader;
@@ -29,6 +30,8 @@ mod v5_test;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 pub use connect::connect_version;
+#[doc(hidden)]
+pub use delivery::encode_delivery;
 pub use error::DecodeError;
 pub use utf8::has_discouraged;
 pub use v3_1_1::v3_return_code;

@@ -83,6 +83,11 @@ impl Peer {
         fits
     }
 
+    /// The peer's Maximum Packet Size.
+    pub(crate) fn max_packet_size_bytes(&self) -> usize {
+        self.max_packet_size_bytes as usize
+    }
+
     /// Whether the packet can be encoded and is within the peer's Maximum Packet Size, including
     /// the fixed header.
     pub(crate) fn fits(&self, packet: &Packet) -> bool {

@@ -16,6 +16,7 @@ mod outbound_test;
 
 use std::num::NonZeroU16;
 
+use bytes::BytesMut;
 use bytestring::ByteString;
 
 use crate::interface::effect::{AckOutcome, Effect};
@@ -23,7 +24,7 @@ use crate::interface::now::Now;
 use crate::limits::error::Violation;
 use crate::limits::peer::{Peer, ack};
 use crate::mqtt::packet::{PacketId, Publish, PublishAck, PublishProperties};
-use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
+use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source, codec};
 use crate::signal::DropReason;
 use in_flight::InFlightMap;
 use sent_alias::{Choice, SentAliases};
@@ -100,14 +101,43 @@ impl Outbound {
             }
             return true;
         };
-        let step = if delivery.qos == QoS::ExactlyOnce { Step::AwaitPubrec } else { Step::AwaitPuback };
+        self.await_acknowledgement(packet_id, delivery.qos, delivery.source);
+        true
+    }
+
+    /// See `Machine::encode_delivery`.
+    pub(super) fn encode(&mut self, delivery: &Delivery, peer: &Peer, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
+        if delivery.message.is_expired(now.wall_ms) || self.aliases.applies_to(&delivery.message.topic) {
+            return false;
+        }
+        let packet_id = match delivery.qos {
+            QoS::AtMostOnce if delivery.source == Source::Local => None,
+            // The source must be told that it was sent.
+            QoS::AtMostOnce => return false,
+            QoS::AtLeastOnce | QoS::ExactlyOnce => match self.packet_id(&delivery.source) {
+                Some(id) if self.send_quota() > 0 => Some(id),
+                _ => return false,
+            },
+        };
+        let max_bytes = max_bytes.min(peer.max_packet_size_bytes());
+        if !codec::encode_delivery(delivery, packet_id, peer.protocol, now.wall_ms, max_bytes, out) {
+            return false;
+        }
+        if let Some(packet_id) = packet_id {
+            self.await_acknowledgement(packet_id, delivery.qos, delivery.source.clone());
+        }
+        true
+    }
+
+    /// Records a QoS 1 or 2 PUBLISH that was sent.
+    fn await_acknowledgement(&mut self, packet_id: PacketId, qos: QoS, source: Source) {
+        let step = if qos == QoS::ExactlyOnce { Step::AwaitPubrec } else { Step::AwaitPuback };
         if packet_id.get() > QUEUE_ID_MAX {
             self.last_assigned = packet_id.get();
         }
-        self.begin(packet_id, InFlight { source: delivery.source, step });
+        self.begin(packet_id, InFlight { source, step });
         // [MQTT-3.3.4-9]
         assert!(self.in_flight.len() <= self.window as usize, "a PUBLISH stays within the client's Receive Maximum");
-        true
     }
 
     /// Builds the packet, with a Topic Alias if useful. Returns `None` if it is too large. An alias

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use smallvec::smallvec;
 
 use crate::interface::effect::{AckOutcome, Effect};
 use crate::limits::settings::SessionSettings;
 use crate::mqtt::packet::{Publish, PublishAck, PublishProperties};
-use crate::mqtt::{Delivery, GroupId, Message, Packet, ReasonCode, Source};
+use crate::mqtt::{Delivery, GroupId, Message, Packet, ReasonCode, Source, codec};
 use crate::test_kit::*;
 
 fn share(seq: u64) -> Source {
@@ -403,4 +403,70 @@ proptest::proptest! {
             }
         }
     }
+}
+
+/// The bytes of a delivery that the machine encodes itself.
+fn directly_encoded(rig: &mut Rig, delivery: &Delivery, max_bytes: usize) -> Option<BytesMut> {
+    let mut out = BytesMut::new();
+    let is_encoded = rig.machine.encode_delivery(delivery, rig.now, max_bytes, &mut out);
+    assert_eq!(is_encoded, !out.is_empty());
+    is_encoded.then_some(out)
+}
+
+#[test]
+fn direct_encoding_gives_the_same_bytes_and_state_as_the_effect() {
+    let with_properties = Arc::new(Message {
+        payload: vec![7; 300].into(),
+        payload_format_indicator: Some(false),
+        content_type: Some("text/plain".into()),
+        response_topic: Some("response".into()),
+        correlation_data: Some(Bytes::from_static(b"request")),
+        user_properties: vec![("b".into(), "v".repeat(200).into()), ("a".into(), "".into())],
+        message_expiry_interval: Some(60),
+        ..message("t", Q2)
+    });
+    let cases = [(Q0, Source::Local), (Q1, Source::Local), (Q2, Source::Local), (Q1, queue(1)), (Q2, queue(2)), (Q1, share(1))];
+    for version in VERSIONS {
+        for (qos, source) in cases.clone() {
+            let plain = delivery(qos, source);
+            let (message, subscription_ids) = (Arc::clone(&with_properties), smallvec![1, 200, 70_000]);
+            let full = Delivery { message, subscription_ids, retain: true, dup: true, ..plain.clone() };
+            for given in [plain, full] {
+                let [mut direct, mut general] = [Rig::of(version), Rig::of(version)];
+                direct.advance(5_000);
+                general.advance(5_000);
+                let effects = sent(&mut general, given.clone());
+                let [Effect::Send(packet @ Packet::Publish(publish))] = &effects[..] else { panic!("{effects:?}") };
+                let mut expected = BytesMut::new();
+                codec::encode(packet, version, &mut expected);
+                assert_eq!(directly_encoded(&mut direct, &given, expected.len() - 1), None);
+                assert_eq!(directly_encoded(&mut direct, &given, expected.len()), Some(expected));
+                assert_eq!(direct.machine.send_quota(), general.machine.send_quota());
+                if let Some(packet_id) = publish.packet_id {
+                    let ack = if qos == Q1 { puback(packet_id.get()) } else { pubrec(packet_id.get()) };
+                    assert_eq!(direct.packet(ack.clone()), general.packet(ack));
+                }
+                assert_eq!(sent_id(&mut direct, delivery(Q1, Source::Local)), sent_id(&mut general, delivery(Q1, Source::Local)));
+            }
+        }
+    }
+}
+
+#[test]
+fn direct_encoding_declines_a_delivery_that_needs_more_than_a_publish() {
+    let mut limited = connect(V5);
+    limited.properties.receive_maximum = Some(1);
+    limited.properties.maximum_packet_size = Some(200);
+    limited.properties.topic_alias_maximum = Some(1);
+    let mut rig = Rig::connected(settings(), limited);
+    let of = |message: Message| Delivery { message: Arc::new(message), ..delivery(Q1, Source::Local) };
+    let expired = of(Message { message_expiry_interval: Some(0), ..message("t", Q1) });
+    let too_large = of(Message { payload: vec![0; 200].into(), ..message("t", Q1) });
+    for declined in [expired, too_large, of(message("topic/with/alias", Q1)), delivery(Q0, share(1))] {
+        assert_eq!(directly_encoded(&mut rig, &declined, usize::MAX), None, "{declined:?}");
+    }
+    let plain = delivery(Q1, Source::Local);
+    assert!(directly_encoded(&mut rig, &plain, usize::MAX).is_some());
+    assert_eq!(directly_encoded(&mut rig, &plain, usize::MAX), None, "the send quota is used up");
+    assert_eq!(directly_encoded(&mut Rig::new(settings()), &plain, usize::MAX), None, "not connected");
 }

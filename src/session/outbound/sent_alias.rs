@@ -66,9 +66,14 @@ impl SentAliases {
         Self { max, memory: memory.clone(), table: None }
     }
 
+    /// Whether the topic can get an alias.
+    pub(crate) fn applies_to(&self, topic: &str) -> bool {
+        self.max > 0 && topic.len() >= TOPIC_LEN_MIN
+    }
+
     /// Chooses how to send a topic. No alias is bound until `sent` is called.
     pub(crate) fn choose(&mut self, topic: &str) -> Choice {
-        if self.max == 0 || topic.len() < TOPIC_LEN_MIN {
+        if !self.applies_to(topic) {
             return Choice::None;
         }
         let new = || Box::new(Table { max: usize::from(self.max), held: self.memory.hold(), ..Table::default() });

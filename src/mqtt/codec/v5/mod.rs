@@ -12,7 +12,7 @@ mod subscribe;
 mod unsubscribe;
 
 pub(super) use connect::read_connect;
-pub(super) use publish::write_properties as write_publish_properties;
+pub(super) use publish::{DeliveryProperties, write_properties as write_publish_properties};
 pub use reason_code::disconnect_code_from_client;
 
 use super::DecodeError;

@@ -2,10 +2,10 @@ use super::properties::{self, PutProperty, ReadProperties, Values, WriteProperti
 use crate::codec::DecodeError;
 use crate::codec::fixed_header::publish_flags;
 use crate::codec::reader::Reader;
-use crate::codec::writer::Sink;
+use crate::codec::writer::{Counter, Sink};
 use crate::packet::{Publish, PublishProperties};
 use crate::property::id;
-use crate::{QoS, ReasonCode, topic_name};
+use crate::{Delivery, QoS, ReasonCode, topic_name};
 
 pub(super) fn read(flags: u8, reader: &mut Reader) -> Result<Publish, DecodeError> {
     let (dup, qos, retain) = publish_flags(flags)?;
@@ -65,5 +65,45 @@ impl WriteProperties for PublishProperties {
         out.string_property(id::CONTENT_TYPE, self.content_type.as_ref());
         // In the order received [MQTT-3.3.2-18].
         out.user_properties(&self.user_properties);
+    }
+}
+
+/// The properties of a delivery's PUBLISH, borrowed. They are counted once.
+pub(in crate::codec) struct DeliveryProperties<'a> {
+    delivery: &'a Delivery,
+    expiry_s: Option<u32>,
+    len: usize,
+}
+
+impl<'a> DeliveryProperties<'a> {
+    pub(in crate::codec) fn new(delivery: &'a Delivery, now_ms: u64) -> Self {
+        // [MQTT-3.3.2-6]
+        let uncounted = Self { delivery, expiry_s: delivery.message.remaining_expiry_s(now_ms), len: 0 };
+        let mut counter = Counter::default();
+        uncounted.write_list(&mut counter);
+        Self { len: counter.len(), ..uncounted }
+    }
+
+    /// Writes the Property Length and the properties.
+    pub(in crate::codec) fn write<S: Sink>(&self, out: &mut S) {
+        // A longer list exceeds the maximum packet size, so the packet is not written.
+        out.var_int(u32::try_from(self.len).unwrap_or(u32::MAX));
+        if self.len > 0 {
+            self.write_list(out);
+        }
+    }
+
+    /// In the same order as for `PublishProperties`.
+    fn write_list<S: Sink>(&self, out: &mut S) {
+        let message = &self.delivery.message;
+        out.flag_property(id::PAYLOAD_FORMAT_INDICATOR, message.payload_format_indicator);
+        out.u32_property(id::MESSAGE_EXPIRY_INTERVAL, self.expiry_s);
+        out.string_property(id::RESPONSE_TOPIC, message.response_topic.as_ref());
+        out.binary_property(id::CORRELATION_DATA, message.correlation_data.as_ref());
+        for identifier in &self.delivery.subscription_ids {
+            out.subscription_identifier(*identifier);
+        }
+        out.string_property(id::CONTENT_TYPE, message.content_type.as_ref());
+        out.user_properties(&message.user_properties);
     }
 }

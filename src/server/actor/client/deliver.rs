@@ -15,13 +15,30 @@ use super::Client;
 const UNFLUSHED_QOS0_MAX: usize = 1000;
 
 impl Client {
+    /// Handles a delivery from the inbox. No effects are running then.
     pub(super) fn deliver(&mut self, delivery: Delivery) {
         let Some(delivery) = self.allowed(delivery) else { return };
         if self.is_prevented(&delivery) {
             self.not_delivered(&delivery, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound));
             return;
         }
-        if self.has_grammar() { self.deliver_event(delivery) } else { self.send_or_delay(delivery) }
+        if self.has_grammar() {
+            self.deliver_event(delivery);
+        } else if !self.send_directly(&delivery) {
+            self.send_or_delay(delivery);
+        }
+    }
+
+    /// Fast path for a delivery that waits for nothing. Returns false if `send_or_delay` must decide.
+    fn send_directly(&mut self, delivery: &Delivery) -> bool {
+        let is_sent = self.delayed.get().is_none_or(VecDeque::is_empty)
+            && self.subscribing == 0
+            && !self.waits_for_expired(delivery)
+            && self.write_delivery(delivery);
+        if is_sent && let Source::Queue { seq } = delivery.source {
+            self.sent_seq = self.sent_seq.max(seq);
+        }
+        is_sent
     }
 
     pub(super) fn send_or_delay(&mut self, delivery: Delivery) {
@@ -137,4 +154,94 @@ impl Client {
 /// replicated entry may still be in use.
 fn kept(delivery: &Delivery) -> Option<Delivery> {
     matches!(delivery.source, Source::Queue { .. }).then(|| delivery.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+
+    use super::*;
+    use crate::actor::fixture::{local, message};
+    use crate::actor::mailbox::transport::{Accepted, ListenerName, Transport};
+    use crate::auth::Verdict;
+    use crate::mqtt::packet::{Connect, ConnectProperties};
+    use crate::mqtt::{Packet, ProtocolVersion, SubscriptionIds};
+    use crate::session::Registered;
+    use crate::telemetry::OutgoingPacket;
+
+    struct Stalled;
+
+    impl Transport for Stalled {
+        fn poll_read(&mut self, _: &mut Context<'_>, _: &mut [u8]) -> Poll<io::Result<usize>> {
+            Poll::Pending
+        }
+
+        fn poll_write(&mut self, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
+            Poll::Pending
+        }
+
+        fn poll_flush(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Pending
+        }
+
+        fn poll_shutdown(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Pending
+        }
+    }
+
+    /// A client whose CONNACK is still among its effects.
+    fn connected() -> Client {
+        let listener = Arc::new(ListenerName { name: "tcp".into(), kind: "TCP Listener" });
+        let accepted = Accepted {
+            peer_ip: None,
+            peer_port: 0,
+            local: None,
+            listener_port: 1883,
+            listener,
+            secure: false,
+            certificate: None,
+        };
+        let mut client = Client::new(&local(), Box::new(Stalled), accepted);
+        let connect = Connect {
+            protocol: ProtocolVersion::V5,
+            clean_start: true,
+            keep_alive: 60,
+            client_id: "c".into(),
+            will: None,
+            username: None,
+            password: None,
+            properties: ConnectProperties::default(),
+        };
+        let (now, verdict) = (client.now, Verdict::Accept { principal: Arc::default(), data: None });
+        client.machine.handle_packet(Packet::Connect(Box::new(connect)), &String::new, now, &mut Vec::new());
+        client.machine.handle_authenticated(verdict, now, &mut Vec::new());
+        client.machine.handle_registered(Ok(Registered::default()), now, &mut client.effects);
+        client
+    }
+
+    fn delivery(bytes: usize, qos: QoS, source: Source) -> Delivery {
+        Delivery { message: message(bytes), qos, retain: false, subscription_ids: SubscriptionIds::new(), dup: false, source }
+    }
+
+    #[test]
+    fn a_directly_encoded_delivery_is_counted_and_overtakes_nothing() {
+        actix_rt::System::new().block_on(async {
+            let (mut client, small) = (connected(), delivery(10, QoS::AtMostOnce, Source::Local));
+            assert!(!client.send_directly(&small), "CONNACK is first");
+            client.effects.clear();
+            client.delayed.get_mut().push_back(small.clone());
+            assert!(!client.send_directly(&small), "a delayed delivery is first");
+            client.delayed.get_mut().clear();
+            assert!(!client.send_directly(&delivery(4096, QoS::AtMostOnce, Source::Local)), "a large payload is shared");
+
+            client.deliver(delivery(10, QoS::AtLeastOnce, Source::Queue { seq: 7 }));
+            assert_eq!((client.effects.len(), client.out.len(), client.sent_seq), (0, 18, 7));
+            assert_eq!(client.local.node().metrics.sent_count(OutgoingPacket::Publish), 1);
+
+            let sent = (0..10_000).take_while(|_| client.send_directly(&small)).count();
+            assert_eq!(sent, (super::super::output::HIGH_WATER_BYTES - 18) / 16, "up to the high mark");
+        });
+    }
 }

@@ -3,9 +3,11 @@
 use std::task::{Context as TaskContext, Poll};
 
 use crate::actor::worker::queue::QueueItem;
-use crate::mqtt::{Packet, ProtocolVersion};
+use crate::mqtt::{Delivery, Packet, ProtocolVersion};
+use crate::telemetry::OutgoingPacket;
 
 use super::Client;
+use super::write_buffer::SHARED_BYTES_MIN;
 
 /// A socket is unwritable above the high mark of unsent bytes, and writable again below the low
 /// mark. The values are HiveMQ's.
@@ -35,6 +37,23 @@ impl Client {
                 self.set_writable(false);
             }
         }
+    }
+
+    /// Encodes a small delivery directly into the write buffer. Returns false, without any change, if it must
+    /// go through `Machine::deliver` and `write`: it would overtake an effect or pass the high mark, or a
+    /// trace recording needs its `Packet`. It must not be called while effects are running.
+    pub(super) fn write_delivery(&mut self, delivery: &Delivery) -> bool {
+        if !self.effects.is_empty() || !self.flags.writable || self.flags.peer_gone || self.local.node().tap.is_on() {
+            return false;
+        }
+        let max_bytes = HIGH_WATER_BYTES.saturating_sub(self.out.len()).min(SHARED_BYTES_MIN);
+        let size_bytes = self.out.push_with(|out| _ = self.machine.encode_delivery(delivery, self.now, max_bytes, out));
+        if size_bytes > 0 {
+            let metrics = &self.local.node().metrics;
+            metrics.sent_many(OutgoingPacket::Publish, 1);
+            metrics.sent_bytes(true, size_bytes);
+        }
+        size_bytes > 0
     }
 
     /// A client that does not read its responses is not read either. But deliveries alone can fill a socket for

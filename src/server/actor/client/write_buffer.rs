@@ -14,7 +14,7 @@ use crate::mqtt::{Packet, ProtocolVersion, codec};
 use super::buffers;
 
 /// Smaller payloads are cheaper to copy than to share.
-const SHARED_BYTES_MIN: usize = 4096;
+pub(super) const SHARED_BYTES_MIN: usize = 4096;
 /// Slices per write: as many as can accumulate before a socket counts as unwritable.
 const SLICES_MAX: usize = 32;
 
@@ -56,6 +56,19 @@ impl WriteBuffer {
             }
             _ => codec::encode(packet, version, &mut self.last),
         }
+    }
+
+    /// Lets `encode` append a packet, and returns the number of bytes that it appended.
+    pub(super) fn push_with(&mut self, encode: impl FnOnce(&mut BytesMut)) -> usize {
+        if self.last.capacity() == 0 {
+            self.last = buffers::output();
+        }
+        let before_bytes = self.last.len();
+        encode(&mut self.last);
+        if self.is_empty() {
+            buffers::give_back_output(std::mem::take(&mut self.last));
+        }
+        self.last.len() - before_bytes
     }
 
     /// All bytes, if they are contiguous.
@@ -126,6 +139,17 @@ mod tests {
             assert_eq!(buffer.slices().iter().any(|slice| slice.as_ptr() == payload.as_ptr()), may_share);
             assert_eq!(buffer.whole().is_none(), may_share);
         }
+    }
+
+    #[test]
+    fn a_buffer_owns_no_memory_if_the_encoder_appends_nothing() {
+        buffers::give_back_output(BytesMut::with_capacity(100));
+        let mut buffer = WriteBuffer::default();
+        assert_eq!(buffer.push_with(|_| {}), 0);
+        assert_eq!(buffer.last.capacity(), 0);
+        assert_eq!(buffer.push_with(|out| out.extend_from_slice(b"ab")), 2);
+        assert_eq!(buffer.push_with(|out| out.extend_from_slice(b"c")), 1);
+        assert_eq!(buffer.whole(), Some(&b"abc"[..]));
     }
 
     proptest! {
