@@ -5,6 +5,7 @@
 //! act as clients.
 
 mod connect;
+mod copy;
 mod delivery;
 mod error;
 mod fixed_header;
@@ -30,6 +31,8 @@ mod v5_test;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 pub use connect::connect_version;
+#[doc(hidden)]
+pub use copy::copy_packet;
 #[doc(hidden)]
 pub use delivery::encode_delivery;
 pub use error::DecodeError;

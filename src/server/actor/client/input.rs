@@ -79,7 +79,7 @@ impl Client {
                     used += frame.total_len();
                     match self.machine.protocol().and_then(|_| codec::decode_bare_ack(packet)) {
                         Some(ack) => self.on_decoded(ack, packet.len(), ctx),
-                        None => self.on_packet(frame, bytes::Bytes::copy_from_slice(packet), ctx),
+                        None => self.on_packet(frame, codec::copy_packet(packet), ctx),
                     }
                 }
                 Ok(_) => break,
