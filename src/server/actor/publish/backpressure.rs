@@ -61,6 +61,10 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
         let weight = if stored == in_memory || found.route.state().persistent { stored } else { in_memory };
         (&found.route, weight)
     });
+    if matches.groups.is_empty() && clients.clone().all(|(route, weight)| has_room(Usage(route.routed()), weight)) {
+        clients.for_each(|(route, weight)| Usage(route.routed()).add(weight, via_outbox));
+        return Ok(Overflowing::default());
+    }
     let groups = matches.groups.iter().filter(|found| found.qos != QoS::AtMostOnce);
     let groups: SmallVec<[_; 2]> = groups.map(|found| (&found.group, windows.group(&found.group))).collect();
 

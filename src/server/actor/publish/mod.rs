@@ -94,6 +94,18 @@ pub(crate) fn route(
 ) -> Published {
     let code = code_of(matches);
     let Some(cluster) = node.cluster() else { return Published::Done(code) };
+    // Most messages go to one local connection and are not stored.
+    if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
+        && retained.is_none()
+        && !overflowing.has_client(only)
+        && !topic_name::is_reserved(&message.topic)
+        && let Some(connection) = unstored_connection(message, only).filter(|connection| node.is_local(*connection))
+        && let Some(hub) = node.hub_of(connection.2)
+    {
+        let targets = LocalTargets::from_buf([local_target(message, only, connection.2)]);
+        hub.post(HubItem::Publish { message: Arc::clone(message), targets });
+        return Published::Done(code);
+    }
     let mut plan = Plan::default();
     let clients =
         matches.clients.iter().filter(|found| !overflowing.has_client(found) && plan.add_client(node, message, found)).count();
@@ -325,8 +337,26 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
 }
 
 fn is_stored_for(message: &Message, found: &ClientMatch) -> bool {
-    (message.qos.min(found.qos) != QoS::AtMostOnce || consumer::is_internal(&found.route.client))
-        && found.route.state().persistent
+    is_stored_if_persistent(message, found) && found.route.state().persistent
+}
+
+fn is_stored_if_persistent(message: &Message, found: &ClientMatch) -> bool {
+    message.qos.min(found.qos) != QoS::AtMostOnce || consumer::is_internal(&found.route.client)
+}
+
+/// The client's connection, if it has one and the message does not go to its replicated queue.
+fn unstored_connection(message: &Message, found: &ClientMatch) -> Option<(u64, u64, u64)> {
+    let state = found.route.state();
+    state.connection.filter(|_| !(state.persistent && is_stored_if_persistent(message, found)))
+}
+
+fn local_target(message: &Message, found: &ClientMatch, connection: u64) -> LocalTarget {
+    LocalTarget {
+        connection,
+        qos: message.qos.min(found.qos),
+        retain: message.retain && found.retain_as_published,
+        subscription_ids: SubscriptionIds::from_slice(&found.subscription_ids),
+    }
 }
 
 /// The destinations of one message.
@@ -352,12 +382,7 @@ impl Plan {
             }
             return true;
         }
-        let target = LocalTarget {
-            connection: connection.2,
-            qos: message.qos.min(found.qos),
-            retain: message.retain && found.retain_as_published,
-            subscription_ids: found.subscription_ids.clone(),
-        };
+        let target = local_target(message, found, connection.2);
         let arbiter = usize::try_from(connection.2 & 0xFF).unwrap_or(0);
         match self.local.iter_mut().find(|(a, _)| *a == arbiter) {
             Some((_, targets)) => targets.push(target),
@@ -406,4 +431,26 @@ fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: 
 
 fn code_of(matches: &Matches) -> ReasonCode {
     if matches.any { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actor::fixture::message;
+    use crate::routing::{ClientRoute, RouteState};
+
+    #[test]
+    fn a_message_for_a_replicated_queue_never_goes_directly_to_the_connection() {
+        for persistent in [false, true] {
+            for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+                let state = RouteState { connection: Some((1, 2, 3)), persistent };
+                let route = Arc::new(ClientRoute::new("c".into(), 0, state));
+                let found = ClientMatch { route, qos, retain_as_published: false, subscription_ids: SubscriptionIds::new() };
+                let published = Message { qos: QoS::ExactlyOnce, ..Message::clone(&message(1)) };
+                let is_stored = persistent && qos == QoS::AtLeastOnce;
+                assert_eq!(is_stored_for(&published, &found), is_stored);
+                assert_eq!(unstored_connection(&published, &found), (!is_stored).then_some((1, 2, 3)));
+            }
+        }
+    }
 }
