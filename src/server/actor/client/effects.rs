@@ -70,6 +70,13 @@ impl Client {
                 self.count_refusal(refusal);
             }
             while !self.effects.is_empty() {
+                // Most packets have one effect, which needs no second list.
+                if self.effects.len() == 1
+                    && let Some(only) = self.effects.pop()
+                {
+                    self.run(only, ctx);
+                    continue;
+                }
                 let mut running = std::mem::replace(&mut self.effects, buffers::effects());
                 for effect in running.drain(..) {
                     self.run(effect, ctx);
