@@ -149,11 +149,8 @@ pub fn decode_bare_ack(packet: &[u8]) -> Option<Packet> {
 /// an oversized packet, or for one that the version lacks: AUTH in MQTT 3, or a CONNACK without a
 /// [`v3_return_code`].
 pub fn encode(packet: &Packet, version: ProtocolVersion, out: &mut BytesMut) {
-    // The most frequent packet after PUBLISH has the same four bytes in every version.
-    if let Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubrel(ack) | Packet::Pubcomp(ack) = packet
-        && (ack.reason_code == ReasonCode::Success && ack.reason_string.is_none() && ack.user_properties.is_empty())
-    {
-        let [high, low] = ack.packet_id.get().to_be_bytes();
+    if let Some(packet_id) = bare_ack_id(packet) {
+        let [high, low] = packet_id.get().to_be_bytes();
         return out.extend_from_slice(&[first_byte(packet), 2, high, low]);
     }
     let version = version_of(packet, version);
@@ -181,10 +178,21 @@ pub fn encode_publish_header(publish: &Publish, version: ProtocolVersion, out: &
 
 /// Bytes that `encode` would append.
 pub fn encoded_len(packet: &Packet, version: ProtocolVersion) -> usize {
+    if bare_ack_id(packet).is_some() {
+        return 4;
+    }
     match body_len(packet, version_of(packet, version)) {
         Some(len) => 1 + var_int_len(len) + usize::try_from(len).unwrap_or(usize::MAX),
         None => 0,
     }
+}
+
+/// The identifier of an acknowledgement that holds nothing else. It is the most frequent packet after PUBLISH,
+/// and has the same four bytes in every version.
+fn bare_ack_id(packet: &Packet) -> Option<PacketId> {
+    let (Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubrel(ack) | Packet::Pubcomp(ack)) = packet else { return None };
+    let is_bare = ack.reason_code == ReasonCode::Success && ack.reason_string.is_none() && ack.user_properties.is_empty();
+    is_bare.then_some(ack.packet_id)
 }
 
 fn version_of(packet: &Packet, version: ProtocolVersion) -> ProtocolVersion {
