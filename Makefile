@@ -171,7 +171,7 @@ bench-addons: bench-program ## Measure the add-on topics, each beside the same l
 	$(BENCH) addons
 
 # benches/storms/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
-bench-storms: bench-program ## Measure storms beyond the limit and over TLS, half an hour of churn, and growth
+bench-storms: bench-program ## Measure storms beyond the limit, over TLS and after a node loss, half an hour of churn, and growth
 	$(BENCH) storms
 
 # benches/bounds/main.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.

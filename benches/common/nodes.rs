@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{Read, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -42,10 +42,10 @@ pub struct Shape<'a> {
     pub queue_max: usize,
     /// More sections of the configuration.
     pub more: &'a str,
-    /// The TCP listener's connect overload protection. Empty turns it off.
+    /// The listener's connect overload protection. Empty turns it off.
     pub protection: &'a str,
-    /// More listeners.
-    pub listeners: &'a str,
+    /// A PEM file with a certificate and its key. With it, the listener uses TLS.
+    pub keystore: Option<&'a Path>,
 }
 
 const UNPROTECTED: &str = "<connect-overload-protection><enabled>false</enabled></connect-overload-protection>";
@@ -319,8 +319,10 @@ fn get(address: SocketAddr, path: &str) -> Option<String> {
 
 /// Ports: MQTT of all nodes, then HTTP, then peers.
 fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
-    let Shape { nodes, queue_max, more, protection, listeners } = *shape;
+    let Shape { nodes, queue_max, more, protection, keystore } = *shape;
     let protection = if protection.is_empty() { UNPROTECTED } else { protection };
+    let listener = if keystore.is_some() { "tls-tcp-listener" } else { "tcp-listener" };
+    let tls = keystore.map(|path| format!("<tls><keystore><path>{}</path></keystore></tls>", path.display())).unwrap_or_default();
     let mut cluster = String::new();
     if nodes > 1 {
         let mut peers = String::new();
@@ -337,8 +339,8 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
     }
     format!(
         "<hivemq>
-    <listeners><tcp-listener><port>{}</port><bind-address>127.0.0.1</bind-address>
-        {protection}</tcp-listener>{listeners}</listeners>
+    <listeners><{listener}><port>{}</port><bind-address>127.0.0.1</bind-address>
+        {protection}{tls}</{listener}></listeners>
     <http><port>{}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
         <receive-maximum><server-receive-maximum>1000</server-receive-maximum></receive-maximum>

@@ -1,6 +1,7 @@
 //! Benchmarks of a node under stress: connects at ten times the allowed rate, a mass disconnect,
-//! publishers that outrun a subscriber, TLS handshakes, and half an hour of churn. Also measures
-//! how the cost of connections, subscriptions and queued messages scales.
+//! publishers that outrun a subscriber, TLS handshakes, the reconnects after the loss of one node
+//! of three, and half an hour of churn. Also measures how the cost of connections, subscriptions
+//! and queued messages scales.
 //!
 //! Cargo builds `target/release/troupemq` with the benchmark. `settings.rs` lists the environment
 //! variables.
@@ -19,6 +20,7 @@ mod fleet;
 mod growth;
 mod load;
 mod mass_disconnect;
+mod node_loss;
 mod overload;
 mod settings;
 mod tls;
@@ -40,11 +42,12 @@ fn main() -> ExitCode {
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);
-    let scenes: [(&str, Scene); 6] = [
+    let scenes: [(&str, Scene); 7] = [
         ("overload", overload::run),
         ("ebb", mass_disconnect::run),
         ("outrun", fast_publishers::run),
         ("tls", tls::run),
+        ("node-loss", node_loss::run),
         ("growth", growth::run),
         ("churn", churn::run),
     ];

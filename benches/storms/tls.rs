@@ -1,7 +1,7 @@
 //! Measures connect storms over TLS, with full handshakes and with resumed ones.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair};
@@ -22,10 +22,8 @@ const KIB_EACH: f64 = 15.0;
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let directory = TempDir::new()?;
-    let key = KeyPair::generate()?;
-    let certificate = CertificateParams::new(vec!["localhost".to_owned()])?.self_signed(&key)?;
-    let file = directory.path().join("server.pem");
-    fs::write(&file, certificate.pem() + &key.serialize_pem())?;
+    let keystore = write_keystore(directory.path())?;
+    let shape = Shape { nodes: 1, queue_max: 1_000, keystore: Some(keystore.as_path()), ..Shape::default() };
     let closed = ConnectPace::Handshakes(HANDSHAKES);
     for (what, resume, pace, clients) in [
         ("full handshakes, 96 concurrent", false, closed, settings.tls),
@@ -33,7 +31,8 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
         ("full handshakes, all at once", false, ConnectPace::Burst, settings.tls / 5),
         ("resumed with a ticket, all at once", true, ConnectPace::Burst, settings.tls / 5),
     ] {
-        let (trio, server) = start(settings, &file)?;
+        let trio = Trio::start_as(&settings.program, &shape)?;
+        let server = trio.mqtt()[0];
         let before = user_bytes(&trio);
         let mut watch = Watch::new(&trio, Mark::Begin, Mark::End, Mark::Held);
         let outcome = play(over_tls(server, resume), Scene::Connect(connects(clients, pace, SETTLE)), &mut watch)?;
@@ -58,15 +57,11 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     Ok(())
 }
 
-fn start(settings: &Settings, keys: &std::path::Path) -> Result<(Trio, SocketAddr), Failure> {
-    let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-    let listener = format!(
-        "<tls-tcp-listener><port>{}</port><bind-address>127.0.0.1</bind-address>\
-         <connect-overload-protection><enabled>false</enabled></connect-overload-protection>\
-         <tls><keystore><path>{}</path></keystore></tls></tls-tcp-listener>",
-        server.port(),
-        keys.display()
-    );
-    let shape = Shape { nodes: 1, queue_max: 1_000, listeners: &listener, ..Shape::default() };
-    Ok((Trio::start_as(&settings.program, &shape)?, server))
+/// Writes a self-signed certificate and its key into `directory`, and returns the file.
+pub fn write_keystore(directory: &Path) -> Result<PathBuf, Failure> {
+    let key = KeyPair::generate()?;
+    let certificate = CertificateParams::new(vec!["localhost".to_owned()])?.self_signed(&key)?;
+    let file = directory.join("server.pem");
+    fs::write(&file, certificate.pem() + &key.serialize_pem())?;
+    Ok(file)
 }
