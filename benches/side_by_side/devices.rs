@@ -1,6 +1,7 @@
 //! Devices that each connect with a persistent session and subscribe to a topic of their own.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -17,6 +18,9 @@ use crate::watch::Stage;
 pub const SESSION_S: u32 = 3600;
 /// A device's client id is this prefix and its number.
 pub const ID_PREFIX: &str = "device-";
+
+/// A device sends a CONNECT and a SUBSCRIBE, and each is one command in a Raft log.
+const COMMANDS_EACH: f64 = 2.0;
 
 pub fn topic(number: usize) -> String {
     format!("fleet/{number}/commands")
@@ -46,10 +50,10 @@ impl Devices {
         let began = Instant::now();
         let spawn = |first| {
             let target = Arc::clone(&target);
-            std::thread::spawn(move || connect_group(&target, (first..count).step_by(threads), handshakes))
+            thread::spawn(move || connect_group(&target, (first..count).step_by(threads), handshakes))
         };
         let running: Vec<_> = (0..threads).map(spawn).collect();
-        let finished: Vec<_> = running.into_iter().map(std::thread::JoinHandle::join).collect();
+        let finished: Vec<_> = running.into_iter().map(thread::JoinHandle::join).collect();
         let per_second = count as f64 / began.elapsed().as_secs_f64();
         let mut devices = Self { groups: Vec::new(), per_second, times: Times::default() };
         for result in finished {
@@ -62,20 +66,52 @@ impl Devices {
 
     /// The figures of the storm, which ran between [`Mark::Ready`] and [`Mark::Held`].
     pub fn storm_values(&self, stage: &Stage<'_>) -> Vec<(Figure, f64)> {
-        vec![
-            (figure::CPU_CONNECT, stage.cpu_us(Mark::Ready, Mark::Held) / self.times.len() as f64),
+        let count = self.times.len() as f64;
+        let mut values = vec![
+            (figure::CPU_CONNECT, stage.cpu_us(Mark::Ready, Mark::Held) / count),
             (figure::CONNECTS, self.per_second),
             (figure::P50, self.times.at(0.5)),
             (figure::P99, self.times.at(0.99)),
-        ]
+        ];
+        values.extend(stage.busiest_cpu_us(Mark::Ready, Mark::Held).map(|us| (figure::CPU_BUSIEST, us / count)));
+        values
+    }
+
+    /// Each device sends DISCONNECT, and waits until the server closes its connection.
+    fn disconnect(self, handshakes: usize) -> Result<(), Failure> {
+        for Group { clients, runtime } in self.groups {
+            let disconnects = stream::iter(clients).map(|(_, client)| client.disconnect());
+            runtime.block_on(disconnects.buffer_unordered(handshakes).try_collect::<()>())?;
+        }
+        Ok(())
     }
 }
 
 /// The scene in which all devices connect and subscribe.
 pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    let entries_before = stage.raft_entries();
     stage.sample(Mark::Ready)?;
     let devices = Devices::connect(stage, stage.settings.clients)?;
     stage.sample(Mark::Held)?;
+    let mut values = devices.storm_values(stage);
+    if let Some((before, after)) = entries_before.zip(stage.raft_entries()) {
+        values.push((figure::COMMANDS, COMMANDS_EACH * stage.settings.clients as f64 / (after - before)));
+    }
+    Ok(Round::of(values))
+}
+
+/// The scene in which all devices resume their stored sessions and repeat their subscriptions.
+pub fn reconnect(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    let settings = stage.settings;
+    Devices::connect(stage, settings.clients)?.disconnect(settings.handshakes)?;
+    thread::sleep(settings.settle);
+    stage.sample(Mark::Ready)?;
+    let devices = Devices::connect(stage, settings.clients)?;
+    stage.sample(Mark::Held)?;
+    let lost = devices.groups.iter().flat_map(|group| &group.clients).filter(|(_, client)| !client.session_present).count();
+    if lost > 0 {
+        return Err(format!("{lost} of {} sessions were not resumed", settings.clients).into());
+    }
     Ok(Round::of(devices.storm_values(stage)))
 }
 

@@ -23,6 +23,7 @@ pub enum Combine {
 }
 
 pub const CPU_CONNECT: Figure = lower("CPU per connect", "µs");
+pub const CPU_BUSIEST: Figure = lower("CPU per connect, busiest node", "µs");
 pub const CPU_MESSAGE: Figure = lower("CPU per message", "µs");
 pub const CPU_STORE: Figure = lower("CPU per stored message", "µs");
 pub const CPU_DELIVER: Figure = lower("CPU per delivered message", "µs");
@@ -30,12 +31,20 @@ pub const CONNECTS: Figure = higher("connects", "per second");
 pub const MESSAGES: Figure = higher("messages received", "per second");
 pub const STORED: Figure = higher("messages stored", "per second");
 pub const DELIVERED: Figure = higher("messages delivered", "per second");
+pub const COMMANDS: Figure = higher("commands", "per Raft entry");
 pub const P50: Figure = lower("latency, p50", "ms");
 pub const P99: Figure = lower("latency, p99", "ms");
 pub const EVENT_DELAY: Figure = lower("last event after the storm", "ms");
 pub const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB");
 pub const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
 pub const LOST: Figure = Figure { name: "acknowledged messages lost", unit: "all rounds", combine: Combine::Total };
+
+impl Figure {
+    /// The figure of a single node that this one is compared with.
+    pub fn on_one_node(self) -> Self {
+        if self == CPU_BUSIEST { CPU_CONNECT } else { self }
+    }
+}
 
 const fn lower(name: &'static str, unit: &'static str) -> Figure {
     Figure { name, unit, combine: Combine::LowerIsBetter }

@@ -1,7 +1,9 @@
 //! The rows of the summary and their targets. Every target is a ratio within one run, because
 //! absolute times differ by a factor of three between machines.
 
-use crate::figure::{CONNECTION_MEMORY, CONNECTS, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE, CPU_STORE, Combine, Figure, P50};
+use crate::figure::{
+    CONNECTION_MEMORY, CONNECTS, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE, CPU_STORE, Combine, Figure, P50,
+};
 
 /// A row of the summary.
 pub struct Goal {
@@ -34,12 +36,13 @@ const fn shown(title: &'static str, scene: &'static str, figure: Figure) -> Goal
 }
 
 /// TroupeMQ's value divided by that of the best peer.
-pub const AGAINST_PEERS: [Goal; 16] = [
+pub const AGAINST_PEERS: [Goal; 20] = [
     row("Connect, clean start", "connect", CPU_CONNECT, 1.3, 1.0),
-    row("Connect and subscribe, persistent session", "connect-subscribe", CPU_CONNECT, 1.6, 1.0),
-    row("Pairs, clean sessions, QoS 0", "pairs-0", CPU_MESSAGE, 1.0, 0.7),
-    row("Pairs, clean sessions, QoS 1", "pairs-1", CPU_MESSAGE, 1.0, 0.7),
-    row("Pairs, clean sessions, QoS 2", "pairs-2", CPU_MESSAGE, 1.0, 0.7),
+    row("Connect and subscribe, persistent session", "connect-subscribe", CPU_CONNECT, 1.4, 1.0),
+    row("Returning clients with stored sessions", "reconnect", CPU_CONNECT, 1.6, 1.0),
+    row("Pairs, clean sessions, QoS 0", "pairs-0", CPU_MESSAGE, 0.9, 0.7),
+    row("Pairs, clean sessions, QoS 1", "pairs-1", CPU_MESSAGE, 0.9, 0.7),
+    row("Pairs, clean sessions, QoS 2", "pairs-2", CPU_MESSAGE, 0.9, 0.7),
     row("Fan-out, clean sessions, QoS 1", "fanout-1", CPU_MESSAGE, 1.0, 0.6),
     row("Fan-in, QoS 1", "fanin-1", CPU_MESSAGE, 1.1, 0.9),
     row("Shared subscription of ten, QoS 1", "shared-1", CPU_MESSAGE, 1.3, 1.0),
@@ -50,12 +53,16 @@ pub const AGAINST_PEERS: [Goal; 16] = [
     row("Storing retained messages", "retained-0", CPU_STORE, 3.0, 1.5),
     shown("Pairs at a low fixed rate, QoS 1", "paced-1", CPU_MESSAGE),
     shown("Median latency at that rate", "paced-1", P50),
+    shown("Median latency of one connect at a time", "serial-connect", P50),
+    shown("Median latency of one message at a time, clean session", "serial-1", P50),
+    shown("Median latency of one message at a time, persistent session", "serial-persistent", P50),
     shown("Memory per idle connection", "connect", CONNECTION_MEMORY),
 ];
 
 /// TroupeMQ's value divided by its own in the scene's baseline.
-pub const AGAINST_BASELINE: [Goal; 3] = [
-    row("Connects per second, three nodes", "three-connect-subscribe", CONNECTS, 0.6, 0.8),
+pub const AGAINST_BASELINE: [Goal; 4] = [
+    row("CPU per connect, busiest of three nodes", "three-connect-subscribe", CPU_BUSIEST, 0.85, 0.7),
+    shown("Connects per second, three nodes", "three-connect-subscribe", CONNECTS),
     shown("Connects per second, subscriber on `$client-events/#`", "connect-events", CONNECTS),
     shown("CPU per connect, subscriber on `$client-events/#`", "connect-events", CPU_CONNECT),
 ];

@@ -14,6 +14,7 @@ use crate::{Failure, devices, events, fleet};
 
 /// Missing messages count as lost after this long without progress.
 pub const DRAIN: Duration = Duration::from_secs(10);
+const ONE_PAIR: Shape = Shape::Pairs { pairs: 1 };
 
 type Play = fn(&mut Stage<'_>) -> Result<Round, Failure>;
 
@@ -25,12 +26,12 @@ pub struct Scene {
     with_peers: bool,
     /// The scene with the same load on one plain node.
     pub baseline: Option<&'static str>,
-    /// Optional scenes run only on request, so that a default run takes under ten minutes.
+    /// Optional scenes run only on request, so that a default run takes under a quarter of an hour.
     is_optional: bool,
     play: Play,
 }
 
-static SCENES: [Scene; 24] = [
+static SCENES: [Scene; 31] = [
     one("connect", "Connect, clean start", |stage| storm(stage, 0)),
     one("connect-subscribe", "Connect and subscribe, persistent session", devices::storm),
     Scene {
@@ -42,10 +43,14 @@ static SCENES: [Scene; 24] = [
         baseline: Some("connect-subscribe"),
         ..three("three-connect-subscribe", "Three nodes: connect and subscribe, persistent session", devices::storm)
     },
+    one("reconnect", "Reconnect and subscribe, stored session", devices::reconnect),
+    one("serial-connect", "One connect at a time", serial_connects),
     one("pairs-0", "Pairs, QoS 0", |stage| messages(stage, pairs(stage.settings, AtMostOnce))),
     one("pairs-1", "Pairs, QoS 1", |stage| messages(stage, pairs(stage.settings, AtLeastOnce))),
     one("pairs-2", "Pairs, QoS 2", |stage| messages(stage, pairs(stage.settings, ExactlyOnce))),
     one("paced-1", "Pairs, QoS 1, fixed rate", |stage| messages(stage, paced(stage.settings))),
+    one("serial-1", "One message at a time, QoS 1", |stage| serial_messages(stage, 0)),
+    one("serial-persistent", "One message at a time, persistent session, QoS 1", |stage| serial_messages(stage, SESSION_S)),
     one("fanout-1", "Fan-out, QoS 1", |stage| messages(stage, fan_out(stage.settings, AtLeastOnce))),
     one("fanin-1", "Fan-in, QoS 1", |stage| messages(stage, fan_in(stage.settings))),
     one("shared-1", "Shared subscription, QoS 1", |stage| messages(stage, shared(stage.settings))),
@@ -65,6 +70,11 @@ static SCENES: [Scene; 24] = [
     optional(one("offline-kill", "Offline queues, SIGKILL after the last PUBACK", offline_kill)),
     optional(three("three-connect", "Three nodes: connect, clean start", |stage| storm(stage, 0))),
     optional(three("three-connect-kept", "Three nodes: connect, persistent session", |stage| storm(stage, SESSION_S))),
+    optional(three("three-serial-connect", "Three nodes: one connect at a time", serial_connects)),
+    optional(three("three-serial-1", "Three nodes: one message at a time, QoS 1", |stage| serial_messages(stage, 0))),
+    optional(three("three-serial-persistent", "Three nodes: one message at a time, persistent session, QoS 1", |stage| {
+        serial_messages(stage, SESSION_S)
+    })),
     optional(three("three-pairs-1", "Three nodes: pairs across nodes, QoS 1", |stage| {
         messages(stage, pairs(stage.settings, AtLeastOnce))
     })),
@@ -127,14 +137,31 @@ fn connects(stage: &mut Stage<'_>, clients: usize, pace: ConnectPace, session_ex
     Ok(Round::checked(outcome, values))
 }
 
+fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    // Each load thread has at least one handshake in progress.
+    stage.load_threads = 1;
+    let mut round = connects(stage, stage.settings.serial, ConnectPace::Handshakes(1), 0)?;
+    // With so few clients, the broker's fixed costs would dominate CPU time and memory.
+    round.values.retain(|(kind, _)| [figure::P50, figure::P99].contains(kind));
+    Ok(round)
+}
+
+/// One publisher sends the next message when its subscriber has received the last.
+fn serial_messages(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
+    stage.load_threads = 1;
+    let plan = flow(stage.settings, ONE_PAIR, AtLeastOnce);
+    messages(stage, FlowPlan { in_flight: 1, until_received: true, session_expiry_s, ..plan })
+}
+
 fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {
-    let is_paced = plan.rate.is_some();
+    // At full speed, latency only shows the size of the window.
+    let reports_latency = plan.rate.is_some() || (plan.shape == ONE_PAIR && plan.in_flight == 1);
     let outcome = stage.run(Load::Flow(plan))?;
     let mut values = vec![
         (figure::CPU_MESSAGE, stage.cpu_us(Mark::Begin, Mark::End) / value(&outcome, "measured_messages")),
         (figure::MESSAGES, value(&outcome, "received_per_s")),
     ];
-    if is_paced {
+    if reports_latency {
         let times = outcome.times("latency").unwrap_or_default();
         values.extend([(figure::P50, times.p50), (figure::P99, times.p99)]);
     }

@@ -15,6 +15,7 @@
 //! - `_SETTLE_MS`: the pause after a storm, fill or drain, before CPU time and memory are read
 //! - `_CLIENTS`, `_HANDSHAKES`: clients and concurrent handshakes in the storms
 //! - `_BURST`: clients that connect at once
+//! - `_SERIAL`: clients that connect one at a time
 //! - `_FLEET`, `_FLEET_S`: devices in the fleet, and the seconds measured
 //! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
 //! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
@@ -49,6 +50,8 @@ pub struct Settings {
     pub handshakes: usize,
     /// Clients that connect at once.
     pub burst: usize,
+    /// Clients that connect one at a time.
+    pub serial: usize,
     /// Devices in the fleet.
     pub fleet: usize,
     /// The seconds measured in the fleet, after one of warm-up.
@@ -93,6 +96,7 @@ impl Settings {
             clients: number("CLIENTS", pick(15_000, 300))?,
             handshakes: number("HANDSHAKES", 96)?,
             burst: number("BURST", pick(2_000, 200))?,
+            serial: number("SERIAL", pick(1_000, 100))?,
             fleet: number("FLEET", pick(15_000, 150))?,
             fleet_s: number("FLEET_S", pick(5, 1))?,
             sources: parse_sources("127.0.0.1..127.0.0.8")?,
@@ -111,7 +115,8 @@ impl Settings {
             load_threads: number("LOAD_THREADS", cores.min(4))?,
         };
         // Raise the limit before starting a broker, which needs as many files as this process.
-        raise_file_limit(settings.clients.max(2 * settings.pairs).max(settings.burst).max(settings.fleet) + BROKER_FILES)?;
+        let clients = settings.clients.max(settings.burst).max(settings.serial).max(settings.fleet);
+        raise_file_limit(clients.max(2 * settings.pairs) + BROKER_FILES)?;
         Ok(settings)
     }
 

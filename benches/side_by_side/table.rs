@@ -33,7 +33,7 @@ pub fn for_readme(results: &Results<'_>) -> String {
 pub fn against_baseline(results: &Results<'_>, with_verdicts: bool) -> String {
     let line = |goal: &Goal| {
         let row = results.row(goal.scene, goal.figure)?;
-        let baseline = results.row(row.scene.baseline?, goal.figure).and_then(Row::ours);
+        let baseline = results.row(row.scene.baseline?, goal.figure.on_one_node()).and_then(Row::ours);
         let cells = vec![goal.title.to_owned(), with_unit(row.ours(), goal.figure), with_unit(baseline, goal.figure)];
         Some([cells, targets(goal, ratio(row.ours(), baseline), with_verdicts)].concat())
     };
@@ -68,7 +68,7 @@ fn comparison(goal: &Goal, row: &Row<'_>) -> Vec<String> {
 }
 
 fn targets(goal: &Goal, ratio: Option<f64>, with_verdict: bool) -> Vec<String> {
-    let (target, desired) = goal.bounds.map(|(target, goal)| (format!("{target:.1}"), format!("{goal:.1}"))).unwrap_or_default();
+    let (target, desired) = goal.bounds.map(|(target, goal)| (format!("{target:.2}"), format!("{goal:.2}"))).unwrap_or_default();
     let verdict = ratio.filter(|_| with_verdict).map_or("", |ratio| goal.verdict(ratio));
     vec![ratio_cell(ratio), target, desired, verdict.to_owned()]
 }

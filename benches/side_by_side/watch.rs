@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::broker::program::BrokerProgram;
 use crate::broker::{Broker, config};
 use crate::common::environment::Program;
-use crate::common::nodes::{Node, Shape, Trio};
+use crate::common::nodes::{Node, SHARDS, Shape, Trio};
 use crate::common::proc;
 use crate::settings::Settings;
 
@@ -53,10 +53,10 @@ impl Subject {
     }
 }
 
-/// CPU time and user memory of all the subject's processes at a mark.
+/// The CPU time of each of the subject's processes at a mark, and their total user memory.
 struct Sample {
     mark: Mark,
-    cpu: Duration,
+    cpu: Vec<Duration>,
     bytes: u64,
 }
 
@@ -65,13 +65,15 @@ pub struct Stage<'a> {
     pub settings: &'a Settings,
     /// Kills a single broker with SIGKILL at [`Mark::Filled`], and starts it again.
     pub kills_when_filled: bool,
+    /// The threads of the load generator in [`Self::run`].
+    pub load_threads: usize,
     subject: Subject,
     samples: Vec<Sample>,
 }
 
 impl<'a> Stage<'a> {
     pub fn new(subject: Subject, settings: &'a Settings) -> Self {
-        Self { settings, kills_when_filled: false, subject, samples: Vec::new() }
+        Self { settings, kills_when_filled: false, load_threads: settings.load_threads, subject, samples: Vec::new() }
     }
 
     pub fn target(&self) -> TargetPlan {
@@ -86,7 +88,7 @@ impl<'a> Stage<'a> {
 
     /// Runs a scene of the load generator, with a sample at each of its marks.
     pub fn run(&mut self, scene: load::Scene) -> Result<Outcome, Failure> {
-        let (threads, handshakes) = (self.settings.load_threads, self.settings.handshakes);
+        let (threads, handshakes) = (self.load_threads, self.settings.handshakes);
         let common = Common { threads, handshakes, slice: SLICE, ..Common::default() };
         Ok(load::run(&Plan { target: self.target(), common, scene }, self)?)
     }
@@ -100,9 +102,9 @@ impl<'a> Stage<'a> {
             (Mark::Held | Mark::Filled | Mark::Drained, _) => thread::sleep(self.settings.settle),
             (Mark::Begin | Mark::End | Mark::Connected, _) => {}
         }
-        let mut sample = Sample { mark, cpu: Duration::ZERO, bytes: 0 };
+        let mut sample = Sample { mark, cpu: Vec::new(), bytes: 0 };
         for pid in self.subject.pids() {
-            sample.cpu += proc::precise_cpu_time(pid)?;
+            sample.cpu.push(proc::precise_cpu_time(pid)?);
             sample.bytes += proc::user_bytes(pid).map_err(|error| format!("the broker has exited: {error}"))?;
         }
         self.samples.push(sample);
@@ -111,7 +113,26 @@ impl<'a> Stage<'a> {
 
     /// CPU time in microseconds between two marks. NaN if the round did not reach them.
     pub fn cpu_us(&self, from: Mark, to: Mark) -> f64 {
-        self.between(from, to).map_or(f64::NAN, |(from, to)| to.cpu.saturating_sub(from.cpu).as_secs_f64() * 1e6)
+        self.each_cpu_us(from, to).into_iter().reduce(|sum, us| sum + us).unwrap_or(f64::NAN)
+    }
+
+    /// Like [`Self::cpu_us`], for the node that used the most. `None` without a cluster.
+    pub fn busiest_cpu_us(&self, from: Mark, to: Mark) -> Option<f64> {
+        let each = self.each_cpu_us(from, to);
+        if each.len() > 1 { each.into_iter().reduce(f64::max) } else { None }
+    }
+
+    fn each_cpu_us(&self, from: Mark, to: Mark) -> Vec<f64> {
+        let Some((from, to)) = self.between(from, to) else { return Vec::new() };
+        from.cpu.iter().zip(&to.cpu).map(|(from, to)| to.saturating_sub(*from).as_secs_f64() * 1e6).collect()
+    }
+
+    /// The number of entries in the Raft logs of all shards. `None` without a cluster, or if the node does not respond.
+    /// The request costs CPU time, so it must not be made between two samples.
+    pub fn raft_entries(&self) -> Option<f64> {
+        let Subject::Three(trio) = &self.subject else { return None };
+        let samples = trio.nodes.first()?.samples();
+        (0..SHARDS).map(|shard| samples.get(&format!("troupemq_raft_last_log_index{{group=\"{shard}\"}}")).copied()).sum()
     }
 
     /// The growth of user memory between two marks. NaN if the round did not reach them.
