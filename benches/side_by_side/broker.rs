@@ -38,17 +38,17 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts the broker and waits until it accepts an MQTT client.
+    /// Starts the broker and waits until it accepts an MQTT client. `queue_max` applies to TroupeMQ only.
     ///
     /// # Errors
     ///
     /// Fails if the broker exits or does not respond in time. The message includes its log.
-    pub fn start(program: &BrokerProgram) -> Result<Self, Failure> {
+    pub fn start(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("broker-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
         let port = free_port()?;
         let config = match program.kind {
-            Kind::Troupemq => config::troupemq(port, free_port()?),
+            Kind::Troupemq => config::troupemq(port, free_port()?, queue_max),
             Kind::Mosquitto => config::mosquitto(port),
             Kind::Flashmq => config::flashmq(port, proc::open_files_max()?),
         };

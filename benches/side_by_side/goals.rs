@@ -36,13 +36,16 @@ const fn shown(title: &'static str, scene: &'static str, figure: Figure) -> Goal
 }
 
 /// TroupeMQ's value divided by that of the best peer.
-pub const AGAINST_PEERS: [Goal; 20] = [
+pub const AGAINST_PEERS: [Goal; 23] = [
     row("Connect, clean start", "connect", CPU_CONNECT, 1.3, 1.0),
     row("Connect and subscribe, persistent session", "connect-subscribe", CPU_CONNECT, 1.4, 1.0),
     row("Returning clients with stored sessions", "reconnect", CPU_CONNECT, 1.6, 1.0),
     row("Pairs, clean sessions, QoS 0", "pairs-0", CPU_MESSAGE, 0.9, 0.7),
     row("Pairs, clean sessions, QoS 1", "pairs-1", CPU_MESSAGE, 0.9, 0.7),
     row("Pairs, clean sessions, QoS 2", "pairs-2", CPU_MESSAGE, 0.9, 0.7),
+    row("Pairs, clean sessions, QoS 0, default queue size", "pairs-0-default", CPU_MESSAGE, 0.9, 0.7),
+    row("Pairs, clean sessions, QoS 1, default queue size", "pairs-1-default", CPU_MESSAGE, 0.9, 0.7),
+    row("Pairs, clean sessions, QoS 2, default queue size", "pairs-2-default", CPU_MESSAGE, 0.9, 0.7),
     row("Fan-out, clean sessions, QoS 1", "fanout-1", CPU_MESSAGE, 1.0, 0.6),
     row("Fan-in, QoS 1", "fanin-1", CPU_MESSAGE, 1.1, 0.9),
     row("Shared subscription of ten, QoS 1", "shared-1", CPU_MESSAGE, 1.3, 1.0),

@@ -61,7 +61,8 @@ fn run() -> Result<bool, Failure> {
     let programs = BrokerProgram::find_all(settings.only)?;
     let mut report = Report::new(&settings, &programs)?;
     for program in &programs {
-        Broker::start(program).map_err(|error| format!("cannot start {}: {error}", program.path.display()))?;
+        Broker::start(program, broker::config::LARGE_QUEUE)
+            .map_err(|error| format!("cannot start {}: {error}", program.path.display()))?;
     }
     for (scene, with_peers) in scenes {
         for number in 1..=settings.rounds {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use troupemq::load::{ConnectPace, ConnectPlan, FlowPlan, Mark, OfflinePlan, Outcome, RetainedPlan, Scene as Load, Shape};
 use troupemq::mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
+use crate::broker::config::{DEFAULT_QUEUE, LARGE_QUEUE};
 use crate::broker::program::BrokerProgram;
 use crate::devices::SESSION_S;
 use crate::figure::{self, Round};
@@ -22,6 +23,8 @@ pub struct Scene {
     pub name: &'static str,
     pub title: &'static str,
     nodes: usize,
+    /// The queue size of TroupeMQ. The peers always have their large queues.
+    queue_max: usize,
     /// False if the scene needs a cluster or an add-on topic.
     with_peers: bool,
     /// The scene with the same load on one plain node.
@@ -31,7 +34,7 @@ pub struct Scene {
     play: Play,
 }
 
-static SCENES: [Scene; 31] = [
+static SCENES: [Scene; 34] = [
     one("connect", "Connect, clean start", |stage| storm(stage, 0)),
     one("connect-subscribe", "Connect and subscribe, persistent session", devices::storm),
     Scene {
@@ -48,6 +51,15 @@ static SCENES: [Scene; 31] = [
     one("pairs-0", "Pairs, QoS 0", |stage| messages(stage, pairs(stage.settings, AtMostOnce))),
     one("pairs-1", "Pairs, QoS 1", |stage| messages(stage, pairs(stage.settings, AtLeastOnce))),
     one("pairs-2", "Pairs, QoS 2", |stage| messages(stage, pairs(stage.settings, ExactlyOnce))),
+    default_queue(one("pairs-0-default", "Pairs, QoS 0, default queue size", |stage| {
+        messages(stage, pairs(stage.settings, AtMostOnce))
+    })),
+    default_queue(one("pairs-1-default", "Pairs, QoS 1, default queue size", |stage| {
+        messages(stage, pairs(stage.settings, AtLeastOnce))
+    })),
+    default_queue(one("pairs-2-default", "Pairs, QoS 2, default queue size", |stage| {
+        messages(stage, pairs(stage.settings, ExactlyOnce))
+    })),
     one("paced-1", "Pairs, QoS 1, fixed rate", |stage| messages(stage, paced(stage.settings))),
     one("serial-1", "One message at a time, QoS 1", |stage| serial_messages(stage, 0)),
     one("serial-persistent", "One message at a time, persistent session, QoS 1", |stage| serial_messages(stage, SESSION_S)),
@@ -81,11 +93,15 @@ static SCENES: [Scene; 31] = [
 ];
 
 const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
-    Scene { name, title, nodes: 1, with_peers: true, baseline: None, is_optional: false, play }
+    Scene { name, title, nodes: 1, queue_max: LARGE_QUEUE, with_peers: true, baseline: None, is_optional: false, play }
 }
 
 const fn three(name: &'static str, title: &'static str, play: Play) -> Scene {
     Scene { nodes: 3, with_peers: false, ..one(name, title, play) }
+}
+
+const fn default_queue(scene: Scene) -> Scene {
+    Scene { queue_max: DEFAULT_QUEUE, ..scene }
 }
 
 const fn optional(scene: Scene) -> Scene {
@@ -95,7 +111,7 @@ const fn optional(scene: Scene) -> Scene {
 impl Scene {
     /// Starts the broker, plays one round, and stops the broker.
     pub fn play(&self, program: &BrokerProgram, settings: &Settings) -> Result<Round, Failure> {
-        (self.play)(&mut Stage::new(Subject::start(program, self.nodes)?, settings))
+        (self.play)(&mut Stage::new(Subject::start(program, self.nodes, self.queue_max)?, settings))
     }
 }
 

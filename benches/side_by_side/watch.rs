@@ -28,12 +28,12 @@ pub enum Subject {
 }
 
 impl Subject {
-    pub fn start(program: &BrokerProgram, nodes: usize) -> Result<Self, Failure> {
+    pub fn start(program: &BrokerProgram, nodes: usize, queue_max: usize) -> Result<Self, Failure> {
         if nodes == 1 {
-            return Ok(Self::One(Broker::start(program)?));
+            return Ok(Self::One(Broker::start(program, queue_max)?));
         }
         let program = Program { name: program.kind.name(), path: program.path.clone() };
-        let trio = Trio::start_as(&program, &Shape { nodes, queue_max: 1_000_000, more: config::ADDONS, ..Shape::default() })?;
+        let trio = Trio::start_as(&program, &Shape { nodes, queue_max, more: config::ADDONS, ..Shape::default() })?;
         trio.wait_spread()?;
         Ok(Self::Three(trio))
     }

@@ -14,11 +14,18 @@ pub fn file_name(kind: Kind) -> &'static str {
 /// The configuration as the report describes it.
 pub fn summary(kind: Kind) -> &'static str {
     match kind {
-        Kind::Troupemq => "persistence mode `file`, all four add-on topics enabled, queues of up to 1,000,000 messages",
+        Kind::Troupemq => {
+            "persistence mode `file`, all four add-on topics enabled, queues of up to 1,000,000 messages unless a scenario says otherwise"
+        }
         Kind::Mosquitto => "`persistence false`, queues of up to 1,000,000 messages",
         Kind::Flashmq => "no `storage_dir`, one thread per core, queues of up to 65,535 messages",
     }
 }
+
+/// A queue size of TroupeMQ that no scene reaches.
+pub const LARGE_QUEUE: usize = 1_000_000;
+/// TroupeMQ's default queue size.
+pub const DEFAULT_QUEUE: usize = 1_000;
 
 /// All four add-on topics.
 pub const ADDONS: &str = "    <mqtt-addons>
@@ -30,7 +37,7 @@ pub const ADDONS: &str = "    <mqtt-addons>
 ";
 
 /// The built-in default configuration with other ports, and without the unused WebSocket listener.
-pub fn troupemq(port: u16, http_port: u16) -> String {
+pub fn troupemq(port: u16, http_port: u16, queue_max: usize) -> String {
     format!(
         "<hivemq>
     <listeners>
@@ -42,7 +49,7 @@ pub fn troupemq(port: u16, http_port: u16) -> String {
     <http><port>{http_port}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
         <receive-maximum><server-receive-maximum>100</server-receive-maximum></receive-maximum>
-        <queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>
+        <queued-messages><max-queue-size>{queue_max}</max-queue-size></queued-messages>
     </mqtt>
     <persistence><mode>file</mode></persistence>
     <event-log><enabled>false</enabled></event-log>
