@@ -158,7 +158,7 @@ BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/
 bench-program: build
 	@install -D target/release/troupemq target/bench/troupemq
 
-# benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run writes benches/RESULTS.md.
+# benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run on a quiet machine writes benches/RESULTS.md.
 bench: bench-program test-commands ## Compare with mosquitto, or with PEERS="/path/flashmq /path/mosquitto"
 	$(BENCH) side_by_side
 

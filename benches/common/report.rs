@@ -8,6 +8,7 @@ pub struct Report {
     head: String,
     rows: Vec<Row>,
     quick: bool,
+    busy: Option<String>,
 }
 
 struct Row {
@@ -54,7 +55,7 @@ impl Report {
             machine.processor, machine.cores, machine.kernel, machine.load_average,
         );
         println!("{head}");
-        Self { head, rows: Vec::new(), quick }
+        Self { head, rows: Vec::new(), quick, busy: machine.busy }
     }
 
     /// Times with their median, p99 and maximum; `goal_ms` is for the p99.
@@ -85,6 +86,9 @@ impl Report {
         println!("\nTook {} s.", took.as_secs());
         if self.quick {
             println!("Quick run with small numbers. This is a smoke test; do not quote its figures.");
+        }
+        if let Some(busy) = &self.busy {
+            println!("{busy}");
         }
         self.rows.iter().all(|row| row.goal.as_ref().is_none_or(|(_, reached)| *reached))
     }

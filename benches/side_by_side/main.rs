@@ -3,9 +3,9 @@
 //!
 //! `target/release/troupemq` must exist (`cargo build --release`). Each round gets a fresh broker,
 //! the brokers take turns, and the tables show the median of the rounds. A full run writes
-//! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run writes them to
-//! `target/bench`. The exit status is 1 if a round of TroupeMQ failed, for example by losing a
-//! message, and 2 if the benchmark could not run.
+//! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run, or one that starts on a
+//! busy machine, writes them to `target/bench`. The exit status is 1 if a round of TroupeMQ failed,
+//! for example by losing a message, and 2 if the benchmark could not run.
 
 // Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

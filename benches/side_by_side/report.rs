@@ -32,6 +32,8 @@ pub struct Report<'a> {
     programs: &'a [BrokerProgram],
     /// The time, machine and command of the run.
     head: String,
+    /// Why the results stay out of the repository, if the machine was busy at the start.
+    busy: Option<String>,
     results: Results<'a>,
     /// The faults observed, each with its scene and broker.
     faults: Vec<String>,
@@ -45,13 +47,17 @@ pub struct Report<'a> {
 
 impl<'a> Report<'a> {
     pub fn new(settings: &'a Settings, programs: &'a [BrokerProgram]) -> Result<Self, Failure> {
-        let Machine { processor, cores, kernel, load_average } = Machine::read();
+        let Machine { processor, cores, kernel, load_average, busy } = Machine::read();
+        if let Some(busy) = &busy {
+            eprintln!("warning: {busy}");
+        }
         let (directory, command) = (bench_directory()?, command_line(settings, programs));
         let mut readings = File::create(directory.join(READINGS))?;
         let broker = |program: &BrokerProgram| json!({"name": program.kind.name(), "version": program.label, "mode": config::summary(program.kind)});
         let facts = json!({
             "kind": "run", "command": command, "processor": processor, "cores": cores, "kernel": kernel,
-            "load_average": load_average, "quick": settings.quick, "rounds": settings.rounds, "mqtt": settings.version.name(),
+            "load_average": load_average, "busy": busy.is_some(),
+            "quick": settings.quick, "rounds": settings.rounds, "mqtt": settings.version.name(),
             "brokers": programs.iter().map(broker).collect::<Vec<_>>(),
         });
         writeln!(readings, "{facts}")?;
@@ -64,6 +70,7 @@ impl<'a> Report<'a> {
                  Command: `{command}`. Each figure is the median of {} round(s).",
                 settings.rounds
             ),
+            busy,
             results: Results::default(),
             faults: Vec::new(),
             troupemq_failed: false,
@@ -113,8 +120,8 @@ impl<'a> Report<'a> {
                 "peer": best.map(|(_, value)| value), "ratio": row.ratio()});
             writeln!(self.readings, "{line}")?;
         }
-        let kept =
-            if self.settings.is_whole() { Path::new(env!("CARGO_MANIFEST_DIR")).join("benches") } else { self.directory.clone() };
+        let is_published = self.settings.is_whole() && self.busy.is_none();
+        let kept = if is_published { Path::new(env!("CARGO_MANIFEST_DIR")).join("benches") } else { self.directory.clone() };
         if !self.storms.is_empty() {
             let title = format!("{} clients connect, clean start", show(self.settings.clients as f64));
             fs::write(kept.join("storm.svg"), plot::svg(&title, &self.storms))?;
@@ -134,6 +141,9 @@ impl<'a> Report<'a> {
         text += "[Performance](../docs/performance.md#comparison-with-other-brokers) describes the method.\n";
         if self.settings.quick {
             text += "\nQuick run with small numbers. This is a smoke test; do not quote its figures.\n";
+        }
+        if let Some(busy) = &self.busy {
+            _ = writeln!(text, "\n{busy}");
         }
         let mut section = |title: &str, introduction: &str, body: String| {
             if !body.is_empty() {
