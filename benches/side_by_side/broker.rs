@@ -1,5 +1,6 @@
 //! Runs a broker as a process on a free port, and kills it on drop.
 
+pub mod callgrind;
 pub mod config;
 pub mod program;
 
@@ -16,12 +17,14 @@ use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use troupemq::load::{Client, Session, Target, TargetPlan};
 
+use self::callgrind::Counters;
 use self::program::{BrokerProgram, Kind};
 use crate::Failure;
 use crate::common::environment::{bench_directory, keeps_directories};
 use crate::common::{nodes, proc};
 
 const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_UNDER_CALLGRIND_WITHIN: Duration = Duration::from_secs(180);
 const LOG: &str = "broker.log";
 
 /// All running processes and their directories, for cleanup on a signal, when no destructor runs.
@@ -32,6 +35,8 @@ pub struct Broker {
     pub address: SocketAddr,
     pub pid: u32,
     program: BrokerProgram,
+    /// Whether it runs under callgrind.
+    is_counted: bool,
     child: Arc<Mutex<Child>>,
     /// Configuration, data and log. Removed on drop, unless they are to be kept.
     directory: TempDir,
@@ -44,6 +49,20 @@ impl Broker {
     ///
     /// Fails if the broker exits or does not respond in time. The message includes its log.
     pub fn start(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
+        Self::start_as(program, queue_max, false)
+    }
+
+    /// Like [`Self::start`], under callgrind.
+    pub fn start_counted(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
+        Self::start_as(program, queue_max, true)
+    }
+
+    /// `None` unless the broker runs under callgrind.
+    pub fn counters(&self) -> Option<Counters<'_>> {
+        self.is_counted.then(|| Counters { pid: self.pid, directory: self.directory.path() })
+    }
+
+    fn start_as(program: &BrokerProgram, queue_max: usize, is_counted: bool) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("broker-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
         let port = free_port()?;
@@ -53,10 +72,10 @@ impl Broker {
             Kind::Flashmq => config::flashmq(port, proc::open_files_max()?),
         };
         fs::write(directory.path().join(config::file_name(program.kind)), config)?;
-        let child = launch(program, &directory)?;
+        let child = launch(program, &directory, is_counted)?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let pid = child.lock().unwrap().id();
-        let broker = Self { address, pid, program: program.clone(), child, directory };
+        let broker = Self { address, pid, program: program.clone(), is_counted, child, directory };
         broker.wait_until_ready()?;
         Ok(broker)
     }
@@ -64,7 +83,7 @@ impl Broker {
     /// SIGKILL, and a new start with the same data.
     pub fn kill_and_start(&mut self) -> Result<(), Failure> {
         self.end();
-        self.child = launch(&self.program, &self.directory)?;
+        self.child = launch(&self.program, &self.directory, self.is_counted)?;
         self.pid = self.child.lock().unwrap().id();
         self.wait_until_ready()
     }
@@ -76,6 +95,7 @@ impl Broker {
 
     fn wait_until_ready(&self) -> Result<(), Failure> {
         let began = Instant::now();
+        let within = if self.is_counted { READY_UNDER_CALLGRIND_WITHIN } else { READY_WITHIN };
         let log = || fs::read_to_string(self.directory.path().join(LOG)).unwrap_or_default().trim().to_owned();
         let plan = TargetPlan {
             servers: vec![self.address.to_string()],
@@ -89,8 +109,8 @@ impl Broker {
             }
             match probe(&target) {
                 Ok(_) => return Ok(()),
-                Err(error) if began.elapsed() > READY_WITHIN => {
-                    return Err(format!("not ready within {} s: {error}; its log: {}", READY_WITHIN.as_secs(), log()).into());
+                Err(error) if began.elapsed() > within => {
+                    return Err(format!("not ready within {} s: {error}; its log: {}", within.as_secs(), log()).into());
                 }
                 Err(_) => thread::sleep(Duration::from_millis(20)),
             }
@@ -146,11 +166,11 @@ fn end(child: &Mutex<Child>) {
     let _ = child.wait();
 }
 
-fn launch(program: &BrokerProgram, directory: &TempDir) -> Result<Arc<Mutex<Child>>, Failure> {
+fn launch(program: &BrokerProgram, directory: &TempDir, is_counted: bool) -> Result<Arc<Mutex<Child>>, Failure> {
     let path = directory.path();
     let log = File::options().create(true).append(true).open(path.join(LOG))?;
     let config = path.join(config::file_name(program.kind));
-    let mut command = Command::new(&program.path);
+    let mut command = if is_counted { callgrind::command(&program.path, path) } else { Command::new(&program.path) };
     match program.kind {
         Kind::Troupemq => command.args(["start", "--log", "warn", "--config"]).arg(config).arg("--data").arg(path.join("data")),
         Kind::Mosquitto | Kind::Flashmq => command.arg("-c").arg(config),

@@ -46,7 +46,7 @@ impl Figure {
     }
 }
 
-const fn lower(name: &'static str, unit: &'static str) -> Figure {
+pub const fn lower(name: &'static str, unit: &'static str) -> Figure {
     Figure { name, unit, combine: Combine::LowerIsBetter }
 }
 

@@ -5,7 +5,8 @@
 //! the brokers take turns, and the tables show the median of the rounds. A full run writes
 //! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run, or one that starts on a
 //! busy machine, writes them to `target/bench`. The exit status is 1 if a round of TroupeMQ failed,
-//! for example by losing a message, and 2 if the benchmark could not run.
+//! for example by losing a message, or if an instruction count does not match its limit. It is 2 if
+//! the benchmark could not run.
 
 // Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -20,6 +21,7 @@ mod events;
 mod figure;
 mod fleet;
 mod goals;
+mod instructions;
 mod plot;
 mod report;
 mod results;
@@ -53,7 +55,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns false if a round of TroupeMQ failed.
+/// Returns false if a round of TroupeMQ failed, or an instruction count does not match its limit.
 fn run() -> Result<bool, Failure> {
     let began = Instant::now();
     let settings = Settings::read()?;
@@ -65,6 +67,10 @@ fn run() -> Result<bool, Failure> {
             .map_err(|error| format!("cannot start {}: {error}", program.path.display()))?;
     }
     for (scene, with_peers) in scenes {
+        if scene.is_counted && !broker::callgrind::is_installed() {
+            eprintln!("{} is skipped: valgrind is not installed", scene.name);
+            continue;
+        }
         for number in 1..=settings.rounds {
             for program in programs.iter().filter(|program| with_peers || !program.is_peer()) {
                 let (rounds, seconds) = (settings.rounds, began.elapsed().as_secs());

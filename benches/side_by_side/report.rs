@@ -16,6 +16,7 @@ use crate::broker::program::BrokerProgram;
 use crate::common::environment::{self, bench_directory};
 use crate::common::machine::Machine;
 use crate::figure::Round;
+use crate::instructions::{self, LIMITS_FILE, Limits};
 use crate::plot::{self, Storm};
 use crate::results::Results;
 use crate::scene::Scene;
@@ -35,6 +36,7 @@ pub struct Report<'a> {
     /// Why the results stay out of the repository, if the machine was busy at the start.
     busy: Option<String>,
     results: Results<'a>,
+    limits: Limits,
     /// The faults observed, each with its scene and broker.
     faults: Vec<String>,
     troupemq_failed: bool,
@@ -72,6 +74,7 @@ impl<'a> Report<'a> {
             ),
             busy,
             results: Results::default(),
+            limits: Limits::read()?,
             faults: Vec::new(),
             troupemq_failed: false,
             limited: Vec::new(),
@@ -111,7 +114,8 @@ impl<'a> Report<'a> {
         Ok(())
     }
 
-    /// Prints and saves the results. Returns false if a round of TroupeMQ failed.
+    /// Prints and saves the results. Returns false if a round of TroupeMQ failed, or an instruction count
+    /// does not match its limit.
     pub fn finish(mut self, took: Duration) -> Result<bool, Failure> {
         for row in &self.results.rows {
             let best = row.best_peer();
@@ -131,7 +135,14 @@ impl<'a> Report<'a> {
         fs::write(self.directory.join(README_TABLE), table::for_readme(&self.results))?;
         println!("{text}\nSaved RESULTS.md in {}.", kept.display());
         println!("Saved {README_TABLE} and {READINGS} in {}.", self.directory.display());
-        Ok(!self.troupemq_failed)
+        let checks = self.limits.check(&self.results);
+        if !checks.is_empty() {
+            let counts = self.directory.join(LIMITS_FILE);
+            fs::write(&counts, instructions::as_limits(&checks))?;
+            println!("To record the instruction counts as limits, copy {} to benches/side_by_side.", counts.display());
+        }
+        let counts_match = self.settings.quick || checks.iter().all(|check| check.fault().is_none());
+        Ok(!self.troupemq_failed && counts_match)
     }
 
     fn markdown(&self, took: Duration) -> String {
@@ -160,6 +171,11 @@ impl<'a> Report<'a> {
             "Variants of the persistent storm",
             "TroupeMQ alone, divided by its own figure on one node without a subscriber. For rates, higher is better.",
             table::against_baseline(&self.results, with_verdicts),
+        );
+        section(
+            "Instructions",
+            "TroupeMQ's instructions per connect or message, counted by callgrind.",
+            table::instructions(&self.limits.check(&self.results), with_verdicts),
         );
         let mut figures = table::all_figures(&self.results, self.programs);
         if !self.storms.is_empty() {

@@ -5,13 +5,14 @@ use std::time::Duration;
 use troupemq::load::{ConnectPace, ConnectPlan, FlowPlan, Mark, OfflinePlan, Outcome, RetainedPlan, Scene as Load, Shape};
 use troupemq::mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
+use crate::broker::Broker;
 use crate::broker::config::{DEFAULT_QUEUE, LARGE_QUEUE};
 use crate::broker::program::BrokerProgram;
 use crate::devices::SESSION_S;
 use crate::figure::{self, Round};
 use crate::settings::Settings;
 use crate::watch::{Stage, Subject};
-use crate::{Failure, devices, events, fleet};
+use crate::{Failure, devices, events, fleet, instructions};
 
 /// Missing messages count as lost after this long without progress.
 pub const DRAIN: Duration = Duration::from_secs(10);
@@ -31,10 +32,12 @@ pub struct Scene {
     pub baseline: Option<&'static str>,
     /// Optional scenes run only on request, so that a default run takes under a quarter of an hour.
     is_optional: bool,
+    /// Whether the broker runs under callgrind.
+    pub is_counted: bool,
     play: Play,
 }
 
-static SCENES: [Scene; 34] = [
+static SCENES: [Scene; 35] = [
     one("connect", "Connect, clean start", |stage| storm(stage, 0)),
     one("connect-subscribe", "Connect and subscribe, persistent session", devices::storm),
     Scene {
@@ -75,6 +78,7 @@ static SCENES: [Scene; 34] = [
     one("offline", "Offline queues, QoS 1", offline),
     one("retained-0", "Retained messages, delivered with QoS 0", |stage| retained(stage, AtMostOnce)),
     three("fleet", "Three nodes: fleet", fleet::play),
+    Scene { with_peers: false, is_counted: true, ..default_queue(one(instructions::SCENE, "Instructions", instructions::play)) },
     optional(one("connect-kept", "Connect, persistent session", |stage| storm(stage, SESSION_S))),
     optional(one("burst", "Connect, all at once", |stage| connects(stage, stage.settings.burst, ConnectPace::Burst, 0))),
     optional(one("fanout-0", "Fan-out, QoS 0", |stage| messages(stage, fan_out(stage.settings, AtMostOnce)))),
@@ -93,7 +97,17 @@ static SCENES: [Scene; 34] = [
 ];
 
 const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
-    Scene { name, title, nodes: 1, queue_max: LARGE_QUEUE, with_peers: true, baseline: None, is_optional: false, play }
+    Scene {
+        name,
+        title,
+        nodes: 1,
+        queue_max: LARGE_QUEUE,
+        with_peers: true,
+        baseline: None,
+        is_optional: false,
+        is_counted: false,
+        play,
+    }
 }
 
 const fn three(name: &'static str, title: &'static str, play: Play) -> Scene {
@@ -111,7 +125,12 @@ const fn optional(scene: Scene) -> Scene {
 impl Scene {
     /// Starts the broker, plays one round, and stops the broker.
     pub fn play(&self, program: &BrokerProgram, settings: &Settings) -> Result<Round, Failure> {
-        (self.play)(&mut Stage::new(Subject::start(program, self.nodes, self.queue_max)?, settings))
+        let subject = if self.is_counted {
+            Subject::One(Broker::start_counted(program, self.queue_max)?)
+        } else {
+            Subject::start(program, self.nodes, self.queue_max)?
+        };
+        (self.play)(&mut Stage::new(subject, settings))
     }
 }
 

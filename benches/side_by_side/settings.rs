@@ -30,9 +30,9 @@ use std::time::Duration;
 use troupemq::load::{parse_sources, raise_file_limit};
 use troupemq::mqtt::ProtocolVersion;
 
-use crate::Failure;
 use crate::broker::program::Kind;
 use crate::common::environment::{self, is_quick, text};
+use crate::{Failure, instructions};
 
 /// File descriptors that a broker needs in addition to its connections.
 const BROKER_FILES: usize = 800;
@@ -116,7 +116,7 @@ impl Settings {
         };
         // Raise the limit before starting a broker, which needs as many files as this process.
         let clients = settings.clients.max(settings.burst).max(settings.serial).max(settings.fleet);
-        raise_file_limit(clients.max(2 * settings.pairs) + BROKER_FILES)?;
+        raise_file_limit(clients.max(2 * settings.pairs).max(instructions::CONNECTIONS) + BROKER_FILES)?;
         Ok(settings)
     }
 

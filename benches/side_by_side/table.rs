@@ -5,6 +5,7 @@ use troupemq::load::show;
 use crate::broker::program::BrokerProgram;
 use crate::figure::Figure;
 use crate::goals::{AGAINST_BASELINE, AGAINST_PEERS, Goal};
+use crate::instructions::Check;
 use crate::results::{Results, Row, ratio};
 
 const TARGET_COLUMNS: [&str; 4] = ["Ratio:", "Target:", "Goal:", "Reached"];
@@ -39,6 +40,15 @@ pub fn against_baseline(results: &Results<'_>, with_verdicts: bool) -> String {
     };
     let head = [&["Scenario", "Measured:", "One node, no subscriber:"][..], &TARGET_COLUMNS].concat();
     table(&head, AGAINST_BASELINE.iter().filter_map(line))
+}
+
+pub fn instructions(checks: &[Check], with_verdicts: bool) -> String {
+    let line = |check: &Check| {
+        let verdict = check.fault().map_or("yes".to_owned(), |fault| format!("**no**: {fault}"));
+        let verdict = if with_verdicts { verdict } else { String::new() };
+        vec![check.name.to_owned(), show(check.count), check.limit.map_or("-".to_owned(), show), verdict]
+    };
+    table(&["Count", "Measured:", "Limit:", "Matches"], checks.iter().map(line))
 }
 
 /// Every figure of every broker.

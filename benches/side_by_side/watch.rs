@@ -6,6 +6,7 @@ use std::time::Duration;
 use troupemq::load::{self, Common, Mark, Observer, Outcome, Plan, TargetPlan};
 
 use crate::Failure;
+use crate::broker::callgrind::Counters;
 use crate::broker::program::BrokerProgram;
 use crate::broker::{Broker, config};
 use crate::common::environment::Program;
@@ -83,6 +84,14 @@ impl<'a> Stage<'a> {
             keep_alive: KEEP_ALIVE_S,
             sources: self.settings.sources.clone(),
             ..TargetPlan::default()
+        }
+    }
+
+    /// `None` unless the subject is one broker under callgrind.
+    pub fn counters(&self) -> Option<Counters<'_>> {
+        match &self.subject {
+            Subject::One(broker) => broker.counters(),
+            Subject::Three(_) => None,
         }
     }
 
