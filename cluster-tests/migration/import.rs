@@ -480,6 +480,16 @@ async fn an_imported_bridge_maps_topics_over_tls() {
 }
 
 #[test]
+fn a_bridge_topic_that_overlaps_an_earlier_one_in_its_direction_is_named() {
+    let site = Site::new();
+    let topics = "topic a/# in 1\ntopic a/b out 1\ntopic b in 1 x/ a/\ntopic + out 1 a/ y/\ntopic c both 1 # a/";
+    site.put("mosquitto.conf", format!("listener 1883 127.0.0.1\nconnection edge\naddress 127.0.0.1:1\n{topics}\n"));
+    let import = site.try_shell(IMPORT);
+    assert_says(&import, 0, &["mosquitto.conf:6: topic: overlaps an earlier", "mosquitto.conf:7: topic: overlaps an earlier"]);
+    assert_eq!([import.stdout, import.stderr].concat().matches("overlaps an earlier").count(), 2);
+}
+
+#[test]
 fn the_file_plugins_give_the_same_policies_as_the_options() {
     let site = Site::new();
     site.put("passwd", "");

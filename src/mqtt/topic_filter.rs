@@ -133,3 +133,19 @@ pub fn covers(permission_filter: &str, requested_filter: &str) -> bool {
     }
     requested_levels.next().is_none()
 }
+
+/// Whether some topic matches both filters.
+#[doc(hidden)]
+pub fn overlap(a: &str, b: &str) -> bool {
+    if a.starts_with('$') != b.starts_with('$') {
+        return false;
+    }
+    let (mut a, mut b) = (a.split('/'), b.split('/'));
+    loop {
+        match (a.next(), b.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(x), Some(y)) if x == y || x == "+" || y == "+" => {}
+            _ => return false,
+        }
+    }
+}

@@ -246,3 +246,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn filters_overlap_if_a_topic_matches_both() {
+    for (a, b, expected) in [
+        ("a/b", "a/b", true),
+        ("a/+", "+/b", true),
+        ("a/#", "a", true),
+        ("#", "a/b/c", true),
+        ("a/+", "a", false),
+        ("a/b", "a/c/#", false),
+        ("#", "$SYS/#", false),
+        ("$SYS/+/x", "$SYS/#", true),
+    ] {
+        assert_eq!((overlap(a, b), overlap(b, a)), (expected, expected), "{a} {b}");
+    }
+}

@@ -58,6 +58,7 @@ fn bridge(Block { head, options }: &mut Block, queues_qos_0: bool, limit: Option
     let resumes = !(is_clean || is_v31 || (is_v5 && expiry_s == Some(0)));
     let lines = options.take_all(&["topic"]);
     let topics: Vec<_> = lines.iter().flat_map(|line| topic(line, retain, resumes, output)).collect();
+    report_overlaps(&lines, output);
     if name.is_empty() || addresses.is_empty() || topics.is_empty() {
         output.error(head, "a bridge needs a name, an address and a topic; add the missing one");
     }
@@ -181,11 +182,31 @@ fn notifications(head: &Line, options: &mut Options, topics: &[Line], client_id:
 
 /// Whether a `topic` line takes a local topic to the remote broker.
 fn sends(line: &Line, topic: &str) -> bool {
+    let [outgoing, _] = source_filters(line);
+    outgoing.is_some_and(|filter| topic_filter::matches(&filter, topic))
+}
+
+/// The local filter of a `topic` line's outgoing messages, and the remote filter of its incoming ones.
+fn source_filters(line: &Line) -> [Option<String>; 2] {
     let words = words(&line.value);
-    let word = |index: usize| words.get(index).copied().unwrap_or_default();
-    let prefix = if word(3).starts_with('#') { "" } else { word(3) };
-    let filter = [prefix, word(0)].concat();
-    !word(1).eq_ignore_ascii_case("in") && topic_filter::is_valid(&filter) && topic_filter::matches(&filter, topic)
+    let used = words.iter().skip(3).position(|word| word.starts_with('#')).map_or(words.len(), |comment| comment + 3);
+    let word = |index: usize| words.get(index).copied().filter(|_| index < used).unwrap_or_default();
+    let is = |direction: &str| word(1).eq_ignore_ascii_case(direction);
+    [(3, !is("in")), (4, is("in") || is("both"))].map(|(prefix, applies)| {
+        Some([word(prefix), word(0)].concat()).filter(|filter| applies && topic_filter::is_valid(filter))
+    })
+}
+
+fn report_overlaps(lines: &[Line], output: &mut Output) {
+    let filters: Vec<_> = lines.iter().map(source_filters).collect();
+    for (at, (line, own)) in lines.iter().zip(&filters).enumerate() {
+        let mut pairs = filters.iter().take(at).flat_map(|earlier| earlier.iter().zip(own));
+        if pairs.any(|pair| matches!(pair, (Some(earlier), Some(own)) if topic_filter::overlap(earlier, own))) {
+            let message = "overlaps an earlier topic line, so a message that matches both can get other prefixes \
+                           or another number of copies than with Mosquitto; make the patterns disjoint";
+            output.note(line, message);
+        }
+    }
 }
 
 /// Converts `topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`. `resumes` says whether

@@ -37,7 +37,7 @@ impl AclGrant {
     /// Whether one rule allows reading every topic that matches `asked`, and none before it denies any.
     pub fn may_read_all(&self, asked: &str) -> bool {
         self.subject().decide(&self.policy, Access::Read, |access, filter| match access {
-            Access::Deny => overlap(filter, asked),
+            Access::Deny => topic_filter::overlap(filter, asked),
             _ => topic_filter::covers(filter, asked),
         })
     }
@@ -101,21 +101,6 @@ impl Subject<'_> {
     }
 }
 
-/// Whether some topic matches both filters.
-fn overlap(a: &str, b: &str) -> bool {
-    if a.starts_with('$') != b.starts_with('$') {
-        return false;
-    }
-    let (mut a, mut b) = (a.split('/'), b.split('/'));
-    loop {
-        match (a.next(), b.next()) {
-            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
-            (Some(x), Some(y)) if x == y || x == "+" || y == "+" => {}
-            _ => return false,
-        }
-    }
-}
-
 impl PartialEq for AclGrant {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.policy.0, &other.policy.0) && self.user_name == other.user_name && self.client_id == other.client_id
@@ -127,26 +112,5 @@ impl Eq for AclGrant {}
 impl fmt::Debug for AclGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AclGrant").field("user_name", &self.user_name).field("client_id", &self.client_id).finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_overlap_if_a_topic_matches_both() {
-        for (a, b, expected) in [
-            ("a/b", "a/b", true),
-            ("a/+", "+/b", true),
-            ("a/#", "a", true),
-            ("#", "a/b/c", true),
-            ("a/+", "a", false),
-            ("a/b", "a/c/#", false),
-            ("#", "$SYS/#", false),
-            ("$SYS/+/x", "$SYS/#", true),
-        ] {
-            assert_eq!((overlap(a, b), overlap(b, a)), (expected, expected), "{a} {b}");
-        }
     }
 }
