@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use troupemq_core::replica::ShardId;
+use troupemq_core::replica::{ShardId, State};
 use troupemq_mqtt::QoS;
 use troupemq_storage::{Mode, Storage};
 
@@ -284,17 +284,20 @@ fn same_states(trio: &mut Trio) -> usize {
     panic!("states differ: {differs}");
 }
 
+/// The records pass through a `State`, because replicas may store a session in different formats.
 fn records(data: &Path, name: &str) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
     let storage = Storage::open(data, Mode::File, name, SHARDS, 0).unwrap();
     let mut records = Vec::new();
     for group in 1..=SHARDS {
-        let state = storage.state(group).unwrap();
-        state
+        let (store, mut state) = (storage.state(group).unwrap(), State::new(ShardId(group - 1)));
+        store
             .load(&mut |key, value| {
-                records.push((group, key.to_vec(), value.to_vec()));
+                state.load(key, value).unwrap();
                 Ok(())
             })
             .unwrap();
+        state.finish_load();
+        records.extend(state.records().map(|(key, value)| (group, key, value)));
     }
     records
 }

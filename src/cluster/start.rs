@@ -122,6 +122,7 @@ impl ClusterState {
         let shards = load_shards(&settings, identity.incarnation, &storage, &hooks, &visibility).await?;
         let mut proposers = Vec::new();
         for (group, shard) in (1..).zip(&shards) {
+            shard.follow_cluster_version(&meta);
             let store = storage.state(group)?;
             let machine: Arc<dyn Machine> = Arc::clone(shard) as _;
             let started = Group::start(group, network(group), Arc::clone(&config), storage.log(group)?, store, machine)

@@ -7,8 +7,8 @@ mod retained_totals;
 pub mod submit;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -28,6 +28,7 @@ use crate::warn_limited;
 
 use channel_watch::ChannelWatchers;
 use clock::ShardClock;
+use meta::Meta;
 use retained_totals::RetainedTotals;
 use submit::Submitter;
 
@@ -59,6 +60,8 @@ pub struct Shard {
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
+    /// The source of the cluster version. Without it, records have formats that all releases read.
+    meta: OnceLock<Arc<Meta>>,
 }
 
 /// The store of queued messages, and the limit on those that are also kept in memory.
@@ -157,7 +160,13 @@ impl Shard {
             hooks,
             visibility,
             disk: Disk { store, resident_bytes_max },
+            meta: OnceLock::new(),
         }))
+    }
+
+    /// Lets writes use the record formats that the cluster version allows.
+    pub(crate) fn follow_cluster_version(&self, meta: &Arc<Meta>) {
+        self.meta.get_or_init(|| Arc::clone(meta));
     }
 
     /// Reads the state, with message times on this node's wall clock. Returns `None` after a failed
@@ -256,8 +265,12 @@ impl Machine for Shard {
     }
 
     fn take_changes(&self) -> io::Result<Changes> {
+        let version = self.meta.get().map_or(0, |meta| meta.cluster_version());
         let mut state = self.state.write();
         check_intact(&state)?;
+        if version >= State::INLINE_SESSIONS_SINCE {
+            state.allow_inline_sessions();
+        }
         Ok(state.take_changes())
     }
 

@@ -10,6 +10,7 @@ use crate::raft::state_machine::{StateMachine, UNWRITTEN_RECORDS_MAX};
 use crate::raft::type_config::{LogId, TypeConfig};
 use crate::replica::command::{Batch, ConnectCommand, TakeOver};
 use crate::replica::event::Event;
+use crate::replica::meta::MetaCommand;
 use crate::replica::{ConnectionRef, Target};
 use crate::storage::{Mode, Storage};
 use openraft::entry::RaftEntry;
@@ -222,7 +223,7 @@ async fn what_is_queued_leaves_memory_when_it_is_written() {
 #[tokio::test]
 async fn changes_are_written_together_when_there_are_many_of_them() {
     let mut rig = Rig::new().await;
-    while rig.shard.unwritten().records < UNWRITTEN_RECORDS_MAX - 2 {
+    while rig.shard.unwritten().records < UNWRITTEN_RECORDS_MAX - 1 {
         assert_eq!(rig.store.writes.load(Ordering::Relaxed), 0);
         let connection = ConnectionRef { node: 1, incarnation: 1, connection: rig.index };
         rig.apply(connect_as(&format!("c{}", rig.index), connection)).await.unwrap();
@@ -234,6 +235,23 @@ async fn changes_are_written_together_when_there_are_many_of_them() {
     let applied = rig.machine.applied().write().unwrap().last_log_id.map(|id| id.index());
     assert_eq!(applied, Some(rig.index));
     assert_eq!(rig.store.writes.load(Ordering::Relaxed), 1, "nothing is left to write");
+}
+
+#[tokio::test]
+async fn a_session_is_one_record_only_from_the_cluster_version_that_reads_it() {
+    let mut rig = Rig::new().await;
+    let storage = Storage::open(std::path::Path::new(""), Mode::InMemory, "a", 1, 0).unwrap();
+    let meta = Meta::load(storage.state(0).unwrap().as_ref()).unwrap();
+    rig.shard.follow_cluster_version(&meta);
+    // The kind and the format of each record after the shard's head.
+    for (level, expected) in [(6, vec![(0x10, 1), (0x11, 1)]), (7, vec![(0x10, 4)])] {
+        meta.apply(u64::from(level), &Payload::Meta(vec![MetaCommand::Raise { level }]));
+        let connection = ConnectionRef { node: 1, incarnation: 1, connection: u64::from(level) };
+        rig.apply(connect_as(&format!("c{level}"), connection)).await.unwrap();
+        let changes = rig.shard.take_changes().unwrap();
+        let written: Vec<(u8, u8)> = changes.into_iter().skip(1).map(|(key, value)| (key[0], value.unwrap()[0])).collect();
+        assert_eq!(written, expected, "at cluster version {level}");
+    }
 }
 
 /// Enough to be written if it were not known that they passed.

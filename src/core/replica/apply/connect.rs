@@ -10,7 +10,7 @@ use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
 use crate::replica::queues::QueueHead;
 use crate::replica::records::{QueueOwner, RecordKey};
-use crate::replica::sessions::{Ending, Session, WillAction};
+use crate::replica::sessions::{Ending, Session, Stored, WillAction};
 use crate::replica::state::State;
 use crate::signal::{Initiator, LifecycleEvent};
 
@@ -104,19 +104,21 @@ impl State {
         } else {
             self.sessions.take_will(client, &mut self.due, &mut self.dirty);
         }
-        let Some(session) = self.sessions.get_mut(client) else { return Vec::new() };
+        let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client) else { return Vec::new() };
         debug_assert!(session.connection.is_none(), "the previous connection was ended");
-        self.dirty.mark(RecordKey::Session(client.clone()));
-        self.dirty.mark(RecordKey::QueueHead(client.clone()));
+        self.dirty.session(client);
         self.due.change(session.expires_at_ms.take(), None, || DueKey::Session(client.clone()));
         session.connection = Some(command.connection);
         session.facts = command.facts.clone();
         session.lifecycle = command.lifecycle;
         session.session_expiry_interval_s = command.session_expiry_interval_s;
         session.will = command.will.clone();
-        session.queue_head.limit = command.queue_limit;
-        session.queue_head.discard_oldest = command.discard_oldest;
-        if std::mem::replace(&mut session.window, window) != window {
+        let head = &mut session.queue_head;
+        if (head.limit, head.discard_oldest) != (command.queue_limit, command.discard_oldest) {
+            (head.limit, head.discard_oldest) = (command.queue_limit, command.discard_oldest);
+            self.dirty.session_queue(client);
+        }
+        if std::mem::replace(&mut session.window, window) != window && layout.has_window_record {
             self.dirty.mark(RecordKey::Window(client.clone()));
         }
         let before_ms = session.queue.next_expiry_ms();

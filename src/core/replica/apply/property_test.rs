@@ -429,10 +429,13 @@ proptest! {
     /// One disk-backed machine runs continuously. A second is loaded from its records at random
     /// points, with or without a disk, and must behave the same.
     #[test]
-    fn a_restarted_machine_is_the_same_machine(script in script(), resident_bytes_max in 0..2000_usize) {
+    fn a_restarted_machine_is_the_same_machine(script in script(), resident_bytes_max in 0..2000_usize, is_inline: bool) {
         let mut driver = Driver::new();
         let disk = Disk::default();
         let mut running = State::with_disk(ShardId(0), Arc::new(disk.clone()), resident_bytes_max);
+        if is_inline {
+            running.allow_inline_sessions();
+        }
         let mut whole = true;
         let mut other = State::new(ShardId(0));
         let mut watcher = Watcher::default();
@@ -445,7 +448,8 @@ proptest! {
             if *restart {
                 disk.write(&mut running);
                 prop_assert!(running.resident_bytes() <= resident_bytes_max);
-                prop_assert_eq!(&disk.records(), &running.records().collect::<BTreeMap<_, _>>());
+                let stored = if is_inline { disk.load_whole().records().collect() } else { disk.records() };
+                prop_assert_eq!(&stored, &running.records().collect::<BTreeMap<_, _>>());
                 whole = !whole;
                 other = if whole { disk.load_whole() } else { disk.load(resident_bytes_max) };
                 prop_assert_eq!(running.digest(), other.digest());

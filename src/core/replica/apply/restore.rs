@@ -111,7 +111,7 @@ impl State {
             head.sent_seq = entry.seq;
             session.queue.set_begun(entry.seq);
         }
-        self.dirty.mark(RecordKey::QueueHead(client.clone()));
+        self.dirty.session_queue(client);
         match &entry.message {
             Some(message) => {
                 self.payloads.message_arrived(message, 1);
@@ -122,7 +122,6 @@ impl State {
                 head.next_seq += 1;
                 session.queue.append(Slot::new(entry.clone()));
                 self.queues.count_entry(0, &mut self.dirty, &mut self.payloads);
-                self.dirty.session_queue(client);
             }
             None => {}
         }
@@ -143,6 +142,6 @@ impl State {
         session.will = Some(will.clone());
         session.will_due_ms = Some(due_ms);
         self.due.change(None, Some(due_ms), || DueKey::Will(client.clone()));
-        self.dirty.mark(RecordKey::Session(client.clone()));
+        self.dirty.session(client);
     }
 }

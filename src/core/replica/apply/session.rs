@@ -107,7 +107,7 @@ impl State {
                 };
                 session.queue_head.sent_seq = (*through).min(session.queue_head.next_seq - 1);
                 self.sessions.update_reservation(&client, &mut self.due);
-                self.dirty.mark(RecordKey::QueueHead(client));
+                self.dirty.session_queue(&client);
             }
             ConsumerAction::Acknowledge { epoch, steps } => {
                 let Some(session) = session.filter(|session| session.facts.connected_at_ms == *epoch) else {

@@ -16,7 +16,7 @@ use crate::replica::queues::{QueueEntry, QueueHead, decode_entry};
 use crate::replica::records::{
     PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode, decode_part, decode_with_reference,
 };
-use crate::replica::sessions::{Session, is_internal};
+use crate::replica::sessions::{Session, decode_session, is_internal};
 
 /// The state of an export. It holds a few numbers per session and shared payload of one shard, the
 /// messages that were between shards, and one payload.
@@ -85,7 +85,7 @@ impl<'a> Exporter<'a> {
     pub fn record(&mut self, key: &[u8], value: &[u8], out: &mut Vec<Item>) -> Result<(), RecordError> {
         match RecordKey::decode(key).map_err(|what| damaged(key, what))? {
             RecordKey::PayloadPart(id, _) => self.payload_part(id, key, value, out)?,
-            RecordKey::Session(_) => self.session(decode(key, value)?, out),
+            RecordKey::Session(_) => self.session(decode_session(key, value)?.0, out),
             RecordKey::QueueHead(client) => {
                 if let Some(session) = self.shard.sessions.get_mut(&client) {
                     session.sent_seq = decode::<QueueHead>(key, value)?.sent_seq;
@@ -181,6 +181,8 @@ impl<'a> Exporter<'a> {
                 session_expiry_interval_s: session.session_expiry_interval_s,
                 expires_at_ms: session.expires_at_ms.map(|at_ms| shift(at_ms, by_ms)),
             }));
+            let inline = session.subscriptions.into_values();
+            out.extend(inline.map(|subscription| Item::Subscription { client: session.client.clone(), subscription }));
         }
         if let Some(will) = session.will {
             let due_at_ms = session.will_due_ms.map(|at_ms| shift(at_ms, by_ms));

@@ -36,6 +36,9 @@ const FORMAT_WITH_PAYLOAD_ID: u8 = 2;
 /// The format of a record whose whole message is in the payload store; since cluster version 5. The
 /// id and the message's size (u64, big-endian) precede the fields, which keep only its expiry.
 const FORMAT_WITH_MESSAGE_ID: u8 = 3;
+/// The format of a session's record that also holds other parts of the session (see
+/// `sessions::layout`); since cluster version 7.
+const FORMAT_INLINE: u8 = 4;
 
 /// A record's reference to the payload store.
 #[derive(Debug, Clone, Copy)]
@@ -104,10 +107,29 @@ fn encode_after<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+fn encode_as<T: Serialize>(format: u8, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RECORD_BYTES_USUAL);
-    bytes.push(FORMAT);
+    bytes.push(format);
     encode_after(bytes, value)
+}
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_as(FORMAT, value)
+}
+
+pub(crate) fn encode_inline<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_as(FORMAT_INLINE, value)
+}
+
+/// Decodes a session's record in the inline format. `None` if it has an older format.
+pub(crate) fn decode_inline<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<T>, RecordError> {
+    match value.split_first() {
+        Some((&FORMAT_INLINE, fields)) => decode_fields(key, fields).map(Some),
+        Some((&found, _)) if found > FORMAT_INLINE => {
+            Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_INLINE })
+        }
+        Some(_) | None => Ok(None),
+    }
 }
 
 /// Encodes a part of a payload whose total length is `bytes_total`.

@@ -2,7 +2,7 @@
 //! two writes never reaches the disk.
 //!
 //! New queue entries are not listed one by one. Their queue is listed once, and they are the unwritten
-//! slots at its end.
+//! slots at its end. A session is listed once too, and the write decides which records it gets.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -21,6 +21,8 @@ const RESERVED_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct DirtyRecords {
     keys: HashMap<RecordKey, Change, RandomState>,
+    /// Sessions whose own record is new or changed.
+    sessions: HashSet<ByteString, RandomState>,
     /// Queues whose head changed, and that may end with new entries.
     session_queues: HashSet<ByteString, RandomState>,
     group_queues: HashSet<GroupId, RandomState>,
@@ -33,7 +35,7 @@ pub(crate) struct DirtyRecords {
 /// How much the state differs from what was last written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Unwritten {
-    /// Records that were created, changed or deleted.
+    /// Records that were created, changed or deleted. A session that was never written counts as one.
     pub records: usize,
     /// Queue entries that were removed recently. A high count suggests that the current entries
     /// will also be removed soon.
@@ -53,9 +55,13 @@ impl Change {
 }
 
 impl DirtyRecords {
-    /// The changed records, except for the heads and new entries of `queues`.
+    /// The changed records, except for `sessions` and for the heads and new entries of `queues`.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (&RecordKey, &Change)> {
         self.keys.iter()
+    }
+
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = &ByteString> {
+        self.sessions.iter()
     }
 
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueOwner> {
@@ -69,7 +75,8 @@ impl DirtyRecords {
     }
 
     pub(crate) fn unwritten(&self) -> Unwritten {
-        let records = self.keys.len() + self.session_queues.len() + self.group_queues.len() + self.new_entries;
+        let records =
+            self.keys.len() + self.sessions.len() + self.session_queues.len() + self.group_queues.len() + self.new_entries;
         Unwritten { records, passed: self.entries_gone.max(self.entries_gone_before) }
     }
 
@@ -77,6 +84,8 @@ impl DirtyRecords {
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.keys.shrink_to(RESERVED_MAX);
+        self.sessions.clear();
+        self.sessions.shrink_to(RESERVED_MAX);
         self.session_queues.clear();
         self.session_queues.shrink_to(RESERVED_MAX);
         self.group_queues.clear();
@@ -114,6 +123,13 @@ impl DirtyRecords {
         self.keys.insert(RecordKey::Retained(topic.clone()), Change { retained: message, ..Change::OF_EXISTING });
     }
 
+    /// A session is new, or something that its own record holds has changed.
+    pub(crate) fn session(&mut self, client: &ByteString) {
+        if !self.sessions.contains(client) {
+            self.sessions.insert(client.clone());
+        }
+    }
+
     /// The head of a session's queue changed. Call it for every new entry.
     pub(crate) fn session_queue(&mut self, client: &ByteString) {
         if !self.session_queues.contains(client) {
@@ -139,11 +155,10 @@ impl DirtyRecords {
         self.new_entries -= usize::from(!is_written);
     }
 
-    /// Marks a session and the head of its queue as deleted.
+    /// Forgets the changes of a removed session. The caller marks the records that it has on disk.
     pub(crate) fn session_gone(&mut self, client: &ByteString) {
         self.session_queues.remove(client);
-        self.gone(RecordKey::Session(client.clone()));
-        self.gone(RecordKey::QueueHead(client.clone()));
+        self.sessions.remove(client);
     }
 
     /// Marks the head of a shared subscription's queue as deleted.

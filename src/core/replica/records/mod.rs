@@ -12,7 +12,10 @@ pub use dirty::Unwritten;
 pub use key::{ChannelId, Position, is_queue_entry};
 pub use stored::{ReadError, StoredRecords};
 
-pub(super) use codec::{Reference, damaged, decode, decode_part, decode_with_reference, encode, encode_part, encode_referring};
+pub(super) use codec::{
+    Reference, damaged, decode, decode_inline, decode_part, decode_with_reference, encode, encode_inline, encode_part,
+    encode_referring,
+};
 pub(super) use dirty::DirtyRecords;
 pub(super) use key::{ChannelRecord, ConsumerRecord, QueueOwner, RecordKey};
 pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};

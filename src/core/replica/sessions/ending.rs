@@ -9,7 +9,7 @@ use super::shard::Sessions;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
-use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey};
+use crate::replica::records::{DirtyRecords, QueueOwner};
 use crate::signal::{ConnectionFacts, Initiator};
 
 /// The Session Expiry Interval that means "never expires" [MQTT 5 section 3.1.2.11.2].
@@ -92,7 +92,10 @@ impl Sessions {
         let highest_seq = session.queue_head.next_seq.saturating_sub(1);
         let sent_seq =
             ending.sent_seq.map_or_else(|| session.queue.last_possibly_sent(session.window()), |seq| seq.min(highest_seq));
-        session.queue_head.sent_seq = session.queue_head.sent_seq.max(sent_seq);
+        if sent_seq > session.queue_head.sent_seq {
+            session.queue_head.sent_seq = sent_seq;
+            dirty.session_queue(client);
+        }
         let will = resolve_will(session, ending.will, session_ends, now_ms);
         due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
         if !session_ends {
@@ -102,8 +105,7 @@ impl Sessions {
             session.queue.set_begun(session.queue_head.sent_seq);
             session.queue.shield(0);
             due.change(before_ms, session.queue.next_expiry_ms(), || DueKey::Queue(QueueOwner::Session(client.clone())));
-            dirty.mark(RecordKey::Session(client.clone()));
-            dirty.mark(RecordKey::QueueHead(client.clone()));
+            dirty.session(client);
         }
         let (has_entries, lifecycle) = (!session.queue.entries.is_empty(), session.lifecycle.then(|| session.facts.clone()));
         self.forget_connection(connection);
@@ -115,7 +117,7 @@ impl Sessions {
         let session = self.table.get_mut(client)?;
         let due_ms = session.will_due_ms.take()?;
         due.change(Some(due_ms), None, || DueKey::Will(client.clone()));
-        dirty.mark(RecordKey::Session(client.clone()));
+        dirty.session(client);
         if is_injected(InjectedFault::WillStaysDue) {
             let again_ms = due_ms + 5_000;
             session.will_due_ms = Some(again_ms);

@@ -6,6 +6,7 @@ mod checkpoint;
 mod consumer;
 mod ending;
 mod keep_expired;
+mod layout;
 mod session;
 mod shard;
 mod subscriptions;
@@ -20,5 +21,7 @@ pub use session::{Session, SubscriptionRecord, WillRecord};
 
 pub(super) use ending::{Ending, WillAction};
 pub(super) use keep_expired::{KEEP_EXPIRED, keeps_expired};
+pub(super) use layout::{Layout, SessionFormat, decode_session};
 pub(super) use shard::Sessions;
 pub(super) use subscriptions::SubscriptionChange;
+pub(super) use table::Stored;

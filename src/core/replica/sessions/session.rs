@@ -29,7 +29,8 @@ pub struct Session {
     pub will_due_ms: Option<u64>,
     /// Shard time in ms; set while disconnected with a finite expiry.
     pub expires_at_ms: Option<u64>,
-    /// Stored as one record each, so adding one does not rewrite the others.
+    /// Not part of this struct's released encoding, like the fields below. See `layout` for their
+    /// records.
     #[serde(skip)]
     pub subscriptions: BTreeMap<SubscriptionFilter, SubscriptionRecord>,
     /// QoS 2 Packet Identifiers that await PUBREL. Stored as one record each.
@@ -38,11 +39,10 @@ pub struct Session {
     /// Stored as one record per entry.
     #[serde(skip)]
     pub queue: Queue,
-    /// Stored separately, because it changes with each queued message.
+    /// Has its own record from the first message on, because it changes with each one.
     #[serde(skip)]
     pub queue_head: QueueHead,
-    /// The client's send window, or 0 if that is `IN_FLIGHT_MAX`. Stored separately,
-    /// because this struct's encoding is released.
+    /// The client's send window, or 0 if that is `IN_FLIGHT_MAX`.
     #[serde(skip)]
     pub window: u16,
 }

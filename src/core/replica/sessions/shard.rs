@@ -7,8 +7,9 @@ use bytestring::ByteString;
 use super::checkpoint::Checkpoint;
 use super::consumer::{is_internal, name_of};
 use super::keep_expired::reservation;
+use super::layout::Layout;
 use super::session::Session;
-use super::table::SessionTable;
+use super::table::{SessionTable, Stored};
 use crate::mqtt::GroupId;
 use crate::mqtt::packet::PacketId;
 use crate::replica::due::{DueKey, DueTimes};
@@ -56,12 +57,8 @@ impl Sessions {
         let client = &session.client;
         debug_assert!(self.get(client).is_none(), "the previous session was removed");
         due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
-        dirty.created(RecordKey::Session(client.clone()));
-        dirty.created(RecordKey::QueueHead(client.clone()));
-        if session.window != 0 {
-            dirty.created(RecordKey::Window(client.clone()));
-        }
-        self.table.insert(session);
+        dirty.session(client);
+        self.table.insert(session, Layout::default());
     }
 
     pub(crate) fn count_connection(&mut self, connection: ConnectionRef) {
@@ -77,18 +74,16 @@ impl Sessions {
     }
 
     /// Removes a session with its deadlines and records, except for those of its queue's entries.
-    pub(crate) fn remove(&mut self, client: &ByteString, due: &mut DueTimes, dirty: &mut DirtyRecords) -> Option<Box<Session>> {
-        let session = self.table.remove(client)?;
+    pub(crate) fn remove(&mut self, client: &ByteString, due: &mut DueTimes, dirty: &mut DirtyRecords) -> Option<Session> {
+        let Stored { session, layout } = self.table.remove(client)?;
         due.change(session.will_due_ms, None, || DueKey::Will(client.clone()));
         due.change(session.expires_at_ms, None, || DueKey::Session(client.clone()));
         self.subscription_count -= session.subscriptions.len();
         dirty.session_gone(client);
-        if session.window != 0 {
-            dirty.gone(RecordKey::Window(client.clone()));
+        if layout.format.is_some() {
+            dirty.gone(RecordKey::Session(client.clone()));
         }
-        for filter in session.subscriptions.keys() {
-            dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
-        }
+        layout.for_each_difference(Layout::default(), &session, |key| dirty.gone(key));
         for packet_id in session.received.iter() {
             dirty.gone(RecordKey::Received(client.clone(), *packet_id));
         }
@@ -129,8 +124,8 @@ impl Sessions {
     }
 
     /// Adds a session from its record. All its entries are shielded until `finish_load`.
-    pub(crate) fn load(&mut self, session: Session) {
-        self.table.insert(Session { queue: Queue { shielded: u32::MAX, ..Queue::default() }, ..session });
+    pub(crate) fn load(&mut self, session: Session, layout: Layout) {
+        self.table.insert(Session { queue: Queue { shielded: u32::MAX, ..Queue::default() }, ..session }, layout);
     }
 
     /// Rebuilds the counts, the queues' expiry indexes, and the deadlines of sessions and Wills,

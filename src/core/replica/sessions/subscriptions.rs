@@ -3,8 +3,10 @@
 use bytestring::ByteString;
 
 use super::consumer::{Declaration, internal_facts};
+use super::layout::Layout;
 use super::session::{Session, SubscriptionRecord};
 use super::shard::Sessions;
+use super::table::Stored;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::due::DueTimes;
@@ -31,19 +33,15 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) -> Option<Vec<bool>> {
-        let session = self.table.current_mut(client, connection)?;
+        let Stored { session, layout } = self.table.current_stored_mut(client, connection)?;
         let mut existed = Vec::with_capacity(subscriptions.len());
         for subscription in subscriptions {
             let former = session.subscriptions.insert(subscription.filter.clone(), subscription.clone());
             existed.push(former.is_some());
             self.subscription_count += usize::from(former.is_none());
             if former.as_ref() != Some(subscription) {
-                let key = RecordKey::Subscription(client.clone(), subscription.filter.clone());
-                if former.is_some() {
-                    dirty.mark(key)
-                } else {
-                    dirty.created(key)
-                }
+                let mark = if former.is_some() { DirtyRecords::mark } else { DirtyRecords::created };
+                layout.mark_subscription(client, &subscription.filter, dirty, mark);
                 on_change(SubscriptionChange::Set(subscription.clone()));
             }
         }
@@ -60,14 +58,14 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) -> Option<Vec<bool>> {
-        let session = self.table.current_mut(client, connection)?;
+        let Stored { session, layout } = self.table.current_stored_mut(client, connection)?;
         let mut existed = Vec::with_capacity(filters.len());
         for filter in filters {
             let found = session.subscriptions.remove(filter).is_some();
             existed.push(found);
             if found {
                 self.subscription_count -= 1;
-                dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
+                layout.mark_subscription(client, filter, dirty, DirtyRecords::gone);
                 on_change(SubscriptionChange::Removed(filter.clone()));
             }
         }
@@ -82,13 +80,13 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) {
-        let Some(session) = self.table.get_mut(client).filter(|session| session.is_persistent()) else { return };
-        if session.subscriptions.contains_key(&subscription.filter) {
+        let Some(Stored { session, layout }) = self.table.stored_mut(client) else { return };
+        if !session.is_persistent() || session.subscriptions.contains_key(&subscription.filter) {
             return;
         }
         session.subscriptions.insert(subscription.filter.clone(), subscription.clone());
         self.subscription_count += 1;
-        dirty.created(RecordKey::Subscription(client.clone(), subscription.filter.clone()));
+        layout.mark_subscription(client, &subscription.filter, dirty, DirtyRecords::created);
         on_change(SubscriptionChange::Set(subscription.clone()));
     }
 
@@ -103,15 +101,16 @@ impl Sessions {
         mut on_change: impl FnMut(SubscriptionChange),
     ) {
         if self.table.get(client).is_none() {
-            dirty.created(RecordKey::Session(client.clone()));
-            self.table.insert(Session::offline(internal_facts(client, now_ms), u32::MAX, QueueHead::default()));
+            self.table
+                .insert(Session::offline(internal_facts(client, now_ms), u32::MAX, QueueHead::default()), Layout::default());
             self.update_reservation(client, due);
         }
-        let Some(session) = self.table.get_mut(client) else { return };
+        let Some(Stored { session, layout }) = self.table.stored_mut(client) else { return };
         session.queue_head.limit = declaration.messages_max;
         session.queue_head.discard_oldest = declaration.discard_oldest;
         self.consumers.insert(client.clone(), declaration.bytes_max);
-        dirty.mark(RecordKey::QueueHead(client.clone()));
+        dirty.session(client);
+        dirty.session_queue(client);
         dirty.mark(RecordKey::Consumer(ConsumerRecord::Limit(client.clone())));
 
         let options = SubscriptionOptions {
@@ -128,11 +127,11 @@ impl Sessions {
         self.subscription_count = self.subscription_count + session.subscriptions.len() - former.len();
         // New filters come first, so that a topic that both sets match always has a route.
         for (filter, record) in session.subscriptions.iter().filter(|(filter, record)| former.get(filter) != Some(record)) {
-            dirty.mark(RecordKey::Subscription(client.clone(), filter.clone()));
+            layout.mark_subscription(client, filter, dirty, DirtyRecords::mark);
             on_change(SubscriptionChange::Set(record.clone()));
         }
         for filter in former.into_keys().filter(|filter| !session.subscriptions.contains_key(filter)) {
-            dirty.gone(RecordKey::Subscription(client.clone(), filter.clone()));
+            layout.mark_subscription(client, &filter, dirty, DirtyRecords::gone);
             on_change(SubscriptionChange::Removed(filter));
         }
     }

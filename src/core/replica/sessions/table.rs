@@ -16,6 +16,7 @@ use bytestring::ByteString;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
+use super::layout::Layout;
 use super::session::Session;
 use crate::replica::ids::ConnectionRef;
 
@@ -25,10 +26,17 @@ const PARTS: usize = 64;
 #[derive(Debug)]
 pub(crate) struct SessionTable {
     hasher: RandomState,
-    parts: Box<[HashTable<Box<Session>>; PARTS]>,
+    parts: Box<[HashTable<Box<Stored>>; PARTS]>,
     len: usize,
     /// The ids in order, for paging. It costs nothing until it is first used.
     ordered: OnceLock<BTreeSet<ByteString>>,
+}
+
+/// A session and the records that it has on disk.
+#[derive(Debug)]
+pub(crate) struct Stored {
+    pub session: Session,
+    pub layout: Layout,
 }
 
 impl Default for SessionTable {
@@ -50,46 +58,63 @@ impl PartialEq for SessionTable {
 }
 
 impl SessionTable {
-    pub(crate) fn get(&self, client: &str) -> Option<&Session> {
+    pub(crate) fn stored(&self, client: &str) -> Option<&Stored> {
         let hash = self.hasher.hash_one(client);
-        self.parts[part_of(hash)].find(hash, |session| session.client == client).map(|session| &**session)
+        self.parts[part_of(hash)].find(hash, |known| known.session.client == client).map(|known| &**known)
+    }
+
+    pub(crate) fn stored_mut(&mut self, client: &str) -> Option<&mut Stored> {
+        let hash = self.hasher.hash_one(client);
+        self.parts[part_of(hash)].find_mut(hash, |known| known.session.client == client).map(|known| &mut **known)
+    }
+
+    pub(crate) fn get(&self, client: &str) -> Option<&Session> {
+        self.stored(client).map(|stored| &stored.session)
     }
 
     pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
-        let hash = self.hasher.hash_one(client);
-        self.parts[part_of(hash)].find_mut(hash, |session| session.client == client).map(|session| &mut **session)
+        self.stored_mut(client).map(|stored| &mut stored.session)
     }
 
     /// The client's session, if `connection` is its current one.
     pub(crate) fn current_mut(&mut self, client: &str, connection: ConnectionRef) -> Option<&mut Session> {
-        self.get_mut(client).filter(|session| session.connection == Some(connection))
+        self.current_stored_mut(client, connection).map(|stored| &mut stored.session)
+    }
+
+    /// Like `current_mut`, with the session's layout.
+    pub(super) fn current_stored_mut(&mut self, client: &str, connection: ConnectionRef) -> Option<&mut Stored> {
+        self.stored_mut(client).filter(|stored| stored.session.connection == Some(connection))
     }
 
     /// Inserts a session, replacing any with the same client id.
-    pub(super) fn insert(&mut self, session: Session) {
+    pub(super) fn insert(&mut self, session: Session, layout: Layout) {
         let hash = self.hasher.hash_one(&*session.client);
         let part = &mut self.parts[part_of(hash)];
-        let place = part.entry(hash, |known| known.client == session.client, |known| self.hasher.hash_one(&*known.client));
+        let place = part.entry(
+            hash,
+            |known| known.session.client == session.client,
+            |known| self.hasher.hash_one(&*known.session.client),
+        );
         match place {
-            Entry::Occupied(mut known) => **known.get_mut() = session,
+            Entry::Occupied(mut known) => **known.get_mut() = Stored { session, layout },
             Entry::Vacant(place) => {
                 if let Some(ordered) = self.ordered.get_mut() {
                     ordered.insert(session.client.clone());
                 }
-                place.insert(Box::new(session));
+                place.insert(Box::new(Stored { session, layout }));
                 self.len += 1;
             }
         }
     }
 
-    pub(super) fn remove(&mut self, client: &str) -> Option<Box<Session>> {
+    pub(super) fn remove(&mut self, client: &str) -> Option<Stored> {
         let hash = self.hasher.hash_one(client);
-        let known = self.parts[part_of(hash)].find_entry(hash, |session| session.client == client).ok()?;
+        let known = self.parts[part_of(hash)].find_entry(hash, |known| known.session.client == client).ok()?;
         if let Some(ordered) = self.ordered.get_mut() {
             ordered.remove(client);
         }
         self.len -= 1;
-        Some(known.remove().0)
+        Some(*known.remove().0)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -112,12 +137,12 @@ impl SessionTable {
 
     /// All sessions in arbitrary order, which must not affect the replicated state.
     pub(crate) fn unordered(&self) -> impl Iterator<Item = &Session> {
-        self.parts.iter().flatten().map(|session| &**session)
+        self.parts.iter().flatten().map(|stored| &stored.session)
     }
 
     /// Visits all sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut Session)) {
-        self.parts.iter_mut().flatten().for_each(|session| visit(session));
+        self.parts.iter_mut().flatten().for_each(|stored| visit(&mut stored.session));
     }
 }
 
@@ -150,7 +175,7 @@ mod tests {
     fn no_table_holds_more_than_a_small_share_of_the_sessions() {
         const COUNT: usize = PARTS * 200;
         let mut sessions = SessionTable::default();
-        (0..COUNT).chain(0..10).for_each(|number| sessions.insert(session(number)));
+        (0..COUNT).chain(0..10).for_each(|number| sessions.insert(session(number), Layout::default()));
         assert!(sessions.parts.iter().all(|part| part.len() < 2 * COUNT / PARTS));
         assert_eq!((sessions.len(), sessions.unordered().count()), (COUNT, COUNT), "a replaced session counts once");
         assert!((0..COUNT).all(|number| sessions.remove(&format!("client-{number}")).is_some()));

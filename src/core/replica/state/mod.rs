@@ -12,6 +12,8 @@ mod write;
 #[cfg(test)]
 mod changes_test;
 #[cfg(test)]
+mod layout_test;
+#[cfg(test)]
 mod on_disk_test;
 #[cfg(test)]
 mod record_test;
@@ -37,8 +39,8 @@ use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
 use crate::replica::sessions::{
-    Checkpoint, ConsumerCommand, ConsumerState, Declaration, KEEP_EXPIRED, Session, Sessions, client_id, keeps_expired,
-    live_client_id, name_of,
+    Checkpoint, ConsumerCommand, ConsumerState, Declaration, KEEP_EXPIRED, Session, SessionFormat, Sessions, client_id,
+    keeps_expired, live_client_id, name_of,
 };
 use crate::replica::time::shifted_event;
 
@@ -65,6 +67,8 @@ pub struct State {
     /// Records that the next `take_changes` returns.
     pub(super) dirty: DirtyRecords,
 
+    /// The format in which sessions are written. Like the fields below, it is local to this replica.
+    session_format: SessionFormat,
     /// The disk; `None`: everything is in memory.
     pub(super) disk: Option<DiskReader>,
     /// Queue entries among the changes that `take_changes` last returned.
@@ -125,6 +129,7 @@ impl State {
             clock_skews: BTreeMap::new(),
             due: DueTimes::default(),
             dirty: DirtyRecords::default(),
+            session_format: SessionFormat::default(),
             disk: None,
             just_written: Vec::new(),
             is_writing: false,

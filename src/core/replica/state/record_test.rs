@@ -91,7 +91,7 @@ fn damaged_and_newer_values_are_refused_and_named() {
     let damage: [(&str, Damage); 4] = [
         ("is empty", Vec::clear),
         ("version 0", |value| value[0] = 0),
-        ("format version 4", |value| value[0] = 4),
+        ("format version 5", |value| value[0] = 5),
         ("left over", |value| value.push(0)),
     ];
     for (what, spoil) in damage {

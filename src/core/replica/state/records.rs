@@ -16,10 +16,11 @@ use crate::replica::records::{
     ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, damaged, decode, decode_part,
     decode_with_reference, encode, encode_part, encode_referring,
 };
-use crate::replica::sessions::{Session, SubscriptionRecord};
+use crate::replica::sessions::{Layout, Session, SessionFormat, Stored, SubscriptionRecord, decode_session};
 
 impl State {
-    /// All records, for a snapshot. An owner precedes the records that belong to it.
+    /// All records. An owner precedes the records that belong to it. Sessions have the separate
+    /// format whatever their layout on disk is, so that replicas can be compared.
     pub fn records(&self) -> Box<dyn Iterator<Item = Record> + '_> {
         let sorted = self.sessions.table.in_order();
         let sessions = || sorted.clone().into_iter();
@@ -109,23 +110,29 @@ impl State {
             RecordKey::Channel(record) => self.channels.load(record, key, value, self.disk.is_some())?,
             RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
             RecordKey::Session(client) => {
-                let session: Session = decode(key, value)?;
+                let (session, layout) = decode_session(key, value)?;
                 if session.client != client {
                     return Err(damaged(key, "its client id does not match the key"));
                 }
-                self.sessions.load(session);
+                self.sessions.load(session, layout);
             }
             RecordKey::QueueHead(client) => {
                 let head = decode::<QueueHead>(key, value)?;
                 check_head(key, &head)?;
-                self.owner(key, &client)?.queue_head = head;
+                let Stored { session, layout } = self.stored_owner(key, &client)?;
+                session.queue_head = head;
+                layout.has_head_record = true;
             }
             RecordKey::Subscription(client, filter) => {
                 let kept: SubscriptionRecord = decode(key, value)?;
                 if kept.filter != filter {
                     return Err(damaged(key, "its filter does not match the key"));
                 }
-                self.owner(key, &client)?.subscriptions.insert(filter, kept);
+                let Stored { session, layout } = self.stored_owner(key, &client)?;
+                if !layout.has_subscription_records {
+                    return Err(damaged(key, "its session's record already holds the subscriptions"));
+                }
+                session.subscriptions.insert(filter, kept);
             }
             RecordKey::Received(client, packet_id) => {
                 decode::<()>(key, value)?;
@@ -148,7 +155,14 @@ impl State {
                 self.owner(key, &client)?;
                 self.sessions.consumers.insert(client, decode(key, value)?);
             }
-            RecordKey::Window(client) => self.owner(key, &client)?.window = decode(key, value)?,
+            RecordKey::Window(client) => {
+                let Stored { session, layout } = self.stored_owner(key, &client)?;
+                if layout.format == Some(SessionFormat::Inline) {
+                    return Err(damaged(key, "its session's record already holds the window"));
+                }
+                session.window = decode(key, value)?;
+                layout.has_window_record = true;
+            }
             RecordKey::RetainedCursor(client, filter) => {
                 self.owner(key, &client)?;
                 self.retained.cursors.entry(client).or_default().insert(filter, decode(key, value)?);
@@ -203,10 +217,19 @@ impl State {
     }
 
     fn owner(&mut self, key: &[u8], client: &ByteString) -> Result<&mut Session, RecordError> {
-        self.sessions.get_mut(client).ok_or_else(|| damaged(key, "its session is missing"))
+        Ok(&mut self.stored_owner(key, client)?.session)
     }
 
-    /// The value of a record; `None` where the state has no such record.
+    fn stored_owner(&mut self, key: &[u8], client: &ByteString) -> Result<&mut Stored, RecordError> {
+        self.sessions.table.stored_mut(client).ok_or_else(|| damaged(key, "its session is missing"))
+    }
+
+    /// A session, if its layout has a certain record.
+    fn session_with(&self, client: &str, has_record: impl Fn(Layout) -> bool) -> Option<&Session> {
+        self.sessions.table.stored(client).filter(|stored| has_record(stored.layout)).map(|stored| &stored.session)
+    }
+
+    /// The value of a record; `None` where the state, or a session's layout, has no such record.
     pub(super) fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
         match key {
             RecordKey::Head => Some(encode(&self.head)),
@@ -219,17 +242,18 @@ impl State {
             RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
             RecordKey::Channel(record) => self.channels.changed_value(record),
             RecordKey::Limits => self.queues.limits.as_ref().map(encode),
-            RecordKey::Session(client) => self.sessions.get(client).map(encode),
-            RecordKey::QueueHead(client) => self.sessions.get(client).map(|session| encode(&session.queue_head)),
-            RecordKey::Subscription(client, filter) => self.sessions.get(client)?.subscriptions.get(filter).map(encode),
+            RecordKey::Session(client) => {
+                self.sessions.table.stored(client).and_then(|stored| stored.layout.encode(&stored.session))
+            }
+            RecordKey::QueueHead(client) => Some(encode(&self.session_with(client, |layout| layout.has_head_record)?.queue_head)),
+            RecordKey::Subscription(client, filter) => {
+                self.session_with(client, |layout| layout.has_subscription_records)?.subscriptions.get(filter).map(encode)
+            }
             RecordKey::Received(client, packet_id) => {
                 self.sessions.get(client)?.received.contains(packet_id).then(|| encode(&()))
             }
             RecordKey::Assigned(client, seq) => self.sessions.assigned.get(client)?.get(seq).map(encode),
-            RecordKey::Window(client) => {
-                let window = self.sessions.get(client)?.window;
-                (window != 0).then(|| encode(&window))
-            }
+            RecordKey::Window(client) => Some(encode(&self.session_with(client, |layout| layout.has_window_record)?.window)),
             RecordKey::RetainedCursor(client, filter) => self.retained.cursors.get(client)?.get(filter).map(encode),
             RecordKey::Consumer(ConsumerRecord::Limit(client)) => self.sessions.consumers.get(client).map(encode),
             RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => self.sessions.checkpoints.get(name).map(encode),

@@ -3,9 +3,24 @@
 use super::State;
 use super::records::retained_value;
 use crate::replica::queues::{NewEntries, RESIDENT_FIRST, Slot};
-use crate::replica::records::{QueueOwner, Unwritten};
+use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey, Unwritten};
+use crate::replica::sessions::{Layout, SessionFormat, Stored};
+
+/// The key of a record, and its value or `None` to delete it.
+type RecordChange = (Vec<u8>, Option<Vec<u8>>);
 
 impl State {
+    /// The cluster version whose members can all read sessions in the inline format.
+    #[doc(hidden)]
+    pub const INLINE_SESSIONS_SINCE: u16 = 7;
+
+    /// Writes each session in the inline format from its next change on. Older releases cannot read
+    /// that, in a data directory or in a snapshot, so call it only from `INLINE_SESSIONS_SINCE`.
+    #[doc(hidden)]
+    pub fn allow_inline_sessions(&mut self) {
+        self.session_format = SessionFormat::Inline;
+    }
+
     /// Returns the records changed since the last call, in key order; `None` means deleted.
     ///
     /// Write them in one atomic batch with the applied index, then call `written` if the state has
@@ -18,9 +33,15 @@ impl State {
         // Taken out, because `reference_of` hides the reference of a dirty record.
         let mut dirty = std::mem::take(&mut self.dirty);
         let mut changes = Vec::with_capacity(dirty.unwritten().records);
+        self.update_layouts(&dirty, &mut changes);
         for NewEntries { owner, first } in &queues {
+            if let QueueOwner::Session(client) = owner
+                && let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client)
+            {
+                layout.add_head_if_needed(session);
+            }
             let head = owner.head_key();
-            changes.push((head.encode(), self.value(&head)));
+            changes.extend(self.value(&head).map(|value| (head.encode(), Some(value))));
             let slots = self.queue_of(owner).into_iter().flat_map(|queue| queue.entries.range(*first..));
             changes.extend(slots.map(|slot| (owner.entry_key(slot.seq()), self.slot_value(owner, slot))));
         }
@@ -37,9 +58,22 @@ impl State {
             self.just_written = queues;
         }
         changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        // A record can be listed both by its key and through its queue. Both have its current value.
+        // A record can be listed by its key, its session and its queue. All have its current value.
         changes.dedup_by(|(one, _), (other, _)| one == other);
         changes
+    }
+
+    /// Gives the changed sessions their new layouts. Adds their own records to `changes`, and the
+    /// records that they gain or lose.
+    fn update_layouts(&mut self, dirty: &DirtyRecords, changes: &mut Vec<RecordChange>) {
+        let mut moved = Vec::new();
+        for client in dirty.sessions() {
+            let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client) else { continue };
+            let before = std::mem::replace(layout, Layout::of(session, self.session_format));
+            changes.push((RecordKey::Session(client.clone()).encode(), layout.encode(session)));
+            layout.for_each_difference(before, session, |key| moved.push(key));
+        }
+        changes.extend(moved.iter().map(|key| (key.encode(), self.value(key))));
     }
 
     /// Evicts messages that are not needed soon. Call it after the result of `take_changes` is
