@@ -10,7 +10,7 @@ pub struct Session {
     /// Messages that the test has not taken yet.
     pub inbox: VecDeque<Publish>,
     /// Outgoing messages whose exchange is not complete, in order.
-    sent: Vec<(PacketId, Sent)>,
+    sent: VecDeque<(PacketId, Sent)>,
     /// Reason Codes of completed exchanges that the test has not taken yet.
     pub acknowledged: HashMap<PacketId, ReasonCode>,
     /// QoS 2 messages received and not yet released.
@@ -19,6 +19,8 @@ pub struct Session {
     pub known_again: u64,
     pub pinged: bool,
     last_id: u16,
+    /// Until `last_id` wraps, no later Packet Identifier is in use.
+    has_wrapped: bool,
 }
 
 #[derive(Debug)]
@@ -33,8 +35,9 @@ impl Session {
     pub fn next_id(&mut self) -> PacketId {
         loop {
             self.last_id = self.last_id.wrapping_add(1);
+            self.has_wrapped |= self.last_id == 0;
             let id = PacketId::new(self.last_id);
-            if let Some(id) = id.filter(|id| !self.sent.iter().any(|(used, _)| used == id)) {
+            if let Some(id) = id.filter(|id| !self.has_wrapped || !self.sent.iter().any(|(used, _)| used == id)) {
                 return id;
             }
         }
@@ -51,7 +54,7 @@ impl Session {
             let id = self.next_id();
             packet.packet_id = Some(id);
             self.acknowledged.remove(&id);
-            self.sent.push((id, Sent::Publish(Box::new(packet.clone()))));
+            self.sent.push_back((id, Sent::Publish(Box::new(packet.clone()))));
         }
         packet
     }
@@ -128,9 +131,8 @@ impl Session {
     }
 
     fn finish(&mut self, id: PacketId, reason_code: ReasonCode) {
-        let before = self.sent.len();
-        self.sent.retain(|(sent, _)| *sent != id);
-        if self.sent.len() < before {
+        if let Some(index) = self.sent.iter().position(|(sent, _)| *sent == id) {
+            self.sent.remove(index);
             self.acknowledged.insert(id, reason_code);
         }
     }
