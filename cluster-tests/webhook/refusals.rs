@@ -16,6 +16,18 @@ fn refusing(status: u16) -> Receiver {
     Receiver::start(move |request| (if request.payloads().contains(&"bad".to_owned()) { status } else { 200 }, ""))
 }
 
+/// Takes more than a sixteenth of the timeout for each answer. With a faster server, the node abandons writes after as
+/// little as 50 ms once one has timed out, and a busy machine misses that deadline for good messages too.
+fn hanging_if(timeout_ms: u64, hangs: fn(&[String]) -> bool) -> Receiver {
+    Receiver::start(move |request| {
+        if hangs(&request.payloads()) {
+            return (HANG, "");
+        }
+        std::thread::sleep(Duration::from_millis(timeout_ms / 14));
+        (200, "")
+    })
+}
+
 #[tokio::test]
 async fn a_message_that_fails_while_others_pass_is_dropped_with_the_reason() {
     let _permit = acquire(Weight::Node);
@@ -37,7 +49,7 @@ async fn a_message_that_fails_while_others_pass_is_dropped_with_the_reason() {
 #[tokio::test]
 async fn a_lone_message_that_hangs_is_kept_until_another_passes() {
     let _permit = acquire(Weight::Node);
-    let receiver = refusing(HANG);
+    let receiver = hanging_if(250, |payloads| payloads.contains(&"bad".to_owned()));
     let node = node_with(section(&receiver, "<timeout-ms>250</timeout-ms>"));
     publish_all(&node, "t", ["bad"]).await;
     wait::until("several timeouts", SOON, || (receiver.requests().len() > 4).then_some(()));
@@ -78,7 +90,7 @@ async fn an_outage_that_outlasts_the_search_drops_nothing() {
 #[tokio::test]
 async fn a_batch_that_times_out_gets_smaller() {
     let _permit = acquire(Weight::Node);
-    let mut receiver = Receiver::start(|request| (if request.payloads().len() > 20 { HANG } else { 200 }, ""));
+    let mut receiver = hanging_if(1_000, |payloads| payloads.len() > 20);
     receiver.stop();
     let node = node_with(section(&receiver, "<timeout-ms>1000</timeout-ms>"));
     publish_all(&node, "t", numbers(0..60)).await;
