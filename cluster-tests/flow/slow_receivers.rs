@@ -43,8 +43,9 @@ async fn watchers_overflow_alone(nodes: &[&Node]) {
         slow(at(1), options, filter, 25, usize::MAX).await;
     }
     let mut healthy = subscriber(at(2), &Options::v5("healthy"), "t").await;
-    let mut publisher = burst(at(0), "t", 1_400).await;
-    expect(&mut healthy, 0..1_400).await;
+    // A watcher needs 25 s for the messages that its queue has no room for.
+    let mut publisher = burst(at(0), "t", 2_000).await;
+    expect(&mut healthy, 0..2_000).await;
     acknowledged(&mut publisher).await;
     assert_eq!(reports.message().await.topic, "$dropped/t");
     assert!(nodes[0].metric(RELEASES) >= 3.0);
@@ -87,10 +88,12 @@ async fn a_flood_is_dropped_early(nodes: &[&Node]) {
             (first.metric(EARLY_DROPS) > early_before).then_some(())
         })
         .await;
+        // Reading earlier would make room for messages that are still on their way to the queue.
+        wait::until("all other messages are counted", SOON, || (dropped() - dropped_before == sent - 1_000.0).then_some(()));
         for _ in 0..1_000 {
             watcher.message().await;
         }
-        wait::until("all other messages are counted", SOON, || (dropped() - dropped_before == sent - 1_000.0).then_some(()));
+        assert_eq!(dropped() - dropped_before, sent - 1_000.0);
         watcher.unsubscribe(filter).await;
     }
 }
@@ -124,7 +127,8 @@ async fn an_offline_session_with_room_ends_the_wait() {
     subscriber(node.mqtt(), &away, "t").await.disconnect().await;
     slow(node.mqtt(), Options::v5("watcher").persistent(), "#", 500, usize::MAX).await;
     acknowledged(&mut burst(node.mqtt(), "t", 100).await).await;
-    assert_eq!(node.metric(RELEASES), 1.0);
+    // The publisher resumes before the release is counted.
+    wait::until("one release is counted", SOON, || (node.metric(RELEASES) == 1.0).then_some(()));
     expect(&mut Client::connect(node.mqtt(), &away).await, 0..100).await;
 }
 
