@@ -15,7 +15,8 @@ const WITHOUT_CERTIFICATE: &str = "mosquitto_pub -h localhost -p PORT --cafile c
 const PUMP: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert pump.crt --key pump.key -t a -m m -q 1";
 const REVOKED: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert revoked.crt --key revoked.key -t a -m m -q 1";
 const DOLLAR_WILL: &str = "mosquitto_pub -h 127.0.0.1 -p PORT --will-topic '$own/will' --will-payload m -t a -m m -q 1";
-const UPGRADE: &str = "curl -si -m 1 -H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Protocol:mqtt -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw== http://127.0.0.1:PORT/any | grep -q '^HTTP/1.1 101'";
+/// curl keeps an upgraded connection open, so it is ended after the status line.
+const UPGRADE: &str = "mkfifo response; curl -s -m 20 -D response -H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Protocol:mqtt -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw== http://127.0.0.1:PORT/any >/dev/null 2>&1 & read -r line < response || true; kill $! || true; echo $line | grep -q '^HTTP/1.1 101'";
 
 pub(super) const DEFAULTS: &[Row] = &[Row {
     config: "",
