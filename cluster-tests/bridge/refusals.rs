@@ -100,7 +100,10 @@ fn scripted(mut answer: impl FnMut(&[u8]) -> Option<u8> + Send + 'static) -> u16
 async fn an_unclear_refusal_drops_a_message_only_if_the_others_pass() {
     for refusal in [None, Some(0x80), Some(0xfe)] {
         let mut count = 0;
+        // The first answer waits for all messages, so that their order among the retries does not depend on the publisher's pace.
+        let (publishing, published) = std::sync::mpsc::sync_channel::<()>(0);
         let flapping = scripted(move |_| {
+            _ = published.recv();
             count += 1;
             if count < 30 && count % 7 != 0 { refusal } else { Some(0) }
         });
@@ -112,6 +115,7 @@ async fn an_unclear_refusal_drops_a_message_only_if_the_others_pass() {
                 near.publish("t", payload.as_bytes(), AtLeastOnce).await;
             }
         }
+        drop(publishing);
         for ((node, _), delivered) in nodes.iter().zip([6.0, 3.0]) {
             wait_drained(node, CONNECTOR);
             assert_eq!(connector_metric(node, CONNECTOR, "delivered_total"), delivered, "{refusal:?}");

@@ -131,8 +131,12 @@ async fn a_reload_that_narrows_the_rules_applies_to_waiting_messages() {
     publisher.publish("jobs/2", b"denied later", QoS::AtLeastOnce).await;
     publisher.publish("jobs/1", b"open", QoS::AtLeastOnce).await;
 
-    std::fs::write(&acl, format!("{ACL}topic deny jobs/2\n")).unwrap();
+    let next = folder.path().join("next");
+    std::fs::write(&next, format!("{ACL}topic deny jobs/2\n")).unwrap();
+    std::fs::rename(next, &acl).unwrap();
     wait::until("the ACL is reloaded", SOON, || node.stderr().contains("reloaded the password").then_some(()));
+    // The log line precedes the turn in which the connection takes the new rules.
+    worker.ping().await;
     worker.puback(&first).await;
     let open = worker.message().await;
     assert_eq!(open.topic, "jobs/1");

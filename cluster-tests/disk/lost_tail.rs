@@ -95,6 +95,9 @@ async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the
         node.launch();
     }
     assert_stays_unready(&trio.nodes[0]);
+    for node in &trio.nodes[1..] {
+        wait::until("the node answers", SOON, || node.status());
+    }
     // The first two nodes are a majority before the one with the longest log may vote.
     let accept_loss = |node: &Node| println!("{:?}", node.admin(&["accept-loss", "--yes"]));
     trio.nodes[..2].iter().for_each(accept_loss);

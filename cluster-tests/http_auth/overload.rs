@@ -53,8 +53,9 @@ async fn the_service_is_not_asked_about_a_client_that_gave_up() {
     server.hold(true);
     let others = async {
         wait::until_async("the first request is open", SOON, async || (server.open() == 1).then_some(())).await;
-        give_up(crate::sse::address(&node), b"GET /mqtt-sse?username=gone&password=pw HTTP/1.1\r\n\r\n").await;
         give_up(node.mqtt(), b"\x10\x13\0\x04MQTT\x04\xC2\0\0\0\x01c\0\x01u\0\x01p").await;
+        // This one is last, because its login leaves the queue before the connection closes.
+        give_up(crate::sse::address(&node), b"GET /mqtt-sse?username=gone&password=pw HTTP/1.1\r\n\r\n").await;
         server.hold(false);
     };
     assert_eq!(tokio::join!(code(&node, login("first", "pw")), others).0, Success);

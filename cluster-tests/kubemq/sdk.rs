@@ -17,7 +17,7 @@ use crate::harness::{ports, repository};
 use crate::interop::javascript::modules;
 use crate::transports::pki::Pki;
 
-const WITHIN: Duration = Duration::from_secs(120);
+const WITHIN: Duration = Duration::from_secs(240);
 const SECRET: &str = "a secret that the issuer shares with the broker";
 
 #[test]

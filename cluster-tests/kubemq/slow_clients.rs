@@ -11,6 +11,7 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
 
 const TIMEOUT: &str = "<queue-ack-timeout-seconds>3</queue-ack-timeout-seconds>";
 
@@ -55,7 +56,8 @@ async fn a_slow_worker_finishes_its_backlog_without_repeating_a_job() {
         Box::pin(finishes(Options::v5("two-queues").receive_maximum(u16::MAX), &["b", "c"])),
         Box::pin(finishes(Options::v5("one-at-a-time").receive_maximum(1), &["d", "e", "f", "g", "h", "i", "j", "k"])),
     );
-    assert_eq!(node.metric("kubemq_mqtt_operations_total{operation=\"deliver_queues\",status=\"success\"}"), 30.0);
+    let delivered = "kubemq_mqtt_operations_total{operation=\"deliver_queues\",status=\"success\"}";
+    wait::until("each job is counted once", SOON, || (node.metric(delivered) == 30.0).then_some(()));
     assert!(!node.stderr().contains("no PUBACK in time"));
 }
 

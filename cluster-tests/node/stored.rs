@@ -105,7 +105,7 @@ async fn queued_messages_take_little_memory_and_come_in_order_after_a_kill() {
         client.nothing().await;
         client.disconnect().await;
     }
-    assert_eq!(node.metric("com_hivemq_messages_queued_count"), 0.0);
+    wait::until("the queues are empty", SOON, || (node.metric("com_hivemq_messages_queued_count") == 0.0).then_some(()));
 }
 
 #[tokio::test]

@@ -95,7 +95,8 @@ async fn event_source_survives_a_rolling_restart_and_a_loss_of_quorum() {
     wait::until_async("a message is retained", RECOVERS_WITHIN, async || {
         let mut message = publish("sensors/a", b"back", AtLeastOnce);
         message.retain = true;
-        Client::try_connect(trio.mqtt(1), &Options::v5("publisher")).await.ok()?.try_publish(message).await.ok()
+        let mut client = Client::try_connect(trio.mqtt(1), &Options::v5("publisher")).await.ok()?;
+        client.try_publish(message).await.ok().filter(|code| !code.is_error())
     })
     .await;
     let finished = browser.finish(RECOVERS_WITHIN);
