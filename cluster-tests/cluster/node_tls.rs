@@ -94,9 +94,9 @@ async fn nodes_with_tls_serve_fail_over_and_come_back() {
     let large = vec![b'x'; 3 * 1024 * 1024];
     publisher.publish("to/kept", &large, QoS::AtLeastOnce).await;
     assert_eq!(client.message().await.payload.len(), large.len());
-    // A SUBACK proves that the earlier PUBACK is stored, which a PINGRESP would not. So the message
-    // is not redelivered after the kill.
-    client.subscribe("to/kept", QoS::ExactlyOnce).await;
+    // The SUBACK of a new subscription proves that the earlier PUBACK is stored, which a PINGRESP
+    // would not. So the message is not redelivered after the kill.
+    client.subscribe("unused", QoS::ExactlyOnce).await;
     drop(client);
 
     trio.nodes[2].kill();

@@ -16,7 +16,7 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::ports::reserve;
 use crate::harness::script::interop_skipped;
-use crate::harness::{SOON, wait};
+use crate::harness::{QUIET, SOON, wait};
 
 const IMPORT: &str = "troupemq config import mosquitto.conf --force";
 const STATE: &str = "$SYS/broker/connection/edge/state";
@@ -68,14 +68,17 @@ async fn the_state_of_a_bridge_is_retained_locally() {
         let (mut near, _daemon, _site) = start(broker, &remote, &format!("topic a out 1\n{options}")).await;
         near.subscribe(topic, AtLeastOnce).await;
         wait_state(&mut near, "1").await;
-        near.subscribe(topic, AtLeastOnce).await;
-        let retained = loop {
-            let message = near.message().await;
-            if message.retain {
-                break message;
+        // The live message can arrive before it is stored.
+        wait::until_async(&format!("{broker:?} retains the state 1"), SOON, async || {
+            near.subscribe(topic, AtLeastOnce).await;
+            while let Ok(message) = near.try_message(QUIET).await {
+                if message.retain && message.payload == "1" {
+                    return Some(());
+                }
             }
-        };
-        assert_eq!(retained.payload, "1", "{broker:?}");
+            None
+        })
+        .await;
         remote.kill();
         wait_state(&mut near, "0").await;
     }
