@@ -95,6 +95,9 @@ impl Client {
     /// Refuses a banned client before any password is hashed.
     fn refuse_if_banned(&mut self, client_id: &str) -> bool {
         let node = self.local.node();
+        if !node.guard.may_have_bans() {
+            return false;
+        }
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
         let Some(reason) = node.guard.ban_reason(client_id, address.as_deref()) else { return false };
         node.metrics.own.login_failed(LoginFailure::Banned);

@@ -88,6 +88,11 @@ impl FlappingDetector {
         }
     }
 
+    /// If this is false, `ban_reason` finds no ban.
+    pub(crate) fn may_have_bans(&self) -> bool {
+        self.1.has_bans() || self.0.as_ref().is_some_and(|detector| detector.has_bans.load(Ordering::Relaxed))
+    }
+
     /// The reason to give to the client, if it is banned.
     pub fn ban_reason(&self, client_id: &str, address: Option<&str>) -> Option<String> {
         if let Some(reason) = self.1.reason(client_id, address) {
@@ -240,6 +245,17 @@ mod tests {
         );
         assert_eq!(guard.bans_len(), 1);
         assert!(guard.unban(&BanTarget::ClientId("c".into())) && guard.ban_reason("c", None).is_none());
+    }
+
+    #[test]
+    fn both_kinds_of_ban_enable_the_check() {
+        let (detected, by_operator) = (guard(Some(60_000), false), FlappingDetector::default());
+        assert!(!detected.may_have_bans() && !by_operator.may_have_bans());
+        assert!(fight(&detected, clock::wall_ms()));
+        let mut bans = crate::actor::context::operator_bans::BanSet::default();
+        bans.ban_client_id("c".to_owned(), u64::MAX);
+        by_operator.operator_bans().replace(bans);
+        assert!(detected.may_have_bans() && by_operator.may_have_bans());
     }
 
     #[test]

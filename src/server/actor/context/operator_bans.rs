@@ -51,9 +51,13 @@ impl OperatorBans {
         *current = bans;
     }
 
+    pub(super) fn has_bans(&self) -> bool {
+        self.has_bans.load(Ordering::Relaxed)
+    }
+
     /// The reason to give to the client, if it is banned.
     pub(super) fn reason(&self, client_id: &str, address: Option<&str>) -> Option<String> {
-        if !self.has_bans.load(Ordering::Relaxed) {
+        if !self.has_bans() {
             return None;
         }
         let until_ms = self.bans.read().until_ms(client_id, address)?;
