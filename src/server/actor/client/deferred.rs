@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
 use actix::Context;
+use futures_util::FutureExt;
 
 use crate::actor::publish::Stored;
 
@@ -32,10 +33,10 @@ fn request<T: 'static>(
     future: impl Future<Output = T> + 'static,
     then: impl FnOnce(T, &mut Client, &mut Context<Client>) + 'static,
 ) -> Request {
-    Box::pin(async move {
-        let answer = future.await;
+    // An `async` block would hold the future twice: as a capture, and while it is awaited.
+    Box::pin(future.map(move |answer| {
         Box::new(move |client: &mut Client, ctx: &mut Context<Client>| then(answer, client, ctx)) as Continuation
-    })
+    }))
 }
 
 impl Client {
