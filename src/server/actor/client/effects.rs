@@ -12,7 +12,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
-use crate::cluster::{Cluster, SubmitError};
+use crate::cluster::Cluster;
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, TakeOver, WillRecord};
 use crate::replica::{Command, ConnectCommand, ConnectionRef, IN_FLIGHT_MAX, State};
@@ -170,21 +170,7 @@ impl Client {
         let command = Arc::new(self.connect_command(registration, &identity));
         // KubeMQ's own window is for its channels. Stored queues keep that of the node.
         let stored_window = if self.has_grammar() { window.min(node.settings.session.max_inflight.into()) } else { window };
-        let (connected, minority) =
-            (takeover::connect(Arc::clone(&node), identity.shard, command, stored_window), cluster.minority());
-        let (withdrawn_from, shard, connection) = (cluster.clone(), identity.shard, self.connection);
-        let submitted = async move {
-            tokio::select! {
-                biased;
-                outcome = connected => outcome,
-                // Without quorum the outcome may stay unknown for long. Close the connection, so
-                // that the client tries another node.
-                () = minority => {
-                    let withdrawn = withdrawn_from.withdraw_connect(shard, connection);
-                    Err(if withdrawn { SubmitError::Unavailable } else { SubmitError::Unknown })
-                }
-            }
-        };
+        let submitted = takeover::connect_unless_minority(Arc::clone(&node), identity.shard, command, stored_window);
         let (connection, ending) = (self.connection, identity.clone());
         let principal = Arc::clone(&self.principal);
         let (owner, registered) = (identity.clone(), Registering::new(Arc::clone(&node), ending, connection, submitted));
@@ -194,8 +180,12 @@ impl Client {
                 return Ok((claim, Vec::new()));
             }
             let forbidden = reauthorize::forbidden_filters(&node, &owner, &principal);
-            // On failure the claim is dropped, which undoes the registration.
-            let withdrawn = reauthorize::withdraw(node, owner, connection, forbidden).await;
+            if forbidden.is_empty() {
+                return Ok((claim, forbidden));
+            }
+            // On failure the claim is dropped, which undoes the registration. Boxed, because this is
+            // rare and every CONNECT pays for the size of this future.
+            let withdrawn = Box::pin(reauthorize::withdraw(node, owner, connection, forbidden)).await;
             Ok((claim, withdrawn.map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))?))
         };
         self.identity = Some(identity);

@@ -42,6 +42,27 @@ enum Flush {
     Unanswered,
 }
 
+/// Like `connect`, but fails when the node loses its quorum. The outcome may then stay unknown for
+/// long, and the client should try another node.
+pub(super) async fn connect_unless_minority(
+    node: Arc<ServerContext>,
+    shard: ShardId,
+    command: Arc<ConnectCommand>,
+    window: usize,
+) -> Result<Outcome, SubmitError> {
+    let Some(cluster) = node.cluster() else { return Err(SubmitError::Unavailable) };
+    let connection = command.connection;
+    {
+        // Both futures are created in place, so that this one holds each only once.
+        let connected = pin!(connect(Arc::clone(&node), shard, command, window));
+        let minority = pin!(cluster.minority());
+        if let Either::Left((outcome, _)) = future::select(connected, minority).await {
+            return outcome;
+        }
+    }
+    Err(if cluster.withdraw_connect(shard, connection) { SubmitError::Unavailable } else { SubmitError::Unknown })
+}
+
 /// Flushes the client's old connection, then submits the connect. If the outcome reveals a
 /// connection that this node did not know yet, that one is flushed and the connect is retried.
 pub async fn connect(
