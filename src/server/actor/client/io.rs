@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use actix::fut::ActorFuture;
 use actix::{AsyncContext, Context};
+use actix_rt::time::{Sleep, sleep};
 
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::transport::BadFrame;
@@ -59,10 +60,17 @@ pub(super) struct IoLoop {
     /// The timer that ends the wait for owed acknowledgements is running.
     owes_acks: bool,
     lingering: bool,
-    shut: bool,
     /// The timer that sets `flush_due` is running.
     flush_timer_set: bool,
-    drained_bytes: usize,
+    /// Set once the sending side is shut down.
+    drain: Option<Box<Drain>>,
+}
+
+/// The limits on discarding input after the last packet.
+struct Drain {
+    /// The loop polls this itself, because a timer of the context makes actix poll the loop again.
+    timer: Pin<Box<Sleep>>,
+    bytes: usize,
 }
 
 impl IoLoop {
@@ -74,9 +82,8 @@ impl IoLoop {
             broken: false,
             owes_acks: false,
             lingering: false,
-            shut: false,
             flush_timer_set: false,
-            drained_bytes: 0,
+            drain: None,
         }
     }
 
@@ -94,22 +101,25 @@ impl IoLoop {
     /// Shuts down the sending side, then keeps reading briefly. Closing a socket with unread bytes
     /// would reset the connection, and the peer could lose the final DISCONNECT. Returns true when
     /// done.
-    fn shut_down(&mut self, client: &mut Client, ctx: &mut Context<Client>, cx: &mut TaskContext<'_>) -> bool {
-        if !self.shut {
+    fn shut_down(&mut self, client: &mut Client, cx: &mut TaskContext<'_>) -> bool {
+        if self.drain.is_none() {
             match client.transport.poll_shutdown(cx) {
                 Poll::Pending => return false,
                 Poll::Ready(Err(_)) => return true,
                 Poll::Ready(Ok(())) => {}
             }
-            (self.shut, self.has_yielded) = (true, false);
-            ctx.run_later(DRAIN, |client, ctx| client.now_stop(ctx));
+            self.has_yielded = false;
+            if client.extras.get().is_some() || !client.deferred.is_empty() {
+                cx.waker().wake_by_ref(); // a takeover flush or a request may be waiting for a turn
+            }
         }
+        let drain = self.drain.get_or_insert_with(|| Box::new(Drain { timer: Box::pin(sleep(DRAIN)), bytes: 0 }));
         READ_BUFFER.with_borrow_mut(|buffer| {
-            while self.drained_bytes < DRAIN_BYTES_MAX {
+            while drain.bytes < DRAIN_BYTES_MAX {
                 match client.transport.poll_read(cx, buffer) {
                     Poll::Ready(Ok(0) | Err(_)) => return true,
-                    Poll::Ready(Ok(count)) => self.drained_bytes += count,
-                    Poll::Pending => return false,
+                    Poll::Ready(Ok(count)) => drain.bytes += count,
+                    Poll::Pending => return drain.timer.as_mut().poll(cx).is_ready(),
                 }
             }
             true
@@ -382,13 +392,13 @@ impl ActorFuture<Client> for IoLoop {
             }
             if self.yields_to_pacer(client, cx, || begins) {
                 // Yielded, because closing the socket is the most expensive part of a teardown.
-            } else if client.flags.peer_gone || (client.out.is_empty() && self.shut_down(client, ctx, cx)) {
+            } else if client.flags.peer_gone || (client.out.is_empty() && self.shut_down(client, cx)) {
                 if !begins {
                     client.local.close_pacer.count_teardown();
                 }
                 client.now_stop(ctx);
                 return Poll::Ready(());
-            } else if !self.lingering {
+            } else if !self.lingering && self.drain.is_none() {
                 self.lingering = true;
                 ctx.run_later(LINGER, |client, ctx| client.now_stop(ctx));
             }

@@ -162,6 +162,21 @@ fn a_task_that_is_woken_behind_a_thousand_ends_waits_for_few_of_them_and_all_end
 }
 
 #[test]
+fn a_closed_connection_ends_although_its_peer_stays_silent() {
+    actix_rt::System::new().block_on(async {
+        let (local, peer, closed) = (local(), Rc::new(Peer::default()), Rc::new(Cell::new(0)));
+        peer.disconnects.set(true);
+        Client::start_for(local, Box::new(Leaving { peer, is_told: false, closed: Rc::clone(&closed) }), accepted());
+        let ended = async {
+            while closed.get() == 0 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), ended).await.unwrap();
+    });
+}
+
+#[test]
 fn the_outcomes_of_a_thousand_disconnects_wake_one_task() {
     actix_rt::System::new().block_on(async {
         let (local, wakers) = (local(), Rc::new(RefCell::new(Vec::new())));
