@@ -210,7 +210,8 @@ impl Client {
     fn launch(self) {
         let (local, connection, inbox) = (Rc::clone(&self.local), self.connection.connection, Arc::clone(&self.inbox));
         local.node().connections.fetch_add(1, Ordering::Relaxed);
-        self.start();
+        // `start` would also create an address, which nothing uses.
+        actix_rt::spawn(Context::<Self>::new().into_future(self));
         local.insert(connection, Mailbox::new(inbox));
     }
 
