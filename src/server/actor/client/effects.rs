@@ -48,11 +48,10 @@ fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
 /// Whether a session's entries take so little of its window and its limits that their removal can wait.
 fn is_queue_short(state: &State, identity: &Identity, window: u16) -> bool {
     const BYTES_MAX: u64 = 16 * 1024;
+    let bytes_max = state.limits().map_or(BYTES_MAX, |limits| BYTES_MAX.min(limits.queue_bytes_max / 100));
     state.session(identity.client()).is_some_and(|session| {
-        let entries = session.queue.entries.len();
-        entries * 2 < usize::from(window)
-            && entries * 100 <= session.queue_head.limit as usize
-            && session.queue.bytes() <= BYTES_MAX
+        let (entries, window) = (session.queue.entries.len(), session.window().min(window.into()));
+        entries * 2 < window && entries * 100 <= session.queue_head.limit as usize && session.queue.bytes() <= bytes_max
     })
 }
 
