@@ -11,6 +11,7 @@ use troupemq_mqtt::packet::{Publish, PublishAck};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use super::node_loss::connect_soon;
+use crate::faults::kit::key_in_shard;
 use crate::harness::client::{Client, Gone, Options, publish};
 use crate::harness::permit::Weight;
 use crate::harness::trio::{Trio, alive};
@@ -358,4 +359,23 @@ async fn a_subscribe_behind_a_pending_unsubscribe_or_with_other_options_is_store
     subscriber.subscribe("t", QoS::AtLeastOnce).await;
     publisher.publish("t", b"", QoS::AtLeastOnce).await;
     assert_eq!(subscriber.message().await.qos, QoS::AtLeastOnce);
+}
+
+/// Both are in one shard, so the second SUBSCRIBE is ordered after the message.
+#[tokio::test]
+async fn a_repeated_subscribe_gets_no_retained_message_that_is_older_than_a_live_one() {
+    let trio = quiet_trio(Weight::Cluster);
+    let topic = key_in_shard(1, "state");
+    let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5(&key_in_shard(1, "subscriber"))).await;
+    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    subscriber.subscribe(&topic, QoS::AtMostOnce).await;
+    for round in 0..10 {
+        let text = round.to_string();
+        publisher.start_publish(Publish { retain: true, ..publish(&topic, text.as_bytes(), QoS::AtMostOnce) }).await.unwrap();
+        assert_eq!(subscriber.text().await, text);
+        // The publisher's actor has submitted the message when it answers.
+        publisher.ping().await;
+        subscriber.subscribe(&topic, QoS::AtMostOnce).await;
+        assert_eq!(subscriber.text().await, text);
+    }
 }

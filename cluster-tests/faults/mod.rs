@@ -19,7 +19,7 @@ mod forwarding;
 mod history;
 mod islands;
 mod isolation;
-mod kit;
+pub(crate) mod kit;
 mod lag;
 pub mod net;
 mod overload;

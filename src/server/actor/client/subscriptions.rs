@@ -43,7 +43,9 @@ impl Client {
             }
             client.run_effects(ctx);
         };
+        // A live message may still be on its way to the retained store. The command is ordered after it.
         if !self.may_change_subscriptions()
+            && !self.local.got_live_retained(connection.connection)
             && let Some(confirmed) = cluster.confirm_subscriptions(shard, (&id, connection), &records)
         {
             let existed = vec![true; records.len()];

@@ -3,7 +3,7 @@
 //!
 //! A fan-out crosses threads once per arbiter, not once per subscriber.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,11 +45,22 @@ struct LocalClient {
     may_have_entries: bool,
     /// The connection was asked to drain.
     draining: bool,
+    /// The connection got a live message with the RETAIN flag, which may not be stored yet.
+    got_live_retained: Cell<bool>,
 }
 
 impl LocalClient {
     fn new(mailbox: ClientMailbox) -> Self {
-        Self { mailbox, queue: None, facts: None, shard: ShardId(0), window: 0, may_have_entries: false, draining: false }
+        Self {
+            mailbox,
+            queue: None,
+            facts: None,
+            shard: ShardId(0),
+            window: 0,
+            may_have_entries: false,
+            draining: false,
+            got_live_retained: Cell::new(false),
+        }
     }
 
     fn is_registered(&self) -> bool {
@@ -174,10 +185,23 @@ impl Local {
         client.queue.insert(queue).post(item);
     }
 
+    /// Notes a live message for the connection's present and later SUBSCRIBEs.
+    pub(super) fn note_live(&self, connection: u64, message: &Arc<Message>) {
+        if message.retain {
+            self.retained_watches.note(connection, message);
+            self.clients.borrow().get(&connection).inspect(|client| client.got_live_retained.set(true));
+        }
+    }
+
+    /// Whether the connection has got a live message that is to be retained.
+    pub(crate) fn got_live_retained(&self, connection: u64) -> bool {
+        self.clients.borrow().get(&connection).is_some_and(|client| client.got_live_retained.get())
+    }
+
     /// Passes a message to the connection's queue actor, or directly to the client if the queue is
     /// idle.
     fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
-        self.retained_watches.note(connection, &delivery.message);
+        self.note_live(connection, &delivery.message);
         if let Some(LocalClient { mailbox, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
             && (delivery.message.message_expiry_interval.is_none() || !self.node.is_stale())
             && queue.fast_path.pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())

@@ -163,7 +163,7 @@ impl Queue {
     pub(super) fn order_entry(&mut self, grant: &Grant, entry: &QueueEntry, batch: &mut Batch) -> EntryStep {
         let Some(message) = &entry.message else { return EntryStep::Send };
         if !entry.retained_origin {
-            self.local.retained_watches.note(self.connection, message);
+            self.local.note_live(self.connection, message);
         }
         let mut slot = self.own.retained.borrow_mut();
         let Some(feed) = slot.as_mut() else { return EntryStep::Send };

@@ -31,11 +31,8 @@ struct Seen {
 }
 
 impl Watches {
-    /// Notes a live message for a connection.
+    /// Notes a live message with the RETAIN flag for a connection.
     pub(crate) fn note(&self, connection: u64, message: &Arc<Message>) {
-        if !message.retain {
-            return;
-        }
         let mut all = self.0.borrow_mut();
         let Some(seen) = all.get_mut(&connection) else { return };
         while (seen.messages.len() >= MESSAGES_MAX || seen.bytes >= BYTES_MAX)
