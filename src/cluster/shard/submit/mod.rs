@@ -5,6 +5,7 @@ pub mod pending;
 pub mod proposer;
 mod resend;
 pub mod sequence;
+mod storm;
 pub mod submitter;
 
 pub use proposer::Proposer;

@@ -11,7 +11,8 @@
 //!
 //! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
 //! when they are applied, so behind a backlog of publishes it would get less the more is published.
-//! An acknowledgement that nothing waits for is held for the next batch, to save an entry.
+//! An acknowledgement that nothing waits for is held for the next batch, to save an entry. So is a
+//! handshake in a `storm`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{Cut, PART_BYTES};
 use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId};
 
-use super::PublishSequence;
+use super::{PublishSequence, storm};
 
 /// Maximum pending commands per shard.
 pub const PENDING_COMMANDS_MAX: usize = 64 * 1024;
@@ -42,8 +43,6 @@ pub const PENDING_BULK_BYTES_MAX: usize = 1024 * 1024 * 1024;
 pub const WINDOW_BATCHES: usize = 16;
 /// The same limit once the batches in flight fill a whole entry.
 pub const WINDOW_LARGE_BATCHES: usize = 4;
-/// A held command is sent after this long at the latest.
-pub(super) const HOLD_MS: u64 = 20;
 /// A waiter fails after this long without an outcome or progress.
 pub const GIVE_UP_MS: u64 = 10_000;
 
@@ -111,6 +110,8 @@ pub struct Pending {
     bytes: usize,
     bulk_bytes: usize,
     progress_ms: u64,
+    /// The time from submission to outcome of the last completed batch.
+    latency_ms: u64,
 }
 
 struct Sent {
@@ -174,6 +175,7 @@ impl Pending {
             bytes: 0,
             bulk_bytes: 0,
             progress_ms: 0,
+            latency_ms: 0,
         }
     }
 
@@ -211,13 +213,28 @@ impl Pending {
         self.enqueue(command, waiter, now_ms).inspect_err(|_| sequence.iter().for_each(|sequence| sequence.mark_broken()))
     }
 
-    /// Adds a command that waits for the next batch, or for `HOLD_MS`. Returns whether it is the first one held.
-    pub(super) fn hold(&mut self, command: Cut, now_ms: u64) -> Result<bool, SubmitError> {
-        let is_first = self.unsent.is_empty();
-        let until_ms = if is_first { Some(now_ms + HOLD_MS) } else { self.held_until_ms };
-        self.enqueue(command, None, now_ms)?;
-        self.held_until_ms = until_ms.filter(|_| self.unsent.len() < COMMANDS_MAX);
-        Ok(is_first)
+    /// Like `push`, but the command waits up to `hold_ms` for the next batch. Returns whether the sender must
+    /// wake, to send or to set its timer.
+    pub(super) fn push_held(
+        &mut self,
+        command: Cut,
+        waiter: Option<Waiter>,
+        hold_ms: u64,
+        now_ms: u64,
+    ) -> Result<bool, SubmitError> {
+        let before_ms = if self.unsent.is_empty() { Some(u64::MAX) } else { self.held_until_ms };
+        self.push(command, waiter, now_ms)?;
+        if hold_ms > 0 && self.unsent.len() < COMMANDS_MAX {
+            self.held_until_ms = before_ms.map(|until_ms| until_ms.min(now_ms + hold_ms));
+        }
+        Ok(self.has_next() || (self.held_until_ms.is_some() && self.held_until_ms != before_ms))
+    }
+
+    /// How long a command for a remote leader should wait for others.
+    pub(super) fn storm_hold_ms(&self, command: &Cut) -> u64 {
+        let is_handshake = matches!(command, Cut::Small(command) if storm::is_handshake(command));
+        let in_flight = self.sent.iter().flat_map(|sent| sent.batch.commands.iter());
+        if is_handshake && storm::is_storm(in_flight) { storm::batch_hold_ms(self.latency_ms) } else { 0 }
     }
 
     /// Releases the held commands if they are due. Otherwise returns the time until then.
@@ -420,6 +437,7 @@ impl Pending {
             self.bytes -= done.bytes;
             self.bulk_bytes -= done.bulk_bytes;
             self.progress_ms = now_ms;
+            self.latency_ms = now_ms.saturating_sub(done.submitted_ms);
             replies.extend(done.waiters.into_iter().flatten().map(|waiter| waiter.failed(SubmitError::Unknown)));
         }
         self.debug_check();

@@ -391,13 +391,27 @@ fn acknowledgements_go_ahead_of_unsent_commands_even_when_the_queue_is_full() {
 #[test]
 fn held_commands_go_with_the_next_command_or_when_the_first_is_due() {
     let mut pending = pending();
-    let hold = |pending: &mut Pending, now_ms| pending.hold(Cut::Small(command()), now_ms).unwrap();
+    let hold = |pending: &mut Pending, now_ms| pending.push_held(Cut::Small(command()), None, 20, now_ms).unwrap();
     assert_eq!([hold(&mut pending, 0), hold(&mut pending, 15)], [true, false]);
-    assert_eq!((pending.release_due(HOLD_MS - 1), send(&mut pending)), (Some(1), None));
-    assert_eq!((pending.release_due(HOLD_MS), send(&mut pending)), (None, Some((1, 2))));
+    assert_eq!((pending.release_due(19), send(&mut pending)), (Some(1), None));
+    assert_eq!((pending.release_due(20), send(&mut pending)), (None, Some((1, 2))));
 
     assert!(hold(&mut pending, 30));
     let _urgent = push(&mut pending, 31);
-    assert!(!hold(&mut pending, 32));
+    assert!(hold(&mut pending, 32), "it is sent at once");
     assert_eq!((pending.release_due(32), send(&mut pending)), (None, Some((3, 3))));
+}
+
+#[test]
+fn handshakes_are_held_only_behind_four_in_flight() {
+    let (mut pending, handshake) = (pending(), || Cut::Small(storm::tests::handshake()));
+    let _slow = push(&mut pending, 0);
+    send(&mut pending);
+    pending.complete(vec![answer(1)], 1, 12);
+    for _ in 0..4 {
+        assert_eq!(pending.storm_hold_ms(&handshake()), 0);
+        pending.push(handshake(), None, 12).unwrap();
+        send(&mut pending);
+    }
+    assert_eq!([handshake(), Cut::Small(command())].map(|command| pending.storm_hold_ms(&command)), [3, 0]);
 }

@@ -1,17 +1,21 @@
 //! One shard's proposer: packs what arrived while earlier proposals were in flight into the next
-//! entry.
+//! entry. In a connect storm it also waits between entries (`storm`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::responder::ProgressResponder;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
 use crate::raft::{Payload, Raft, TypeConfig};
-use crate::replica::{Batch, Proposal};
+use crate::replica::{Batch, Command, Proposal};
 use crate::shard::clock::ShardClock;
+
+use super::storm;
 
 /// Maximum batches waiting to be proposed. Each origin has only a few in flight.
 const QUEUE_BATCHES_MAX: usize = 1024;
@@ -53,12 +57,14 @@ impl Proposer {
 struct InFlight {
     proposal: Arc<Proposal>,
     completion: Completion,
+    started: Instant,
 }
 
 /// Proposes until all proposers are gone or the group stopped.
 pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<Batch>) {
     let mut waiting: VecDeque<Batch> = VecDeque::new();
     let mut in_flight: VecDeque<InFlight> = VecDeque::new();
+    let mut round_ends: Option<Instant> = None;
     loop {
         while waiting.len() < QUEUE_BATCHES_MAX
             && let Ok(batch) = queue.try_recv()
@@ -76,7 +82,8 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
             tokio::time::sleep(CLOCK_POLL_INTERVAL).await;
             continue;
         }
-        while is_due(&waiting, in_flight.len()) {
+        while is_due(&waiting, in_flight.len(), round_ends.is_some()) {
+            round_ends = None;
             let Some(next) = propose(&raft, Arc::new(pack(&mut waiting, clock.now_ms()))).await else { return };
             in_flight.push_back(next);
         }
@@ -88,9 +95,13 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
                 Some(batch) => waiting.push_back(batch),
                 None => return,
             },
+            () = sleep_until(round_ends) => round_ends = None,
             done = oldest(&mut in_flight) => {
                 let Some(proposed) = in_flight.pop_front() else { continue };
                 if done {
+                    if in_flight.is_empty() && storm::is_storm(commands_of(&proposed.proposal.batches)) && has_peers(&raft) {
+                        round_ends = Some(proposed.started + storm::round(proposed.started.elapsed()));
+                    }
                     // The applied entry freed the submitter's window. Yield, so that its next batch
                     // joins the next entry.
                     tokio::task::yield_now().await;
@@ -105,21 +116,40 @@ pub async fn run(raft: Raft, clock: Arc<ShardClock>, mut queue: mpsc::Receiver<B
     }
 }
 
-/// Whether to propose the waiting batches now, given the number of proposals in flight.
-fn is_due(waiting: &VecDeque<Batch>, in_flight: usize) -> bool {
-    let commands = || waiting.iter().flat_map(|batch| batch.commands.iter());
+fn commands_of<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> impl Iterator<Item = &'a Command> {
+    batches.into_iter().flat_map(|batch| batch.commands.iter())
+}
+
+/// Without peers an entry costs little, and a pause would leave the processor idle.
+fn has_peers(raft: &Raft) -> bool {
+    raft.metrics().borrow_watched().membership_config.voter_ids().nth(1).is_some()
+}
+
+/// Without a deadline it waits forever.
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Whether to propose the waiting batches now, given the number of proposals in flight. During a round,
+/// handshakes wait as if a proposal were in flight.
+fn is_due(waiting: &VecDeque<Batch>, in_flight: usize, is_in_round: bool) -> bool {
+    let commands = || commands_of(waiting);
+    let may_wait = || in_flight > 0 || (is_in_round && commands().all(storm::is_handshake));
     let is_much = || {
         commands().count() >= COMMANDS_MAX / PARALLEL_FRACTION
             || commands().map(command_bytes).sum::<usize>() >= BYTES_MAX / PARALLEL_FRACTION
     };
-    !waiting.is_empty() && (in_flight == 0 || (in_flight < IN_FLIGHT_MAX && is_much()))
+    !waiting.is_empty() && in_flight < IN_FLIGHT_MAX && (!may_wait() || is_much())
 }
 
 /// Returns `None` if the group has stopped.
 async fn propose(raft: &Raft, proposal: Arc<Proposal>) -> Option<InFlight> {
     let (responder, completion) = ProgressResponder::complete_only();
     raft.client_write_ff(Payload::Shard(Arc::clone(&proposal)), Some(responder)).await.ok()?;
-    Some(InFlight { proposal, completion })
+    Some(InFlight { proposal, completion, started: Instant::now() })
 }
 
 /// Retries a refused proposal and all later ones, which the replica may have ignored as out of
@@ -168,7 +198,6 @@ fn pack(waiting: &mut VecDeque<Batch>, at_ms: u64) -> Proposal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::Command;
     use crate::replica::command::PartCommand;
 
     fn batch(first_seq: u64, commands: usize) -> Batch {
@@ -189,12 +218,21 @@ mod tests {
 
     #[test]
     fn little_waits_for_the_proposal_in_flight_and_much_goes_beside_it() {
-        let due = |batches: &[Batch]| [0, 1, 2].map(|in_flight| is_due(&batches.iter().cloned().collect(), in_flight));
+        let due = |batches: &[Batch]| [0, 1, 2].map(|in_flight| is_due(&batches.iter().cloned().collect(), in_flight, false));
         assert_eq!(due(&[]), [false, false, false]);
         assert_eq!(due(&[batch(1, 63)]), [true, false, false]);
         assert_eq!(due(&[batch(1, 63), batch(64, 1)]), [true, true, false]);
         let part = PartCommand { bytes_total: 1 << 30, offset: 0, bytes: vec![0; BYTES_MAX].into() };
         assert_eq!(due(&[Batch { commands: Arc::new(vec![Command::Part(part)]), ..batch(1, 1) }]), [true, true, false]);
+    }
+
+    #[test]
+    fn only_a_few_handshakes_wait_for_the_end_of_a_round() {
+        let handshakes = |count| Batch { commands: Arc::new(vec![storm::tests::handshake(); count]), ..batch(1, 0) };
+        let due = |batches: &[Batch]| [false, true].map(|is_in_round| is_due(&batches.iter().cloned().collect(), 0, is_in_round));
+        assert_eq!(due(&[handshakes(63)]), [true, false]);
+        assert_eq!(due(&[handshakes(64)]), [true, true]);
+        assert_eq!(due(&[handshakes(1), batch(2, 1)]), [true, true]);
     }
 
     #[test]

@@ -30,6 +30,8 @@ const LEADERLESS_MS: u64 = 5_000;
 /// The interval of link and timeout checks and, below, the delay before a refused send is retried.
 const TICK: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(10);
+/// See `submit_with_next`.
+const HOLD_MS: u64 = 20;
 
 static TOO_LARGE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -96,7 +98,9 @@ impl Submitter {
         if !leader.reachable && leader.leaderless_ms(monotonic_ms()) > LEADERLESS_MS && !is_end {
             return Err(SubmitError::Unavailable);
         }
-        self.push(command, Some(waiter(answer)))?;
+        let hold_ms =
+            |pending: &Pending, command: &Cut| if leader.leader == Some(self.node) { 0 } else { pending.storm_hold_ms(command) };
+        self.push(command, Some(waiter(answer)), hold_ms)?;
         Ok(waiting)
     }
 
@@ -111,29 +115,22 @@ impl Submitter {
         if self.is_too_large(&command) {
             return Err(SubmitError::Overloaded);
         }
-        self.push(command, None)
+        self.push(command, None, |_, _| 0)
     }
 
     /// Like `submit_nowait`, but the command waits up to 20 ms for others to share its entry.
     pub(crate) fn submit_with_next(&self, command: Command) -> Result<(), SubmitError> {
-        let must_wake = {
-            let mut pending = self.pending.lock();
-            pending.hold(Cut::Small(command), monotonic_ms())? || pending.has_next()
-        };
-        if must_wake {
-            self.notifier.wake_deferred();
-        }
-        Ok(())
+        self.push(Cut::Small(command), None, |_, _| HOLD_MS)
     }
 
-    /// Wakes the sender only if it can send. Under load, most pushes find the window full.
-    fn push(&self, command: Cut, waiter: Option<Waiter>) -> Result<(), SubmitError> {
-        let has_next = {
+    /// Wakes the sender only if it has something to do. Under load, most pushes find the window full.
+    fn push(&self, command: Cut, waiter: Option<Waiter>, hold_ms: impl FnOnce(&Pending, &Cut) -> u64) -> Result<(), SubmitError> {
+        let must_wake = {
             let mut pending = self.pending.lock();
-            pending.push(command, waiter, monotonic_ms())?;
-            pending.has_next()
+            let hold_ms = hold_ms(&pending, &command);
+            pending.push_held(command, waiter, hold_ms, monotonic_ms())?
         };
-        if has_next {
+        if must_wake {
             self.notifier.wake_deferred();
         }
         Ok(())
