@@ -58,14 +58,6 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
 /// Simulates one seed of a scenario to its end.
 pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome {
     fault_injection::inject(options.plant);
-    if std::env::var_os("SIM_LOG").is_some() {
-        let _ = tracing_subscriber::fmt()
-            .with_max_level(tracing::Level::DEBUG)
-            .with_ansi(false)
-            .without_time()
-            .with_writer(std::io::stderr)
-            .try_init();
-    }
     let mut world = World::new(seed, scenario, options);
     if scenario == Scenario::Restore {
         world.simulate_restore(seed, options);
@@ -80,6 +72,14 @@ pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome
 
 impl World {
     pub(super) fn new(seed: u64, scenario: Scenario, options: &Options) -> Self {
+        if std::env::var_os("SIM_LOG").is_some() {
+            let _ = tracing_subscriber::fmt()
+                .with_max_level(tracing::Level::DEBUG)
+                .with_ansi(false)
+                .without_time()
+                .with_writer(std::io::stderr)
+                .try_init();
+        }
         let mut rng = StdRng::seed_from_u64(seed);
         let profiles = workload::profiles(scenario, options.nodes, &mut rng);
         let net = Rc::new(Network::new(options.nodes, StdRng::seed_from_u64(rng.random())));
