@@ -77,7 +77,16 @@ impl ClusterState {
             applied: self.positions(),
             leaders: self.groups.iter().filter(|group| group.shard().is_some()).map(|group| group.view().leader).collect(),
             awaited: self.visibility.late_peers(now_ms),
-            is_disk_slow: self.groups.iter().any(|group| group.is_disk_slow(behind_ms(lease_ms), now_ms)),
+            is_disk_slow: self.is_disk_slow(behind_ms(lease_ms), now_ms),
         }
+    }
+
+    /// A flush that was pending while this process was paused says nothing about the disk. It counts as a stall
+    /// for `limit_ms` after its end, so no stall counts that soon after a pause.
+    fn is_disk_slow(&self, limit_ms: u64, now_ms: u64) -> bool {
+        const FLUSH_MS: u64 = 100;
+        let was_paused =
+            || self.transport.as_ref().is_some_and(|transport| transport.pauses.running_ms(now_ms) <= limit_ms + FLUSH_MS);
+        self.groups.iter().any(|group| group.is_disk_slow(limit_ms, now_ms)) && !was_paused()
     }
 }
