@@ -98,7 +98,8 @@ impl Bystander {
     }
 
     pub async fn start(address: SocketAddr, name: &str) -> Self {
-        let mut client = Client::connect(address, &Options::v5(name).persistent().keep_alive(5)).await;
+        // After a kill, an earlier bystander's session may hold a message whose PUBACK was not stored yet.
+        let mut client = Client::connect(address, &Options::v5(name).persistent().clean_start(true).keep_alive(5)).await;
         client.subscribe(&format!("{name}/#"), QoS::AtLeastOnce).await;
         let (stop, mut stopped) = oneshot::channel();
         let topics = [(format!("{name}/queued"), QoS::AtLeastOnce), (format!("{name}/live"), QoS::AtMostOnce)];
