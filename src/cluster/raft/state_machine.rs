@@ -34,7 +34,7 @@ const APPLY_ENTRIES_MAX: usize = 64;
 /// acknowledged message, a brief connection) is never written. Unwritten records use memory, so the
 /// limits rise only while messages pass through queues.
 pub const UNWRITTEN_RECORDS_MAX: usize = 1024;
-const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
+const UNWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 /// The limits while messages pass through queues. They must exceed the messages in flight, or most of
 /// those are written and then deleted. The group applies nothing while it writes them.
 const PASSING_RECORDS_MAX: usize = 16 * 1024;
