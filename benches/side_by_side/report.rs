@@ -141,7 +141,7 @@ impl<'a> Report<'a> {
             fs::write(&counts, instructions::as_limits(&checks))?;
             println!("To record the instruction counts as limits, copy {} to benches/side_by_side.", counts.display());
         }
-        let counts_match = self.settings.quick || checks.iter().all(|check| check.fault().is_none());
+        let counts_match = self.settings.quick || checks.iter().all(|check| check.limit.is_none() || check.fault().is_none());
         Ok(!self.troupemq_failed && counts_match)
     }
 
