@@ -1,13 +1,20 @@
 //! The encoding on disk and on the wire: a format version byte, then bincode.
 
+use std::cell::Cell;
 use std::io;
 
-use bincode::enc::write::SizeWriter;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The version this program writes, and the newest it reads.
 const FORMAT_VERSION: u8 = 1;
+
+/// A thread keeps a buffer of up to this size, which holds a full log entry of small messages.
+const SCRATCH_BYTES_MAX: usize = 256 * 1024;
+
+thread_local! {
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Encodes a value after the version byte.
 pub fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
@@ -16,14 +23,19 @@ pub fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 
 /// Like `encode`, with a prefix of `front_bytes` zeros for the caller to fill in.
 pub fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<Vec<u8>> {
-    // Measure first: a growing vector is copied many times and keeps up to twice the capacity.
-    let mut counted = SizeWriter::default();
-    bincode::serde::encode_into_writer(value, &mut counted, bincode::config::standard()).map_err(io::Error::other)?;
-    let mut bytes = Vec::with_capacity(front_bytes + 1 + counted.bytes_written);
+    // A growing vector is copied many times and keeps up to twice the capacity, so the thread reuses one.
+    let mut bytes = SCRATCH.take();
+    bytes.clear();
     bytes.resize(front_bytes, 0);
     bytes.push(FORMAT_VERSION);
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard()).map_err(io::Error::other)?;
-    Ok(bytes)
+    if bytes.capacity() > SCRATCH_BYTES_MAX {
+        bytes.shrink_to_fit();
+        return Ok(bytes);
+    }
+    let exact = bytes.as_slice().to_vec();
+    SCRATCH.set(bytes);
+    Ok(exact)
 }
 
 /// Memory limit for one decoded value, which bounds the cost of a false length.
