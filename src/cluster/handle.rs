@@ -30,7 +30,8 @@ use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId, State
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::submit::PublishSequence;
-use crate::shard::submit::pending::Completed;
+use crate::shard::submit::run::{CommandRun, Refusals};
+use crate::shard::submit::waiter::Completed;
 use crate::state::backup::{self, BackupView};
 use crate::state::peers::NodeInfo;
 use crate::state::queries::reachability;
@@ -187,6 +188,37 @@ impl Cluster {
             let completed = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
             visibility.await_peers(shard, completed.index).await?;
             Ok(completed.outcome)
+        }
+    }
+
+    /// Submits a run, like each of its commands with `submit_in_sequence`. If they are acknowledged as effective,
+    /// it is like `submit_everywhere_in_sequence`.
+    #[doc(hidden)]
+    pub fn submit_run(
+        &self,
+        shard: ShardId,
+        mut run: CommandRun,
+        sequence: &Arc<PublishSequence>,
+    ) -> impl Future<Output = Result<Refusals, SubmitError>> + Send + use<> {
+        let is_everywhere = run.commands.first().is_some_and(Command::is_acknowledged_as_effective);
+        let visibility = is_everywhere.then(|| Arc::clone(&self.inner.node.visibility));
+        let version = self.cluster_version();
+        let submitted = match self.shard(shard) {
+            Some((shard, group)) if run.commands.iter().all(|command| command.since() <= version) => {
+                run.commands.iter_mut().for_each(|command| command.shift_messages(|| shard.clock.skew_ms()));
+                shard.submitter.submit_run(run, &group.view(), sequence)
+            }
+            _ => Err(SubmitError::Unavailable),
+        };
+        if submitted.is_err() {
+            sequence.mark_broken();
+        }
+        async move {
+            let (refusals, index) = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
+            if let Some(visibility) = visibility {
+                visibility.await_peers(shard, index).await?;
+            }
+            Ok(refusals)
         }
     }
 

@@ -57,6 +57,8 @@ pub use protocol::version::Protocol;
 pub use settings::{ClusterSettings, Dns};
 pub use shard::channel_watch::{ChannelWatch, ChannelWatchers};
 pub use shard::submit::PublishSequence;
+#[doc(hidden)]
+pub use shard::submit::run::{CommandRun, Refusals, RunCommand};
 pub use state::backup::BackupView;
 pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 

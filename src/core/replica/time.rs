@@ -71,8 +71,8 @@ impl Command {
                 *message = shifted(message, by_ms());
             }
         };
-        // The most frequent command needs no list.
-        if let Self::Enqueue { message, .. } = self {
+        // The most frequent commands need no list.
+        if let Self::Enqueue { message, .. } | Self::Retain { message } = self {
             return shift(message);
         }
         messages_mut(self).into_iter().for_each(shift);

@@ -49,9 +49,9 @@ impl Device {
         self.is_ready
     }
 
-    /// The previous message must be acknowledged.
-    pub(super) fn publish(&self, topic: &str, qos: QoS, retain: bool) {
-        let (packet_id, properties, payload) = (Some(NonZeroU16::MIN), PublishProperties::default(), vec![b'x'; 64].into());
+    /// Any earlier message with this `id` must be acknowledged.
+    pub(super) fn publish(&self, id: u16, topic: &str, qos: QoS, retain: bool) {
+        let (packet_id, properties, payload) = (NonZeroU16::new(id), PublishProperties::default(), vec![b'x'; 64].into());
         self.send(&Packet::Publish(Box::new(Publish {
             dup: false,
             qos,

@@ -14,6 +14,8 @@ use device::{Device, Session};
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/sim/counts/limits.txt");
 /// The operations of a scenario that makes one request at a time.
 const TIMES: usize = 50;
+/// The messages of one read.
+const BURST_MESSAGES: u16 = 10;
 const STORM_CLIENTS: usize = 960;
 const STORM_HANDSHAKES: usize = 96;
 const IDLE_SECONDS: usize = 10;
@@ -66,7 +68,7 @@ fn subscriber(cluster: &mut Counted, number: usize) -> Device {
 fn publish(cluster: &mut Counted, scenario: &'static str, retain: bool, mut receiver: Option<Device>) {
     let mut publisher = connected(cluster, "publisher", Session::Clean, None);
     repeat(cluster, scenario, |cluster, number| {
-        publisher.publish(&if retain { format!("state/{number}") } else { "readings".to_owned() }, AtLeastOnce, retain);
+        publisher.publish(1, &if retain { format!("state/{number}") } else { "readings".to_owned() }, AtLeastOnce, retain);
         cluster.run_until(|| {
             let has_arrived = receiver.as_mut().is_none_or(|receiver| receiver.poll().received > number);
             publisher.poll().acknowledged > number && has_arrived
@@ -100,6 +102,26 @@ fn a_message_costs_its_recorded_counts() {
     }
     check(1, |cluster| publish(cluster, "retained-message", true, None));
     check(1, |cluster| publish(cluster, "dead-message", false, None));
+}
+
+#[test]
+fn a_message_in_a_burst_costs_its_recorded_counts() {
+    for (scenario, retain) in [("offline-burst", false), ("retained-burst", true)] {
+        check(1, |cluster| {
+            drop(connected(cluster, "receiver", Session::Persistent, Some("readings")));
+            let mut publisher = connected(cluster, "publisher", Session::Clean, None);
+            let counts = cluster.count(|cluster| {
+                for burst in 1..=TIMES {
+                    for id in 1..=BURST_MESSAGES {
+                        let topic = if retain { format!("state/{burst}/{id}") } else { "readings".to_owned() };
+                        publisher.publish(id, &topic, AtLeastOnce, retain);
+                    }
+                    cluster.run_until(|| publisher.poll().acknowledged == burst * usize::from(BURST_MESSAGES));
+                }
+            });
+            cluster.record(scenario, TIMES * usize::from(BURST_MESSAGES), counts);
+        });
+    }
 }
 
 #[test]

@@ -4,9 +4,11 @@ mod notify;
 pub mod pending;
 pub mod proposer;
 mod resend;
+pub mod run;
 pub mod sequence;
 mod storm;
 pub mod submitter;
+pub mod waiter;
 
 pub use proposer::Proposer;
 pub use sequence::PublishSequence;

@@ -20,16 +20,18 @@ use std::sync::Arc;
 use ahash::AHashMap;
 use bytes::Bytes;
 use bytestring::ByteString;
-use tokio::sync::oneshot;
 
 use crate::error::SubmitError;
+use crate::mqtt::ReasonCode;
 use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
 use crate::replica::command::PartCommand;
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{Cut, PART_BYTES};
 use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId};
 
-use super::{PublishSequence, storm};
+use super::run::{CommandRun, RUN_COMMANDS_MAX};
+use super::storm;
+use super::waiter::{Completed, Replies, Waiter};
 
 /// Maximum pending commands per shard.
 pub const PENDING_COMMANDS_MAX: usize = 64 * 1024;
@@ -45,50 +47,6 @@ pub const WINDOW_BATCHES: usize = 16;
 pub const WINDOW_LARGE_BATCHES: usize = 4;
 /// A waiter fails after this long without an outcome or progress.
 pub const GIVE_UP_MS: u64 = 10_000;
-
-/// A command's outcome and the index of its log entry. The index is 0 if the command was refused
-/// without an entry.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Completed {
-    pub outcome: Outcome,
-    pub index: u64,
-}
-
-/// A caller that waits for an outcome.
-pub struct Waiter {
-    answer: oneshot::Sender<Result<Completed, SubmitError>>,
-    /// The sequence to break if this command fails.
-    sequence: Option<Arc<PublishSequence>>,
-    /// The command's effect ends with this process, so it need not be durable.
-    is_volatile: bool,
-}
-
-impl Waiter {
-    pub fn new(answer: oneshot::Sender<Result<Completed, SubmitError>>, sequence: Option<Arc<PublishSequence>>) -> Self {
-        Self { answer, sequence, is_volatile: false }
-    }
-
-    /// Accepts an outcome that a crash of this node would undo.
-    #[must_use]
-    pub fn of_volatile(self) -> Self {
-        Self { is_volatile: true, ..self }
-    }
-
-    fn follows_failure(&self) -> bool {
-        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
-    }
-
-    /// Builds a failure reply. The sequence breaks at once, under the lock that guards submission.
-    fn failed(self, error: SubmitError) -> (Self, Result<Completed, SubmitError>) {
-        if let Some(sequence) = &self.sequence {
-            sequence.mark_broken();
-        }
-        (self, Err(error))
-    }
-}
-
-/// Waiters and their results, to be sent outside of any lock.
-pub type Replies = Vec<(Waiter, Result<Completed, SubmitError>)>;
 
 /// The queue of one shard.
 pub struct Pending {
@@ -123,10 +81,26 @@ struct Sent {
 }
 
 struct Unsent {
+    /// The commands of a `run` before its last.
+    earlier: Vec<Command>,
     command: Command,
     waiter: Option<Waiter>,
     bytes: usize,
     submitted_ms: u64,
+}
+
+impl Unsent {
+    fn len(&self) -> usize {
+        self.earlier.len() + 1
+    }
+
+    /// Appends the commands to a batch.
+    fn join(self, commands: &mut Vec<Command>, waiters: &mut Vec<Option<Waiter>>) {
+        commands.extend(self.earlier);
+        waiters.resize_with(commands.len(), || None);
+        commands.push(self.command);
+        waiters.push(self.waiter);
+    }
 }
 
 /// A command that waits until its large payload, or an earlier one, is sent.
@@ -206,11 +180,19 @@ impl Pending {
     ///
     /// A command whose publish sequence is broken is refused.
     pub fn push(&mut self, command: Cut, waiter: Option<Waiter>, now_ms: u64) -> Result<(), SubmitError> {
-        if waiter.as_ref().is_some_and(Waiter::follows_failure) {
-            return Err(SubmitError::Unavailable);
-        }
-        let sequence = waiter.as_ref().and_then(|waiter| waiter.sequence.clone());
-        self.enqueue(command, waiter, now_ms).inspect_err(|_| sequence.iter().for_each(|sequence| sequence.mark_broken()))
+        let (command, body) = match command {
+            Cut::Small(command) => (command, Bytes::new()),
+            Cut::Large { command, body } => (command, body),
+        };
+        let bytes = command_bytes(&command);
+        self.enqueue(Unsent { earlier: Vec::new(), command, waiter, bytes, submitted_ms: now_ms }, body)
+    }
+
+    /// Like `push`, for a run that is not empty.
+    pub(super) fn push_run(&mut self, run: CommandRun, waiter: Waiter, now_ms: u64) -> Result<(), SubmitError> {
+        let CommandRun { commands: mut earlier, bytes } = run;
+        let Some(command) = earlier.pop() else { return Err(SubmitError::Unavailable) };
+        self.enqueue(Unsent { earlier, command, waiter: Some(waiter), bytes, submitted_ms: now_ms }, Bytes::new())
     }
 
     /// Like `push`, but the command waits up to `hold_ms` for the next batch. Returns whether the sender must
@@ -252,32 +234,35 @@ impl Pending {
             .max(share(self.bulk_bytes, PENDING_BULK_BYTES_MAX))
     }
 
-    fn enqueue(&mut self, command: Cut, waiter: Option<Waiter>, now_ms: u64) -> Result<(), SubmitError> {
-        let (command, body) = match command {
-            Cut::Small(command) => (command, Bytes::new()),
-            Cut::Large { command, body } => (command, body),
-        };
-        let full = self.commands >= PENDING_COMMANDS_MAX
-            || self.bytes >= PENDING_BYTES_MAX
-            || (!body.is_empty() && self.bulk_bytes >= PENDING_BULK_BYTES_MAX);
-        if full && !command.is_end() && !(is_acknowledgement(&command) && self.ahead < PENDING_COMMANDS_MAX) {
-            return Err(SubmitError::Overloaded);
-        }
-        if let Some(connect) = command.connecting()
-            && connect.connection.incarnation != self.incarnation
+    fn check_admission(&self, unsent: &Unsent, has_body: bool) -> Result<(), SubmitError> {
+        let command = &unsent.command;
+        if unsent.waiter.as_ref().is_some_and(Waiter::follows_failure)
+            || command.connecting().is_some_and(|connect| connect.connection.incarnation != self.incarnation)
         {
             return Err(SubmitError::Unavailable);
         }
-        if self.is_empty() {
-            self.progress_ms = now_ms;
+        let full = self.commands >= PENDING_COMMANDS_MAX
+            || self.bytes >= PENDING_BYTES_MAX
+            || (has_body && self.bulk_bytes >= PENDING_BULK_BYTES_MAX);
+        if full && !command.is_end() && !(is_acknowledgement(command) && self.ahead < PENDING_COMMANDS_MAX) {
+            return Err(SubmitError::Overloaded);
         }
-        let bytes = command_bytes(&command);
-        let is_behind_bulk =
-            !self.bulk.is_empty() && publisher(&command).is_some_and(|publisher| self.bulk_publishers.contains_key(publisher));
-        self.commands += 1;
-        self.bytes += bytes;
+        Ok(())
+    }
+
+    fn enqueue(&mut self, unsent: Unsent, body: Bytes) -> Result<(), SubmitError> {
+        if let Err(error) = self.check_admission(&unsent, !body.is_empty()) {
+            unsent.waiter.and_then(|waiter| waiter.sequence).inspect(|sequence| sequence.mark_broken());
+            return Err(error);
+        }
+        if self.is_empty() {
+            self.progress_ms = unsent.submitted_ms;
+        }
+        let is_behind_bulk = !self.bulk.is_empty()
+            && publisher(&unsent.command).is_some_and(|publisher| self.bulk_publishers.contains_key(publisher));
+        self.commands += unsent.len();
+        self.bytes += unsent.bytes;
         self.held_until_ms = None;
-        let unsent = Unsent { command, waiter, bytes, submitted_ms: now_ms };
         if is_acknowledgement(&unsent.command) {
             self.unsent.insert(self.ahead, unsent);
             self.ahead += 1;
@@ -330,20 +315,20 @@ impl Pending {
 
     fn number_batch(&mut self) -> Sent {
         self.held_until_ms = None;
-        let mut commands = Vec::with_capacity(self.unsent.len().min(COMMANDS_MAX));
+        let mut commands =
+            Vec::with_capacity(self.unsent.iter().take(COMMANDS_MAX).map(Unsent::len).sum::<usize>().min(COMMANDS_MAX));
         let mut waiters = Vec::with_capacity(commands.capacity());
         let mut bytes = 0;
         let mut submitted_ms = u64::MAX;
         while let Some(next) = self.unsent.front() {
-            if commands.len() >= COMMANDS_MAX || (!commands.is_empty() && bytes + next.bytes > BYTES_MAX) {
+            if commands.len() + next.len() > COMMANDS_MAX || (!commands.is_empty() && bytes + next.bytes > BYTES_MAX) {
                 break;
             }
             let Some(next) = self.unsent.pop_front() else { break };
             self.ahead = self.ahead.saturating_sub(1);
             bytes += next.bytes;
             submitted_ms = submitted_ms.min(next.submitted_ms);
-            commands.push(next.command);
-            waiters.push(next.waiter);
+            next.join(&mut commands, &mut waiters);
         }
         let mut bulk_bytes = 0;
         let mut is_first = true;
@@ -364,8 +349,7 @@ impl Pending {
             bytes += done.last.bytes;
             // Time spent behind earlier payloads does not count while the queue made progress.
             submitted_ms = submitted_ms.min(done.last.submitted_ms.max(self.progress_ms));
-            commands.push(done.last.command);
-            waiters.push(done.last.waiter);
+            done.last.join(&mut commands, &mut waiters);
         }
         let first_seq = self.next_seq;
         self.next_seq += commands.len() as u64;
@@ -381,7 +365,8 @@ impl Pending {
         debug_assert!(self.sent.len() <= WINDOW_BATCHES, "the window is bounded");
         debug_assert_eq!(
             self.commands,
-            self.sent.iter().map(|sent| sent.waiters.len()).sum::<usize>() + self.unsent.len() + self.bulk.len(),
+            self.sent.iter().map(|sent| sent.waiters.len()).sum::<usize>()
+                + self.unsent.iter().chain(self.bulk.iter().map(|bulk| &bulk.last)).map(Unsent::len).sum::<usize>(),
             "every command is in exactly one queue"
         );
         debug_assert!(
@@ -423,7 +408,10 @@ impl Pending {
                 continue;
             }
             applied_seq = applied_seq.max(answer.seq);
-            if let Some(waiter) = self.waiter(answer.seq) {
+            if let Outcome::Refused(code) = answer.outcome {
+                self.record_refusal(answer.seq, code);
+            }
+            if let Some(waiter) = self.waiters_from(answer.seq).first_mut().and_then(Option::take) {
                 replies.push((waiter, Ok(Completed { outcome: answer.outcome, index: answer.index })));
             }
         }
@@ -444,10 +432,17 @@ impl Pending {
         replies
     }
 
-    fn waiter(&mut self, seq: u64) -> Option<Waiter> {
-        let sent = self.sent.iter_mut().find(|sent| sent.batch.first_seq <= seq && seq <= sent.last_seq())?;
-        let at = usize::try_from(seq - sent.batch.first_seq).ok()?;
-        sent.waiters.get_mut(at)?.take()
+    /// The waiters of a sent command and of the later ones in its batch.
+    fn waiters_from(&mut self, seq: u64) -> &mut [Option<Waiter>] {
+        let sent = self.sent.iter_mut().find(|sent| sent.batch.first_seq <= seq && seq <= sent.last_seq());
+        sent.and_then(|sent| sent.waiters.get_mut(usize::try_from(seq - sent.batch.first_seq).ok()?..)).unwrap_or_default()
+    }
+
+    fn record_refusal(&mut self, seq: u64, code: ReasonCode) {
+        let mut later = self.waiters_from(seq).iter_mut().take(RUN_COMMANDS_MAX).enumerate();
+        if let Some((distance, Some(waiter))) = later.find(|(_, waiter)| waiter.is_some()) {
+            waiter.record_refusal(distance, code);
+        }
     }
 
     /// Fails waiters that have timed out. An unsent command is withdrawn. A sent one stays and may
@@ -476,7 +471,7 @@ impl Pending {
         for mut unsent in std::mem::take(&mut self.unsent) {
             match unsent.waiter.take() {
                 Some(waiter) if late(unsent.submitted_ms) || waiter.follows_failure() => {
-                    self.commands -= 1;
+                    self.commands -= unsent.len();
                     self.bytes -= unsent.bytes;
                     replies.push(waiter.failed(SubmitError::Unavailable));
                 }
@@ -490,7 +485,7 @@ impl Pending {
         for mut bulk in std::mem::take(&mut self.bulk) {
             match bulk.last.waiter.take() {
                 Some(waiter) if late(bulk.last.submitted_ms) || waiter.follows_failure() => {
-                    self.commands -= 1;
+                    self.commands -= bulk.last.len();
                     self.bytes -= bulk.last.bytes;
                     self.bulk_bytes -= bulk.body.len() - bulk.sent;
                     self.forget_publisher(bulk.publisher.as_ref());
@@ -501,7 +496,8 @@ impl Pending {
                         let bytes = command_bytes(&command);
                         self.commands += 1;
                         self.bytes += bytes;
-                        let last = Unsent { command, waiter: None, bytes, submitted_ms: bulk.last.submitted_ms };
+                        let last =
+                            Unsent { earlier: Vec::new(), command, waiter: None, bytes, submitted_ms: bulk.last.submitted_ms };
                         self.bulk.push_back(Bulk { last, publisher: None, body: Bytes::new(), sent: 0, begun: false });
                     }
                 }
@@ -549,13 +545,6 @@ fn publisher(command: &Command) -> Option<&ByteString> {
         Command::Whole { command, .. } => publisher(command),
         Command::Channel(command) => command.adds_to(),
         _ => None,
-    }
-}
-
-/// Sends the results. Waiters that are gone are ignored.
-pub fn send_replies(replies: Replies) {
-    for (waiter, result) in replies {
-        let _ = waiter.answer.send(result);
     }
 }
 

@@ -1,10 +1,13 @@
 //! Tests of the queue of pending commands.
 
-use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self, Receiver};
 
 use super::*;
 use crate::replica::large_payload;
+use crate::shard::submit::PublishSequence;
+use crate::shard::submit::run::RunCommand;
+use crate::shard::submit::waiter::{RunResult, send_replies};
 
 type Waiting = Receiver<Result<Completed, SubmitError>>;
 
@@ -414,4 +417,79 @@ fn handshakes_are_held_only_behind_four_in_flight() {
         send(&mut pending);
     }
     assert_eq!([handshake(), Cut::Small(command())].map(|command| pending.storm_hold_ms(&command)), [3, 0]);
+}
+
+fn run_of(publisher: &str, commands: usize) -> CommandRun {
+    let mut run = CommandRun::default();
+    for _ in 0..commands {
+        let Cut::Small(command) = message(publisher) else { panic!("a small message") };
+        run.push(RunCommand::new(command).unwrap());
+    }
+    run
+}
+
+fn push_run(pending: &mut Pending, commands: usize, sequence: &Arc<PublishSequence>, now_ms: u64) -> Receiver<RunResult> {
+    let (sender, waiting) = oneshot::channel();
+    pending.push_run(run_of("p", commands), Waiter::of_run(sender, commands - 1, sequence), now_ms).unwrap();
+    waiting
+}
+
+#[test]
+fn a_run_gets_the_positions_of_its_own_refusals() {
+    let (mut pending, sequence) = (pending(), Arc::default());
+    pending.push(Cut::Small(command()), None, 0).unwrap();
+    let mut runs = [4, 2, 1].map(|commands| push_run(&mut pending, commands, &sequence, 0));
+    assert_eq!(send(&mut pending), Some((1, 8)));
+    let full = ReasonCode::QuotaExceeded;
+    let outcome = |seq| if [1, 3, 5, 8].contains(&seq) { Outcome::Refused(full) } else { Outcome::Done };
+    send_replies(pending.complete((1..=8).map(|seq| Answer { outcome: outcome(seq), index: 9, ..answer(seq) }).collect(), 8, 5));
+    let expected = [vec![(1, full), (3, full)], vec![], vec![(0, full)]];
+    assert_eq!(runs.each_mut().map(|run| run.try_recv().unwrap()), expected.map(|refusals| Ok((refusals, 9))));
+    assert!(pending.is_empty() && !sequence.is_broken());
+}
+
+#[test]
+fn a_run_is_not_split_between_batches() {
+    let mut pending = pending();
+    (0..COMMANDS_MAX - 2).for_each(|_| drop(push(&mut pending, 0)));
+    let _run = push_run(&mut pending, 3, &Arc::default(), 0);
+    assert_eq!(send(&mut pending), Some((1, COMMANDS_MAX - 2)));
+    assert_eq!(send(&mut pending), Some((COMMANDS_MAX as u64 - 1, 3)));
+}
+
+#[test]
+fn a_run_is_withdrawn_whole_with_the_later_runs_of_its_publisher() {
+    let (mut pending, sequence) = (pending(), Arc::default());
+    let mut runs = [0, GIVE_UP_MS - 1].map(|at_ms| push_run(&mut pending, 3, &sequence, at_ms));
+    send_replies(pending.give_up(GIVE_UP_MS));
+    assert!(runs.iter_mut().all(|run| run.try_recv() == Ok(Err(SubmitError::Unavailable))));
+    assert!(pending.is_empty() && sequence.is_broken());
+    assert_eq!(send(&mut pending), None);
+}
+
+#[test]
+fn a_run_waits_behind_a_large_payload_of_its_publisher() {
+    let mut pending = pending();
+    let _large = push_large(&mut pending, large("p", LARGE), 0);
+    let _run = push_run(&mut pending, 3, &Arc::default(), 0);
+    let mut commands = Vec::new();
+    while let Some(batch) = pending.next_batch() {
+        commands.extend(batch.commands.iter().cloned());
+        pending.complete(Vec::new(), commands.len() as u64, 0);
+    }
+    assert_eq!(commands.iter().position(|command| matches!(command, Command::Whole { .. })), Some(commands.len() - 4));
+    assert!(pending.is_empty());
+}
+
+#[test]
+fn a_run_is_bounded_and_takes_only_small_messages() {
+    let next = |bytes| match large("p", bytes) {
+        Cut::Small(command) | Cut::Large { command, .. } => RunCommand::new(command),
+    };
+    let mut run = CommandRun::default();
+    while let Some(command) = next(10).ok().filter(|command| run.takes(command)) {
+        run.push(command);
+    }
+    assert!((16..=RUN_COMMANDS_MAX).contains(&run.commands.len()));
+    assert!(next(BYTES_MAX / 16).is_err() && next(LARGE).is_err() && RunCommand::new(command()).is_err());
 }

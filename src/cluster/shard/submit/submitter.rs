@@ -21,8 +21,10 @@ use crate::telemetry::RateLimited;
 use crate::transport::Transport;
 
 use super::notify::Notifier;
-use super::pending::{Completed, Pending, Waiter, send_replies};
+use super::pending::Pending;
 use super::resend::ResendTimer;
+use super::run::CommandRun;
+use super::waiter::{Completed, RunResult, Waiter, send_replies};
 use super::{Proposer, PublishSequence};
 
 /// New commands are refused at once after this long without a leader.
@@ -79,6 +81,32 @@ impl Submitter {
         self.enqueue(command, leader, |answer| Waiter::new(answer, None).of_volatile())
     }
 
+    /// Like `submit`, for a run that is not empty. The caller breaks the sequence if the run is refused.
+    pub(crate) fn submit_run(
+        &self,
+        run: CommandRun,
+        leader: &LeaderView,
+        sequence: &Arc<PublishSequence>,
+    ) -> Result<oneshot::Receiver<RunResult>, SubmitError> {
+        self.check_available(leader, false)?;
+        let (answer, waiting) = oneshot::channel();
+        let waiter = Waiter::of_run(answer, run.commands.len().saturating_sub(1), sequence);
+        let mut pending = self.pending.lock();
+        pending.push_run(run, waiter, monotonic_ms())?;
+        let must_wake = pending.has_next();
+        drop(pending);
+        if must_wake {
+            self.notifier.wake_deferred();
+        }
+        Ok(waiting)
+    }
+
+    /// The end of a connection is accepted without a leader.
+    fn check_available(&self, leader: &LeaderView, is_end: bool) -> Result<(), SubmitError> {
+        let is_leaderless = !leader.reachable && leader.leaderless_ms(monotonic_ms()) > LEADERLESS_MS;
+        if self.closed.load(Ordering::Acquire) || (is_leaderless && !is_end) { Err(SubmitError::Unavailable) } else { Ok(()) }
+    }
+
     fn enqueue(
         &self,
         command: Command,
@@ -92,12 +120,7 @@ impl Submitter {
             let _ = answer.send(Ok(Completed { outcome: Outcome::Refused(ReasonCode::QuotaExceeded), index: 0 }));
             return Ok(waiting);
         }
-        if self.closed.load(Ordering::Acquire) {
-            return Err(SubmitError::Unavailable);
-        }
-        if !leader.reachable && leader.leaderless_ms(monotonic_ms()) > LEADERLESS_MS && !is_end {
-            return Err(SubmitError::Unavailable);
-        }
+        self.check_available(leader, is_end)?;
         let hold_ms =
             |pending: &Pending, command: &Cut| if leader.leader == Some(self.node) { 0 } else { pending.storm_hold_ms(command) };
         self.push(command, Some(waiter(answer)), hold_ms)?;

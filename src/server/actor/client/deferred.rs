@@ -1,13 +1,17 @@
 //! A client's pending asynchronous requests. Their results are handled in request order, so
 //! acknowledgements leave in the order the packets arrived [MQTT-4.6.0-2] to [MQTT-4.6.0-4].
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
 use actix::Context;
 use futures_util::FutureExt;
 
+use crate::actor::context::ServerContext;
 use crate::actor::publish::Stored;
+use crate::actor::publish::run::Run;
+use crate::session::LazyBox;
 
 use super::Client;
 use super::publishes::Storing;
@@ -20,7 +24,9 @@ type Continuation = Box<dyn FnOnce(&mut Client, &mut Context<Client>)>;
 
 /// A pending request.
 pub(super) enum Deferred {
-    /// A message that is being stored. It is the most common request, and needs no further allocation.
+    /// Messages that take one command each. Only the newest request can be a run that is not submitted.
+    Run(Box<Run<Storing>>),
+    /// Any other message that is being stored.
     Publish(Stored, Storing),
     /// A request that submits no command.
     Reading(Request),
@@ -28,6 +34,15 @@ pub(super) enum Deferred {
 }
 
 type Request = Pin<Box<dyn Future<Output = Continuation>>>;
+
+/// Submits the run that is being collected. It must precede the client's next command or request.
+pub(super) fn submit_run(deferred: &mut LazyBox<VecDeque<Deferred>>, node: &ServerContext) {
+    if let Some(Deferred::Run(run)) = deferred.existing().and_then(VecDeque::back_mut)
+        && let Some(cluster) = node.cluster()
+    {
+        run.submit(cluster);
+    }
+}
 
 fn request<T: 'static>(
     future: impl Future<Output = T> + 'static,
@@ -40,13 +55,22 @@ fn request<T: 'static>(
 }
 
 impl Client {
+    pub(super) fn submit_run(&mut self) {
+        submit_run(&mut self.deferred, self.local.node());
+    }
+
+    pub(super) fn push_request(&mut self, request: Deferred) {
+        self.submit_run();
+        self.deferred.push_back(request);
+    }
+
     /// Calls `then` with the future's result, after the results of all earlier requests.
     pub(super) fn defer<T: 'static>(
         &mut self,
         future: impl Future<Output = T> + 'static,
         then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
     ) {
-        self.deferred.push_back(Deferred::Other(request(future, then)));
+        self.push_request(Deferred::Other(request(future, then)));
     }
 
     /// Like `defer`, for a request that submits no command.
@@ -55,7 +79,7 @@ impl Client {
         future: impl Future<Output = T> + 'static,
         then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
     ) {
-        self.deferred.push_back(Deferred::Reading(request(future, then)));
+        self.push_request(Deferred::Reading(request(future, then)));
     }
 
     /// Whether a pending request may still change the session's subscriptions.
@@ -80,6 +104,17 @@ impl Client {
             && let Some(front) = deferred.front_mut()
         {
             match front {
+                Deferred::Run(run) => {
+                    self.local.node().cluster().inspect(|cluster| run.submit(cluster));
+                    match run.poll_next(cx) {
+                        Poll::Ready(Some((storing, result))) => {
+                            self.stored(storing, result, ctx);
+                            has_stored = true;
+                        }
+                        Poll::Ready(None) => _ = deferred.pop_front(),
+                        Poll::Pending => break,
+                    }
+                }
                 Deferred::Publish(stored, _) => {
                     let Poll::Ready(result) = stored.as_mut().poll(cx) else { break };
                     let Some(Deferred::Publish(_, storing)) = deferred.pop_front() else { break };

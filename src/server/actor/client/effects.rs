@@ -89,9 +89,15 @@ impl Client {
         }
     }
 
+    /// Submits the messages and reports the delivery progress since the last call.
+    pub(super) fn report_progress(&mut self, ctx: &mut Context<Self>) {
+        self.submit_run();
+        self.report_deliveries(ctx);
+    }
+
     /// Reports delivery progress since the last call to the shard, the dispatchers and the queue
     /// actor, in one batch each.
-    pub(super) fn report_progress(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn report_deliveries(&mut self, ctx: &mut Context<Self>) {
         if let Some(extras) = self.extras.existing() {
             extras.shared.report(|group, seqs| shared::report(self.local.node(), group, seqs));
         }
@@ -107,6 +113,10 @@ impl Client {
     }
 
     fn run(&mut self, effect: Effect, ctx: &mut Context<Self>) {
+        // Other effects may submit commands, which must not overtake the client's messages.
+        if !matches!(effect, Effect::Send(_) | Effect::Acknowledge { .. } | Effect::Publish { .. }) || self.has_grammar() {
+            self.submit_run();
+        }
         match effect {
             Effect::Send(packet @ Packet::Connack(_)) if self.has_grammar() => {
                 self.audit_login(&packet);

@@ -99,7 +99,7 @@ impl Client {
             return self.hold(held, request, None);
         }
         let behind: Vec<ReceiverKey> = held.backlogs.iter().map(|backlog| backlog.receiver).collect();
-        if let Some(wait) = self.route(&request, Some((false, &behind))) {
+        if let Some(wait) = self.route_alone(&request, Some((false, &behind))) {
             self.hold(held, request, Some(wait));
         }
     }
@@ -157,7 +157,7 @@ impl Client {
                 let _ = resume.send(ahead);
                 return held.backlogs.push(Backlog { turn, ..backlog });
             }
-            if let Some(wait) = self.route(request, Some((ahead > 0, &[]))) {
+            if let Some(wait) = self.route_alone(request, Some((ahead > 0, &[]))) {
                 break (wait, held.topics.get_mut(&request.message.topic));
             }
             held.remove(request, *bytes);
@@ -187,7 +187,7 @@ impl Client {
         if self.holds_messages() {
             self.with_held(|client, held| {
                 for (request, ..) in std::mem::take(held).backlogs.into_iter().flat_map(|backlog| backlog.messages) {
-                    client.route(&request, None);
+                    client.route_alone(&request, None);
                 }
             });
         }

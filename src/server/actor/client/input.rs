@@ -148,15 +148,15 @@ impl Client {
         }
     }
 
-    /// Handles one packet. Consecutive acknowledgements are batched, and the caller reports them
-    /// after the last packet.
+    /// Handles one packet. Consecutive acknowledgements and stored messages are batched, and the caller
+    /// reports them after the last packet.
     fn on_decoded(&mut self, packet: Packet, size_bytes: usize, ctx: &mut Context<Self>) {
         debug_assert!(!self.awaits_lease(), "a packet that was read without a lease waits for the catch-up");
         self.turn_packets += 1;
         if !matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) {
             // Commands keep packet order: a message may need the queue slot that an earlier
             // acknowledgement frees.
-            self.report_progress(ctx);
+            self.report_deliveries(ctx);
         }
         self.local.node().metrics.received(&packet);
         self.local.node().metrics.received_bytes(matches!(packet, Packet::Publish(_)), size_bytes);

@@ -1,5 +1,6 @@
 //! Routes the client's messages, answers the session machine, and counts refusals.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use actix::Context;
@@ -9,7 +10,8 @@ use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::clock;
 use crate::actor::publish::admission::{Admission, Refusal, Request, admit};
 use crate::actor::publish::backpressure::Offer;
-use crate::actor::publish::{self, Published, retained_limits};
+use crate::actor::publish::run::{Joining, Run};
+use crate::actor::publish::{self, Published, Routing, retained_limits};
 use crate::cluster::SubmitError;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
@@ -18,7 +20,7 @@ use crate::session::Ticket;
 use crate::signal::{DropReason, Receiver};
 
 use super::Client;
-use super::deferred::Deferred;
+use super::deferred::{Deferred, submit_run};
 use super::will_order::EarlierWills;
 
 /// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
@@ -131,8 +133,23 @@ impl Client {
         let matches = self.local.matches(self.connection.connection, message);
         let offer = position.map(|(has_turn, behind)| Offer { node, has_turn, behind });
         let published = match (admit(node, message, &matches, Request { can_reject, exchange, offer }), exchange) {
-            (Admission::Accept(reserved), None) => publish::route(node, message, &matches, reserved, Some(sequence)),
+            (Admission::Accept(reserved), None) if publish::post_directly(node, message, &matches, &reserved) => {
+                Published::Done(publish::code_of(&matches))
+            }
+            (Admission::Accept(reserved), None) => {
+                let mut routing = Routing::new(node, message, &matches, reserved);
+                if let Some(joining) = routing.join() {
+                    drop(routing);
+                    self.join_run(joining, request);
+                    return None;
+                }
+                if routing.waits() {
+                    submit_run(&mut self.deferred, node);
+                }
+                routing.submit(Some(sequence))
+            }
             (Admission::Accept(reserved), Some((client, packet_id))) => {
+                submit_run(&mut self.deferred, node);
                 publish::route_via_outbox(node, message, (client, self.connection, packet_id), &matches, reserved, sequence)
             }
             (Admission::Wait(wait), _) => return Some(wait),
@@ -146,13 +163,37 @@ impl Client {
         match published {
             Published::Done(code) => self.answer_publish(ticket, code),
             Published::Stored(stored) => {
-                let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
-                self.storing_bytes += bytes;
-                let charge = self.local.node().memory().storing.charge(message.payload.len());
-                self.deferred.push_back(Deferred::Publish(stored, Storing { ticket, bytes, _charge: charge }));
+                let storing = self.begin_storing(request);
+                self.push_request(Deferred::Publish(stored, storing));
             }
         }
         None
+    }
+
+    /// Like `route`, for a message that was held or passes held ones. Each of these is a request of its own,
+    /// because the number of requests limits them.
+    pub(super) fn route_alone(&mut self, request: &PublishRequest, position: Option<(bool, &[ReceiverKey])>) -> Option<Wait> {
+        let wait = self.route(request, position);
+        self.submit_run();
+        wait
+    }
+
+    fn begin_storing(&mut self, PublishRequest { ticket, message, .. }: &PublishRequest) -> Storing {
+        let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
+        self.storing_bytes += bytes;
+        Storing { ticket: *ticket, bytes, _charge: self.local.node().memory().storing.charge(message.payload.len()) }
+    }
+
+    fn join_run(&mut self, joining: Joining, request: &PublishRequest) {
+        let storing = self.begin_storing(request);
+        if let Some(Deferred::Run(run)) = self.deferred.existing().and_then(VecDeque::back_mut)
+            && run.takes(&joining)
+        {
+            return run.push(joining, storing);
+        }
+        let mut run = Box::new(Run::new(self.sequence.get_or_insert_default()));
+        run.push(joining, storing);
+        self.push_request(Deferred::Run(run));
     }
 
     /// Handles the result of storing a message. The caller runs the effects of a success.

@@ -71,6 +71,11 @@ impl RetainOrder {
         Some((before, self.add(&mut all, key)))
     }
 
+    /// Whether any message would have to `follow` another.
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
     /// One future per publisher and topic, which resolves when the messages that are pending now
     /// are no longer.
     pub(crate) fn pending(&self) -> Vec<Done> {

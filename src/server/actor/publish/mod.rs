@@ -12,24 +12,24 @@ mod readable;
 mod releases;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
+mod routing;
 mod routing_time;
+pub(crate) mod run;
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use futures_util::future::{OptionFuture, TryFutureExt, try_join_all};
+use futures_util::future::OptionFuture;
 use smallvec::{SmallVec, smallvec};
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::live::LIVE_ARBITER;
-use crate::actor::context::state::Reserved;
 use crate::actor::flow::disk_budget::Charge;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{HubItem, LocalTarget, LocalTargets};
 use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
-use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
@@ -40,6 +40,7 @@ use crate::signal::{DropReason, Receiver};
 use admission::{Admission, Request, Reservations, admit};
 pub(crate) use readable::Readers;
 pub use readable::matches;
+pub(crate) use routing::Routing;
 
 /// Resolves when a message is stored as durably as its QoS requires.
 pub type Stored = Pin<Box<dyn Future<Output = Result<ReasonCode, SubmitError>> + Send>>;
@@ -89,110 +90,29 @@ pub(crate) fn route(
     node: &ServerContext,
     message: &Arc<Message>,
     matches: &Matches,
-    Reservations { disk: charge, retained, may_queue, overflowing }: Reservations,
+    reservations: Reservations,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
-    let code = code_of(matches);
-    let Some(cluster) = node.cluster() else { return Published::Done(code) };
-    // Most messages go to one local connection and are not stored.
+    if post_directly(node, message, matches, &reservations) {
+        return Published::Done(code_of(matches));
+    }
+    Routing::new(node, message, matches, reservations).submit(sequence)
+}
+
+/// Routes a message that goes to one local connection and is not stored, as most do. Returns false for any other.
+pub(crate) fn post_directly(node: &ServerContext, message: &Arc<Message>, matches: &Matches, reserved: &Reservations) -> bool {
     if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
-        && retained.is_none()
-        && !overflowing.has_client(only)
+        && reserved.retained.is_none()
+        && !reserved.overflowing.has_client(only)
         && !topic_name::is_reserved(&message.topic)
         && let Some(connection) = unstored_connection(message, only).filter(|connection| node.is_local(*connection))
         && let Some(hub) = node.hub_of(connection.2)
     {
         let targets = LocalTargets::from_buf([local_target(message, only, connection.2)]);
         hub.post(HubItem::Publish { message: Arc::clone(message), targets });
-        return Published::Done(code);
+        return true;
     }
-    let mut plan = Plan::default();
-    let clients =
-        matches.clients.iter().filter(|found| !overflowing.has_client(found) && plan.add_client(node, message, found)).count();
-    let groups =
-        matches.groups.iter().filter(|found| !overflowing.has_group(found) && plan.add_group(node, message, found)).count();
-    overflowing.report(node, message, matches, &plan.nodes);
-    if topic_name::is_reserved(&message.topic) {
-        node.renderer.enqueued(message, clients + groups);
-    }
-    let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
-    stored.extend(retained.map(|reserved| retain(node, cluster, message, reserved, sequence)));
-    let mut enqueued = plan.shards.drain(..).filter(|_| may_queue).map(|(shard, targets)| {
-        cluster.submit_in_sequence(shard, Command::Enqueue { message: Arc::clone(message), targets }, sequence)
-    });
-    let first = enqueued.next();
-    stored.extend(enqueued.map(|submitted| Box::pin(submitted) as Submitted));
-    hand_to_hubs(node, message, &mut plan.local);
-    stored.extend(plan.nodes.into_iter().filter_map(|peer| forward::send(node, cluster, peer, message, matches)));
-    if !matches.any {
-        node.signals.dead(message, clock::wall_ms());
-    }
-    if (first.is_none() && stored.is_empty()) || is_injected(InjectedFault::PubackBeforeStored) {
-        return Published::Done(code);
-    }
-    // Most messages need one command, which is awaited without further allocations.
-    match first {
-        Some(only) if stored.is_empty() => return once_stored(only.map_ok(|outcome| [outcome]), code, charge),
-        Some(first) => stored.push(Box::pin(first)),
-        None => {}
-    }
-    match stored.into_inner() {
-        Ok([only]) => once_stored(only.map_ok(|outcome| [outcome]), code, charge),
-        Err(several) => once_stored(try_join_all(several), code, charge),
-    }
-}
-
-/// Resolves with the last refusal among the outcomes, or else with `code`.
-fn once_stored<T: IntoIterator<Item = Outcome>>(
-    outcomes: impl Future<Output = Result<T, SubmitError>> + Send + 'static,
-    code: ReasonCode,
-    charge: Option<Charge>,
-) -> Published {
-    Published::Stored(Box::pin(async move {
-        let refused = |code, outcome| if let Outcome::Refused(refused) = outcome { refused } else { code };
-        let code = outcomes.await?.into_iter().fold(code, refused);
-        OptionFuture::from(charge.map(Charge::finish)).await;
-        Ok(code)
-    }))
-}
-
-/// Submits a retained message. With QoS 1 or 2 this waits for all nodes, so that any later
-/// subscriber finds it.
-fn retain(
-    node: &ServerContext,
-    cluster: &Cluster,
-    message: &Arc<Message>,
-    reserved: Reserved,
-    sequence: Option<&Arc<PublishSequence>>,
-) -> Submitted {
-    let shard = node.shard_of(&message.topic);
-    let command = Command::Retain { message: Arc::clone(message) };
-    let everywhere = message.qos != QoS::AtMostOnce;
-    let sequence = sequence.map(Arc::clone);
-    let submit = move |cluster: &Cluster| -> Submitted {
-        if everywhere {
-            Box::pin(cluster.submit_everywhere_in_sequence(shard, command, sequence.as_ref()))
-        } else {
-            Box::pin(cluster.submit_in_sequence(shard, command, sequence.as_ref()))
-        }
-    };
-    let Some((before, pending)) = node.detours.follow(message) else {
-        let submitted = submit(cluster);
-        return Box::pin(async move {
-            let outcome = submitted.await;
-            drop(reserved);
-            outcome
-        });
-    };
-    // A separate task, so that the message is submitted even if the connection ends while it waits.
-    let cluster = cluster.clone();
-    let waited = tokio::spawn(async move {
-        let _ = before.await;
-        let outcome = submit(&cluster).await;
-        drop((reserved, pending));
-        outcome
-    });
-    Box::pin(async move { waited.await.unwrap_or(Err(SubmitError::Unknown)) })
+    false
 }
 
 /// Publishes a QoS 2 message of a persistent session. One command stores the packet identifier and
@@ -429,7 +349,7 @@ fn send_to_node(node: &ServerContext, cluster: &Cluster, peer: NodeId, message: 
     sent
 }
 
-fn code_of(matches: &Matches) -> ReasonCode {
+pub(crate) fn code_of(matches: &Matches) -> ReasonCode {
     if matches.any { ReasonCode::Success } else { ReasonCode::NoMatchingSubscribers }
 }
 

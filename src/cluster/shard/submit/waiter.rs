@@ -1,0 +1,91 @@
+//! The callers that wait for the outcome of a command, or of a run of commands.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::error::SubmitError;
+use crate::mqtt::ReasonCode;
+use crate::replica::event::Outcome;
+
+use super::PublishSequence;
+use super::run::Refusals;
+
+/// A command's outcome and the index of its log entry. The index is 0 if the command was refused
+/// without an entry.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Completed {
+    pub outcome: Outcome,
+    pub index: u64,
+}
+
+/// A run's refusals and the index of its log entry.
+pub(crate) type RunResult = Result<(Refusals, u64), SubmitError>;
+
+/// A caller that waits for an outcome.
+pub struct Waiter {
+    answer: Answer,
+    /// The sequence to break if this command fails.
+    pub(super) sequence: Option<Arc<PublishSequence>>,
+    /// The command's effect ends with this process, so it need not be durable.
+    pub(super) is_volatile: bool,
+}
+
+enum Answer {
+    One(oneshot::Sender<Result<Completed, SubmitError>>),
+    /// The waiter belongs to the run's last command, which has `earlier` commands before it.
+    Run {
+        sender: oneshot::Sender<RunResult>,
+        earlier: usize,
+        refusals: Refusals,
+    },
+}
+
+impl Waiter {
+    pub fn new(answer: oneshot::Sender<Result<Completed, SubmitError>>, sequence: Option<Arc<PublishSequence>>) -> Self {
+        Self { answer: Answer::One(answer), sequence, is_volatile: false }
+    }
+
+    pub(super) fn of_run(sender: oneshot::Sender<RunResult>, earlier: usize, sequence: &Arc<PublishSequence>) -> Self {
+        let answer = Answer::Run { sender, earlier, refusals: Refusals::new() };
+        Self { answer, sequence: Some(Arc::clone(sequence)), is_volatile: false }
+    }
+
+    /// Accepts an outcome that a crash of this node would undo.
+    #[must_use]
+    pub fn of_volatile(self) -> Self {
+        Self { is_volatile: true, ..self }
+    }
+
+    pub(super) fn follows_failure(&self) -> bool {
+        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
+    }
+
+    /// Records the refusal of the command that is `distance` before this waiter's, if both are in one run.
+    pub(super) fn record_refusal(&mut self, distance: usize, code: ReasonCode) {
+        if let Answer::Run { earlier, refusals, .. } = &mut self.answer {
+            refusals.extend(earlier.checked_sub(distance).map(|position| (position, code)));
+        }
+    }
+
+    /// Builds a failure reply. The sequence breaks at once, under the lock that guards submission.
+    pub(super) fn failed(self, error: SubmitError) -> (Self, Result<Completed, SubmitError>) {
+        if let Some(sequence) = &self.sequence {
+            sequence.mark_broken();
+        }
+        (self, Err(error))
+    }
+}
+
+/// Waiters and their results, to be sent outside of any lock.
+pub type Replies = Vec<(Waiter, Result<Completed, SubmitError>)>;
+
+/// Sends the results. Waiters that are gone are ignored.
+pub fn send_replies(replies: Replies) {
+    for (waiter, result) in replies {
+        match waiter.answer {
+            Answer::One(sender) => _ = sender.send(result),
+            Answer::Run { sender, refusals, .. } => _ = sender.send(result.map(|completed| (refusals, completed.index))),
+        }
+    }
+}

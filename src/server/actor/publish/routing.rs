@@ -1,0 +1,174 @@
+//! Passes an admitted message to its destinations: the shards' commands, local connections and peers.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use futures_util::future::{OptionFuture, TryFutureExt, try_join_all};
+use smallvec::SmallVec;
+
+use crate::actor::context::ServerContext;
+use crate::actor::context::state::Reserved;
+use crate::actor::flow::disk_budget::Charge;
+use crate::actor::mailbox::clock;
+use crate::cluster::{Cluster, PublishSequence, RunCommand, SubmitError};
+use crate::fault_injection::{InjectedFault, is_injected};
+use crate::mqtt::{Message, QoS, ReasonCode, topic_name};
+use crate::replica::Command;
+use crate::replica::event::Outcome;
+use crate::routing::Matches;
+
+use super::admission::Reservations;
+use super::run::Joining;
+use super::{Plan, Published, Submitted, code_of, forward, hand_to_hubs};
+
+/// An admitted message whose destinations are known.
+pub(crate) struct Routing<'a> {
+    node: &'a ServerContext,
+    message: &'a Arc<Message>,
+    matches: &'a Matches,
+    plan: Plan,
+    charge: Option<Charge>,
+    retained: Option<Reserved>,
+}
+
+impl<'a> Routing<'a> {
+    pub(crate) fn new(node: &'a ServerContext, message: &'a Arc<Message>, matches: &'a Matches, reserved: Reservations) -> Self {
+        let Reservations { disk: charge, retained, may_queue, overflowing } = reserved;
+        let mut routing = Self { node, message, matches, plan: Plan::default(), charge, retained };
+        if node.cluster().is_none() {
+            return routing;
+        }
+        let plan = &mut routing.plan;
+        let clients = matches
+            .clients
+            .iter()
+            .filter(|found| !overflowing.has_client(found) && plan.add_client(node, message, found))
+            .count();
+        let groups =
+            matches.groups.iter().filter(|found| !overflowing.has_group(found) && plan.add_group(node, message, found)).count();
+        overflowing.report(node, message, matches, &plan.nodes);
+        if topic_name::is_reserved(&message.topic) {
+            node.renderer.enqueued(message, clients + groups);
+        }
+        if !may_queue {
+            plan.shards.clear();
+        }
+        routing
+    }
+
+    /// Whether the acknowledgement waits for a shard or a peer.
+    pub(crate) fn waits(&self) -> bool {
+        self.retained.is_some() || !self.plan.shards.is_empty() || !self.plan.nodes.is_empty()
+    }
+
+    /// Routes a message that waits for one small command and nothing else, and leaves that command to the
+    /// caller's `Run`. Any other message must be submitted.
+    pub(crate) fn join(&mut self) -> Option<Joining> {
+        let (node, message) = (self.node, Arc::clone(self.message));
+        if !self.plan.nodes.is_empty()
+            || self.charge.as_ref().is_some_and(|charge| charge.should_slow)
+            || is_injected(InjectedFault::PubackBeforeStored)
+        {
+            return None;
+        }
+        let (shard, command) = match (self.plan.shards.as_mut_slice(), &self.retained) {
+            ([(shard, targets)], None) => match RunCommand::new(Command::Enqueue { message, targets: std::mem::take(targets) }) {
+                Ok(command) => (*shard, command),
+                Err(command) => {
+                    if let Command::Enqueue { targets: taken, .. } = command {
+                        *targets = taken;
+                    }
+                    return None;
+                }
+            },
+            ([], Some(_)) if !node.detours.has_pending() => {
+                (node.shard_of(&message.topic), RunCommand::new(Command::Retain { message }).ok()?)
+            }
+            _ => return None,
+        };
+        self.deliver_locally();
+        let (code, charge, retained) = (code_of(self.matches), self.charge.take(), self.retained.take());
+        Some(Joining { shard, command, code, reserved: (charge, retained) })
+    }
+
+    /// Submits the message's commands, and passes it to its other receivers.
+    pub(crate) fn submit(mut self, sequence: Option<&Arc<PublishSequence>>) -> Published {
+        let (node, message, matches, code) = (self.node, self.message, self.matches, code_of(self.matches));
+        let Some(cluster) = node.cluster() else { return Published::Done(code) };
+        let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
+        stored.extend(self.retained.take().map(|reserved| retain(node, cluster, message, reserved, sequence)));
+        for (shard, targets) in self.plan.shards.drain(..) {
+            let command = Command::Enqueue { message: Arc::clone(message), targets };
+            stored.push(Box::pin(cluster.submit_in_sequence(shard, command, sequence)));
+        }
+        self.deliver_locally();
+        stored.extend(self.plan.nodes.iter().filter_map(|peer| forward::send(node, cluster, *peer, message, matches)));
+        if stored.is_empty() || is_injected(InjectedFault::PubackBeforeStored) {
+            return Published::Done(code);
+        }
+        match stored.into_inner() {
+            Ok([only]) => once_stored(only.map_ok(|outcome| [outcome]), code, self.charge),
+            Err(several) => once_stored(try_join_all(several), code, self.charge),
+        }
+    }
+
+    fn deliver_locally(&mut self) {
+        hand_to_hubs(self.node, self.message, &mut self.plan.local);
+        if !self.matches.any {
+            self.node.signals.dead(self.message, clock::wall_ms());
+        }
+    }
+}
+
+/// Resolves with the last refusal among the outcomes, or else with `code`.
+fn once_stored<T: IntoIterator<Item = Outcome>>(
+    outcomes: impl Future<Output = Result<T, SubmitError>> + Send + 'static,
+    code: ReasonCode,
+    charge: Option<Charge>,
+) -> Published {
+    Published::Stored(Box::pin(async move {
+        let refused = |code, outcome| if let Outcome::Refused(refused) = outcome { refused } else { code };
+        let code = outcomes.await?.into_iter().fold(code, refused);
+        OptionFuture::from(charge.map(Charge::finish)).await;
+        Ok(code)
+    }))
+}
+
+/// Submits a retained message. With QoS 1 or 2 this waits for all nodes, so that any later
+/// subscriber finds it.
+fn retain(
+    node: &ServerContext,
+    cluster: &Cluster,
+    message: &Arc<Message>,
+    reserved: Reserved,
+    sequence: Option<&Arc<PublishSequence>>,
+) -> Submitted {
+    let shard = node.shard_of(&message.topic);
+    let command = Command::Retain { message: Arc::clone(message) };
+    let everywhere = message.qos != QoS::AtMostOnce;
+    let sequence = sequence.map(Arc::clone);
+    let submit = move |cluster: &Cluster| -> Submitted {
+        if everywhere {
+            Box::pin(cluster.submit_everywhere_in_sequence(shard, command, sequence.as_ref()))
+        } else {
+            Box::pin(cluster.submit_in_sequence(shard, command, sequence.as_ref()))
+        }
+    };
+    let Some((before, pending)) = node.detours.follow(message) else {
+        let submitted = submit(cluster);
+        return Box::pin(async move {
+            let outcome = submitted.await;
+            drop(reserved);
+            outcome
+        });
+    };
+    // A separate task, so that the message is submitted even if the connection ends while it waits.
+    let cluster = cluster.clone();
+    let waited = tokio::spawn(async move {
+        let _ = before.await;
+        let outcome = submit(&cluster).await;
+        drop((reserved, pending));
+        outcome
+    });
+    Box::pin(async move { waited.await.unwrap_or(Err(SubmitError::Unknown)) })
+}

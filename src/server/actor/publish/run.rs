@@ -1,0 +1,92 @@
+//! The stored messages of one read from a publisher. Their commands are submitted together, in one
+//! `CommandRun` per shard, and their results are returned in the order of the messages.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use smallvec::SmallVec;
+
+use crate::actor::context::state::Reserved;
+use crate::actor::flow::disk_budget::Charge;
+use crate::cluster::{Cluster, CommandRun, PublishSequence, Refusals, RunCommand, SubmitError};
+use crate::mqtt::ReasonCode;
+use crate::replica::ShardId;
+
+/// A routed message whose command is not submitted yet.
+pub(crate) struct Joining {
+    pub(super) shard: ShardId,
+    pub(super) command: RunCommand,
+    /// The code for its acknowledgement, unless the shard refuses it.
+    pub(super) code: ReasonCode,
+    pub(super) reserved: (Option<Charge>, Option<Reserved>),
+}
+
+/// `T` identifies a message to the caller.
+pub(crate) struct Run<T> {
+    /// `None` once the run is submitted.
+    sequence: Option<Arc<PublishSequence>>,
+    shards: SmallVec<[(ShardId, Progress); 1]>,
+    messages: VecDeque<Member<T>>,
+}
+
+enum Progress {
+    Open(CommandRun),
+    Submitted(Pin<Box<dyn Future<Output = Result<Refusals, SubmitError>>>>),
+    Done(Result<Refusals, SubmitError>),
+}
+
+struct Member<T> {
+    owner: T,
+    /// Its index in `Run::shards`, and its position in that shard's commands.
+    place: (usize, usize),
+    code: ReasonCode,
+    _reserved: (Option<Charge>, Option<Reserved>),
+}
+
+impl<T> Run<T> {
+    pub(crate) fn new(sequence: &Arc<PublishSequence>) -> Self {
+        Self { sequence: Some(Arc::clone(sequence)), shards: SmallVec::new(), messages: VecDeque::new() }
+    }
+
+    pub(crate) fn takes(&self, next: &Joining) -> bool {
+        let of_shard = self.shards.iter().find(|(shard, _)| *shard == next.shard);
+        self.sequence.is_some() && of_shard.is_none_or(|(_, it)| matches!(it, Progress::Open(run) if run.takes(&next.command)))
+    }
+
+    /// Appends a message that the run `takes`.
+    pub(crate) fn push(&mut self, Joining { shard, command, code, reserved }: Joining, owner: T) {
+        let index = self.shards.iter().position(|(known, _)| *known == shard).unwrap_or(self.shards.len());
+        if index == self.shards.len() {
+            self.shards.push((shard, Progress::Open(CommandRun::default())));
+        }
+        let Some((_, Progress::Open(run))) = self.shards.get_mut(index) else { unreachable!("a submitted run takes nothing") };
+        self.messages.push_back(Member { owner, place: (index, run.push(command)), code, _reserved: reserved });
+    }
+
+    /// Submits the commands, unless that is done.
+    pub(crate) fn submit(&mut self, cluster: &Cluster) {
+        let Some(sequence) = self.sequence.take() else { return };
+        for (shard, progress) in &mut self.shards {
+            if let Progress::Open(run) = progress {
+                *progress = Progress::Submitted(Box::pin(cluster.submit_run(*shard, std::mem::take(run), &sequence)));
+            }
+        }
+    }
+
+    /// The result of the oldest message, or `None` after the last. The run must be submitted.
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<(T, Result<ReasonCode, SubmitError>)>> {
+        let Some(&Member { place: (index, position), code, .. }) = self.messages.front() else { return Poll::Ready(None) };
+        let Some((_, progress)) = self.shards.get_mut(index) else { unreachable!("a message has its shard") };
+        if let Progress::Submitted(outcome) = progress {
+            *progress = Progress::Done(ready!(outcome.as_mut().poll(cx)));
+        }
+        let result = match progress {
+            Progress::Done(Ok(refusals)) => Ok(refusals.iter().find(|(at, _)| *at == position).map_or(code, |(_, code)| *code)),
+            Progress::Done(Err(error)) => Err(*error),
+            Progress::Open(_) | Progress::Submitted(_) => unreachable!("a run is submitted before it is polled"),
+        };
+        Poll::Ready(self.messages.pop_front().map(|member| (member.owner, result)))
+    }
+}
