@@ -121,7 +121,11 @@ impl Renderer for AddonRenderer {
             Signal::Expired(expired) => (Namespace::Expired, self.settings.expired, &expired.message),
             Signal::Lifecycle(_) => return false,
         };
-        let is_due = is_enabled && !chain(&message.topic).any(|passed| passed == namespace);
+        if !is_enabled {
+            self.count(signal, false, 0);
+            return true;
+        }
+        let is_due = !chain(&message.topic).any(|passed| passed == namespace);
         let Some(topic) = is_due.then(|| namespace.wrap(&message.topic)).flatten() else { return false };
         record_rendered(&self.metrics, signal);
         self.write(signal);
@@ -328,7 +332,7 @@ mod tests {
                 }
             }
         }
-        assert_eq!(counted, 15);
+        assert_eq!(counted, 20);
     }
 
     #[test]

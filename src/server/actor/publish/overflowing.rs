@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::is_stored_for;
 use super::probe::Watched;
-use super::{delivery, is_stored_for};
 use crate::actor::context::ServerContext;
+use crate::actor::context::signal_bus::BusItem;
 use crate::actor::flow::receiver_window::{ReceiverKey, Usage};
 use crate::actor::mailbox::clock;
-use crate::mqtt::{GroupId, Message, SubscriptionIds};
-use crate::replica::NodeId;
+use crate::mqtt::{GroupId, Message};
+use crate::replica::{NodeId, consumer};
 use crate::routing::{ClientMatch, GroupMatch, Matches};
 use crate::signal::namespace::Namespace;
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
 /// Both lists are sorted.
 #[derive(Default)]
@@ -66,8 +67,18 @@ impl Overflowing {
         let clients = clients.map(|found| (Receiver::Client(found.route.client.clone()), message.qos.min(found.qos)));
         let groups = self.groups.iter().map(|group| (Receiver::SharedSubscription(group.full()), message.qos));
         for (receiver, qos) in clients.chain(groups) {
-            let lost = delivery(message, qos, false, SubscriptionIds::new());
-            node.signals.dropped(&lost, receiver, DropReason::ClientMessageQueueFull, clock::wall_ms());
+            let signal = Signal::Dropped(Dropped {
+                message: Arc::clone(message),
+                qos,
+                receiver: consumer::reported(receiver),
+                reason: DropReason::ClientMessageQueueFull,
+                at_ms: clock::wall_ms(),
+                rendered: RenderedOnce::default(),
+            });
+            // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
+            if node.routing.has_dollar_filters() || !node.renderer.count_without_subscribers(&signal) {
+                node.signals.post(BusItem::Local(signal));
+            }
             node.metrics.vitals.backpressure_early_drops_total.inc();
         }
     }
