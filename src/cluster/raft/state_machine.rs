@@ -85,7 +85,10 @@ pub struct AppliedState {
     store: Arc<dyn StateStore>,
     log: Arc<dyn LogStore>,
     log_hold: Arc<LogHold>,
+    /// Held while the disk is used, so async threads take it only through `with_progress`.
     progress: Mutex<Progress>,
+    /// A copy of the position in `progress`, for answering peers during a write or an installation.
+    last_applied: Mutex<Option<LogId>>,
     /// The last change of leader among the applied entries, as (earlier, later).
     succession: Mutex<Option<(LeaderId, LeaderId)>>,
 }
@@ -127,8 +130,8 @@ impl Progress {
 }
 
 impl AppliedState {
-    fn apply(&self, entry: &Entry) {
-        let mut progress = self.progress.lock();
+    /// Returns whether the state must be written.
+    fn apply(&self, progress: &mut Progress, entry: &Entry) -> bool {
         let log_id = entry.log_id();
         match &entry.payload {
             EntryPayload::Blank => {}
@@ -147,11 +150,13 @@ impl AppliedState {
         {
             *self.succession.lock() = Some((leader(previous), leader(log_id)));
         }
+        *self.last_applied.lock() = Some(log_id);
         progress.is_ahead = true;
+        progress.is_far_ahead(&*self.machine)
     }
 
     pub fn last_applied(&self) -> Option<LogId> {
-        self.progress.lock().applied.log_id
+        *self.last_applied.lock()
     }
 
     /// The node whose entries directly precede those of `leader`, if that was the last change of
@@ -162,9 +167,7 @@ impl AppliedState {
 
     /// Publishes the applied results. Writes the state first if too much is unwritten.
     async fn publish(self: &Arc<Self>) -> io::Result<()> {
-        self.wait_for_writer().await?;
-        let has_failed = self.progress.lock().has_failed;
-        if has_failed || self.is_far_ahead() {
+        if self.with_progress(|progress| progress.has_failed || progress.is_far_ahead(&*self.machine)).await? {
             self.write_off_thread().await?;
         }
         self.machine.publish()
@@ -177,13 +180,15 @@ impl AppliedState {
         blocking(move || state.write()).await?
     }
 
-    /// Waits off the async threads for a write or pause on another thread.
-    async fn wait_for_writer(self: &Arc<Self>) -> io::Result<()> {
-        while self.progress.is_locked() {
+    /// Waits off the async threads for a write or pause on another thread, and then calls `f`.
+    async fn with_progress<R>(self: &Arc<Self>, f: impl FnOnce(&mut Progress) -> R) -> io::Result<R> {
+        loop {
+            if let Some(mut progress) = self.progress.try_lock() {
+                return Ok(f(&mut progress));
+            }
             let state = Arc::clone(self);
             blocking(move || drop(state.progress.lock())).await?;
         }
-        Ok(())
     }
 
     /// Writes the changes since the last write and the applied position in one batch. Nothing is
@@ -222,14 +227,6 @@ impl AppliedState {
         *progress = Progress { applied: std::mem::take(&mut progress.applied), ..Progress::default() };
         Ok(())
     }
-
-    fn is_far_ahead(&self) -> bool {
-        self.progress.lock().is_far_ahead(&*self.machine)
-    }
-
-    fn meta(&self) -> SnapshotMeta {
-        self.progress.lock().meta()
-    }
 }
 
 impl StateMachine {
@@ -241,14 +238,15 @@ impl StateMachine {
         log: Arc<dyn LogStore>,
         serving: Arc<AtomicBool>,
     ) -> io::Result<Self> {
-        let applied = match store.applied().map_err(io::Error::other)? {
+        let applied: AppliedMarker = match store.applied().map_err(io::Error::other)? {
             Some(bytes) => decode(&bytes)?,
             None => AppliedMarker::default(),
         };
         let flushed = Arc::clone(&store);
         blocking(move || flushed.flush()).await?.map_err(io::Error::other)?;
+        let (last_applied, succession) = (Mutex::new(applied.log_id), Mutex::default());
         let progress = Mutex::new(Progress { applied, ..Progress::default() });
-        let state = AppliedState { machine, store, log, log_hold: Arc::default(), progress, succession: Mutex::default() };
+        let state = AppliedState { machine, store, log, log_hold: Arc::default(), progress, last_applied, succession };
         Ok(Self { state: Arc::new(state), serving })
     }
 
@@ -260,7 +258,7 @@ impl StateMachine {
     /// Fails if the state ends before the log starts. The log is purged only up to the flushed
     /// state, so a gap means that the state is damaged.
     pub fn check_no_gap(&self, log: &RaftLog) -> io::Result<()> {
-        let (purged, applied) = (log.purged()?, self.state.progress.lock().applied.log_id);
+        let (purged, applied) = (log.purged()?, self.state.last_applied());
         if purged.is_none_or(|purged| applied.is_some_and(|applied| applied.index() >= purged.index())) {
             return Ok(());
         }
@@ -275,7 +273,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let SnapshotMeta { last_log_id, last_membership, .. } = self.state.meta();
+        let SnapshotMeta { last_log_id, last_membership, .. } = self.state.with_progress(|progress| progress.meta()).await?;
         Ok((last_log_id, last_membership))
     }
 
@@ -287,11 +285,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut unpublished = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            self.state.wait_for_writer().await?;
-            self.state.apply(&entry);
+            let is_far_ahead = self.state.with_progress(|progress| self.state.apply(progress, &entry)).await?;
             responders.extend(responder);
             unpublished += 1;
-            if unpublished == APPLY_ENTRIES_MAX || self.state.is_far_ahead() {
+            if unpublished == APPLY_ENTRIES_MAX || is_far_ahead {
                 self.state.publish().await?;
                 unpublished = 0;
                 responders.drain(..).for_each(|responder| responder.send(()));
@@ -324,6 +321,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         blocking(move || {
             let mut progress = state.progress.lock();
             state.machine.install(received.incoming(), marker)?;
+            *state.last_applied.lock() = applied.log_id;
             *progress = Progress { applied, ..Progress::default() };
             Ok(())
         })
@@ -374,13 +372,32 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn the_predecessor_is_the_last_leader_in_the_log_even_within_one_term() {
+    async fn stateless() -> Arc<AppliedState> {
         let storage = Storage::open(std::path::Path::new(""), Mode::InMemory, "a", 1, 0).unwrap();
         let machine = StateMachine::new(Arc::new(Stateless), storage.state(0).unwrap(), storage.log(0).unwrap(), Arc::default());
-        let state = machine.await.unwrap().applied();
+        machine.await.unwrap().applied()
+    }
+
+    fn apply_blank(state: &AppliedState, term: u64, node: NodeId, index: u64) {
+        let entry = Entry::new_blank(LogId::new(LeaderIdOf::<TypeConfig>::new(term, node).to_committed(), index));
+        state.apply(&mut state.progress.lock(), &entry);
+    }
+
+    #[tokio::test]
+    async fn the_applied_position_is_read_while_another_thread_holds_the_state() {
+        let state = stateless().await;
+        apply_blank(&state, 1, 1, 5);
+        let _paused = state.pause(Duration::ZERO).unwrap();
+        let (reader, (sender, position)) = (Arc::clone(&state), std::sync::mpsc::channel());
+        std::thread::spawn(move || sender.send(reader.last_applied().map(|id| id.index())));
+        assert_eq!(position.recv_timeout(Duration::from_secs(60)), Ok(Some(5)));
+    }
+
+    #[tokio::test]
+    async fn the_predecessor_is_the_last_leader_in_the_log_even_within_one_term() {
+        let state = stateless().await;
         let apply = |term, node, index| {
-            state.apply(&Entry::new_blank(LogId::new(LeaderIdOf::<TypeConfig>::new(term, node).to_committed(), index)));
+            apply_blank(&state, term, node, index);
             state.leader_before(LeaderId { term, node })
         };
         assert_eq!(apply(7, 1, 1), None);
