@@ -16,7 +16,7 @@ const PUMP: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert pu
 const REVOKED: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert revoked.crt --key revoked.key -t a -m m -q 1";
 const DOLLAR_WILL: &str = "mosquitto_pub -h 127.0.0.1 -p PORT --will-topic '$own/will' --will-payload m -t a -m m -q 1";
 /// curl keeps an upgraded connection open, so it is ended after the status line.
-const UPGRADE: &str = "mkfifo response; curl -s -m 20 -D response -H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Protocol:mqtt -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw== http://127.0.0.1:PORT/any >/dev/null 2>&1 & read -r line < response || true; kill $! || true; echo $line | grep -q '^HTTP/1.1 101'";
+const UPGRADE: &str = "curl -s -m 20 -D response -H Upgrade:websocket -H Connection:Upgrade -H Sec-WebSocket-Version:13 -H Sec-WebSocket-Protocol:mqtt -H Sec-WebSocket-Key:AAECAwQFBgcICQoLDA0ODw== http://127.0.0.1:PORT/any >/dev/null 2>&1 & while ! grep -qs ^HTTP response && kill -0 $!; do sleep 0.02; done; kill $! || true; grep -q '^HTTP/1.1 101' response";
 
 pub(super) const DEFAULTS: &[Row] = &[Row {
     config: "",
