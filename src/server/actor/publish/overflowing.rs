@@ -78,6 +78,8 @@ impl Overflowing {
             // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
             if node.routing.has_dollar_filters() || !node.renderer.count_without_subscribers(&signal) {
                 node.signals.post(BusItem::Local(signal));
+            } else {
+                node.observers.each(|observer| observer.local_signal(&signal));
             }
             node.metrics.vitals.backpressure_early_drops_total.inc();
         }
