@@ -356,6 +356,10 @@ impl ServerContext {
         self.cluster().is_some_and(|c| c.node() == connection.0 && c.incarnation() == connection.1)
     }
 
+    pub(crate) fn arbiter_count(&self) -> usize {
+        self.arbiters.get().map_or(0, Vec::len)
+    }
+
     /// The arbiter with this index, modulo the number of arbiters.
     pub fn arbiter(&self, number: usize) -> Option<ArbiterHandle> {
         let arbiters = self.arbiters.get()?;

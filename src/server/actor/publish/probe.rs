@@ -1,5 +1,6 @@
 //! Reads how full a receiver's queue is: a replicated queue from the local replica, and an in-memory
-//! queue through its hub, on any node. A reading includes what this node routed before it asked.
+//! queue through its hub, on any node. A reading includes what this node routed before it asked,
+//! except for the few messages of runs that are being collected (`run::share_of_run`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -18,7 +18,7 @@ use crate::replica::event::Outcome;
 use crate::routing::Matches;
 
 use super::admission::Reservations;
-use super::run::Joining;
+use super::run::{Joining, share_of_run};
 use super::{Plan, Published, Submitted, code_of, forward, hand_to_hubs};
 
 /// An admitted message whose destinations are known.
@@ -65,7 +65,7 @@ impl<'a> Routing<'a> {
     /// caller's `Run`. Any other message must be submitted.
     pub(crate) fn join(&mut self) -> Option<Joining> {
         let (node, message) = (self.node, Arc::clone(self.message));
-        if !self.plan.nodes.is_empty()
+        if !(self.plan.nodes.is_empty() && self.plan.local.is_empty())
             || self.charge.as_ref().is_some_and(|charge| charge.should_slow)
             || is_injected(InjectedFault::PubackBeforeStored)
         {
@@ -88,7 +88,8 @@ impl<'a> Routing<'a> {
         };
         self.deliver_locally();
         let (code, charge, retained) = (code_of(self.matches), self.charge.take(), self.retained.take());
-        Some(Joining { shard, command, code, reserved: (charge, retained) })
+        let share = if retained.is_some() { 0 } else { share_of_run(node, self.message) };
+        Some(Joining { shard, command, code, share, reserved: (charge, retained) })
     }
 
     /// Submits the message's commands, and passes it to its other receivers.

@@ -8,11 +8,21 @@ use std::task::{Context, Poll, ready};
 
 use smallvec::SmallVec;
 
+use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
 use crate::actor::flow::disk_budget::Charge;
+use crate::actor::flow::receiver_window::{FULL, fraction};
 use crate::cluster::{Cluster, CommandRun, PublishSequence, Refusals, RunCommand, SubmitError};
-use crate::mqtt::ReasonCode;
+use crate::mqtt::{Message, ReasonCode};
 use crate::replica::ShardId;
+
+/// The part of a run that a queued message takes, as a fraction of `FULL`. A reading of a queue misses the runs that
+/// are being collected, one on each arbiter. So those together hold at most an eighth of a queue.
+pub(super) fn share_of_run(node: &ServerContext, message: &Message) -> u32 {
+    let parts = 8 * node.arbiter_count().max(1) as u64;
+    fraction(parts, node.settings.queue.max_queue_size.into())
+        .max(fraction(parts * message.size_bytes() as u64, node.resources().queue_max_bytes))
+}
 
 /// A routed message whose command is not submitted yet.
 pub(crate) struct Joining {
@@ -20,6 +30,8 @@ pub(crate) struct Joining {
     pub(super) command: RunCommand,
     /// The code for its acknowledgement, unless the shard refuses it.
     pub(super) code: ReasonCode,
+    /// See `share_of_run`.
+    pub(super) share: u32,
     pub(super) reserved: (Option<Charge>, Option<Reserved>),
 }
 
@@ -29,6 +41,8 @@ pub(crate) struct Run<T> {
     sequence: Option<Arc<PublishSequence>>,
     shards: SmallVec<[(ShardId, Progress); 1]>,
     messages: VecDeque<Member<T>>,
+    /// The sum of the messages' shares.
+    taken: u32,
 }
 
 enum Progress {
@@ -47,16 +61,19 @@ struct Member<T> {
 
 impl<T> Run<T> {
     pub(crate) fn new(sequence: &Arc<PublishSequence>) -> Self {
-        Self { sequence: Some(Arc::clone(sequence)), shards: SmallVec::new(), messages: VecDeque::new() }
+        Self { sequence: Some(Arc::clone(sequence)), shards: SmallVec::new(), messages: VecDeque::new(), taken: 0 }
     }
 
     pub(crate) fn takes(&self, next: &Joining) -> bool {
         let of_shard = self.shards.iter().find(|(shard, _)| *shard == next.shard);
-        self.sequence.is_some() && of_shard.is_none_or(|(_, it)| matches!(it, Progress::Open(run) if run.takes(&next.command)))
+        self.sequence.is_some()
+            && self.taken + next.share <= FULL
+            && of_shard.is_none_or(|(_, it)| matches!(it, Progress::Open(run) if run.takes(&next.command)))
     }
 
     /// Appends a message that the run `takes`.
-    pub(crate) fn push(&mut self, Joining { shard, command, code, reserved }: Joining, owner: T) {
+    pub(crate) fn push(&mut self, Joining { shard, command, code, share, reserved }: Joining, owner: T) {
+        self.taken += share;
         let index = self.shards.iter().position(|(known, _)| *known == shard).unwrap_or(self.shards.len());
         if index == self.shards.len() {
             self.shards.push((shard, Progress::Open(CommandRun::default())));
