@@ -221,6 +221,16 @@ async fn the_backup_of_protocol_7_is_restored() {
     backup_is_restored("protocol-7").await;
 }
 
+#[tokio::test]
+async fn directories_with_record_format_4_are_served() {
+    directories_are_served("record-4").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_record_format_4_is_restored() {
+    backup_is_restored("record-4").await;
+}
+
 async fn fixture_is_served(name: &str) -> Trio {
     let mut trio = Trio::new(Weight::Cluster, six_shards);
     start_from(name, &mut trio);
