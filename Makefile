@@ -245,6 +245,10 @@ $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-
 alert-rules: ## Generate the Kubernetes alert rules from config/monitoring/alerts.yml
 	TROUPEMQ_WRITE_ALERT_RULES=1 $(CARGO) test --workspace --test cluster-tests node::monitoring::the_alert_rules_for_kubernetes
 
+.PHONY: reference
+reference: ## Generate the configuration and command reference in docs/
+	$(CARGO) run --quiet -- config reference | python3 docs/split_reference.py
+
 # An mdbook on the PATH is used as it is. The build fails on a broken link, and on a page that docs/SUMMARY.md lacks.
 .PHONY: docs
 docs: ## Build the manual as a searchable site in target/docs/site

@@ -107,23 +107,18 @@ mod tests {
     use super::*;
     use crate::config::tls::fixture::{Ca, put};
 
-    fn page() -> String {
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md")).unwrap()
-    }
-
     #[test]
     fn the_documentation_is_what_the_program_accepts() {
-        let (written, made) = (page(), document());
-        let (written, made): (Vec<_>, Vec<_>) = (written.trim_end().lines().collect(), made.trim_end().lines().collect());
-        let differs = (0..written.len().max(made.len())).find(|line| written.get(*line) != made.get(*line));
-        assert!(
-            differs.is_none(),
-            "docs/configuration.md is out of date from line {}:\n  found    {}\n  expected {}\nregenerate it: {}",
-            differs.unwrap_or_default() + 1,
-            differs.and_then(|line| written.get(line)).unwrap_or(&"(nothing)"),
-            differs.and_then(|line| made.get(line)).unwrap_or(&"(nothing)"),
-            crate::config::REFERENCE_COMMAND,
-        );
+        let folder = tempfile::tempdir().unwrap();
+        let reference = folder.path().join("reference.md");
+        fs::write(&reference, document()).unwrap();
+        let output = std::process::Command::new("python3")
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/split_reference.py"))
+            .arg("--check")
+            .stdin(fs::File::open(&reference).unwrap())
+            .output()
+            .expect("python3 is installed");
+        assert!(output.status.success(), "{}regenerate the pages: make reference", String::from_utf8_lossy(&output.stderr));
     }
 
     #[test]
