@@ -110,8 +110,8 @@ pub enum ConfigCommand {
     /// Print the configuration reference as Markdown
     ///
     /// Lists the elements of config.xml and related files, the environment variables and the
-    /// command line, each with its type, range, default and meaning. This is docs/configuration.md
-    /// for this version.
+    /// command line, each with its type, range, default and meaning. This is the manual's reference
+    /// for this version, as one page.
     Reference,
 }
 

@@ -1,4 +1,4 @@
-//! `troupemq config reference`, which generates `docs/configuration.md`.
+//! `troupemq config reference`, from which the reference pages in `docs/` are generated.
 //!
 //! The schema describes the files and the environment. This module adds the command line.
 

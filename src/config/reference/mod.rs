@@ -1,4 +1,4 @@
-//! Generates the configuration reference, `docs/configuration.md`.
+//! Generates the configuration reference. `docs/split_reference.py` splits it into the pages of the manual.
 //!
 //! The tables come from the rules. The error messages shown come from loading each section's
 //! invalid examples.
@@ -21,8 +21,8 @@ use crate::limits::{
 use crate::schema::{Schema, Section};
 use crate::sections::environment::{Effect, VARIABLES};
 
-/// The command that regenerates `docs/configuration.md`.
-pub const COMMAND: &str = "cargo run --quiet -- config reference > docs/configuration.md";
+/// The command that regenerates the reference pages in `docs/`.
+pub const COMMAND: &str = "make reference";
 
 /// A chapter that the caller appends to the reference.
 pub struct AddedChapter {
