@@ -71,6 +71,10 @@ impl SubscriptionFilter {
 /// Whether `filter` is a Topic Filter without share: 1 to 65,535 bytes, no U+0000, `#` alone in the
 /// last level, `+` alone in its level [MQTT-4.7.1-1] [MQTT-4.7.1-2] [MQTT-4.7.3-1] [MQTT-4.7.3-2].
 pub fn is_valid(filter: &str) -> bool {
+    // Most filters have no wildcard, and this check is several times faster.
+    if crate::topic_name::is_valid(filter) {
+        return true;
+    }
     if filter.is_empty() || filter.len() > FILTER_LEN_MAX || filter.contains('\0') {
         return false;
     }

@@ -1,7 +1,5 @@
 //! Runs the session machine's effects.
 
-use std::cell::RefCell;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,26 +21,13 @@ use crate::telemetry::RateLimited;
 use super::deregister::{self, Claim, NotRegistered, Registering};
 use super::publishes::PublishRequest;
 use super::state::Lifecycle;
-use super::{Client, buffers, reauthorize, takeover};
+use super::{Client, address_text, buffers, reauthorize, takeover};
 
 static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// The client id for a client that sent none. It is unique because the connection reference is.
 pub(super) fn assigned_client_id(connection: ConnectionRef) -> String {
     format!("tmq_{:x}_{:x}_{:x}", connection.node & 0xFFFF_FFFF, connection.incarnation, connection.connection)
-}
-
-thread_local! {
-    /// The most recent local address and its text. Nearly all clients use the same address, so they
-    /// share the string.
-    static NODE_IP: RefCell<Option<(IpAddr, Arc<str>)>> = const { RefCell::new(None) };
-}
-
-fn text_of_node_ip(ip: IpAddr) -> Arc<str> {
-    NODE_IP.with_borrow_mut(|known| match known {
-        Some((of, text)) if *of == ip => text.clone(),
-        _ => known.insert((ip, ip.to_string().into())).1.clone(),
-    })
 }
 
 /// Whether a session's entries take so little of its window and its limits that their removal can wait.
@@ -236,8 +221,8 @@ impl Client {
         let facts = ConnectionFacts {
             client_id: registration.client_id.clone(),
             client_id_assigned: registration.client_id_assigned,
-            client_ip: self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string().into()),
-            node_ip: self.accepted.local.map(|ip| text_of_node_ip(ip.to_canonical())),
+            client_ip: self.accepted.peer_ip.map(address_text::of_client),
+            node_ip: self.accepted.local.map(address_text::of_node),
             listener_port: Some(self.accepted.listener_port),
             secure: self.accepted.secure,
             protocol: registration.protocol,

@@ -8,6 +8,7 @@
 //! packets, `effects` runs the machine's effects, `publishes` routes the client's messages, `deliver`
 //! passes messages to the machine, and `output` encodes packets.
 
+mod address_text;
 mod buffers;
 mod deferred;
 mod deliver;
