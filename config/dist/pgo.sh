@@ -34,6 +34,8 @@ case "$TROUPEMQ_PGO_FLAG: $* " in
 # The counters are in place before the link, so the instrumented program needs no further optimisation.
 -Cprofile-generate*" --crate-name troupemq "*" --crate-type bin "*) exec "$@" "$TROUPEMQ_PGO_FLAG" -Copt-level=0 -Cdebuginfo=0 ;;
 -Cprofile-generate*" --crate-name troupemq"*) exec "$@" "$TROUPEMQ_PGO_FLAG" -Cdebuginfo=0 ;;
+# The code generated in `main.rs` was instrumented unoptimised, so its profile does not match.
+*" --crate-name troupemq "*" --crate-type bin "*) exec "$@" "$TROUPEMQ_PGO_FLAG" -Cllvm-args=-no-pgo-warn-mismatch ;;
 *" --crate-name troupemq"*) exec "$@" "$TROUPEMQ_PGO_FLAG" ;;
 *) exec "$@" ;;
 esac
