@@ -47,8 +47,8 @@ CONDA = command -v micromamba || command -v mamba || command -v conda
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-build: ## Build the optimised program: target/release/troupemq; PGO=1 for a profile-guided build
-	$(if $(filter 1,$(PGO)),CARGO="$(CARGO)" config/dist/pgo.sh,$(CARGO) build --release --bin troupemq)
+build: ## Build the optimised program: target/release/troupemq
+	$(CARGO) build --release --bin troupemq
 
 build-fast:
 	$(CARGO) build --profile fast --bin troupemq
