@@ -110,6 +110,21 @@ async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_no
 }
 
 #[tokio::test]
+async fn the_console_counts_the_messages_that_the_publishers_node_drops() {
+    let mut config = Config::default();
+    api::enable(&mut config);
+    let node = Node::ready(config);
+    a_flood_is_dropped_early(&[&node]).await;
+    let api = Api::of(&node);
+    wait::until_async("the console has every drop", SOON, async || {
+        let reasons = api.json("mqtt/undelivered").await["items"].take();
+        let full = reasons.as_array()?.iter().find(|reason| reason["reason"] == "Client Message Queue Full")?;
+        (full["count"].as_f64() == Some(node.metric(DROPPED))).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_flood_reaches_a_queue_that_discards_its_oldest_messages_or_whose_drops_have_a_subscriber() {
     for (strategy, reports) in [("discard-oldest", "other"), ("discard", "$dropped/t")] {
         let node = Node::ready(Config { addons: true, ..queues(&format!("<strategy>{strategy}</strategy>")) });
