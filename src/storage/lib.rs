@@ -1,15 +1,15 @@
 //! A node's persistent data: the Raft logs, votes and state of all groups, and the node's identity.
 //!
 //! This crate handles bytes, keys and indexes, and knows neither Raft nor MQTT. It has two modes:
-//! `file` (fjall) and `in-memory`.
+//! `file` and `in-memory`.
 //!
 //! ```text
 //! <data>/lock       pid of the owning process; the lock is released when the process ends
 //! <data>/ballast    space that the node frees when another program has filled the volume
 //! <data>/flushed    number of the last flushed log batch
 //! <data>/identity   owner, format version, incarnation, database positions at a clean close
-//! <data>/raft/      log entries and votes, flushed before they are acknowledged (`committer`)
-//! <data>/raft/segments/  large log entries (`log_segments`)
+//! <data>/wal/       log entries and votes, flushed before they are acknowledged; queued messages (`wal`)
+//! <data>/raft/      log entries and votes before cluster version 7 (`engine_log`, `log_segments`)
 //! <data>/state/     records, each batch atomic with its `applied`; flushed by `StateStore::flush`
 //! ```
 //!
@@ -20,7 +20,8 @@
 //! # Damage detection
 //!
 //! `storage_test/engine_alone.rs` tests the engine by itself, and `storage_test/damage.rs` tests it
-//! with this crate's checks. A dash means not tested.
+//! with this crate's checks. A dash means not tested. `storage_test/wal.rs` tests the write-ahead log, where
+//! a lost tail has the same result and any other damage is `Damaged`.
 //!
 //! | Damage | fjall alone | This crate |
 //! |---|---|---|
@@ -69,6 +70,7 @@ mod interface;
 mod memory;
 mod offline;
 pub mod store;
+mod wal;
 
 pub use directory::{access, identity};
 pub use interface::{error, log, space, state, stats};

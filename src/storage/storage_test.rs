@@ -16,8 +16,12 @@ mod large;
 mod log;
 mod lost_tail;
 pub(crate) mod names;
+pub(crate) mod power;
+mod power_cut;
 mod reclaim;
+mod references;
 mod state;
+mod wal;
 
 const NODE: &str = "node-1";
 const SHARDS: u16 = 3;
@@ -26,15 +30,34 @@ fn open(path: &Path) -> Storage {
     try_open(path).unwrap()
 }
 
+fn open_migrated(path: &Path) -> Storage {
+    let storage = open(path);
+    storage.migrate_logs().unwrap();
+    storage
+}
+
+/// A generator of numbers that depend only on the seed.
+#[derive(Default)]
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % end
+    }
+}
+
 fn try_open(path: &Path) -> Result<Storage, StorageError> {
     Storage::open(path, Mode::File, NODE, SHARDS, 1000)
 }
 
+/// Runs a test in both modes, and with both formats of the log.
 fn both_modes(test: impl Fn(&Storage)) {
     let dir = tempfile::tempdir().unwrap();
     for mode in [Mode::File, Mode::InMemory] {
         test(&Storage::open(dir.path(), mode, NODE, SHARDS, 1000).unwrap());
     }
+    test(&open_migrated(tempfile::tempdir().unwrap().path()));
 }
 
 fn entries(range: std::ops::Range<u64>) -> Vec<(u64, Bytes)> {

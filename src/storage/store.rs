@@ -9,7 +9,7 @@ use crate::directory::identity::{ClosedAt, Identity, IdentityFile, Stored};
 use crate::directory::{Directory, access, ballast};
 use crate::engine::journal_reset;
 use crate::file_log::flushed_mark::{self, FlushedMark};
-use crate::file_log::{self, FileLogs};
+use crate::file_log::{self, FileLogs, Opening};
 use crate::file_state::{self, FileStates};
 use crate::interface::error::{DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, StorageError};
 use crate::interface::log::LogStore;
@@ -18,6 +18,7 @@ use crate::interface::state::StateStore;
 use crate::interface::stats::{Health, StorageStats};
 use crate::memory::Memory;
 use crate::telemetry::Histogram;
+use crate::wal::Wal;
 
 /// `persistence/mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +92,9 @@ impl From<u16> for ShardCount {
 struct Files {
     logs: FileLogs,
     states: FileStates,
+    wal: Arc<Wal>,
+    /// Held while segments are retired and released. It keeps the last `DiskSpace::garbage_bytes_max`.
+    garbage_bytes_max: Mutex<Option<u64>>,
     identity: IdentityFile,
     path: PathBuf,
     /// Declared last, so that the lock is released after everything else is closed.
@@ -285,7 +289,10 @@ impl Storage {
             Backend::Memory(_) => Ok(()),
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => Ok(()),
-            Backend::File(files) => files.logs.compact(),
+            Backend::File(files) => {
+                let _reclaiming = files.garbage_bytes_max.lock();
+                files.logs.compact().and_then(|()| files.reclaim_segments(Some(0)))
+            }
         }
     }
 
@@ -320,7 +327,12 @@ impl Storage {
         ballast::adjust(&files.path, space.reserve_bytes);
         let garbage_bytes_max = space.garbage_bytes_max();
         let logs = garbage_bytes_max.map_or(Ok(()), |bytes_max| files.logs.limit_journal(bytes_max));
-        files.states.reclaim(garbage_bytes_max).and(logs)
+        let segments = {
+            let mut last = files.garbage_bytes_max.lock();
+            *last = garbage_bytes_max;
+            files.reclaim_segments(garbage_bytes_max)
+        };
+        files.states.reclaim(garbage_bytes_max).and(logs).and(segments)
     }
 
     /// Lets the log store large entries in segment files. Commit 5cd2421 cannot read those, so call
@@ -329,6 +341,34 @@ impl Storage {
         if let Backend::File(files) = &self.backend {
             files.logs.allow_segments();
         }
+    }
+
+    /// Whether the logs are on a disk, and still in the format that releases before cluster version 7 read.
+    #[doc(hidden)]
+    pub fn needs_log_migration(&self) -> bool {
+        matches!(&self.backend, Backend::File(files) if !files.wal.is_active())
+    }
+
+    /// Moves the logs to the write-ahead log, while they stay in use. Commit f9ac5ac6 cannot read the
+    /// result, so call this only once the cluster can no longer be rolled back to it. Blocks on the disk.
+    /// After an error the logs work as before, unless the storage is poisoned.
+    #[doc(hidden)]
+    pub fn migrate_logs(&self) -> Result<(), StorageError> {
+        let Backend::File(files) = &self.backend else { return Ok(()) };
+        if let Some(space) = self.disk_space().filter(|_| self.needs_log_migration()) {
+            let free_bytes = space.volume.free_bytes.saturating_sub(space.unflushed_bytes + space.reserve_bytes / 2);
+            if free_bytes < space.log_bytes {
+                let [needed, free] = [space.log_bytes, free_bytes].map(|bytes| bytes / 1024);
+                let what =
+                    format!("converting the Raft log needs {needed} KiB in {}, and can use {free} KiB", files.path.display());
+                return Err(StorageError::Engine(format!("{what}; free space on the volume or enlarge it")));
+            }
+        }
+        self.change_stored(|stored, _| {
+            stored.allows_wal = true;
+            Ok(())
+        })?;
+        if files.logs.migrate()? { Ok(()) } else { Err(StorageError::Engine("the copy of the Raft log failed".to_owned())) }
     }
 
     /// Why the storage has stopped, and what the operator should do. `None` while it works.
@@ -348,6 +388,8 @@ impl Storage {
             Backend::Simulated(_) => Ok(()),
             Backend::File(files) => {
                 files.states.check_worker().and_then(|()| files.logs.check_worker())?;
+                // `reclaim` does this too, but a long compaction delays it.
+                files.garbage_bytes_max.try_lock().map_or(Ok(()), |bytes_max| files.reclaim_segments(*bytes_max))?;
                 files.states.flush_idle_memtables().and_then(|()| files.logs.flush_idle_memtables())
             }
         }
@@ -375,7 +417,7 @@ impl Storage {
             Backend::Memory(_) => (0, 0),
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => (0, 0),
-            Backend::File(files) => (files.logs.disk_bytes(), files.states.disk_bytes()),
+            Backend::File(files) => (files.logs.disk_bytes(), files.states.disk_bytes() + files.wal.sizes().retired_bytes),
         }
     }
 
@@ -436,6 +478,17 @@ impl Storage {
     }
 
     #[cfg(test)]
+    pub(super) fn set_disk_reserve_alone(&self, bytes: u64) {
+        *self.reserve.lock() = Some(bytes);
+    }
+
+    #[cfg(test)]
+    pub(super) fn wal(&self) -> &Wal {
+        let Backend::File(files) = &self.backend else { panic!("the storage has no files") };
+        &files.wal
+    }
+
+    #[cfg(test)]
     pub(super) fn fail_next_state_flush(&self) {
         if let Backend::File(files) = &self.backend {
             files.states.fail_next_sync();
@@ -471,7 +524,7 @@ impl Files {
                 }
                 stored
             }
-            None if directory.raft().exists() || directory.state().exists() => {
+            None if directory.raft().exists() || path.join(crate::wal::DIRECTORY).exists() || directory.state().exists() => {
                 return Err(StorageError::damaged(file.path(), "byte 0", "it is missing, but the directory contains data"));
             }
             None => {
@@ -492,8 +545,14 @@ impl Files {
             }
         }
         let lost_tail = |error| accept_lost_tail(error, on_lost_tail, &mut stored, &file);
-        let logs = FileLogs::open(path, groups, initialised, closed_at.map(|at| at.log), marked, health.clone(), lost_tail)?;
-        let states = FileStates::open(directory.state(), groups, initialised, closed_at.map(|at| at.state), health.clone())?;
+        let wal = Arc::new(Wal::new(path, groups));
+        let opening = Opening { groups, initialised, closed_at: closed_at.map(|at| at.log), marked };
+        let logs = FileLogs::open(path, Arc::clone(&wal), opening, health.clone(), lost_tail)?;
+        if initialised && stored.empty_replica && closed_at.is_none() && wal.is_active() {
+            file_state::roll_back(&directory.state(), wal.last_batch())?;
+        }
+        let state_closed_at = closed_at.map(|at| at.state);
+        let states = FileStates::open(directory.state(), groups, initialised, state_closed_at, health.clone(), Arc::clone(&wal))?;
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         stored = Stored { initialised: true, closed_at: None, marked: true, ..stored };
         file.write(&stored)?;
@@ -501,7 +560,16 @@ impl Files {
         logs.close_journal_gap()?;
         states.delete_abandoned()?;
         states.migrate()?;
-        Ok((Self { logs, states, identity: file, path: path.to_owned(), _directory: directory }, stored))
+        let (garbage_bytes_max, path) = (Mutex::default(), path.to_owned());
+        Ok((Self { logs, states, wal, garbage_bytes_max, identity: file, path, _directory: directory }, stored))
+    }
+
+    /// Retires the segments that the logs no longer need, and frees those that the state does not refer to.
+    fn reclaim_segments(&self, garbage_bytes_max: Option<u64>) -> Result<(), StorageError> {
+        // Deleting comes first, because retiring needs space.
+        self.states.release_segments(garbage_bytes_max)?;
+        self.logs.retire_segments(garbage_bytes_max)?;
+        self.states.release_segments(garbage_bytes_max)
     }
 }
 
@@ -568,7 +636,17 @@ fn write_simulated(disk: &dyn SimulatedDisk, stored: &Stored) -> Result<(), Stor
 fn new_identity(node_name: &str, shards: u16, incarnation: u64) -> Stored {
     let identity = Identity { node_name: node_name.to_owned(), cluster_id: None, shards, incarnation, promised_to: None };
     let (voting, others) = (Vec::new(), None);
-    Stored { identity, initialised: false, empty_replica: false, voting, others, left: false, closed_at: None, marked: false }
+    Stored {
+        identity,
+        initialised: false,
+        empty_replica: false,
+        voting,
+        others,
+        left: false,
+        closed_at: None,
+        marked: false,
+        allows_wal: false,
+    }
 }
 
 fn next_incarnation(identity: &Identity, now_ms: u64) -> u64 {

@@ -66,7 +66,8 @@ fn imports_are_found_in_paths_and_in_lists() {
 
 #[test]
 fn storage_folders_import_only_from_lower_layers() {
-    let layers = ["interface", "memory", "engine", "file_log", "file_state", "directory", "store", "offline", "compat lib"];
+    let layers =
+        ["interface", "memory", "engine", "wal", "file_log", "file_state", "directory", "store", "offline", "compat lib"];
     // Public modules re-export their old names from `compat`.
     check("storage", "crate::", &layers, &["compat", "telemetry"]);
 }

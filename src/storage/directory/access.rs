@@ -48,7 +48,8 @@ pub(crate) fn restrict(data: &Path) {
 }
 
 fn is_storage(name: &str) -> bool {
-    let names = [file_log::DIRECTORY, "state", identity::FILE_NAME, flushed_mark::FILE_NAME, ballast::FILE_NAME];
+    let names =
+        [file_log::DIRECTORY, crate::wal::DIRECTORY, "state", identity::FILE_NAME, flushed_mark::FILE_NAME, ballast::FILE_NAME];
     names.contains(&name) || name == LOCK_FILE || name.starts_with(ASIDE_PREFIX)
 }
 

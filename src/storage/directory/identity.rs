@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::interface::error::StorageError;
 
 /// The format version of the whole directory. A newer version is refused.
-pub(crate) const FORMAT_VERSION: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 2;
+/// The version of a directory without a write-ahead log, which all releases read.
+const FORMAT_WITHOUT_WAL: u32 = 1;
 
 pub(crate) const FILE_NAME: &str = "identity";
 const MAGIC: &str = "troupemq-data";
@@ -55,6 +57,9 @@ pub(crate) struct Stored {
     /// The file `flushed` must exist. False in directories from the earliest versions.
     #[serde(default)]
     pub(crate) marked: bool,
+    /// The directory may have a write-ahead log. It is stored as the format version.
+    #[serde(skip)]
+    pub(crate) allows_wal: bool,
 }
 
 /// The last positions written.
@@ -94,7 +99,8 @@ impl IdentityFile {
     /// Replaces the file atomically and durably, by renaming a synced temporary file.
     pub(crate) fn write(&self, stored: &Stored) -> Result<(), StorageError> {
         let json = serde_json::to_vec_pretty(stored).map_err(|error| StorageError::Engine(error.to_string()))?;
-        let mut text = format!("{MAGIC} {FORMAT_VERSION} {:08x}\n", crc32fast::hash(&json)).into_bytes();
+        let version = if stored.allows_wal { FORMAT_VERSION } else { FORMAT_WITHOUT_WAL };
+        let mut text = format!("{MAGIC} {version} {:08x}\n", crc32fast::hash(&json)).into_bytes();
         text.extend_from_slice(&json);
         let temporary = self.path.with_extension("new");
         self.replace(&temporary, &text).map_err(|error| StorageError::io(&self.path, error))
@@ -124,10 +130,11 @@ impl IdentityFile {
         if found > FORMAT_VERSION {
             return Err(StorageError::NewerFormat { path: self.path.clone(), found, known: FORMAT_VERSION });
         }
-        if crc != format!("{:08x}", crc32fast::hash(json)) {
+        if found < FORMAT_WITHOUT_WAL || crc != format!("{:08x}", crc32fast::hash(json)) {
             return Err(damaged("checksum does not match"));
         }
-        serde_json::from_slice(json).map_err(|error| damaged(&error.to_string()))
+        let stored = serde_json::from_slice(json).map_err(|error| damaged(&error.to_string()))?;
+        Ok(Stored { allows_wal: found > FORMAT_WITHOUT_WAL, ..stored })
     }
 }
 
@@ -152,6 +159,7 @@ mod tests {
             left: false,
             closed_at: Some(ClosedAt { log: 7, state: 3 }),
             marked: true,
+            allows_wal: false,
         }
     }
 

@@ -58,7 +58,7 @@ impl Directory {
     /// Like `inspect`, but fails if the directory holds no node data.
     pub(super) fn inspect_node(path: &Path) -> Result<Self, StorageError> {
         let directory = Self::inspect(path)?;
-        let parts = [identity::FILE_NAME, file_log::DIRECTORY, "state", flushed_mark::FILE_NAME];
+        let parts = [identity::FILE_NAME, file_log::DIRECTORY, crate::wal::DIRECTORY, "state", flushed_mark::FILE_NAME];
         if parts.iter().any(|part| path.join(part).exists()) {
             return Ok(directory);
         }

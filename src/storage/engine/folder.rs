@@ -11,7 +11,14 @@ use fjall::{AbstractTree, Keyspace};
 pub(crate) fn flush(folder: &Path) -> io::Result<()> {
     #[cfg(test)]
     crate::storage_test::names::record(folder);
+    #[cfg(test)]
+    crate::storage_test::power::before_sync(folder, crate::storage_test::power::Synced::Folder);
     File::open(folder)?.sync_all()
+}
+
+/// Deletes a folder with its contents, if it exists.
+pub(crate) fn remove(folder: &Path) -> io::Result<()> {
+    fs::remove_dir_all(folder).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Flushes the folders above `path` on its file system, any of which may be new. Skips those that

@@ -72,6 +72,21 @@ pub(crate) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<Option<u64
     Ok(last_seqno.number)
 }
 
+/// Truncates the newest journal before the first batch that writes `key` with a number above `number_max`.
+/// Returns whether there was one. The number is the last eight bytes of the value, big endian.
+pub(crate) fn roll_back(dir: &Path, key: &[u8], number_max: u64) -> io::Result<bool> {
+    let Some((_, path)) = journals(dir)?.pop() else { return Ok(false) };
+    let (mut reader, mut at) = (BufReader::with_capacity(CHUNK, File::open(&path)?), 0);
+    while let Some(batch) = read_batch(&mut reader, Some(key))? {
+        if batch.number > Some(number_max) {
+            let file = OpenOptions::new().write(true).open(&path)?;
+            return file.set_len(at).and_then(|()| file.sync_all()).map(|()| true);
+        }
+        at += batch.len;
+    }
+    Ok(false)
+}
+
 /// The numbers and paths of the journals in `dir`, oldest first.
 pub(crate) fn journals(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut numbered = Vec::new();

@@ -163,7 +163,7 @@ pub(super) fn usage(keyspace: &Keyspace) -> Usage {
     };
     let sealed_bytes = keyspace.sealed_memtable_count() as u64 * Sizes::RAFT.memtable_bytes;
     let memtable_bytes = keyspace.tree.active_memtable().size() + sealed_bytes.min(keyspace.tree.version_memtable_size_sum());
-    Usage { memtable_bytes, table_bytes, blob_bytes: keyspace.disk_space().saturating_sub(table_bytes) }
+    Usage { memtable_bytes, table_bytes, blob_bytes: keyspace.disk_space().saturating_sub(table_bytes), retired_bytes: 0 }
 }
 
 /// Flushes the memtable and merges all tables, dropping deleted and replaced records. The engine

@@ -3,11 +3,7 @@
 //! Groups add their changes to one list. The committer takes the whole list, writes it as one
 //! batch, flushes once, and notifies the callers in order. Meanwhile the list fills again, for
 //! longer if the CPU is busy (`pacing`).
-//!
-//! Within a batch, a later operation on a key replaces an earlier one, because the engine does not
-//! define which of two writes to a key wins.
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,46 +12,25 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use fjall::{Database, Keyspace, PersistMode};
 use parking_lot::{Condvar, Mutex, RwLock};
-use smallvec::SmallVec;
 
+use super::engine_log::{self, LogEngine};
 use super::flushed_mark::FlushedMark;
-use super::log_segments::{self, Segments};
+use super::log_segments::Segments;
+use super::migration::Migration;
 use super::pacing::Pacing;
-use crate::engine::journal_reset::Handles;
-use crate::engine::record::{seal, seal_reference};
+use super::wal_log;
 use crate::interface::error::{StorageError, closed};
 use crate::interface::log::{Flushed, SOON};
 use crate::interface::stats::Health;
 use crate::memory::log_index::LogIndex;
+use crate::wal::{Position, Wal, Writer};
 
 /// Memory for recent entries that are already written: the total, shared evenly by the groups, and
 /// the limit per group. It can be small, because `cluster::raft` caches the entries being
-/// replicated and the engine caches its latest writes.
+/// replicated and the kernel caches the latest writes.
 const TAILS_BYTES_MAX: usize = 1024 * 1024;
 const TAIL_BYTES_MAX: usize = 512 * 1024;
-/// Maximum keys per batch. A long purge is split into several batches.
-const BATCH_KEYS_MAX: usize = 16_384;
-
-/// An entry's key is `group u16 BE | index u64 BE`. Votes and purge marks use
-/// `0xFFFF | kind u8 | group u16 BE`. Group ids are below 0xFFFF.
-pub(crate) type Key = SmallVec<[u8; 10]>;
-
-pub(crate) fn entry_key(group: u16, index: u64) -> Key {
-    group.to_be_bytes().into_iter().chain(index.to_be_bytes()).collect()
-}
-
-pub(crate) fn vote_key(group: u16) -> Key {
-    [0xFF, 0xFF, b'v'].into_iter().chain(group.to_be_bytes()).collect()
-}
-
-pub(crate) fn purged_key(group: u16) -> Key {
-    [0xFF, 0xFF, b'p'].into_iter().chain(group.to_be_bytes()).collect()
-}
-
-/// Holds the number of the last batch. Every batch increments it.
-pub(crate) const BATCH_NUMBER_KEY: &[u8] = &[0xFF, 0xFF, b'n'];
 
 /// One group, shared by its handles and the committer.
 #[derive(Debug)]
@@ -85,10 +60,52 @@ pub(crate) enum Change {
         vote: Bytes,
         done: Done,
     },
-    /// Forces a batch, even if it holds only the batch number.
+    /// Waits for all earlier changes. The database gets a batch even if that holds only its number.
     Number {
         done: Done,
     },
+    /// Copies entries to the newest segment, unless they have changed since they were read.
+    Move {
+        entries: Vec<Moved>,
+        done: Done,
+    },
+    /// Starts the next segment.
+    Roll {
+        done: Done,
+    },
+}
+
+pub(crate) struct Moved {
+    pub(crate) group: u16,
+    pub(crate) index: u64,
+    pub(crate) from: Position,
+    pub(crate) entry: Bytes,
+}
+
+/// Where the committer writes.
+pub(super) enum Target {
+    Engine { segments: Segments, migration: Option<Migration> },
+    Wal(Writer),
+}
+
+impl Target {
+    fn write(&mut self, shared: &Shared, changes: &[(Arc<Group>, Change)], mark: &mut FlushedMark) -> Result<(), StorageError> {
+        shared.health.check()?;
+        #[cfg(test)]
+        if shared.fail_next_write.load(Ordering::SeqCst) {
+            return Err(StorageError::io(&shared.dir, std::io::ErrorKind::StorageFull.into()));
+        }
+        let (segments, migration) = match self {
+            Self::Wal(writer) => return wal_log::write(shared, writer, changes, mark),
+            Self::Engine { segments, migration } => (segments, migration),
+        };
+        let engine = shared.engine()?.ok_or_else(closed)?;
+        engine_log::write(shared, &engine, changes, mark, segments)?;
+        if let Some(writer) = Migration::advance(migration, (shared, &engine), changes, mark.number())? {
+            *self = Self::Wal(writer);
+        }
+        Ok(())
+    }
 }
 
 pub(crate) type Done = SyncSender<Result<(), StorageError>>;
@@ -96,24 +113,6 @@ pub(crate) type Done = SyncSender<Result<(), StorageError>>;
 /// A channel on which a caller waits for its change.
 pub(crate) fn done() -> (Done, Receiver<Result<(), StorageError>>) {
     sync_channel(1)
-}
-
-#[derive(Clone)]
-pub(crate) struct LogEngine {
-    pub(crate) db: Database,
-    pub(crate) keyspace: Keyspace,
-    /// Declared last, so that it is dropped after the handles.
-    pub(crate) users: Arc<()>,
-}
-
-impl Handles for LogEngine {
-    fn db(&self) -> &Database {
-        &self.db
-    }
-
-    fn users(&self) -> &Arc<()> {
-        &self.users
-    }
 }
 
 /// When a change must be written.
@@ -152,14 +151,21 @@ struct Taken {
 
 /// Shared by the committer and all handles.
 pub(crate) struct Shared {
+    /// The folder of the database.
     pub(crate) dir: PathBuf,
+    pub(crate) groups: u16,
+    pub(crate) wal: Arc<Wal>,
+    /// The committer copies the database to the write-ahead log.
+    pub(crate) is_migrating: AtomicBool,
     pub(crate) health: Arc<Health>,
-    /// `None` after closing, so that handles that outlive the storage do not keep the database
-    /// open.
+    /// `None` after the migration. Also after closing, so that handles that outlive the storage do not
+    /// keep the database open.
     pub(crate) engine: RwLock<Option<LogEngine>>,
     /// Whether large entries may be written to segments, which older releases cannot read.
     pub(crate) uses_segments: AtomicBool,
     pub(crate) segment_bytes: AtomicU64,
+    /// The committer has ended.
+    is_closed: AtomicBool,
     tail_bytes_max: usize,
     pending: Mutex<Pending>,
     wake: Condvar,
@@ -171,14 +177,18 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(dir: PathBuf, groups: usize, health: Arc<Health>, engine: LogEngine) -> Self {
+    pub(crate) fn new(dir: PathBuf, groups: u16, health: Arc<Health>, wal: Arc<Wal>, engine: Option<LogEngine>) -> Self {
         Self {
             dir,
+            groups,
+            wal,
+            is_migrating: AtomicBool::new(false),
             health,
-            engine: RwLock::new(Some(engine)),
+            engine: RwLock::new(engine),
             uses_segments: AtomicBool::new(false),
             segment_bytes: AtomicU64::new(0),
-            tail_bytes_max: (TAILS_BYTES_MAX / groups.max(1)).min(TAIL_BYTES_MAX),
+            tail_bytes_max: (TAILS_BYTES_MAX / usize::from(groups.max(1))).min(TAIL_BYTES_MAX),
+            is_closed: AtomicBool::new(false),
             pending: Mutex::default(),
             wake: Condvar::new(),
             soon: AtomicU64::new(0),
@@ -223,12 +233,18 @@ impl Shared {
 
     /// Writes all submitted changes and waits for the flush.
     pub(crate) fn write_now(&self, group: &Arc<Group>) -> Result<(), StorageError> {
-        let ((done, wait), submitted) = (done(), self.soon.load(Ordering::Acquire));
-        self.submit(group, Change::Number { done }, Urgency::Now)?;
-        wait.recv().unwrap_or_else(|_| Err(closed()))?;
+        let submitted = self.soon.load(Ordering::Acquire);
+        self.wait_for(group, |done| Change::Number { done })?;
         // The state is written next, and must never be ahead of the log.
         assert!(self.soon_flushed.load(Ordering::Acquire) >= submitted, "a flush of the log covers all earlier appends");
         Ok(())
+    }
+
+    /// Submits a change that does not concern the group's index, and waits until it is durable.
+    pub(crate) fn wait_for(&self, group: &Arc<Group>, change: impl FnOnce(Done) -> Change) -> Result<(), StorageError> {
+        let (done, wait) = done();
+        self.submit(group, change(done), Urgency::Now)?;
+        wait.recv().unwrap_or_else(|_| Err(closed()))
     }
 
     pub(crate) fn stop(&self) {
@@ -236,9 +252,14 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    pub(crate) fn engine(&self) -> Result<LogEngine, StorageError> {
+    /// The database, or `None` if the logs are in the write-ahead log.
+    pub(crate) fn engine(&self) -> Result<Option<LogEngine>, StorageError> {
         self.health.check()?;
-        self.engine.read().clone().ok_or_else(closed)
+        if self.is_closed.load(Ordering::Acquire) {
+            return Err(closed());
+        }
+        let engine = self.engine.read();
+        if self.wal.is_active() { Ok(None) } else { engine.clone().map(Some).ok_or_else(closed) }
     }
 
     /// Takes all pending changes once a write is due. Returns `None` on timeout. An empty list
@@ -275,7 +296,7 @@ impl Shared {
 
 /// The committer thread. Once it is stopped and nothing is pending, it closes the database and
 /// returns the number of the last batch.
-pub(crate) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark, mut segments: Segments) -> u64 {
+pub(super) fn run(shared: &Shared, mut mark: FlushedMark, mut target: Target) -> u64 {
     let _close = CloseOnExit(shared);
     let mut pacing = Pacing::default();
     let mut began = Instant::now();
@@ -290,17 +311,16 @@ pub(crate) fn run(shared: &Shared, mut batch_number: u64, mut mark: FlushedMark,
         let Some(Taken { changes, wake_delay, soon }) = shared.take(mark.sync_due_in()) else {
             if let Err(error) = mark.sync() {
                 shared.health.poison(&error);
-                return batch_number;
+                return mark.number();
             }
             continue;
         };
         if changes.is_empty() {
-            return batch_number;
+            return mark.number();
         }
         wake_delay.into_iter().for_each(|wake_delay| pacing.observe_wake_delay(wake_delay));
         began = Instant::now();
-        let result =
-            shared.engine().and_then(|engine| write(shared, &engine, &changes, &mut batch_number, &mut mark, &mut segments));
+        let result = target.write(shared, &changes, &mut mark);
         pacing.flushed(began.elapsed());
         if let Err(error) = &result {
             shared.health.poison(error);
@@ -329,54 +349,9 @@ impl Drop for CloseOnExit<'_> {
         for (group, change) in shared.take(None).map(|taken| taken.changes).unwrap_or_default() {
             finish(&group, change, Err(closed()), shared.tail_bytes_max);
         }
+        shared.is_closed.store(true, Ordering::Release);
         shared.engine.write().take();
     }
-}
-
-fn write(
-    shared: &Shared,
-    engine: &LogEngine,
-    changes: &[(Arc<Group>, Change)],
-    batch_number: &mut u64,
-    mark: &mut FlushedMark,
-    segments: &mut Segments,
-) -> Result<(), StorageError> {
-    let mut batch = Batch { shared, engine, batch_number, mark, segments, staged: BTreeMap::new() };
-    for (group, change) in changes {
-        match change {
-            Change::Append { entries, .. } => {
-                for (index, entry) in entries {
-                    batch.put_entry(group.id, *index, entry)?;
-                }
-            }
-            Change::Truncate { removed, .. } => {
-                if !removed.is_empty() {
-                    batch.segments.truncate(group.id, removed.start);
-                }
-                for index in removed.clone().rev() {
-                    batch.remove(entry_key(group.id, index))?;
-                }
-            }
-            Change::Purge { removed, through, marker, .. } => {
-                // Write the mark first. If the removals are interrupted, the next start finishes
-                // them.
-                batch.put(purged_key(group.id), &purged_value(*through, marker));
-                for index in removed.clone() {
-                    batch.remove(entry_key(group.id, index))?;
-                }
-            }
-            Change::Vote { vote, .. } => batch.put(vote_key(group.id), vote),
-            Change::Number { .. } => {}
-        }
-    }
-    batch.flush()?;
-    for (group, change) in changes {
-        if let Change::Purge { through, marker, .. } = change {
-            segments.purge(group.id, *through, &purged_value(*through, marker));
-        }
-    }
-    shared.segment_bytes.store(segments.bytes(), Ordering::Relaxed);
-    Ok(())
 }
 
 fn finish(group: &Group, change: Change, result: Result<(), StorageError>, tail_bytes_max: usize) {
@@ -390,73 +365,13 @@ fn finish(group: &Group, change: Change, result: Result<(), StorageError>, tail_
             }
         }
         // The caller may have gone, which is fine.
-        Change::Truncate { done, .. } | Change::Purge { done, .. } | Change::Vote { done, .. } | Change::Number { done } => {
+        Change::Truncate { done, .. }
+        | Change::Purge { done, .. }
+        | Change::Vote { done, .. }
+        | Change::Number { done }
+        | Change::Move { done, .. }
+        | Change::Roll { done } => {
             drop(done.send(result));
         }
     }
-}
-
-/// Staged writes. Each batch is flushed before the next is written, which `journal_check` relies
-/// on.
-struct Batch<'a> {
-    shared: &'a Shared,
-    engine: &'a LogEngine,
-    batch_number: &'a mut u64,
-    mark: &'a mut FlushedMark,
-    segments: &'a mut Segments,
-    staged: BTreeMap<Key, Option<Vec<u8>>>,
-}
-
-impl Batch<'_> {
-    fn put(&mut self, key: Key, value: &[u8]) {
-        let value = seal(&key, value);
-        self.staged.insert(key, Some(value));
-    }
-
-    fn put_entry(&mut self, group: u16, index: u64, entry: &[u8]) -> Result<(), StorageError> {
-        let key = entry_key(group, index);
-        if entry.len() < log_segments::ENTRY_BYTES_MIN || !self.shared.uses_segments.load(Ordering::Relaxed) {
-            self.put(key, entry);
-            return Ok(());
-        }
-        let location = self.segments.append(group, index, entry).map_err(|error| StorageError::io(&self.shared.dir, error))?;
-        let reference = seal_reference(&key, &location.encode());
-        self.staged.insert(key, Some(reference));
-        Ok(())
-    }
-
-    fn remove(&mut self, key: Key) -> Result<(), StorageError> {
-        self.staged.insert(key, None);
-        if self.staged.len() >= BATCH_KEYS_MAX { self.flush() } else { Ok(()) }
-    }
-
-    fn flush(&mut self) -> Result<(), StorageError> {
-        #[cfg(test)]
-        if self.shared.fail_next_write.load(Ordering::SeqCst) {
-            return Err(StorageError::io(&self.shared.dir, std::io::ErrorKind::StorageFull.into()));
-        }
-        let next = *self.batch_number + 1;
-        let started = Instant::now();
-        self.segments.flush().map_err(|error| StorageError::io(&self.shared.dir, error))?;
-        let LogEngine { db, keyspace, .. } = self.engine;
-        let mut batch = db.batch().durability(Some(PersistMode::SyncData));
-        for (key, value) in std::mem::take(&mut self.staged) {
-            match value {
-                Some(value) => batch.insert(keyspace, key.as_slice(), value),
-                None => batch.remove(keyspace, key.as_slice()),
-            }
-        }
-        batch.insert(keyspace, BATCH_NUMBER_KEY, seal(BATCH_NUMBER_KEY, &next.to_be_bytes()));
-        assert!(self.segments.is_flushed(), "a batch refers only to segments that are durable");
-        batch.commit().map_err(|error| StorageError::engine(&self.shared.dir, "write of the log", error))?;
-        *self.batch_number = next;
-        self.mark.advance(next)?;
-        self.shared.health.flushed(started.elapsed());
-        Ok(())
-    }
-}
-
-/// `through u64 BE | marker`.
-fn purged_value(through: u64, marker: &[u8]) -> Vec<u8> {
-    [&through.to_be_bytes(), marker].concat()
 }

@@ -61,6 +61,10 @@ impl FlushedMark {
         Ok(Self { path, file, number, synced: Instant::now(), unsynced: false })
     }
 
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Records that batch `number` is flushed. The write reaches the kernel at once, and the disk
     /// within a second: through a later call, or through `sync` when `sync_due_in` says so.
     pub(crate) fn advance(&mut self, number: u64) -> Result<(), StorageError> {

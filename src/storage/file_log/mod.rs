@@ -1,39 +1,42 @@
-//! The Raft logs of all groups, in one keyspace of the database `raft/`.
+//! The Raft logs of all groups: in the write-ahead log, or in the database `raft/` until they are migrated.
 
 pub(crate) mod committer;
+pub(crate) mod engine_log;
 pub(crate) mod flushed_mark;
 pub(crate) mod log_segments;
+mod migration;
 mod pacing;
+mod wal_log;
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use fjall::{Guard, Keyspace, PersistMode};
 use parking_lot::{Mutex, RwLock};
 
 use crate::engine::idle::IdleDetector;
 use crate::engine::journal_check::Proof;
-use crate::engine::record::{VALUE_LEN_MAX, seal, unseal, unseal_reference};
-use crate::engine::{self, Sizes, journal_reset};
+use crate::engine::record::VALUE_LEN_MAX;
+use crate::engine::{self, folder, journal_reset};
 use crate::interface::error::{StorageError, closed};
 use crate::interface::log::{Flushed, LogStore};
 use crate::interface::space::Usage;
 use crate::interface::stats::{self, Health};
 use crate::memory::log_index::LogIndex;
-use committer::{BATCH_NUMBER_KEY, Change, Group, LogEngine, Shared, Urgency, entry_key, purged_key, vote_key};
+use crate::wal::{Wal, Writer};
+use committer::{Change, Group, Shared, Target, Urgency};
+use engine_log::{BATCH_NUMBER_KEY, LogEngine};
 use flushed_mark::FlushedMark;
-use log_segments::{Location, Segments};
+use log_segments::Segments;
 
 /// The database's folder in the data directory.
 pub(super) const DIRECTORY: &str = "raft";
 pub(super) const PROOF: Proof = Proof::Numbered(BATCH_NUMBER_KEY);
-const KEYSPACE: &str = "log";
-/// Keys removed per batch when finishing an interrupted purge.
-const LEFTOVER_KEYS_MAX: usize = 16_384;
+/// The least garbage that is left in the write-ahead log. A new segment's header must not count as much.
+const SLACK_BYTES_MIN: u64 = 128 * 1024;
 
 /// The logs of all groups. Closing or dropping writes pending changes and ends the committer.
 pub(super) struct FileLogs {
@@ -41,60 +44,110 @@ pub(super) struct FileLogs {
     groups: Vec<Arc<Group>>,
     committer: Mutex<Option<JoinHandle<u64>>>,
     idle: Mutex<IdleDetector>,
-    /// Held during a compaction, an idle flush or a journal reset.
+    /// Held during a compaction, an idle flush, a journal reset or the removal of the database.
     maintenance: Mutex<()>,
     /// The journal lost batches that the tables have, so the next batch would not follow its last.
     has_journal_gap: bool,
 }
 
+/// What the data directory says about the logs.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Opening {
+    pub(super) groups: u16,
+    pub(super) initialised: bool,
+    /// The last batch number at the last clean close.
+    pub(super) closed_at: Option<u64>,
+    /// The last batch that is known to be flushed.
+    pub(super) marked: Option<u64>,
+}
+
 impl FileLogs {
-    /// Opens or creates the logs of groups `0..groups` in `data`. `closed_at` is the last batch
-    /// number at the last clean close, and `marked` is the last one known to be flushed.
+    /// Opens or creates the logs in `data`.
     ///
     /// If flushed batches are missing, `on_lost_tail` gets the error before anything is written. The
     /// logs open without those batches unless it fails.
     pub(super) fn open(
         data: &Path,
-        groups: u16,
-        initialised: bool,
-        closed_at: Option<u64>,
-        marked: Option<u64>,
+        wal: Arc<Wal>,
+        stored: Opening,
         health: Arc<Health>,
         on_lost_tail: impl FnOnce(StorageError) -> Result<(), StorageError>,
     ) -> Result<Self, StorageError> {
-        let dir = data.join(DIRECTORY);
-        let (engine, last_in_journal) = open_engine(&dir, initialised, closed_at.is_some())?;
-        let batch_number = match get(&engine.keyspace, &dir, BATCH_NUMBER_KEY, "batch number")? {
-            None => 0,
-            Some(number) => u64_in(&dir, "batch number", &number)?.0,
+        let (dir, Opening { groups, initialised, closed_at, marked }) = (data.join(DIRECTORY), stored);
+        let (engine, last_in_journal) = if initialised && wal.load()? {
+            (None, None)
+        } else if initialised && !dir.exists() {
+            return Err(StorageError::damaged(wal.dir(), "its end", "the newest segment of the log is missing"));
+        } else {
+            let (engine, last_in_journal) = engine_log::open(&dir, initialised, closed_at.is_some())?;
+            (Some(engine), last_in_journal)
         };
+        let batch_number = engine.as_ref().map_or(Ok(wal.last_batch()), |engine| engine_log::batch_number(engine, &dir))?;
         if let Some(flushed) = closed_at.max(marked).filter(|flushed| *flushed > batch_number) {
             let what = format!("the end of the log is missing: it was flushed up to batch {flushed}");
-            on_lost_tail(StorageError::damaged(&dir, format!("batch {batch_number}"), what))?;
+            let log = if engine.is_some() { &dir } else { wal.dir() };
+            on_lost_tail(StorageError::damaged(log, format!("batch {batch_number}"), what))?;
         }
         let mark = FlushedMark::create(data, batch_number)?;
-        let groups = (0..groups)
-            .map(|id| Ok(Arc::new(Group { id, index: RwLock::new(load_index(&engine, &dir, id)?) })))
-            .collect::<Result<Vec<_>, StorageError>>()?;
-        let last_index = |group: u16| groups.get(usize::from(group))?.index.read().bounds().next_back();
-        let segments = Segments::load(&dir, last_index).map_err(|error| StorageError::io(&dir, error))?;
-        let shared = Arc::new(Shared::new(dir.clone(), groups.len(), health, engine));
-        shared.segment_bytes.store(segments.bytes(), Ordering::Relaxed);
+        let load = |id| engine.as_ref().map_or_else(|| wal_log::load_index(&wal, id), |it| engine_log::load_index(it, &dir, id));
+        let loaded = (0..groups).map(|id| Ok(Arc::new(Group { id, index: RwLock::new(load(id)?) })));
+        let loaded = loaded.collect::<Result<Vec<_>, StorageError>>()?;
+        let io = |error| StorageError::io(&dir, error);
+        // An interrupted migration leaves a part of one of the two logs.
+        let (target, segment_bytes) = if engine.is_some() {
+            wal.discard()?;
+            let last_index = |group: u16| loaded.get(usize::from(group))?.index.read().bounds().next_back();
+            let segments = Segments::load(&dir, last_index).map_err(io)?;
+            let bytes = segments.bytes();
+            (Target::Engine { segments, migration: None }, bytes)
+        } else {
+            folder::remove(&dir).map_err(io)?;
+            (Target::Wal(Writer::resume(Arc::clone(&wal))), 0)
+        };
+        let shared = Arc::new(Shared::new(dir.clone(), groups, health, wal, engine));
+        shared.segment_bytes.store(segment_bytes, Ordering::Relaxed);
         let committer = {
             let shared = shared.clone();
             let thread = std::thread::Builder::new().name("raft-log".into());
-            thread
-                .spawn(move || committer::run(&shared, batch_number, mark, segments))
-                .map_err(|error| StorageError::io(&dir, error))?
+            thread.spawn(move || committer::run(&shared, mark, target)).map_err(io)?
         };
         Ok(Self {
             shared,
-            groups,
+            groups: loaded,
             committer: Mutex::new(Some(committer)),
             idle: Mutex::default(),
             maintenance: Mutex::default(),
             has_journal_gap: last_in_journal.is_some_and(|last| last != batch_number),
         })
+    }
+
+    /// Moves the logs to the write-ahead log, and deletes the database. Returns false if the copy failed,
+    /// which leaves the logs as they were.
+    pub(super) fn migrate(&self) -> Result<bool, StorageError> {
+        let (shared, Some(any)) = (&self.shared, self.groups.first()) else { return Ok(false) };
+        shared.is_migrating.store(true, Ordering::Release);
+        while !shared.wal.is_active() {
+            if !shared.is_migrating.load(Ordering::Acquire) {
+                return Ok(false);
+            }
+            shared.write_now(any)?;
+        }
+        let _maintenance = self.maintenance.lock();
+        let engine = shared.engine.write().take();
+        // Only reads of entries are left, and no new one gets the database.
+        while engine.as_ref().is_some_and(|engine| Arc::strong_count(&engine.users) > 1) {
+            engine::poll();
+        }
+        drop(engine);
+        folder::remove(&shared.dir).map(|()| true).map_err(|error| StorageError::io(&shared.dir, error))
+    }
+
+    /// Retires the old segments of the write-ahead log. `garbage_bytes_max` is set if space is short.
+    pub(super) fn retire_segments(&self, garbage_bytes_max: Option<u64>) -> Result<(), StorageError> {
+        let (shared, usual_bytes) = (&self.shared, 2 * self.shared.wal.segment_bytes());
+        let Some(any) = self.groups.first().filter(|_| shared.wal.is_active()) else { return Ok(()) };
+        let slack_bytes = garbage_bytes_max.map_or(usual_bytes, |bytes| bytes.max(SLACK_BYTES_MIN).min(usual_bytes));
+        wal_log::retire(shared, any, slack_bytes, garbage_bytes_max.is_some_and(|bytes| bytes < usual_bytes))
     }
 
     /// Starts a new journal if appending to the old one would look like damage at the next start.
@@ -112,8 +165,11 @@ impl FileLogs {
 
     /// The sizes of the logs. Segments count as blobs.
     pub(super) fn usage(&self) -> Usage {
-        let usage = self.shared.engine().map_or_else(|_| Usage::default(), |engine| engine::usage(&engine.keyspace));
-        Usage { blob_bytes: self.shared.segment_bytes.load(Ordering::Relaxed), ..usage }
+        let Ok(Some(engine)) = self.shared.engine() else {
+            let sizes = self.shared.wal.sizes();
+            return Usage { blob_bytes: sizes.log_bytes, retired_bytes: sizes.retired_bytes, ..Usage::default() };
+        };
+        Usage { blob_bytes: self.shared.segment_bytes.load(Ordering::Relaxed), ..engine::usage(&engine.keyspace) }
     }
 
     /// Resets the journal if it has at least `bytes_max`.
@@ -127,13 +183,13 @@ impl FileLogs {
     fn reset_journal(&self) -> Result<bool, StorageError> {
         let (_maintenance, shared) = (self.maintenance.lock(), &self.shared);
         shared.health.check()?;
-        journal_reset::reset(&shared.engine, &shared.dir, &shared.health, || Ok(open_engine(&shared.dir, true, true)?.0))
+        journal_reset::reset(&shared.engine, &shared.dir, &shared.health, || Ok(engine_log::open(&shared.dir, true, true)?.0))
     }
 
     /// Poisons the storage if a background write of the engine has failed.
     pub(super) fn check_worker(&self) -> Result<(), StorageError> {
-        let checked = engine::check_worker(&self.shared.engine()?.db);
-        checked
+        let Some(engine) = self.shared.engine()? else { return Ok(()) };
+        engine::check_worker(&engine.db)
             .map_err(|error| StorageError::engine(&self.shared.dir, "flush", error))
             .inspect_err(|error| self.shared.health.poison(error))
     }
@@ -149,18 +205,22 @@ impl FileLogs {
         Some(Arc::new(FileLog { shared: self.shared.clone(), group }))
     }
 
+    /// The bytes that a compaction may reclaim, once the logs are purged.
     pub(super) fn table_bytes(&self) -> u64 {
-        self.shared.engine().map_or(0, |engine| engine.keyspace.disk_space())
+        match self.shared.engine() {
+            Ok(Some(engine)) => engine.keyspace.disk_space(),
+            Ok(None) | Err(_) => self.shared.wal.sizes().log_bytes,
+        }
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
-        stats::disk_bytes(&self.shared.dir)
+        stats::disk_bytes(&self.shared.dir) + self.shared.wal.sizes().log_bytes
     }
 
-    /// Reclaims the disk space of purged entries.
+    /// Reclaims the disk space of purged entries in the database.
     pub(super) fn compact(&self) -> Result<(), StorageError> {
         let _maintenance = self.maintenance.lock();
-        let engine = self.shared.engine()?;
+        let Some(engine) = self.shared.engine()? else { return Ok(()) };
         if !engine::compact(&engine.db, &self.shared.dir, &engine.keyspace, || self.release_obsolete(&engine))? {
             return Err(StorageError::Engine("there is not enough free disk space to compact the logs".to_owned()));
         }
@@ -170,7 +230,7 @@ impl FileLogs {
     /// Flushes the memtables once the database is idle. Call it periodically.
     pub(super) fn flush_idle_memtables(&self) -> Result<(), StorageError> {
         let Some(_maintenance) = self.maintenance.try_lock() else { return Ok(()) };
-        let engine = self.shared.engine()?;
+        let Some(engine) = self.shared.engine()? else { return Ok(()) };
         if !self.idle.lock().poll(engine.db.write_buffer_size()) {
             return Ok(());
         }
@@ -181,7 +241,7 @@ impl FileLogs {
 
     #[cfg(test)]
     pub(super) fn memtable_bytes(&self) -> u64 {
-        self.shared.engine().map_or(0, |engine| engine::memtable_bytes(&engine.keyspace))
+        self.shared.engine().ok().flatten().map_or(0, |engine| engine::memtable_bytes(&engine.keyspace))
     }
 
     fn release_obsolete(&self, engine: &LogEngine) -> Result<(), StorageError> {
@@ -255,17 +315,19 @@ impl LogStore for FileLog {
     }
 
     fn read(&self, range: RangeInclusive<u64>) -> Result<Vec<(u64, Bytes)>, StorageError> {
-        let engine = self.shared.engine()?;
         loop {
             let (epoch, first, on_disk, in_memory) = {
                 let index = self.group.index.read();
                 let (on_disk, in_memory) = index.read(&range);
                 (index.epoch(), index.bounds().start, on_disk, in_memory)
             };
-            if on_disk.is_empty() {
-                return Ok(in_memory);
-            }
-            match read(&engine.keyspace, &self.shared.dir, self.group.id, on_disk) {
+            // Asked after the index, because the database lacks the entries that follow its migration.
+            let read = match self.shared.engine()? {
+                _ if on_disk.is_empty() => return Ok(in_memory),
+                Some(engine) => engine_log::read(&engine.keyspace, &self.shared.dir, self.group.id, on_disk),
+                None => wal_log::read(&self.shared.wal, self.group.id, on_disk),
+            };
+            match read {
                 Ok(mut entries) => {
                     entries.extend(in_memory);
                     return Ok(entries);
@@ -329,119 +391,6 @@ impl FileLog {
         }
         wait.recv().unwrap_or_else(|_| Err(closed()))
     }
-}
-
-/// Opens the database. Also returns the number of the last batch in its journals.
-fn open_engine(dir: &Path, initialised: bool, closed: bool) -> Result<(LogEngine, Option<u64>), StorageError> {
-    let (db, last_batch) = engine::open(dir, Sizes::RAFT, PROOF, initialised, closed)?;
-    let keyspace = engine::keyspace(&db, dir, KEYSPACE, Sizes::RAFT, !initialised)?;
-    Ok((LogEngine { db, keyspace, users: Arc::default() }, last_batch))
-}
-
-/// Loads the last purged index and its marker, and restores them if only the segments' copy has them.
-fn load_purge_mark(engine: &LogEngine, dir: &Path, group: u16) -> Result<Option<(u64, Bytes)>, StorageError> {
-    let (key, place) = (purged_key(group), format!("group {group} purge mark"));
-    let stored = get(&engine.keyspace, dir, &key, &place)?.map(|value| u64_in(dir, &place, &value)).transpose()?;
-    let Some(copy) = log_segments::purge_mark(dir, group) else { return Ok(stored) };
-    let (through, marker) = u64_in(dir, &place, &copy)?;
-    if stored.as_ref().is_some_and(|(stored, _)| *stored >= through) {
-        return Ok(stored);
-    }
-    let mut batch = engine.db.batch().durability(Some(PersistMode::SyncData));
-    batch.insert(&engine.keyspace, key.as_slice(), seal(&key, &copy));
-    batch.commit().map_err(|error| StorageError::engine(dir, &place, error))?;
-    Ok(Some((through, marker)))
-}
-
-/// Loads the bounds, vote and purge mark of a group's log, and finishes an interrupted purge.
-fn load_index(engine: &LogEngine, dir: &Path, group: u16) -> Result<LogIndex, StorageError> {
-    let keyspace = &engine.keyspace;
-    let vote = get(keyspace, dir, &vote_key(group), &format!("group {group} vote"))?;
-    let purged = load_purge_mark(engine, dir, group)?;
-    let start = purged.as_ref().map_or(0, |(through, _)| through + 1);
-    remove_leftovers(engine, dir, group, 0..start)?;
-
-    let index_at = |end: Option<Guard>, what: &str| match end {
-        None => Ok(None),
-        Some(guard) => {
-            let key = guard.key().map_err(|error| StorageError::engine(dir, &format!("group {group} {what}"), error))?;
-            index_of(dir, group, &key).map(Some)
-        }
-    };
-    let entries = || keyspace.range(entry_key(group, start)..=entry_key(group, u64::MAX));
-    let first = index_at(entries().next(), "first entry")?;
-    let last = index_at(entries().next_back(), "last entry")?;
-    let (Some(first), Some(last)) = (first, last) else {
-        return Ok(match purged {
-            Some((_, marker)) => LogIndex::found(start..start, Some(marker), vote),
-            None => LogIndex::fresh(vote),
-        });
-    };
-    if purged.is_some() && first != start {
-        return Err(missing(dir, group, start));
-    }
-    read(keyspace, dir, group, last..last + 1)?;
-    Ok(LogIndex::found(first..last + 1, purged.map(|(_, marker)| marker), vote))
-}
-
-fn remove_leftovers(engine: &LogEngine, dir: &Path, group: u16, purged: Range<u64>) -> Result<(), StorageError> {
-    let failed = |error| StorageError::engine(dir, &format!("group {group} purge"), error);
-    loop {
-        let mut batch = engine.db.batch().durability(Some(PersistMode::SyncData));
-        let keys = engine.keyspace.range(entry_key(group, purged.start)..entry_key(group, purged.end));
-        for key in keys.take(LEFTOVER_KEYS_MAX) {
-            batch.remove(&engine.keyspace, key.key().map_err(failed)?);
-        }
-        if batch.is_empty() {
-            return Ok(());
-        }
-        batch.commit().map_err(failed)?;
-    }
-}
-
-/// Reads a range of entries. A missing entry is an error.
-fn read(keyspace: &Keyspace, dir: &Path, group: u16, range: Range<u64>) -> Result<Vec<(u64, Bytes)>, StorageError> {
-    let mut entries = Vec::new();
-    let mut expected = range.clone();
-    for entry in keyspace.range(entry_key(group, range.start)..entry_key(group, range.end)) {
-        let Some(index) = expected.next() else { break };
-        let place = format!("group {group} index {index}");
-        let (key, value) = entry.into_inner().map_err(|error| StorageError::engine(dir, &place, error))?;
-        if index_of(dir, group, &key)? != index {
-            return Err(missing(dir, group, index));
-        }
-        let damaged = |what: String| StorageError::damaged(dir, &place, what);
-        let entry = match unseal_reference(&key, &value) {
-            None => Bytes::copy_from_slice(unseal(&key, &value).map_err(damaged)?),
-            Some(location) => {
-                let location = Location::decode(location.map_err(damaged)?);
-                location.ok_or_else(|| damaged("the entry's location is invalid".to_owned()))?.read(dir, group, &place)?
-            }
-        };
-        entries.push((index, entry));
-    }
-    expected.next().map_or(Ok(entries), |index| Err(missing(dir, group, index)))
-}
-
-fn get(keyspace: &Keyspace, dir: &Path, key: &[u8], place: &str) -> Result<Option<Bytes>, StorageError> {
-    match keyspace.get(key).map_err(|error| StorageError::engine(dir, place, error))? {
-        None => Ok(None),
-        Some(stored) => {
-            let value = unseal(key, &stored).map_err(|what| StorageError::damaged(dir, place, what))?;
-            Ok(Some(Bytes::copy_from_slice(value)))
-        }
-    }
-}
-
-fn index_of(dir: &Path, group: u16, key: &[u8]) -> Result<u64, StorageError> {
-    let index = key.strip_prefix(&group.to_be_bytes()).and_then(|index| index.try_into().ok());
-    index.map(u64::from_be_bytes).ok_or_else(|| StorageError::damaged(dir, format!("group {group}"), "invalid log entry key"))
-}
-
-/// Splits `number u64 BE | rest`.
-fn u64_in(dir: &Path, place: &str, value: &Bytes) -> Result<(u64, Bytes), StorageError> {
-    let (number, rest) = value.split_first_chunk().ok_or_else(|| StorageError::damaged(dir, place, "too short"))?;
-    Ok((u64::from_be_bytes(*number), value.slice_ref(rest)))
 }
 
 fn missing(dir: &Path, group: u16, index: u64) -> StorageError {

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use fjall::PersistMode;
 
+use super::references::References;
+use super::view::{Detail, View};
 use super::{APPLIED_KEY, Engine, Generation, Shared, check_record, keyspace_name, place, put};
 use crate::engine;
 use crate::interface::error::{StorageError, closed};
@@ -71,14 +73,16 @@ struct FileReads {
 
 impl Reads for FileReads {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let (_engine, keyspace) = generation(&self.shared, self.group, self.number)?;
-        self.shared.get(self.group, &keyspace, key)
+        view(&self.shared, self.group, self.number)?.get(key)
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        let (_engine, keyspace) = generation(&self.shared, self.group, self.number)?;
-        self.shared.range(self.group, &keyspace, (first, last), visit)
+        view(&self.shared, self.group, self.number)?.range(first, last, visit)
     }
+}
+
+fn view(shared: &Shared, group: u16, number: u64) -> Result<View<'_>, StorageError> {
+    Ok(View::incoming(shared, group, generation(shared, group, number)?))
 }
 
 fn generation(shared: &Shared, group: u16, number: u64) -> Result<(Engine, fjall::Keyspace), StorageError> {
@@ -105,8 +109,11 @@ impl Incoming for FileIncoming {
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        let (engine, keyspace) = self.engine()?;
-        self.shared.load(self.group, &engine.db, &keyspace, visit)
+        view(&self.shared, self.group, self.number)?.load(
+            Detail::Value,
+            &mut |key, value| visit(key, value).map(|()| true),
+            &mut Err,
+        )
     }
 
     fn flush(&self) -> Result<(), StorageError> {
@@ -114,6 +121,8 @@ impl Incoming for FileIncoming {
     }
 
     fn make_current(&mut self, applied: Vec<u8>) -> Result<(), StorageError> {
+        let versions = self.shared.references.get(usize::from(self.group)).ok_or_else(closed)?;
+        let _writing = versions.writing.lock();
         let (engine, keyspace) = self.engine()?;
         let old = current(&engine, self.group)?.keyspace.name().to_string();
         // The records are written before this batch and flushed with it.
@@ -122,6 +131,8 @@ impl Incoming for FileIncoming {
         put(&mut batch, &engine.control, &self.group.to_be_bytes(), &self.number.to_be_bytes());
         self.shared.commit(batch, &place(self.group, "change of generation"))?;
         self.shared.garbage.get(usize::from(self.group)).ok_or_else(closed)?.replaced(&keyspace);
+        let mut references = versions.current.write();
+        *versions.edit(&mut references) = References::default();
         let mut slot = self.shared.engine.write();
         let groups = Arc::make_mut(&mut slot.as_mut().ok_or_else(closed)?.groups);
         *groups.get_mut(usize::from(self.group)).ok_or_else(closed)? = Generation::new(self.number, keyspace);

@@ -15,7 +15,7 @@ const PREFIX: usize = 1024;
 const TAIL: usize = 8;
 const DIGEST: usize = 32;
 /// No key contains this: names are UTF-8, and numbers span at most 12 consecutive bytes.
-const MARK: [u8; 16] = [0xFF; 16];
+pub(super) const MARK: [u8; 16] = [0xFF; 16];
 
 /// Returns the key for the engine, and the bytes to prepend to the value.
 pub(super) fn stored(key: &[u8]) -> (Cow<'_, [u8]>, Vec<u8>) {

@@ -1,7 +1,8 @@
 //! The state of all groups, in the database `state/`.
 //!
 //! Each group has its own keyspace, `meta-g<n>` or `shard-<k>-g<n>`, where n is the generation. It
-//! holds the group's records, and `applied` under a reserved key.
+//! holds the group's records, and `applied` under a reserved key. New messages are packed into runs
+//! (`run`), which refer to the write-ahead log for their bytes. Callers see only their own records.
 //!
 //! A snapshot is written to a new generation. One flushed record in the keyspace `control` then
 //! makes that generation current, and the old one is deleted. Clearing and refilling a single
@@ -9,29 +10,40 @@
 //! is being written at that moment.
 
 mod check;
+mod edit;
 mod incoming;
 mod long_key;
 mod migrate;
 mod reclaim;
+mod references;
+mod retired;
+mod run;
+mod view;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
-use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode, Readable};
+use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode};
 use parking_lot::{Mutex, RwLock};
 
 use crate::engine::folder::BlobFolders;
 use crate::engine::idle::IdleDetector;
-use crate::engine::journal_check::Proof;
+use crate::engine::journal_check::{self, Proof};
 use crate::engine::journal_reset::Handles;
 use crate::engine::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
 use crate::engine::{self, Sizes};
 use crate::interface::error::{StorageError, closed};
-use crate::interface::state::{Changes, Incoming, Reads, StateStore};
+use crate::interface::state::{Changes, Incoming, NewRecord, Reads, StateStore};
 use crate::interface::stats::{self, Health};
+use crate::wal::Wal;
 
-use reclaim::{Deleted, Garbage, Pressure};
+use edit::Edit;
+use reclaim::{Garbage, Pressure};
+use references::{LOG_END_KEY, References, Versions};
+use run::Run;
+use view::{Detail, View};
 
 const CONTROL: &str = "control";
 /// Written after each flush. If it appears after damage in a journal, the damaged bytes had been
@@ -73,6 +85,10 @@ struct Shared {
     before_next_write: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     /// By group.
     garbage: Vec<Garbage>,
+    references: Vec<Versions>,
+    wal: Arc<Wal>,
+    /// Since when the retired segments waste much space.
+    wasteful_since: Mutex<Option<Instant>>,
     /// Held during a compaction, an idle flush or a journal reset.
     maintenance: Mutex<()>,
     /// Read-locked during each scan of a whole keyspace.
@@ -155,6 +171,7 @@ impl FileStates {
         initialised: bool,
         closed_at: Option<u64>,
         health: Arc<Health>,
+        wal: Arc<Wal>,
     ) -> Result<Self, StorageError> {
         let sizes = Sizes::state(groups.saturating_sub(1));
         let engine = Engine::open(&dir, sizes, groups, initialised, closed_at.is_some())?;
@@ -163,7 +180,13 @@ impl FileStates {
             let what = format!("later data is missing: the state was flushed up to {closed_at}");
             return Err(StorageError::damaged(&dir, format!("flush {flushes}"), what));
         }
+        let references = (0..).zip(engine.groups.iter()).map(|(group, generation)| {
+            References::load(&generation.keyspace, &wal, &dir, &place(group, "references")).map(Versions::new)
+        });
         let shared = Shared {
+            references: references.collect::<Result<_, _>>()?,
+            wal,
+            wasteful_since: Mutex::default(),
             garbage: engine.groups.iter().map(|group| Garbage::new(&group.keyspace)).collect(),
             dir,
             sizes,
@@ -270,6 +293,16 @@ impl Drop for FileStates {
     }
 }
 
+/// Undoes the writes to the closed database at `dir` from the first one that refers to a batch of the log
+/// after `last_batch`. The rest of the log brings the state up to date again. Writes that are already in
+/// a table stay, and opening the database then fails.
+pub(super) fn roll_back(dir: &Path, last_batch: u64) -> Result<(), StorageError> {
+    if journal_check::roll_back(dir, LOG_END_KEY, last_batch).map_err(|error| StorageError::io(dir, error))? {
+        tracing::warn!(dir = %dir.display(), "undid the state's last writes, which refer to the lost end of the log");
+    }
+    Ok(())
+}
+
 struct FileState {
     shared: Arc<Shared>,
     group: u16,
@@ -277,40 +310,33 @@ struct FileState {
 
 impl Reads for FileState {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let (_engine, generation) = self.engine()?;
-        self.shared.get(self.group, &generation.keyspace, key)
+        View::current(&self.shared, self.group)?.get(key)
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        let (_engine, generation) = self.engine()?;
-        self.shared.range(self.group, &generation.keyspace, (first, last), visit)
+        View::current(&self.shared, self.group)?.range(first, last, visit)
     }
 }
 
 impl StateStore for FileState {
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError> {
-        let (engine, generation) = self.engine()?;
-        for (key, value) in &changes {
-            check_record(key, value.as_deref().unwrap_or_default())?;
-        }
-        let records = last_of_each(changes);
-        let mut batch = engine.db.batch();
-        let garbage = self.shared.garbage.get(usize::from(self.group)).ok_or_else(closed)?;
-        let mut deleted = Deleted::default();
-        for (key, value) in records {
-            let stored = long_key::stored(&key).0;
-            garbage.measure(&generation.keyspace, &stored, value.as_ref().map(Vec::len), &mut deleted);
-            match value {
-                Some(value) => put(&mut batch, &generation.keyspace, &key, &value),
-                None => batch.remove(&generation.keyspace, &*stored),
-            }
-        }
-        put(&mut batch, &generation.keyspace, APPLIED_KEY, &applied);
+        self.write_with_new(changes, Vec::new(), applied)
+    }
+
+    fn refers_to_log(&self) -> bool {
+        self.shared.wal.is_active()
+    }
+
+    fn write_with_new(&self, changes: Changes, new: Vec<NewRecord>, applied: Vec<u8>) -> Result<(), StorageError> {
+        changes.iter().try_for_each(|(key, value)| check_record(key, value.as_deref().unwrap_or_default()))?;
+        new.iter().try_for_each(|record| check_record(&record.key, &record.value))?;
+        let mut edit = Edit::begin(&self.shared, self.group)?;
+        self.shared.stop_on_error(edit.change(&last_of_each(changes)))?;
+        edit.add(&new);
+        edit.set(APPLIED_KEY, Some(&applied));
         #[cfg(test)]
         self.shared.before_next_write.lock().take().into_iter().for_each(|hook| hook());
-        self.shared.commit(batch, &self.place("write"))?;
-        garbage.add(&deleted);
-        Ok(())
+        edit.commit()
     }
 
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError> {
@@ -321,8 +347,15 @@ impl StateStore for FileState {
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        let (engine, generation) = self.engine()?;
-        self.shared.load(self.group, &engine.db, &generation.keyspace, visit)
+        View::current(&self.shared, self.group)?.load(Detail::Value, &mut |key, value| visit(key, value).map(|()| true), &mut Err)
+    }
+
+    fn load_summaries(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
+        View::current(&self.shared, self.group)?.load(
+            Detail::Summary,
+            &mut |key, value| visit(key, value).map(|()| true),
+            &mut Err,
+        )
     }
 
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError> {
@@ -335,6 +368,7 @@ impl StateStore for FileState {
     }
 
     fn compact(&self) -> Result<(), StorageError> {
+        self.shared.move_messages(Pressure::Idle)?;
         self.shared.compact(self.group, Pressure::Idle)
     }
 }
@@ -372,9 +406,22 @@ impl Shared {
 
     /// An error poisons the storage, because the engine may or may not have kept the batch.
     fn commit(&self, batch: OwnedWriteBatch, place: &str) -> Result<(), StorageError> {
+        self.commit_with(batch, place, &Versions::default(), |_| {})
+    }
+
+    /// Like `commit`. A reader sees the batch and what `update` does to the group's references, or neither.
+    fn commit_with(
+        &self,
+        batch: OwnedWriteBatch,
+        place: &str,
+        versions: &Versions,
+        update: impl FnOnce(&mut References),
+    ) -> Result<(), StorageError> {
         let _no_flush = self.flushed.read();
+        let mut current = versions.current.write();
         self.stop_on_error(batch.commit().map_err(|error| self.engine_error(place, error)))?;
         self.written.fetch_add(1, Ordering::Release);
+        update(versions.edit(&mut current));
         Ok(())
     }
 
@@ -421,6 +468,8 @@ impl Shared {
         if self.fail_next_sync.load(Ordering::SeqCst) {
             return self.stop_on_error(Err(StorageError::io(&self.dir, std::io::Error::from_raw_os_error(5))));
         }
+        #[cfg(test)]
+        crate::storage_test::power::before_sync(&self.dir, crate::storage_test::power::Synced::State);
         let synced = self.engine()?.db.persist(PersistMode::SyncData);
         self.stop_on_error(synced.map_err(|error| self.engine_error("flush", error)))
     }
@@ -430,43 +479,10 @@ impl Shared {
         StorageError::damaged(&self.dir, place(group, &format!("key {}", start.escape_ascii())), what)
     }
 
-    fn get(&self, group: u16, keyspace: &Keyspace, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let (short, _) = long_key::stored(key);
-        let read = || {
-            let found = keyspace.get(&*short);
-            let found = found.map_err(|error| self.engine_error(&place(group, "get"), error))?;
-            let Some(found) = found else { return Ok(None) };
-            let (whole, value) = self.original(group, &short, &found)?;
-            // The checksum rules out a different key, except for a collision of long-key digests.
-            Ok((whole == key).then(|| value.to_vec()))
-        };
-        self.stop_on_error(read())
-    }
-
-    fn range(
-        &self,
-        group: u16,
-        keyspace: &Keyspace,
-        (first, last): (&[u8], &[u8]),
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), StorageError> {
-        let (first, last) = (long_key::stored(first).0, long_key::stored(last).0);
-        if first > last {
-            return Ok(());
-        }
-        let mut read = || {
-            for record in keyspace.range(&*first..=&*last) {
-                let (key, stored) = record.into_inner().map_err(|error| self.engine_error(&place(group, "range"), error))?;
-                if !key.starts_with(RESERVED) {
-                    let (whole, value) = self.original(group, &key, &stored)?;
-                    if !visit(whole, value) {
-                        break;
-                    }
-                }
-            }
-            Ok(())
-        };
-        self.stop_on_error(read())
+    /// Decodes a stored run.
+    fn run<'a>(&self, group: u16, key: &'a [u8], stored: &'a [u8]) -> Result<Run<'a>, StorageError> {
+        let value = unseal(key, stored).map_err(|what| self.damaged_record(group, key, what))?;
+        Run::decode(key, value).ok_or_else(|| self.damaged_record(group, key, "its run is malformed".to_owned()))
     }
 
     /// Decodes a stored record into its full key and value.
@@ -474,36 +490,6 @@ impl Shared {
         let value = unseal(key, stored).map_err(|what| self.damaged_record(group, key, what))?;
         long_key::original(key, value)
             .ok_or_else(|| self.damaged_record(group, key, "its long key does not match the stored digest".to_owned()))
-    }
-
-    /// Visits the records of a keyspace in key order.
-    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
-    fn load(
-        &self,
-        group: u16,
-        db: &Database,
-        keyspace: &Keyspace,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let _scan = self.scans.read();
-        let mut last_key = None;
-        for record in db.snapshot().iter(keyspace) {
-            let (key, stored) = record.into_inner().map_err(|error| {
-                let after = last_key.as_deref().map_or_else(
-                    || "before the first record".to_owned(),
-                    |key: &[u8]| format!("after key {}", key.get(..KEY_LEN_SHOWN).unwrap_or(key).escape_ascii()),
-                );
-                self.engine_error(&place(group, &after), error)
-            })?;
-            if key.starts_with(RESERVED) {
-                unseal(&key, &stored).map_err(|what| self.damaged_record(group, &key, what))?;
-            } else {
-                let (whole, value) = self.original(group, &key, &stored)?;
-                visit(whole, value)?;
-            }
-            last_key = Some(key);
-        }
-        Ok(())
     }
 
     /// Deletes generations that are not current. The engine forgets a deleted keyspace's sequence
@@ -556,7 +542,7 @@ fn check_record(key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         [] => "has an empty key",
         _ if key.len() > KEY_LEN_MAX => "has a key that is too long",
         _ if value.len() > VALUE_LEN_MAX => "has a value that is too long",
-        _ if key.starts_with(RESERVED) => "has a reserved key",
+        _ if key.starts_with(RESERVED) || run::is_run(key) => "has a reserved key",
         _ => return Ok(()),
     };
     let start = key.get(..64).unwrap_or(key).escape_ascii();

@@ -55,6 +55,12 @@ pub(super) struct Deleted {
     blob_bytes: u64,
 }
 
+impl Deleted {
+    pub(super) fn add_record(&mut self) {
+        self.records += 1;
+    }
+}
+
 impl Garbage {
     pub(super) fn new(keyspace: &Keyspace) -> Self {
         // The memtable was replayed from the journal, and may hold large values.
@@ -112,6 +118,7 @@ impl FileStates {
             shared.reset_journal()?;
         }
         let pressure = garbage_bytes_max.map_or(Pressure::Busy, |garbage_bytes_max| Pressure::Tight { garbage_bytes_max });
+        shared.move_messages(pressure)?;
         (0..shared.groups()).try_for_each(|group| shared.compact(group, pressure))
     }
 }
@@ -132,7 +139,7 @@ impl Shared {
     }
 
     /// Whether a snapshot is being read, which keeps all old versions alive.
-    fn is_scanning(&self) -> bool {
+    pub(super) fn is_scanning(&self) -> bool {
         self.scans.is_locked()
     }
 

@@ -56,6 +56,8 @@ pub(crate) struct Usage {
     pub(crate) memtable_bytes: u64,
     pub(crate) table_bytes: u64,
     pub(crate) blob_bytes: u64,
+    /// Segments of the logs that stay only for the state's messages.
+    pub(crate) retired_bytes: u64,
 }
 
 /// A sample of the data directory's volume.
@@ -90,7 +92,7 @@ impl DiskSpace {
             available_bytes,
             unflushed_bytes,
             log_bytes: log.memtable_bytes + log.table_bytes + log.blob_bytes,
-            state_bytes: states.iter().map(|usage| usage.table_bytes + usage.blob_bytes).sum(),
+            state_bytes: states.iter().map(|usage| usage.table_bytes + usage.blob_bytes).sum::<u64>() + log.retired_bytes,
         }
     }
 
@@ -127,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_working_space_of_compaction_is_not_available() {
-        let usage = |blob_mib| Usage { memtable_bytes: MIB, table_bytes: 2 * MIB, blob_bytes: blob_mib * MIB };
+        let usage = |blob_mib| Usage { memtable_bytes: MIB, table_bytes: 2 * MIB, blob_bytes: blob_mib * MIB, retired_bytes: 0 };
         let space = |free_mib| DiskSpace::new(volume(256, free_mib), Some(10 * MIB), usage(50), &[usage(20), usage(40)]);
         assert_eq!(space(100).available_bytes, (100 - 10 - 3 - 6 - 20) * MIB);
         assert_eq!(space(100).low_bytes(), 64 * MIB / 3);

@@ -2,10 +2,35 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::error::StorageError;
 
 /// Changed records as key and new value. `None` deletes the record.
 pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// A record that the store does not have yet, and that is likely to be deleted unchanged.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct NewRecord {
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
+    pub copy: Option<LogCopy>,
+    /// What `StateStore::load_summaries` may give in place of the value. It is empty if there is none.
+    pub summary: SmallVec<[u8; 16]>,
+}
+
+/// Bytes of a value that an entry of the group's log probably has too. The store compares them.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogCopy {
+    /// The offset and length in the value.
+    pub at: usize,
+    pub len: usize,
+    /// The entry, and the distance from the start of the bytes to its end.
+    pub index: u64,
+    pub from_end: usize,
+}
 
 /// Point and range reads of a state.
 pub trait Reads: Send + Sync {
@@ -22,12 +47,30 @@ pub trait Reads: Send + Sync {
 /// A handle to one group's state. Each group has one writer. Any method may block on the disk, but
 /// `write` does so only if the engine falls behind.
 ///
-/// Keys have 1 to 1,048,576 bytes and must not start with eight 0xFF bytes. If one `write` changes
-/// a key twice, the last change wins.
+/// Keys have 1 to 1,048,576 bytes and must neither start with eight 0xFF bytes nor end with 16. If one
+/// `write` changes a key twice, the last change wins.
 pub trait StateStore: Reads {
     /// Writes changed records and the opaque `applied` (log id and membership) in one atomic batch,
     /// without flushing.
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError>;
+    /// Whether `write_with_new` can refer to the log instead of storing a copy.
+    #[doc(hidden)]
+    fn refers_to_log(&self) -> bool {
+        false
+    }
+    /// Like `write`, with records that neither the store nor `changes` has. Consecutive keys should be
+    /// adjacent in `new`.
+    #[doc(hidden)]
+    fn write_with_new(&self, mut changes: Changes, new: Vec<NewRecord>, applied: Vec<u8>) -> Result<(), StorageError> {
+        changes.extend(new.into_iter().map(|record| (record.key, Some(record.value))));
+        self.write(changes, applied)
+    }
+    /// Like `load`, but a record that would have to be read from the log may come with its summary as the value.
+    #[doc(hidden)]
+    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
+    fn load_summaries(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
+        self.load(visit)
+    }
     /// The last written `applied`. After a crash it may be older, but never older than the last
     /// flush. If it is below the log's purge mark, the state must come from a peer.
     fn applied(&self) -> Result<Option<Vec<u8>>, StorageError>;

@@ -12,12 +12,13 @@ use std::sync::Arc;
 use crate::directory::Directory;
 use crate::directory::identity::{FILE_NAME, Identity, IdentityFile};
 use crate::engine::journal_reset;
-use crate::file_log::{self, FileLogs, log_segments};
+use crate::file_log::{self, FileLogs, Opening, log_segments};
 use crate::file_state::FileStates;
 use crate::interface::error::{DAMAGE_ADVICE, StorageError};
 use crate::interface::space::fits;
 use crate::interface::stats::Health;
 use crate::store::read_mark;
+use crate::wal::{self, Wal};
 
 /// Findings listed per log or state. Further ones are only counted.
 const FINDINGS_MAX: usize = 20;
@@ -87,12 +88,13 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
             None
         }
     };
-    let health = Arc::<Health>::default();
-    match FileLogs::open(&copy.path, groups, true, stored.closed_at.map(|at| at.log), marked, Arc::clone(&health), Err) {
+    let (health, wal) = (Arc::<Health>::default(), Arc::new(Wal::new(&copy.path, groups)));
+    let opening = Opening { groups, initialised: true, closed_at: stored.closed_at.map(|at| at.log), marked };
+    match FileLogs::open(&copy.path, Arc::clone(&wal), opening, Arc::clone(&health), Err) {
         Ok(logs) => (0..groups).for_each(|group| check_log(&logs, group, &mut found)),
         Err(error) => found.add(&error),
     }
-    match FileStates::open(copy.path.join("state"), groups, true, stored.closed_at.map(|at| at.state), health) {
+    match FileStates::open(copy.path.join("state"), groups, true, stored.closed_at.map(|at| at.state), health, wal) {
         Ok(states) => (0..groups).for_each(|group| check_state(&states, group, &mut found)),
         Err(error) => found.add(&error),
     }
@@ -177,7 +179,9 @@ struct ScratchCopy {
 impl ScratchCopy {
     fn make(of: &Path, candidates: &[PathBuf]) -> Result<Self, StorageError> {
         let name = format!(".troupemq-check-{}", std::process::id());
-        let parts = [file_log::DIRECTORY, "state"];
+        let mut parts = vec![file_log::DIRECTORY, wal::DIRECTORY];
+        parts.retain(|part| of.join(part).exists());
+        parts.push("state");
         let journal_bytes: u64 = parts.iter().map(|part| journal_reset::journal_bytes(&of.join(part))).sum();
         let needed_bytes = journal_bytes + SCRATCH_EXTRA_BYTES;
         let original = std::path::absolute(of).map_err(|error| StorageError::io(of, error))?;
@@ -221,7 +225,7 @@ fn copy_folder(from: &Path, to: &Path, may_link: bool) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    let links = may_link && ["tables", "blobs", log_segments::DIRECTORY].iter().any(|name| from.ends_with(name));
+    let links = may_link && ["tables", "blobs", log_segments::DIRECTORY, wal::DIRECTORY].iter().any(|name| from.ends_with(name));
     for entry in entries {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));

@@ -99,7 +99,7 @@ fn all_damaged_entries_and_records_of_tables_are_told() {
         let keyspace = db.keyspace(name, Default::default).unwrap();
         keys.iter().for_each(|key| keyspace.insert(*key, b"nonsense").unwrap());
     };
-    let entry = |index: u64| file_log::committer::entry_key(1, index);
+    let entry = |index: u64| file_log::engine_log::entry_key(1, index);
     foreign("raft", "log", &[&entry(10), &entry(50)]);
     foreign("state", "shard-1-g0", &[b"key 03", b"key 30"]);
     let report = check(&data);

@@ -94,6 +94,7 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
             left: stored.left,
             closed_at: None,
             marked: false,
+            allows_wal: stored.allows_wal,
         };
         IdentityFile::in_directory(path).write(&empty)?;
     }
@@ -107,7 +108,7 @@ fn planned(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<(Recovery
         Err(StorageError::Damaged { what, .. }) => (None, Some(what)),
         Err(other) => return Err(other),
     };
-    let mut names = vec![file_log::DIRECTORY, "state", flushed_mark::FILE_NAME];
+    let mut names = vec![file_log::DIRECTORY, crate::wal::DIRECTORY, "state", flushed_mark::FILE_NAME];
     if stored.is_none() || policy == IdentityPolicy::IsNew {
         names.push(FILE_NAME);
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::engine::record;
-use crate::file_log::{committer, flushed_mark};
+use crate::file_log::{engine_log, flushed_mark};
 
 /// Group 1 has 60 entries and a vote, group 2's state 60 records; in the journals.
 fn filled(dir: &Path) {
@@ -199,6 +199,10 @@ fn a_damaged_record_that_is_read_is_reported_with_its_key_and_stops_the_storage(
         let dir = tempfile::tempdir().unwrap();
         let storage = open(dir.path());
         let state = storage.state(2).unwrap();
+        // The damage must not be in the last block, which a start reads.
+        state
+            .write((0..200).map(|index| (format!("later {index}").into_bytes(), Some(vec![7; 100]))).collect(), vec![1])
+            .unwrap();
         for index in 0..60 {
             state
                 .write(vec![(format!("key {index:02}").into_bytes(), Some(format!("value {index:02}").into_bytes()))], vec![1])
@@ -231,22 +235,22 @@ fn an_interrupted_purge_is_finished_at_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
     tamper(dir.path(), |log| {
-        let key = committer::purged_key(1);
+        let key = engine_log::purged_key(1);
         let value = [&19u64.to_be_bytes()[..], b"marker"].concat();
         log.insert(key.as_slice(), record::seal(&key, &value)).unwrap();
-        log.remove(committer::entry_key(1, 0).as_slice()).unwrap();
+        log.remove(engine_log::entry_key(1, 0).as_slice()).unwrap();
     });
     let storage = open(dir.path());
     let log = storage.log(1).unwrap();
     assert_eq!(log.purged().unwrap(), Some(Bytes::from("marker")));
     assert_eq!(all(&log), entries(20..60));
     drop(storage);
-    tamper(dir.path(), |log| assert!(log.get(committer::entry_key(1, 19).as_slice()).unwrap().is_none()));
+    tamper(dir.path(), |log| assert!(log.get(engine_log::entry_key(1, 19).as_slice()).unwrap().is_none()));
 }
 
 #[test]
 fn a_missing_a_foreign_and_a_changed_entry_are_reported_with_their_index() {
-    let key = |index| committer::entry_key(1, index);
+    let key = |index| engine_log::entry_key(1, index);
     let cases: [(&str, &dyn Fn(&fjall::Keyspace)); 3] = [
         ("missing", &|log| log.remove(key(30).as_slice()).unwrap()),
         ("checksum", &|log| log.insert(key(30).as_slice(), log.get(key(31).as_slice()).unwrap().unwrap()).unwrap()),

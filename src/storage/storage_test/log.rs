@@ -272,17 +272,20 @@ fn a_panic_in_a_callback_does_not_stop_the_others() {
 /// Both modes and a reopened directory agree on any sequence of operations.
 #[test]
 fn file_and_memory_agree() {
-    for seed in 1..=4u64 {
+    for seed in 1..=6u64 {
         let dir = tempfile::tempdir().unwrap();
         let memory = Storage::open(dir.path(), Mode::InMemory, NODE, SHARDS, 0).unwrap().log(1).unwrap();
         let mut storage = open(dir.path());
-        let mut random = seed;
-        let mut next = |below: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (random >> 33) % below
-        };
+        let mut random = Random(seed);
+        let mut next = |below: u64| random.below(below);
         let mut end = 0u64;
         for step in 0..150u64 {
+            // The later seeds migrate the log sooner, and the first never does.
+            if step >= 30 * (6 - seed) {
+                storage.migrate_logs().unwrap();
+                storage.wal().set_segment_bytes(16 * 1024);
+                storage.flush_idle_memtables().unwrap();
+            }
             let file = storage.log(1).unwrap();
             match next(10) {
                 0..=4 => {

@@ -1,0 +1,171 @@
+//! What a group's records refer to: the bytes in each segment of the write-ahead log, and the classes of
+//! keys that have runs. Both are stored under reserved keys, in the batch that changes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use fjall::{Keyspace, OwnedWriteBatch};
+use parking_lot::{Mutex, RwLock};
+
+use super::{RESERVED, put, run};
+use crate::engine::record::unseal;
+use crate::interface::error::StorageError;
+use crate::wal::{Position, Wal};
+
+const SEGMENT_PREFIX: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFsegment";
+const CLASS_PREFIX: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFclass";
+/// Holds the log's last batch number, in each write that adds a reference (`roll_back`).
+pub(super) const LOG_END_KEY: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFlog end";
+
+/// A key's first byte and length, modulo 256. Other keys are written and read without a search for a run.
+type Class = [u8; 2];
+
+fn class_of(key: &[u8]) -> Option<Class> {
+    (key.len() <= run::KEY_BYTES_MAX).then_some([*key.first()?, key.len().to_le_bytes()[0]])
+}
+
+/// The references to one segment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Referenced {
+    /// Bytes that several records refer to count several times.
+    pub(super) bytes: u64,
+    /// No reference reaches beyond this offset.
+    pub(super) end: u64,
+}
+
+/// The references of one version of a group's records.
+#[derive(Debug, Clone, Default)]
+pub(super) struct References {
+    pub(super) segments: BTreeMap<u64, Referenced>,
+    classes: BTreeSet<Class>,
+}
+
+impl References {
+    /// Loads them, and fails if a segment lacks what they refer to.
+    pub(super) fn load(keyspace: &Keyspace, wal: &Wal, dir: &Path, place: &str) -> Result<Self, StorageError> {
+        let damaged = |what: String| StorageError::damaged(dir, place, what);
+        let mut loaded = Self::default();
+        for record in keyspace.range(RESERVED..) {
+            let (key, stored) = record.into_inner().map_err(|error| StorageError::engine(dir, place, error))?;
+            let malformed = || damaged("a record of references is malformed".to_owned());
+            if let Some(class) = key.strip_prefix(CLASS_PREFIX) {
+                loaded.classes.insert(class.try_into().map_err(|_| malformed())?);
+            } else if let Some(segment) = key.strip_prefix(SEGMENT_PREFIX) {
+                let numbers = [segment, unseal(&key, &stored).map_err(damaged)?].concat();
+                let (&[segment, bytes, end], []) = numbers.as_chunks::<8>() else { return Err(malformed()) };
+                let [segment, bytes, end] = [segment, bytes, end].map(u64::from_be_bytes);
+                wal.check_reaches(segment, end)?;
+                loaded.segments.insert(segment, Referenced { bytes, end });
+            }
+        }
+        Ok(loaded)
+    }
+
+    pub(super) fn may_be_in_run(&self, key: &[u8]) -> bool {
+        class_of(key).is_some_and(|class| self.classes.contains(&class))
+    }
+
+    /// The first bytes of all keys that may be in a run.
+    pub(super) fn first_bytes(&self) -> BTreeSet<u8> {
+        self.classes.iter().map(|[first, _]| *first).collect()
+    }
+
+    /// Takes over what a batch has stored.
+    pub(super) fn update(&mut self, changed: Self) {
+        for (segment, referenced) in changed.segments {
+            if referenced.bytes == 0 {
+                self.segments.remove(&segment);
+            } else {
+                self.segments.insert(segment, referenced);
+            }
+        }
+        self.classes.extend(changed.classes);
+    }
+}
+
+/// The changes of one batch to the references `before` it.
+pub(super) struct Tally {
+    pub(super) before: Arc<References>,
+    changed: References,
+}
+
+impl Tally {
+    pub(super) fn new(before: Arc<References>) -> Self {
+        Self { before, changed: References::default() }
+    }
+
+    fn of(&mut self, segment: u64) -> &mut Referenced {
+        self.changed.segments.entry(segment).or_insert_with(|| self.before.segments.get(&segment).copied().unwrap_or_default())
+    }
+
+    pub(super) fn add(&mut self, position: Position) {
+        let referenced = self.of(position.segment);
+        *referenced = Referenced { bytes: referenced.bytes + u64::from(position.len), end: referenced.end.max(position.end()) };
+    }
+
+    pub(super) fn remove(&mut self, position: Position) {
+        let referenced = self.of(position.segment);
+        assert!(referenced.bytes >= u64::from(position.len), "every stored reference is counted");
+        referenced.bytes -= u64::from(position.len);
+    }
+
+    /// Notes that a run has this key.
+    pub(super) fn add_class(&mut self, key: &[u8]) {
+        self.changed.classes.extend(class_of(key).filter(|class| !self.before.classes.contains(class)));
+    }
+
+    /// Adds the changes to `batch`, and returns them for `References::update`. `log_end` is the log's last batch.
+    pub(super) fn store(self, batch: &mut OwnedWriteBatch, keyspace: &Keyspace, log_end: u64) -> References {
+        let mut has_grown = false;
+        for (segment, referenced) in &self.changed.segments {
+            let key = [SEGMENT_PREFIX, &segment.to_be_bytes()].concat();
+            if referenced.bytes == 0 {
+                batch.remove(keyspace, key);
+            } else {
+                put(batch, keyspace, &key, [referenced.bytes, referenced.end].map(u64::to_be_bytes).as_flattened());
+            }
+            has_grown |= self.before.segments.get(segment).is_none_or(|before| before.end < referenced.end);
+        }
+        self.changed.classes.iter().for_each(|class| put(batch, keyspace, &[CLASS_PREFIX, class].concat(), &[]));
+        if has_grown {
+            put(batch, keyspace, LOG_END_KEY, &log_end.to_be_bytes());
+        }
+        self.changed
+    }
+}
+
+/// A group's current references, and the earlier ones that readers still hold.
+#[derive(Debug, Default)]
+pub(super) struct Versions {
+    /// Held from the first read of a write until its end.
+    pub(super) writing: Mutex<()>,
+    /// Write-locked while a batch is committed, and read-locked while a reader takes its snapshot. The
+    /// engine can otherwise show a part of a batch, in which a run is deleted and not yet replaced.
+    pub(super) current: RwLock<Arc<References>>,
+    held: Mutex<Vec<Arc<References>>>,
+}
+
+impl Versions {
+    pub(super) fn new(references: References) -> Self {
+        Self { current: RwLock::new(Arc::new(references)), ..Self::default() }
+    }
+
+    /// Lets the caller change `current`, which it has locked. A reader keeps the version that it has.
+    pub(super) fn edit<'a>(&self, current: &'a mut Arc<References>) -> &'a mut References {
+        let mut held = self.held.lock();
+        held.retain(|version| Arc::strong_count(version) > 1);
+        if Arc::strong_count(current) > 1 {
+            held.push(Arc::clone(current));
+        }
+        Arc::make_mut(current)
+    }
+
+    /// The segments that the records or a reader refer to. No later write refers to any other segment that
+    /// was retired before this call.
+    pub(super) fn segments_in_use(&self) -> BTreeSet<u64> {
+        let (_writing, current, mut held) = (self.writing.lock(), self.current.read(), self.held.lock());
+        held.retain(|version| Arc::strong_count(version) > 1);
+        held.iter().chain([&*current]).flat_map(|version| version.segments.keys().copied()).collect()
+    }
+}

@@ -1,0 +1,168 @@
+//! Frees the retired segments of the write-ahead log.
+//!
+//! A segment is released once no record refers to it. If the segments take more than twice what is
+//! referred to, the messages in those that are less than half used move into the state's own records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::edit::Edit;
+use super::reclaim::Pressure;
+use super::references::Versions;
+use super::run::{self, Item};
+use super::view::{Detail, View};
+use super::{Engine, FileStates, Shared};
+use crate::engine;
+use crate::interface::error::StorageError;
+use crate::interface::space::usable_bytes;
+
+const MIB: u64 = 1024 * 1024;
+/// The space that retired segments may take beyond twice their messages, on an idle and a busy node.
+const IDLE_SLACK_BYTES: u64 = MIB;
+const BUSY_SLACK_BYTES: u64 = 64 * MIB;
+/// A busy node tolerates `DRAIN_SLACK_BYTES` for this long, so that it does not move what is being drained.
+const DRAIN_TIME: Duration = Duration::from_secs(30);
+const DRAIN_SLACK_BYTES: u64 = 512 * MIB;
+/// The most that one pass moves, and about the most that one of its batches does.
+const PASS_BYTES_MAX: u64 = 128 * MIB;
+const BATCH_BYTES: usize = 256 * 1024;
+/// A moved byte is written to the journal and to a table, and its record has a key.
+const WRITTEN_PER_MOVED: u64 = 3;
+
+/// A run as it was read, with the values that leave the log by the last byte of their keys.
+struct Moving {
+    key: fjall::UserKey,
+    stored: fjall::UserValue,
+    values: BTreeMap<u8, Vec<u8>>,
+}
+
+impl FileStates {
+    /// Reuses or deletes the retired segments that nothing refers to. `garbage_bytes_max` is set if space is short.
+    pub(crate) fn release_segments(&self, garbage_bytes_max: Option<u64>) -> Result<(), StorageError> {
+        let shared = &self.shared;
+        if !shared.wal.is_active() {
+            return Ok(());
+        }
+        let mut unused: Vec<u64> = shared.wal.retired().into_keys().collect();
+        if !unused.is_empty() {
+            let in_use: BTreeSet<u64> = shared.references.iter().flat_map(Versions::segments_in_use).collect();
+            unused.retain(|segment| !in_use.contains(segment));
+        }
+        if !unused.is_empty() {
+            // A power loss must not bring back the records that referred to them.
+            shared.flush()?;
+        }
+        shared.wal.release(&unused, garbage_bytes_max.map_or(u64::MAX, |bytes| bytes / 2));
+        Ok(())
+    }
+
+    /// Moves the messages out of all retired segments.
+    #[cfg(test)]
+    pub(crate) fn move_all_messages(&self) {
+        let (shared, segments) = (&self.shared, self.shared.wal.retired().into_keys().collect());
+        (0..shared.groups()).for_each(|group| shared.move_messages_of(group, &segments).unwrap());
+    }
+}
+
+impl Shared {
+    /// Moves messages out of the least used segments, if these waste enough space.
+    pub(super) fn move_messages(&self, pressure: Pressure) -> Result<(), StorageError> {
+        let _maintenance = self.maintenance.lock();
+        let segments = self.segments_to_empty(pressure);
+        if segments.is_empty() {
+            return Ok(());
+        }
+        (0..self.groups()).try_for_each(|group| self.move_messages_of(group, &segments))
+    }
+
+    fn segments_to_empty(&self, pressure: Pressure) -> BTreeSet<u64> {
+        let used = |segment: u64| -> u64 {
+            self.references.iter().filter_map(|versions| Some(versions.current.read().segments.get(&segment)?.bytes)).sum()
+        };
+        let retired = self.wal.retired().into_iter().map(|(segment, bytes)| (used(segment), bytes, segment));
+        let mut retired: Vec<(u64, u64, u64)> = retired.filter(|(used, ..)| *used > 0).collect();
+        let (all_used, all_bytes) = retired.iter().fold((0, 0), |sum, (used, bytes, _)| (sum.0 + used.min(bytes), sum.1 + bytes));
+        let excess: u64 = all_bytes.saturating_sub(2 * all_used);
+        // A pass reads the tables, so it must free space in proportion to them.
+        let of_groups = |engine: Engine| engine.groups.iter().map(|group| engine::usage(&group.keyspace).table_bytes).sum();
+        let table_bytes: u64 = self.engine().map_or(0, of_groups);
+        let mut since = self.wasteful_since.lock();
+        *since = (excess > BUSY_SLACK_BYTES).then(|| since.unwrap_or_else(Instant::now));
+        let slack_bytes = match pressure {
+            Pressure::Idle => IDLE_SLACK_BYTES.max(table_bytes / 2),
+            Pressure::Busy if since.is_some_and(|since| since.elapsed() >= DRAIN_TIME) => BUSY_SLACK_BYTES.max(table_bytes / 2),
+            Pressure::Busy => DRAIN_SLACK_BYTES.max(table_bytes / 2),
+            Pressure::Tight { garbage_bytes_max } => garbage_bytes_max.max(table_bytes / 16),
+        };
+        // A snapshot that is being read keeps the segments anyway.
+        if excess <= slack_bytes || self.is_scanning() {
+            return BTreeSet::new();
+        }
+        retired.retain(|(used, bytes, _)| 2 * used < *bytes);
+        retired.sort_unstable();
+        let mut left = Some(PASS_BYTES_MAX.min(usable_bytes(&self.dir) / 2 / WRITTEN_PER_MOVED));
+        let fits = |(used, ..): &(u64, u64, u64)| {
+            left = left.and_then(|left| left.checked_sub(*used));
+            left.is_some()
+        };
+        retired.into_iter().take_while(fits).map(|(.., segment)| segment).collect()
+    }
+
+    fn move_messages_of(&self, group: u16, segments: &BTreeSet<u64>) -> Result<(), StorageError> {
+        let view = View::current(self, group)?;
+        if !segments.iter().any(|segment| view.references.segments.contains_key(segment)) {
+            return Ok(());
+        }
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for first in view.references.first_bytes() {
+            for record in view.stored_from(&[first]) {
+                let read = record.into_inner_if(|key| run::is_run(key));
+                let (key, stored) = self.stop_on_error(read.map_err(|error| view.failed("scan of runs", error)))?;
+                if key.first() != Some(&first) {
+                    break;
+                }
+                let Some(stored) = stored else { continue };
+                let values = self.stop_on_error(values_in(&view, (&key, &stored), segments))?;
+                bytes += values.values().map(Vec::len).sum::<usize>();
+                batch.extend((!values.is_empty()).then_some(Moving { key, stored, values }));
+                if bytes >= BATCH_BYTES {
+                    bytes = 0;
+                    self.store_moved(group, std::mem::take(&mut batch))?;
+                }
+            }
+        }
+        self.store_moved(group, batch)
+    }
+
+    /// Replaces references with their values. A run that has changed since it was read waits for the next pass.
+    fn store_moved(&self, group: u16, batch: Vec<Moving>) -> Result<(), StorageError> {
+        let mut edit = Edit::begin(self, group)?;
+        for Moving { key, stored, values } in batch {
+            if edit.keyspace.get(&key).is_ok_and(|now| now.as_ref() == Some(&stored)) {
+                let mut run = self.run(group, &key, &stored)?;
+                edit.remove_run(&key, &run);
+                for (byte, item) in &mut run.items {
+                    *item = values.get(byte).map_or(*item, |value| Item::Inline(value));
+                }
+                edit.add_run(&run);
+            }
+        }
+        edit.commit()
+    }
+}
+
+/// The values of a run that are in these segments.
+fn values_in(view: &View<'_>, record: (&[u8], &[u8]), segments: &BTreeSet<u64>) -> Result<BTreeMap<u8, Vec<u8>>, StorageError> {
+    let is_moved = |item: &Item<'_>| item.position().is_some_and(|position| segments.contains(&position.segment));
+    let items = view.shared.run(view.group, record.0, record.1)?.items;
+    let moved: Vec<u8> = items.into_iter().filter(|(_, item)| is_moved(item)).map(|(byte, _)| byte).collect();
+    let mut values = BTreeMap::new();
+    if !moved.is_empty() {
+        let mut keep = |key: &[u8], value: &[u8]| {
+            values.extend(key.last().map(|byte| (*byte, value.to_vec())));
+            Ok(true)
+        };
+        view.expand(record, &|key| key.last().is_some_and(|byte| moved.contains(byte)), Detail::Value, &mut keep)?;
+    }
+    Ok(values)
+}

@@ -1,0 +1,213 @@
+//! Reads a group's records as of one moment, wherever they are stored: alone, in a run, or in the log.
+
+use std::sync::Arc;
+
+use fjall::{Iter, Keyspace, Readable, Snapshot};
+
+use super::references::References;
+use super::run::{self, Item, Run};
+use super::{Engine, KEY_LEN_SHOWN, RESERVED, Shared, long_key, place};
+use crate::engine::record::unseal;
+use crate::interface::error::{StorageError, closed};
+use crate::wal::Position;
+
+/// One read covers the references that are at most this far apart, up to `READ_BYTES_MAX`.
+const GAP_BYTES_MAX: u64 = 4096;
+const READ_BYTES_MAX: u64 = 256 * 1024;
+
+/// Gets a key and its value, and returns whether to continue.
+pub(super) type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<bool, StorageError> + 'a;
+
+/// What a visitor gets for a record that is in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Value,
+    /// Its summary, if it has one.
+    Summary,
+}
+
+pub(super) struct View<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) group: u16,
+    snapshot: Snapshot,
+    keyspace: Keyspace,
+    /// Keeps the segments that the snapshot refers to.
+    pub(super) references: Arc<References>,
+    /// Declared after the engine's handles (`Handles::users`).
+    _engine: Engine,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn current(shared: &'a Shared, group: u16) -> Result<Self, StorageError> {
+        let references = shared.references.get(usize::from(group)).ok_or_else(closed)?.current.read();
+        let engine = shared.engine()?;
+        let keyspace = engine.groups.get(usize::from(group)).ok_or_else(closed)?.keyspace.clone();
+        Ok(Self { references: Arc::clone(&references), ..Self::incoming(shared, group, (engine, keyspace)) })
+    }
+
+    /// A generation that has no runs.
+    pub(super) fn incoming(shared: &'a Shared, group: u16, (engine, keyspace): (Engine, Keyspace)) -> Self {
+        Self { shared, group, snapshot: engine.db.snapshot(), keyspace, references: Arc::default(), _engine: engine }
+    }
+
+    /// The engine's records from `first` on.
+    pub(super) fn stored_from(&self, first: &[u8]) -> Iter {
+        self.snapshot.range(&self.keyspace, first..)
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let mut value = None;
+        // The checksum rules out a different key, except for a collision of long-key digests.
+        let mut take = |found: &[u8], bytes: &[u8]| {
+            value = (found == key).then(|| bytes.to_vec());
+            false
+        };
+        if self.references.may_be_in_run(key) {
+            self.range(key, key, &mut take)?;
+            return Ok(value);
+        }
+        let short = long_key::stored(key).0;
+        let mut read = || {
+            let found = self.snapshot.get(&self.keyspace, &*short).map_err(|error| self.failed("get", error))?;
+            found.map_or(Ok(false), |found| self.shared.original(self.group, &short, &found).map(|(key, value)| take(key, value)))
+        };
+        self.shared.stop_on_error(read())?;
+        Ok(value)
+    }
+
+    pub(super) fn range(
+        &self,
+        first: &[u8],
+        last: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        let (first, last) = (long_key::stored(first).0, long_key::stored(last).0);
+        if first > last {
+            return Ok(());
+        }
+        let (bound, wanted) = (run::bound(&last), |key: &[u8]| (&*first..=&*last).contains(&key));
+        let mut read = || {
+            for record in self.snapshot.range(&self.keyspace, &*first..=bound.as_slice()) {
+                let is_needed = |key: &[u8]| !key.starts_with(RESERVED) && (wanted(key) || run::is_run(key));
+                let (key, stored) = record.into_inner_if(|key| is_needed(key)).map_err(|error| self.failed("range", error))?;
+                let mut visit = |key: &[u8], value: &[u8]| Ok(visit(key, value));
+                let goes_on =
+                    stored.map_or(Ok(true), |stored| self.expand((&key, &stored), &wanted, Detail::Value, &mut visit))?;
+                let plain = key.strip_suffix(run::SUFFIX).unwrap_or(&key);
+                if !goes_on || (run::are_siblings(plain, &last) && *plain >= *last) {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        self.shared.stop_on_error(read())
+    }
+
+    /// Visits all records in key order. `damaged` gets the error of an unreadable record or run, and may
+    /// ignore it.
+    pub(super) fn load(
+        &self,
+        detail: Detail,
+        visit: &mut Visit<'_>,
+        damaged: &mut dyn FnMut(StorageError) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let _scan = self.shared.scans.read();
+        let mut last_key = None;
+        for record in self.snapshot.iter(&self.keyspace) {
+            let (key, stored) = record.into_inner().map_err(|error| {
+                let after = last_key.as_deref().map_or_else(
+                    || "before the first record".to_owned(),
+                    |key: &[u8]| format!("after key {}", key.get(..KEY_LEN_SHOWN).unwrap_or(key).escape_ascii()),
+                );
+                self.failed(&after, error)
+            })?;
+            let read = if key.starts_with(RESERVED) {
+                unseal(&key, &stored).map(|_| true).map_err(|what| self.shared.damaged_record(self.group, &key, what))
+            } else {
+                self.expand((&key, &stored), &|_| true, detail, visit)
+            };
+            read.map(drop).or_else(&mut *damaged)?;
+            last_key = Some(key);
+        }
+        Ok(())
+    }
+
+    /// Visits a record of the engine, or the `wanted` records of a run. Returns false if `visit` did.
+    pub(super) fn expand(
+        &self,
+        (key, stored): (&[u8], &[u8]),
+        wanted: &dyn Fn(&[u8]) -> bool,
+        detail: Detail,
+        visit: &mut Visit<'_>,
+    ) -> Result<bool, StorageError> {
+        if !run::is_run(key) {
+            return self.shared.original(self.group, key, stored).and_then(|(key, value)| visit(key, value));
+        }
+        let Run { stem, mut items } = self.shared.run(self.group, key, stored)?;
+        let (mut key, mut value, mut read) = ([stem, &[0]].concat(), Vec::new(), LastRead::default());
+        items.retain(|(byte, _)| {
+            key[stem.len()] = *byte;
+            wanted(&key)
+        });
+        for (at, (byte, item)) in items.iter().enumerate() {
+            key[stem.len()] = *byte;
+            let value = match *item {
+                Item::Inline(value) => value,
+                Item::InLog { summary, .. } if detail == Detail::Summary && !summary.is_empty() => summary,
+                Item::InLog { head, position, tail, .. } => {
+                    let later = items[at + 1..].iter().filter_map(|(_, item)| item.position());
+                    let bytes = read.bytes(self.shared, position, later)?;
+                    value.clear();
+                    [head, bytes, tail].into_iter().for_each(|part| value.extend_from_slice(part));
+                    value.as_slice()
+                }
+            };
+            if !visit(&key, value)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn failed(&self, doing: &str, error: fjall::Error) -> StorageError {
+        self.shared.engine_error(&place(self.group, doing), error)
+    }
+}
+
+/// The bytes of the last read from the log.
+#[derive(Default)]
+struct LastRead {
+    segment: u64,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl LastRead {
+    /// The verified bytes at `position`. A new read includes those of the `later` positions that are near.
+    fn bytes(
+        &mut self,
+        shared: &Shared,
+        position: Position,
+        later: impl Iterator<Item = Position>,
+    ) -> Result<&[u8], StorageError> {
+        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        if position.segment != self.segment
+            || position.offset < self.offset
+            || position.end() > self.offset + self.bytes.len() as u64
+        {
+            let mut end = position.end();
+            for next in later {
+                let is_near = next.segment == position.segment && (position.offset..=end + GAP_BYTES_MAX).contains(&next.offset);
+                if !is_near || next.end() > position.offset + READ_BYTES_MAX {
+                    break;
+                }
+                end = end.max(next.end());
+            }
+            (self.segment, self.offset) = (position.segment, position.offset);
+            self.bytes.resize(size(end - position.offset), 0);
+            shared.wal.read(self.segment, self.offset, &mut self.bytes)?;
+        }
+        let bytes = &self.bytes[size(position.offset - self.offset)..size(position.end() - self.offset)];
+        shared.wal.verify(position, bytes).map(|()| bytes)
+    }
+}

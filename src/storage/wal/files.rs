@@ -1,0 +1,154 @@
+//! The segment files: their names, creation, reuse, deletion and open handles.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::engine::folder;
+use crate::interface::error::StorageError;
+
+const SUFFIX: &str = ".seg";
+/// The name of a new file until its header is durable.
+const NEW: &str = "new";
+/// Files that stay open for reading.
+const HANDLES_MAX: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Files {
+    pub(super) dir: PathBuf,
+    /// By segment, least recently used first.
+    handles: Mutex<VecDeque<(u64, Arc<File>)>>,
+    /// The numbers and sizes of files that nothing refers to. Overwriting one changes no metadata, which
+    /// halves the cost of a flush.
+    spares: Mutex<Vec<(u64, u64)>>,
+}
+
+impl Files {
+    pub(super) fn new(dir: PathBuf) -> Self {
+        Self { dir, handles: Mutex::default(), spares: Mutex::default() }
+    }
+
+    pub(super) fn path(&self, segment: u64) -> PathBuf {
+        self.dir.join(format!("{segment:010}{SUFFIX}"))
+    }
+
+    /// The size of each segment. A missing folder has none.
+    pub(super) fn list(&self) -> io::Result<BTreeMap<u64, u64>> {
+        let mut sizes = BTreeMap::new();
+        let files = match fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(sizes),
+            files => files?,
+        };
+        for file in files {
+            let path = file?.path();
+            let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(SUFFIX)?.parse().ok());
+            if let Some(number) = number.filter(|number| *number < u64::MAX && self.path(*number) == path) {
+                sizes.insert(number, fs::metadata(&path)?.len());
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Durably creates a segment that starts with `header`. Returns the file and its size.
+    ///
+    /// The file gets its name last, so every segment that a start reads has a whole header.
+    pub(super) fn create(&self, segment: u64, header: &[u8]) -> io::Result<(File, u64)> {
+        let spare = self.spares.lock().pop();
+        let path = spare.map_or_else(|| self.dir.join(NEW), |(number, _)| self.path(number));
+        let file = OpenOptions::new().write(true).create(true).truncate(spare.is_none()).open(&path)?;
+        // A small write into a large cached page costs more than one into a new page.
+        drop_cache(&file);
+        file.write_all_at(header, 0)?;
+        self.sync(&file)?;
+        fs::rename(&path, self.path(segment))?;
+        folder::flush(&self.dir)?;
+        Ok((file, spare.map_or(0, |(_, bytes)| bytes)))
+    }
+
+    #[cfg_attr(not(test), expect(clippy::unused_self, reason = "tests observe the flushes of a folder"))]
+    pub(super) fn sync(&self, file: &File) -> io::Result<()> {
+        #[cfg(test)]
+        crate::storage_test::power::before_sync(&self.dir, crate::storage_test::power::Synced::File(file));
+        file.sync_data()
+    }
+
+    pub(super) fn read(&self, segment: u64, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        self.handle(segment).and_then(|file| file.read_exact_at(into, offset)).map_err(|error| self.error(segment, offset, error))
+    }
+
+    pub(super) fn error(&self, segment: u64, offset: u64, error: io::Error) -> StorageError {
+        match error.kind() {
+            ErrorKind::NotFound => self.damaged(segment, 0, "it is missing"),
+            ErrorKind::UnexpectedEof => self.damaged(segment, offset, "the file ends early"),
+            _ => StorageError::io(&self.path(segment), error),
+        }
+    }
+
+    pub(super) fn damaged(&self, segment: u64, offset: u64, what: &str) -> StorageError {
+        StorageError::damaged(&self.path(segment), format!("byte {offset}"), what)
+    }
+
+    fn handle(&self, segment: u64) -> io::Result<Arc<File>> {
+        let mut handles = self.handles.lock();
+        let cached = handles.iter().rposition(|(number, _)| *number == segment).and_then(|at| handles.remove(at));
+        let file = match cached {
+            Some((_, file)) => file,
+            None => Arc::new(File::open(self.path(segment))?),
+        };
+        if handles.len() == HANDLES_MAX {
+            handles.pop_front();
+        }
+        handles.push_back((segment, Arc::clone(&file)));
+        Ok(file)
+    }
+
+    /// Adds these numbers and sizes to the spare files, and deletes those beyond `spare_bytes_max`.
+    ///
+    /// The folder needs no flush. A file that returns after a power loss is retired and unreferenced again.
+    pub(super) fn release(&self, segments: impl IntoIterator<Item = (u64, u64)>, spare_bytes_max: u64) {
+        let mut spares = self.spares.lock();
+        spares.extend(segments);
+        let mut bytes = 0;
+        let is_excess = |(_, size): &mut (u64, u64)| {
+            bytes += *size;
+            bytes > spare_bytes_max
+        };
+        let excess: Vec<(u64, u64)> = spares.extract_if(.., is_excess).collect();
+        let released: Vec<u64> = spares.iter().chain(&excess).map(|(number, _)| *number).collect();
+        drop(spares);
+        excess.into_iter().for_each(|(number, _)| delete(&self.path(number)));
+        // Closing a deleted file frees its blocks, which readers must not wait for.
+        let handles = self.handles.lock().clone();
+        self.handles.lock().retain(|(number, _)| !released.contains(number));
+        drop(handles);
+    }
+
+    pub(super) fn spare_bytes(&self) -> u64 {
+        self.spares.lock().iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Deletes the folder with all segments.
+    pub(super) fn remove_all(&self) -> io::Result<()> {
+        self.handles.lock().clear();
+        self.spares.lock().clear();
+        folder::remove(&self.dir)
+    }
+}
+
+/// Asks the kernel to forget the cached pages of a file.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub(super) fn drop_cache(file: &File) {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
+fn delete(path: &Path) {
+    if let Err(error) = fs::remove_file(path) {
+        tracing::warn!(path = %path.display(), %error, "cannot delete an unused log segment; the next start will retry");
+    }
+}

@@ -1,0 +1,198 @@
+//! The write-ahead log: numbered segment files in `wal/` that hold the Raft logs of all groups.
+//!
+//! The files form one sequence of batches, and a start replays its newest part. A segment before that
+//! part is *retired*. It stays for as long as the state refers to messages in it, and is then reused
+//! or deleted.
+//!
+//! Writes use the page cache. Direct I/O makes a flush slightly cheaper, but then every drain of a
+//! queue reads from the disk.
+
+mod files;
+mod format;
+mod index;
+mod replay;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+
+use crate::interface::error::StorageError;
+use crate::interface::space::Volume;
+use files::Files;
+use index::Index;
+
+pub(crate) use format::Kind;
+pub(crate) use index::{GroupLog, Position};
+pub(crate) use writer::Writer;
+
+/// The folder in the data directory.
+pub(crate) const DIRECTORY: &str = "wal";
+/// A segment is closed at this share of the volume, within these limits.
+const SEGMENTS_PER_VOLUME: u64 = 128;
+const SEGMENT_BYTES_MIN: u64 = 256 * 1024;
+const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// The log counts as busy for this long after a segment was started.
+const BUSY_FOR: Duration = Duration::from_secs(3);
+/// Spare files of a busy log. One purge frees about as many, and any other log keeps one.
+const SPARES_MAX: u64 = 8;
+
+#[derive(Debug)]
+pub(crate) struct Wal {
+    files: Files,
+    index: RwLock<Index>,
+    segment_bytes: AtomicU64,
+    /// False while the node's logs have the older format.
+    is_active: AtomicBool,
+    rolled_at: Mutex<Option<Instant>>,
+}
+
+/// Disk space of the segments.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Sizes {
+    /// What purging all logs would retire, and the spare files.
+    pub(crate) log_bytes: u64,
+    pub(crate) retired_bytes: u64,
+}
+
+impl Wal {
+    /// An empty log in the data directory `data`. It touches no file until it is loaded or written.
+    pub(crate) fn new(data: &Path, groups: u16) -> Self {
+        let share = Volume::of(data).map_or(u64::MAX, |volume| volume.total_bytes / SEGMENTS_PER_VOLUME);
+        Self {
+            files: Files::new(data.join(DIRECTORY)),
+            index: RwLock::new(Index::new(groups.into())),
+            segment_bytes: share.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).into(),
+            is_active: false.into(),
+            rolled_at: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.files.dir
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.segment_bytes.load(Ordering::Relaxed)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_segment_bytes(&self, bytes: u64) {
+        self.segment_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether a segment was started recently, so that the next one will probably follow soon.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.rolled_at.lock().is_some_and(|at| at.elapsed() < BUSY_FOR)
+    }
+
+    pub(crate) fn last_batch(&self) -> u64 {
+        self.index.read().last_batch
+    }
+
+    /// Deletes a log that is not complete.
+    pub(crate) fn discard(&self) -> Result<(), StorageError> {
+        assert!(!self.is_active(), "the node's log is never discarded");
+        let mut index = self.index.write();
+        *index = Index::new(index.groups.len());
+        self.files.remove_all().map_err(|error| StorageError::io(self.dir(), error))
+    }
+
+    pub(crate) fn with_log<R>(&self, group: u16, read: impl FnOnce(&GroupLog) -> Option<R>) -> Option<R> {
+        read(self.index.read().groups.get(usize::from(group))?)
+    }
+
+    /// Where a flushed entry is.
+    pub(crate) fn position(&self, group: u16, index: u64) -> Option<Position> {
+        self.with_log(group, |log| log.entries.get(&index).copied())
+    }
+
+    /// Reads a flushed entry. `None` if the log does not have it.
+    pub(crate) fn entry(&self, group: u16, index: u64) -> Result<Option<(Position, Bytes)>, StorageError> {
+        while let Some(position) = self.position(group, index) {
+            let mut bytes = vec![0; position.len as usize];
+            match self.read(position.segment, position.offset, &mut bytes).and_then(|()| self.verify(position, &bytes)) {
+                Ok(()) => return Ok(Some((position, bytes.into()))),
+                Err(error) if self.position(group, index) == Some(position) => return Err(error),
+                // The entry was moved or removed meanwhile, and its segment released.
+                Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads bytes that the caller must `verify`.
+    pub(crate) fn read(&self, segment: u64, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
+        self.files.read(segment, offset, into)
+    }
+
+    pub(crate) fn verify(&self, position: Position, bytes: &[u8]) -> Result<(), StorageError> {
+        if crc32fast::hash(bytes) == position.checksum {
+            return Ok(());
+        }
+        Err(self.files.damaged(position.segment, position.offset, "the checksum does not match"))
+    }
+
+    /// Fails unless the segment exists and its batches reach `end`.
+    pub(crate) fn check_reaches(&self, segment: u64, end: u64) -> Result<(), StorageError> {
+        match self.index.read().segments.get(&segment) {
+            None => Err(self.files.damaged(segment, 0, "it is missing, and holds stored messages")),
+            Some(found) if found.end < end => Err(self.files.damaged(segment, found.end, "stored messages are missing")),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// The oldest segment that may stay, and the entries before it. See `Index::first_worth_keeping`.
+    pub(crate) fn entries_to_move(&self, slack_bytes: u64) -> Option<(u64, Vec<(u16, u64)>)> {
+        let index = self.index.read();
+        let first = index.first_worth_keeping(slack_bytes)?;
+        let entries = (0..).zip(&index.groups).flat_map(|(group, log)| {
+            log.entries.iter().filter(|(_, position)| position.segment < first).map(move |(index, _)| (group, *index))
+        });
+        Some((first, entries.collect()))
+    }
+
+    pub(crate) fn last_segment(&self) -> u64 {
+        self.index.read().last_segment()
+    }
+
+    /// The bytes that `Writer::roll` would retire.
+    pub(crate) fn unneeded_bytes(&self) -> u64 {
+        self.index.read().unneeded_bytes()
+    }
+
+    /// The size of each retired segment.
+    pub(crate) fn retired(&self) -> BTreeMap<u64, u64> {
+        let index = self.index.read();
+        index.segments.range(..index.replay_start).map(|(number, segment)| (*number, segment.file_bytes)).collect()
+    }
+
+    /// Reuses or deletes retired segments. Neither a reader nor the flushed state may refer to them.
+    pub(crate) fn release(&self, segments: &[u64], spare_bytes_max: u64) {
+        let mut index = self.index.write();
+        assert!(segments.iter().all(|number| *number < index.replay_start), "only retired segments are released");
+        let sizes: Vec<_> =
+            segments.iter().filter_map(|number| Some((*number, index.segments.remove(number)?.file_bytes))).collect();
+        drop(index);
+        // A segment ends with a whole batch, so it is a little larger than its nominal size.
+        let wanted_bytes = self.segment_bytes() * if self.is_busy() { SPARES_MAX } else { 1 } + self.segment_bytes() / 2;
+        self.files.release(sizes, wanted_bytes.min(spare_bytes_max));
+    }
+
+    pub(crate) fn sizes(&self) -> Sizes {
+        let mut sizes = Sizes { log_bytes: self.files.spare_bytes(), retired_bytes: 0 };
+        let index = self.index.read();
+        for (number, segment) in &index.segments {
+            *(if *number < index.replay_start { &mut sizes.retired_bytes } else { &mut sizes.log_bytes }) += segment.file_bytes;
+        }
+        sizes
+    }
+}

@@ -1,0 +1,119 @@
+//! Appends batches to the newest segment, and starts the next segment.
+
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use super::Wal;
+use super::format::{Frame, Header, Kind, Record};
+use super::index::Segment;
+use crate::engine::folder;
+use crate::interface::error::StorageError;
+
+/// The only writer of the segments. After an error, it must not be used again.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    wal: Arc<Wal>,
+    /// `None` until the first write. A process never appends after what an earlier one may have torn.
+    open: Option<OpenSegment>,
+    staged: Frame,
+    is_complete: bool,
+}
+
+#[derive(Debug)]
+struct OpenSegment {
+    number: u64,
+    file: File,
+    salt: u64,
+    end: u64,
+}
+
+impl Writer {
+    /// Continues a log that was loaded.
+    pub(crate) fn resume(wal: Arc<Wal>) -> Self {
+        wal.is_active.store(true, Ordering::Release);
+        Self { wal, open: None, staged: Frame::default(), is_complete: true }
+    }
+
+    /// Begins a log whose first batch follows `last_batch`. A start ignores it until `complete`.
+    pub(crate) fn begin(wal: Arc<Wal>, last_batch: u64) -> Result<Self, StorageError> {
+        wal.discard()?;
+        let dir = &wal.files.dir;
+        let created = std::fs::create_dir(dir).and_then(|()| dir.parent().into_iter().try_for_each(folder::flush));
+        created.map_err(|error| StorageError::io(dir, error))?;
+        wal.index.write().last_batch = last_batch;
+        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false })
+    }
+
+    /// Atomically makes this the node's log. Durable on return.
+    pub(crate) fn complete(&mut self) -> Result<(), StorageError> {
+        self.is_complete = true;
+        self.roll()?;
+        self.wal.is_active.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    pub(crate) fn stage(&mut self, kind: Kind, group: u16, index: u64, bytes: &[u8]) {
+        self.staged.push(Record { kind, group, index, bytes });
+    }
+
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.staged.body_bytes()
+    }
+
+    /// Writes the staged records as the next batch, and returns its number. Durable on return.
+    pub(crate) fn flush(&mut self) -> Result<u64, StorageError> {
+        let mut open = match self.open.take().filter(|open| open.end < self.wal.segment_bytes()) {
+            Some(open) => open,
+            None => self.next_segment()?,
+        };
+        let (files, number) = (&self.wal.files, self.wal.last_batch() + 1);
+        let (blocks, body) = self.staged.seal(number, open.salt);
+        let written = open.file.write_all_at(blocks, open.end).and_then(|()| files.sync(&open.file));
+        written.map_err(|error| StorageError::io(&files.dir, error))?;
+        let mut index = self.wal.index.write();
+        assert!(index.apply(open.number, open.end, body).is_some(), "staged records belong to existing groups");
+        index.last_batch = number;
+        drop(index);
+        open.end += blocks.len() as u64;
+        self.open = Some(open);
+        self.staged.clear();
+        Ok(number)
+    }
+
+    /// Starts the next segment, which retires the oldest ones that hold no entry.
+    pub(crate) fn roll(&mut self) -> Result<(), StorageError> {
+        self.open = Some(self.next_segment()?);
+        Ok(())
+    }
+
+    fn next_segment(&self) -> Result<OpenSegment, StorageError> {
+        let Wal { files, index, .. } = &*self.wal;
+        let (number, header, mut frame) = {
+            let index = index.read();
+            let (number, replay_start) = (index.last_segment() + 1, index.first_needed());
+            let salt = RandomState::new().hash_one(number);
+            let header = Header { is_complete: self.is_complete, salt, last_batch: index.last_batch, replay_start };
+            let mut frame = Frame::header(header);
+            for (group, log) in (0..).zip(&index.groups) {
+                log.vote.iter().for_each(|bytes| frame.push(Record { kind: Kind::Vote, group, index: 0, bytes }));
+                log.purged
+                    .iter()
+                    .for_each(|(index, bytes)| frame.push(Record { kind: Kind::Purge, group, index: *index, bytes }));
+            }
+            (number, header, frame)
+        };
+        let (blocks, _) = frame.seal(number, 0);
+        let failed = |error: io::Error| StorageError::io(&files.dir, error);
+        let ((file, spare_bytes), end) = (files.create(number, blocks).map_err(failed)?, blocks.len() as u64);
+        *self.wal.rolled_at.lock() = Some(Instant::now());
+        let mut index = index.write();
+        index.segments.insert(number, Segment { file_bytes: spare_bytes.max(end), end, entry_bytes: 0 });
+        index.replay_start = header.replay_start;
+        Ok(OpenSegment { number, file, salt: header.salt, end })
+    }
+}
