@@ -28,7 +28,7 @@ fn holder() -> Options {
     Options::v5("holder").persistent()
 }
 
-/// A bulk payload. The sizes put data into log segments, log tables, blob files and state tables.
+/// A bulk payload. The sizes put data into blob files and tables.
 fn payload(number: usize) -> Vec<u8> {
     let mut payload = super::disks::payload(number);
     payload.truncate([200_000, 90_000, 90_000, 3_000][number % 4]);
@@ -103,6 +103,20 @@ fn flip(path: &Path) {
     fs::write(path, bytes).unwrap();
 }
 
+/// Flips one bit in the first batch of a segment. The middle of the file may be padding.
+fn flip_second_block(path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[4096 + 30] ^= 0x04;
+    fs::write(path, bytes).unwrap();
+}
+
+/// Truncates a segment in the batch with the last queued message. Later bytes may be from an earlier use of the file.
+fn cut_at_last_message(path: &Path) {
+    let bytes = fs::read(path).unwrap();
+    let found = memchr::memmem::rfind(&bytes, b"held").expect("a queued message");
+    fs::write(path, &bytes[..found]).unwrap();
+}
+
 /// Truncates a file's content by 1 KiB, or by half if that is less.
 fn cut(path: &Path) {
     let bytes = fs::read(path).unwrap();
@@ -123,19 +137,9 @@ struct Fault {
     killed: bool,
 }
 
-const FAULTS: [Fault; 13] = [
-    Fault {
-        what: "bit of the log's journal",
-        belongs: |f| f.starts_with("raft/") && f.ends_with(".jnl"),
-        damage: flip,
-        killed: true,
-    },
-    Fault {
-        what: "tail of the log's journal",
-        belongs: |f| f.starts_with("raft/") && f.ends_with(".jnl"),
-        damage: cut,
-        killed: true,
-    },
+const FAULTS: [Fault; 12] = [
+    Fault { what: "bit of the log", belongs: is_segment, damage: flip_second_block, killed: true },
+    Fault { what: "tail of the log", belongs: is_segment, damage: cut_at_last_message, killed: true },
     Fault {
         what: "tail of the state's journal",
         belongs: |f| f.starts_with("state/") && f.ends_with(".jnl"),
@@ -148,26 +152,19 @@ const FAULTS: [Fault; 13] = [
         damage: flip,
         killed: false,
     },
-    Fault {
-        what: "bit of a table of the log",
-        belongs: |f| f.starts_with("raft/keyspaces/1/tables/"),
-        damage: flip,
-        killed: false,
-    },
     Fault { what: "bit of a table of the state", belongs: is_state_table, damage: flip, killed: true },
     Fault { what: "tail of a table of the state", belongs: is_state_table, damage: cut, killed: false },
     Fault { what: "a deleted table of the state", belongs: is_state_table, damage: delete, killed: true },
     Fault { what: "a deleted `current` of the state", belongs: is_state_current, damage: delete, killed: false },
-    Fault {
-        what: "a deleted journal of the log",
-        belongs: |f| f.starts_with("raft/") && f.ends_with(".jnl"),
-        damage: delete,
-        killed: true,
-    },
+    Fault { what: "a deleted segment of the log", belongs: is_segment, damage: delete, killed: false },
     Fault { what: "bit of `flushed`", belongs: |f| f == "flushed", damage: flip, killed: true },
     Fault { what: "tail of `identity`", belongs: |f| f == "identity", damage: cut, killed: false },
     Fault { what: "a deleted `identity`", belongs: |f| f == "identity", damage: delete, killed: true },
 ];
+
+fn is_segment(file: &str) -> bool {
+    file.starts_with("wal/") && file.ends_with(".seg")
+}
 
 fn is_state_table(file: &str) -> bool {
     file.starts_with("state/keyspaces/") && file.contains("/tables/") && !file.starts_with("state/keyspaces/0/")
@@ -186,7 +183,7 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
     client.disconnect().await;
     let mut count = 100;
     queue(&trio, 0, 0..count).await;
-    // More data than the engine keeps in memory, so that the log and one state have tables.
+    // More data than the engine keeps in memory, so that one state has tables.
     let bulk: Vec<String> =
         (0..).map(|n| format!("bulk/{n}")).filter(|topic| ShardId::of(topic, SHARDS) == ShardId(0)).take(BULK).collect();
     retain(&trio, &bulk).await;
@@ -195,9 +192,10 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
         assert!(trio.nodes[VICTIM].stop().success());
         trio.nodes[VICTIM].launch();
         trio.wait_ready_one(VICTIM);
+        trio.nodes[VICTIM].wait_for_segments();
         queue(&trio, VICTIM, count..count + 10).await;
         count += 10;
-        // After a snapshot is installed the log is short, and has no table until it grows.
+        // A state that came as a snapshot may have no table until it grows.
         for _ in 0..GROWS_MAX {
             if !files(&trio.nodes[VICTIM].data(), &fault.belongs).is_empty() {
                 break;
@@ -210,30 +208,27 @@ async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_p
             assert!(trio.nodes[VICTIM].stop().success());
         }
         let node = &mut trio.nodes[VICTIM];
-        let target = files(&node.data(), &fault.belongs).pop().unwrap_or_else(|| panic!("no file for {}", fault.what));
+        let mut candidates = files(&node.data(), &fault.belongs);
+        if fault.what.ends_with("of the log") {
+            // Only the newest segment is certain to be needed.
+            candidates.sort();
+        }
+        let target = candidates.pop().unwrap_or_else(|| panic!("no file for {}", fault.what));
         (fault.damage)(&target);
         println!("{}: {}", fault.what, target.strip_prefix(node.data()).unwrap().display());
 
         let checked = storage(&["check"], node);
         assert!(checked.code == Some(1) && checked.stdout.contains("damaged: "), "{}: {checked:?}", fault.what);
-        if fault.what == "tail of the log's journal" {
+        if fault.what == "tail of the log" {
             // The node catches up without an operator.
             node.launch();
             trio.wait_ready_one(VICTIM);
             assert!(trio.nodes[VICTIM].stderr().contains("the end of the log is missing"));
             continue;
         }
-        // Only the check finds damage in files that a start does not read.
-        if !fault.what.contains("table of the log") {
-            let refusal = node.refused();
-            assert!(!refusal.status.success(), "{}", fault.what);
-            assert!(
-                refusal.stderr.contains("damaged") && refusal.stderr.contains("storage recover"),
-                "{}: {}",
-                fault.what,
-                refusal.stderr
-            );
-        }
+        let refusal = node.refused();
+        let names_remedy = refusal.stderr.contains("damaged") && refusal.stderr.contains("storage recover");
+        assert!(!refusal.status.success() && names_remedy, "{}: {}", fault.what, refusal.stderr);
         let asked = storage(&["recover"], node);
         assert!(asked.code == Some(1) && asked.stdout.contains("--yes"), "{asked:?}");
         let recovered = storage(&["recover", "--yes"], node);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::path::PathBuf;
 
 use troupemq_mqtt::QoS;
 
@@ -24,10 +25,15 @@ async fn queue(address: SocketAddr, numbers: Range<usize>) {
     publisher.disconnect().await;
 }
 
+/// The segment and offset of a message.
+fn find_in_log(node: &Node, number: usize) -> Option<(PathBuf, usize)> {
+    let find = |path: PathBuf| Some((path.clone(), memchr::memmem::find(&fs::read(path).ok()?, &payload(number, LEN))?));
+    super::tree(&node.data().join("wal")).into_iter().find_map(find)
+}
+
 /// Cuts a killed node's log in the middle of the entry with this message.
 fn cut_log_at(node: &Node, number: usize) {
-    let path = node.data().join("raft/0.jnl");
-    let at = memchr::memmem::find(&fs::read(&path).unwrap(), &payload(number, LEN)).expect("the message is in the journal");
+    let (path, at) = find_in_log(node, number).expect("the message is in the log");
     fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
 }
 
@@ -43,6 +49,7 @@ fn wait_for_three_voters(asked: &Node) {
 async fn trio_with_a_queue() -> Trio {
     let trio = Trio::ready(Weight::Cluster);
     trio.nodes.iter().for_each(wait_for_three_voters);
+    trio.nodes.iter().for_each(Node::wait_for_segments);
     create_session(trio.mqtt(0), "queue").await;
     trio
 }
@@ -86,8 +93,7 @@ async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the
     let mut trio = trio_with_a_queue().await;
     queue(trio.mqtt(0), 0..40).await;
     for node in &trio.nodes {
-        let has_it = || memchr::memmem::find(&fs::read(node.data().join("raft/0.jnl")).unwrap(), &payload(39, LEN));
-        wait::until("the node has the last message", SOON, has_it);
+        wait::until("the node has the last message", SOON, || find_in_log(node, 39));
     }
     trio.nodes.iter_mut().for_each(Node::kill);
     for (node, number) in trio.nodes.iter_mut().zip([20, 20, 39]) {
@@ -118,6 +124,7 @@ async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the
 async fn a_single_node_refuses_to_start_and_names_the_command() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
+    node.wait_for_segments();
     create_session(node.mqtt(), "queue").await;
     queue(node.mqtt(), 0..10).await;
     wait::until("the node has stored its member list", SOON, || {

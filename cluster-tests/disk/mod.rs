@@ -3,6 +3,7 @@
 mod lost_tail;
 mod process;
 mod reserve;
+mod segments;
 mod volume;
 mod writes;
 

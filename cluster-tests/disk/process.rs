@@ -57,10 +57,14 @@ async fn a_background_failure_of_the_engine_is_logged_and_stops_the_node() {
     create_session(node.mqtt(), "queue").await;
     assert!(!node.stderr().contains("fjall") && !node.stderr().contains("lsm_tree"), "{}", node.stderr());
     // The next memtable flush fails. It follows when the node is idle again.
-    fs::remove_dir_all(node.data().join("raft/keyspaces/1/tables")).unwrap();
+    let is_of_shard = |path: &PathBuf| path.ends_with("tables") && !path.ends_with("0/tables");
+    tree(&node.data().join("state/keyspaces")).into_iter().filter(is_of_shard).for_each(|path| fs::remove_dir_all(path).unwrap());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for number in 0..40 {
-        if publisher.try_publish(publish("queue", &payload(number, 40_000), QoS::AtLeastOnce)).await.is_err() {
+        // The state has its own copy of a retained message.
+        let mut message = publish(&format!("retained/{number}"), &payload(number, 40_000), QoS::AtLeastOnce);
+        message.retain = true;
+        if publisher.try_publish(message).await.is_err() {
             break;
         }
     }

@@ -172,6 +172,7 @@ async fn a_node_is_checked_and_started_and_drained_on_a_volume_without_a_free_by
     let mut node = Node::new(Config::default());
     let Some(volume) = Volume::mount(&node, 64) else { return };
     node.start();
+    node.wait_for_segments();
     create_session(node.mqtt(), "queue").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for number in 0..100 {
@@ -181,7 +182,7 @@ async fn a_node_is_checked_and_started_and_drained_on_a_volume_without_a_free_by
     // The data directory's parent and the temporary directory are on the full volume too.
     let data = node.data().join("inner");
     std::fs::create_dir(&data).unwrap();
-    let parts = ["raft", "state", "identity", "flushed"];
+    let parts = ["wal", "state", "identity", "flushed"];
     parts.iter().for_each(|part| std::fs::rename(node.data().join(part), data.join(part)).unwrap());
     volume.fill_except(0);
     let checked =

@@ -1,10 +1,10 @@
-//! Tests how many bytes a node writes for large queued messages.
+//! Tests how many bytes a node writes for queued messages.
 
 use tokio::task::JoinSet;
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::{create_session, payload};
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -22,24 +22,58 @@ fn written_bytes(node: &Node) -> usize {
 
 /// `TROUPEMQ_QUEUED_MB` sets the size of the run.
 #[tokio::test]
-async fn large_queued_messages_are_written_at_most_four_times() {
+async fn large_queued_messages_are_written_once() {
     let _permit = acquire(Weight::Cluster);
     let megabytes = std::env::var("TROUPEMQ_QUEUED_MB").map_or(100, |text| text.parse::<usize>().unwrap());
     let count = megabytes * 1_000_000 / LEN;
     let node = Node::ready(Config::default());
+    node.wait_for_segments();
     for session in 0..SESSIONS {
         create_session(node.mqtt(), &format!("queue-{session}")).await;
     }
     let (address, before) = (node.mqtt(), written_bytes(&node));
-    let publish = |first: usize| async move {
+    let send = |first: usize| async move {
         let mut publisher = Client::connect(address, &Options::v5(&format!("publisher-{first}"))).await;
         for number in (first..count).step_by(PUBLISHERS) {
             let topic = format!("queue-{}", number * 7 % SESSIONS);
             assert_eq!(publisher.publish(&topic, &payload(number, LEN), QoS::AtLeastOnce).await, ReasonCode::Success);
         }
     };
-    (0..PUBLISHERS).map(publish).collect::<JoinSet<()>>().join_all().await;
+    (0..PUBLISHERS).map(send).collect::<JoinSet<()>>().join_all().await;
     let percent = (written_bytes(&node) - before) * 100 / (count * LEN);
     println!("{megabytes} MB of payload were written {}.{:02} times", percent / 100, percent % 100);
-    assert!((200..=400).contains(&percent), "{percent} %");
+    assert!((100..=130).contains(&percent), "{percent} %");
+}
+
+/// The padding of the log's batches depends on timing, so this counts their entries and the files of the state.
+#[tokio::test]
+async fn a_queued_message_of_64_bytes_takes_at_most_220_in_the_log_and_the_state() {
+    const QUEUES: usize = 10;
+    const MESSAGES: usize = 10_000;
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    node.wait_for_segments();
+    for session in 0..QUEUES {
+        create_session(node.mqtt(), &format!("queue-{session}")).await;
+    }
+    let appended = |node: &Node| node.metric("troupemq_storage_log_appended_bytes_total");
+    let before = appended(&node);
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for number in 0..MESSAGES {
+        let message = publish(&format!("queue-{}", number / 100 % QUEUES), &payload(number, 64), QoS::AtLeastOnce);
+        if number % 100 == 99 {
+            assert_eq!(publisher.try_publish(message).await.unwrap(), ReasonCode::Success);
+        } else {
+            publisher.start_publish(message).await.unwrap();
+        }
+    }
+    let log_bytes = appended(&node) - before;
+    // The stop writes the rest of the state. Its journal then has each record once.
+    assert!(node.stop().success());
+    let journal = std::fs::read(node.data().join("state/0.jnl")).unwrap();
+    let journal_bytes = journal.iter().rposition(|byte| *byte != 0).unwrap() as f64;
+    // Each record is written to a table too.
+    let per_message = (log_bytes + 2.0 * journal_bytes) / MESSAGES as f64;
+    println!("{per_message:.0} bytes per message: {log_bytes} in the log, {journal_bytes} in the state's journal");
+    assert!((150.0..=220.0).contains(&per_message), "{per_message}");
 }

@@ -17,7 +17,7 @@ use crate::env::blocking::blocking;
 use crate::protocol::codec::{decode, encode};
 use crate::protocol::control::LeaderId;
 use crate::replica::{NodeId, Unwritten};
-use crate::storage::state::{Changes, Incoming};
+use crate::storage::state::{Changes, Incoming, NewRecord};
 use crate::storage::{LogStore, StateStore, StorageError};
 
 use super::encoding;
@@ -55,6 +55,10 @@ pub trait Machine: Send + Sync + 'static {
     fn publish(&self) -> io::Result<()>;
     /// The records changed since the last call. Fails if they must not be written.
     fn take_changes(&self) -> io::Result<Changes>;
+    /// Like `take_changes`, with the records for `StateStore::write_with_new` apart.
+    fn take_changes_and_new(&self) -> io::Result<(Changes, Vec<NewRecord>)> {
+        Ok((self.take_changes()?, Vec::new()))
+    }
     /// The changes are written, and nothing was applied since they were taken.
     fn written(&self);
     /// Replaces the state with a received one and publishes the change. The old state is served
@@ -221,8 +225,8 @@ impl AppliedState {
         }
         // The stored state must never be ahead of the log after a crash.
         self.log.flush().map_err(io::Error::other)?;
-        let changes = self.machine.take_changes()?;
-        self.store.write(changes, encode(&progress.applied)?).map_err(io::Error::other)?;
+        let (changes, new) = self.machine.take_changes_and_new()?;
+        self.store.write_with_new(changes, new, encode(&progress.applied)?).map_err(io::Error::other)?;
         self.machine.written();
         *progress = Progress { applied: std::mem::take(&mut progress.applied), ..Progress::default() };
         Ok(())

@@ -2,6 +2,7 @@
 
 pub mod channel_watch;
 pub mod clock;
+mod log_copies;
 pub mod meta;
 mod retained_totals;
 pub mod submit;
@@ -19,7 +20,7 @@ use crate::raft::state_machine::Machine;
 use crate::replica::event::Applied;
 use crate::replica::time;
 use crate::replica::{Batch, Command, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten};
-use crate::storage::state::{Changes, Incoming, Reads};
+use crate::storage::state::{Changes, Incoming, NewRecord, Reads};
 use crate::storage::{StateStore, StorageError};
 use crate::telemetry::Metrics;
 use crate::telemetry::rate_limited::RateLimited;
@@ -28,6 +29,7 @@ use crate::warn_limited;
 
 use channel_watch::ChannelWatchers;
 use clock::ShardClock;
+use log_copies::AppliedEntries;
 use meta::Meta;
 use retained_totals::RetainedTotals;
 use submit::Submitter;
@@ -68,6 +70,7 @@ pub struct Shard {
 struct Disk {
     store: Arc<dyn StateStore>,
     resident_bytes_max: usize,
+    applied: Mutex<AppliedEntries>,
 }
 
 /// The records of one state. A read that fails stops the storage.
@@ -137,7 +140,8 @@ impl Shard {
     ) -> Result<Arc<Self>, StorageError> {
         let records = Records { store: Arc::clone(&store), incoming: None, installed: true.into() };
         let mut state = State::with_disk(id, Arc::new(records), resident_bytes_max);
-        store.load(&mut |key, value| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string())))?;
+        store
+            .load_summaries(&mut |key, value| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string())))?;
         state.finish_load();
         if let Some(error) = state.failure() {
             return Err(StorageError::Engine(error.to_string()));
@@ -159,7 +163,7 @@ impl Shard {
             leads: AtomicBool::new(false),
             hooks,
             visibility,
-            disk: Disk { store, resident_bytes_max },
+            disk: Disk { store, resident_bytes_max, applied: Mutex::default() },
             meta: OnceLock::new(),
         }))
     }
@@ -214,6 +218,16 @@ impl Shard {
         self.outbox_bytes() >= self.outbox_bytes_max()
     }
 
+    fn state_to_write(&self) -> io::Result<RwLockWriteGuard<'_, State>> {
+        let version = self.meta.get().map_or(0, |meta| meta.cluster_version());
+        let mut state = self.state.write();
+        check_intact(&state)?;
+        if version >= State::INLINE_SESSIONS_SINCE {
+            state.allow_inline_sessions();
+        }
+        Ok(state)
+    }
+
     fn copy_byte_counts(&self, state: &State) {
         self.stored_bytes.store(state.stored_bytes(), Ordering::Relaxed);
         self.outbox_bytes.store(state.outbox_bytes(), Ordering::Relaxed);
@@ -248,6 +262,9 @@ impl Machine for Shard {
             self.connect_index.store(0, Ordering::Release);
         }
         let mut applied = self.state.write().apply(index, proposal);
+        if self.disk.store.refers_to_log() {
+            self.disk.applied.lock().push(index, proposal);
+        }
         self.clock.follow(proposal.at_ms);
         time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
         let mut unpublished = self.unpublished.lock();
@@ -265,13 +282,15 @@ impl Machine for Shard {
     }
 
     fn take_changes(&self) -> io::Result<Changes> {
-        let version = self.meta.get().map_or(0, |meta| meta.cluster_version());
-        let mut state = self.state.write();
-        check_intact(&state)?;
-        if version >= State::INLINE_SESSIONS_SINCE {
-            state.allow_inline_sessions();
+        Ok(self.state_to_write()?.take_changes())
+    }
+
+    fn take_changes_and_new(&self) -> io::Result<(Changes, Vec<NewRecord>)> {
+        if !self.disk.store.refers_to_log() {
+            return Ok((self.take_changes()?, Vec::new()));
         }
-        Ok(state.take_changes())
+        let (changes, new) = self.state_to_write()?.take_changes_and_new();
+        Ok((changes, self.disk.applied.lock().locate(new)))
     }
 
     fn written(&self) {
@@ -319,6 +338,7 @@ impl Machine for Shard {
         state.finish_load();
         check_intact(&state)?;
         incoming.flush().map_err(io::Error::other)?;
+        *self.disk.applied.lock() = AppliedEntries::default();
         self.connect_index.store(0, Ordering::Release);
         self.unpublished.lock().connect_index = None;
         let mut present = self.state.write();

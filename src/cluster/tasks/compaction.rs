@@ -25,6 +25,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// The first cluster version whose members can all read log segments.
 const SEGMENTS_VERSION: u16 = 5;
+/// The first cluster version whose members can all read the write-ahead log.
+const WAL_VERSION: u16 = 7;
+/// The pause after a migration of the log that did not fit on the disk.
+const MIGRATION_PAUSE: Duration = Duration::from_secs(15);
 /// A log is purged again only after it has grown by this much.
 const CUT_BYTES: u64 = 1024 * 1024;
 /// A group is quiet if it appends less than this in one interval.
@@ -66,7 +70,24 @@ impl Seen {
 }
 
 pub async fn run(node: Arc<ClusterState>) {
-    tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node));
+    tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node), migrate_logs(&node));
+}
+
+/// Moves the logs to the write-ahead log, once no older release can run on this data directory.
+async fn migrate_logs(node: &ClusterState) {
+    while node.storage.needs_log_migration() {
+        if node.cluster_version() < WAL_VERSION {
+            sleep_aligned(SPACE_INTERVAL).await;
+            continue;
+        }
+        let storage = Arc::clone(&node.storage);
+        match blocking(move || storage.migrate_logs()).await {
+            Ok(Ok(())) => return tracing::info!("the Raft log is now stored in segment files"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot convert the Raft log yet; the node works with the older format"),
+            Err(_) => return,
+        }
+        sleep_aligned(MIGRATION_PAUSE).await;
+    }
 }
 
 async fn reclaim_when_idle(node: &ClusterState) {

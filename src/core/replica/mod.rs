@@ -39,6 +39,8 @@ pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
+#[doc(hidden)]
+pub use records::{NewRecord, PayloadSpan};
 pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
 pub use state::State;
 

@@ -92,6 +92,11 @@ impl ChannelTable {
         }
     }
 
+    /// The body of a message that is not written yet. It is the end of the record's value.
+    pub(crate) fn unwritten_body(&self, id: ChannelId, number: u64) -> Option<&[u8]> {
+        Some(&self.unwritten.messages.get(&(id, number))?.content.body)
+    }
+
     /// Drops the values that are now on disk.
     pub(crate) fn written(&mut self) {
         let UnwrittenValues { messages, progress } = &mut self.unwritten;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::payloads::{Budget, Charge, PayloadStore, StoredAs, StoredEntry};
@@ -83,6 +84,8 @@ const FACT_BITS: u32 = 4;
 const QOS: u64 = 0b11;
 const RETAINED_ORIGIN: u64 = 0b100;
 const HAS_MESSAGE: u64 = 0b1000;
+/// The first byte of a summary. No record has it as its format.
+const SUMMARY: u8 = 0xF5;
 
 /// An entry in memory, and its charge against the budget once it is also on disk.
 #[derive(Debug)]
@@ -113,6 +116,25 @@ impl Slot {
     pub(crate) fn stub_of(entry: &QueueEntry, bytes: usize) -> Self {
         let rest = expiry_of(entry).map(Rest::Expires).map(Box::new);
         Self { packed: pack(entry), bytes: clamped(bytes), stored_as: StoredAs::UNWRITTEN, rest }
+    }
+
+    /// What a start needs to know of an entry whose message stays on disk, in a stored format:
+    /// `SUMMARY | QoS and flags u8 | size u32 BE`, then the expiry as u64 BE if there is one.
+    pub(crate) fn summary(&self) -> SmallVec<[u8; 16]> {
+        let mut summary = SmallVec::from_slice(&[SUMMARY, self.packed.to_le_bytes()[0] & ((1 << FACT_BITS) - 1)]);
+        summary.extend_from_slice(&self.bytes.to_be_bytes());
+        self.expires_at_ms().inspect(|at_ms| summary.extend_from_slice(&at_ms.to_be_bytes()));
+        summary
+    }
+
+    /// The stub that a summary describes. `None` for any other value.
+    pub(crate) fn from_summary(seq: u64, value: &[u8]) -> Option<Self> {
+        let (&[SUMMARY, facts, a, b, c, d], expiry) = value.split_first_chunk()? else { return None };
+        let rest =
+            if expiry.is_empty() { None } else { Some(Box::new(Rest::Expires(u64::from_be_bytes(expiry.try_into().ok()?)))) };
+        let (facts, bytes) = (u64::from(facts), u32::from_be_bytes([a, b, c, d]));
+        let is_valid = facts & !(QOS | RETAINED_ORIGIN) == HAS_MESSAGE && facts & QOS != QOS;
+        is_valid.then(|| Self { packed: (seq << FACT_BITS) | facts, bytes, stored_as: StoredAs::UNWRITTEN, rest })
     }
 
     /// The message's `size_bytes`, wherever it is stored; 0 after PUBREC.
@@ -297,6 +319,19 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_summary_stands_for_the_same_entry_in_its_stored_format() {
+        let slot = Slot::new(QueueEntry { retained_origin: true, ..entry(3) });
+        let expected = [&[0xF5, 0b1110][..], &slot.bytes.to_be_bytes(), &6000_u64.to_be_bytes()].concat();
+        assert_eq!(slot.summary().as_slice(), expected);
+        for slot in [slot, Slot::new(QueueEntry { message: Some(crate::replica::testing::message("t")), ..entry(3) })] {
+            assert!(Slot::from_summary(3, &slot.summary()).is_some_and(|stub| stub.is_stub() && stub == slot));
+        }
+        assert!(
+            [&expected[..5], &expected[..9], &[1, 0b1110, 0, 0, 0, 9]].iter().all(|bad| Slot::from_summary(3, bad).is_none())
+        );
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub struct Unwritten {
 
 #[derive(Debug)]
 pub(crate) struct Change {
-    may_be_on_disk: bool,
+    pub may_be_on_disk: bool,
     /// For the record of a retained message, the current message. It saves two searches per write.
     pub retained: Option<Arc<Message>>,
 }

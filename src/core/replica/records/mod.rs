@@ -4,12 +4,14 @@
 mod codec;
 mod dirty;
 mod key;
+mod new;
 mod payload_id;
 mod stored;
 
 pub use codec::{Record, RecordError};
 pub use dirty::Unwritten;
 pub use key::{ChannelId, Position, is_queue_entry};
+pub use new::{NewRecord, PayloadSpan};
 pub use stored::{ReadError, StoredRecords};
 
 pub(super) use codec::{

@@ -283,7 +283,9 @@ impl State {
 
     /// Loads a queue entry. With a disk, its message stays there.
     fn load_slot(&mut self, key: &[u8], value: &[u8], seq: u64) -> Result<Slot, RecordError> {
-        let (mut slot, id) = if self.disk.is_some() {
+        let (mut slot, id) = if let Some(stub) = Slot::from_summary(seq, value).filter(|_| self.disk.is_some()) {
+            (stub, None)
+        } else if self.disk.is_some() {
             let (entry, reference) = decode_entry(key, value)?;
             let bytes = match reference {
                 Some(Reference { id, .. }) if !self.payloads.is_complete(id) => return Err(damaged(key, PAYLOAD_MISSING)),

@@ -3,7 +3,7 @@
 use super::State;
 use super::records::retained_value;
 use crate::replica::queues::{NewEntries, RESIDENT_FIRST, Slot};
-use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey, Unwritten};
+use crate::replica::records::{ChannelRecord, DirtyRecords, NewRecord, QueueOwner, RecordKey, Unwritten};
 use crate::replica::sessions::{Layout, SessionFormat, Stored};
 
 /// The key of a record, and its value or `None` to delete it.
@@ -26,6 +26,16 @@ impl State {
     /// Write them in one atomic batch with the applied index, then call `written` if the state has
     /// a disk. Call this periodically even if nothing is stored, or the dirty keys accumulate.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        let (mut changes, new) = self.take_changes_and_new();
+        changes.extend(new.into_iter().map(|record| (record.key, Some(record.value))));
+        changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        changes
+    }
+
+    /// Like `take_changes`, but lists apart the new records with messages, of which the disk has no earlier
+    /// version. Those of one queue, channel or payload are adjacent and in order.
+    #[doc(hidden)]
+    pub fn take_changes_and_new(&mut self) -> (Vec<(Vec<u8>, Option<Vec<u8>>)>, Vec<NewRecord>) {
         let with_start = |owner| Some(NewEntries { first: self.queue_of(&owner)?.first_unwritten(), owner });
         let queues: Vec<NewEntries> = self.dirty.queues().filter_map(with_start).collect();
         self.share_payloads(&queues);
@@ -33,8 +43,9 @@ impl State {
         // Taken out, because `reference_of` hides the reference of a dirty record.
         let mut dirty = std::mem::take(&mut self.dirty);
         let mut changes = Vec::with_capacity(dirty.unwritten().records);
+        let mut new = Vec::new();
         self.update_layouts(&dirty, &mut changes);
-        for NewEntries { owner, first } in &queues {
+        for NewEntries { owner, .. } in &queues {
             if let QueueOwner::Session(client) = owner
                 && let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client)
             {
@@ -42,10 +53,12 @@ impl State {
             }
             let head = owner.head_key();
             changes.extend(self.value(&head).map(|value| (head.encode(), Some(value))));
-            let slots = self.queue_of(owner).into_iter().flat_map(|queue| queue.entries.range(*first..));
-            changes.extend(slots.map(|slot| (owner.entry_key(slot.seq()), self.slot_value(owner, slot))));
         }
         for (key, change) in dirty.changes() {
+            if let Some(record) = (!change.may_be_on_disk).then(|| self.new_record(key)).flatten() {
+                new.push(record);
+                continue;
+            }
             let value = match &change.retained {
                 Some(message) => Some(retained_value(message, self.reference_of(key))),
                 None => self.value(key),
@@ -54,13 +67,49 @@ impl State {
         }
         dirty.clear();
         self.dirty = dirty;
+        new.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        let mut replacing = Vec::new();
+        for NewEntries { owner, first } in &queues {
+            let (start, slots) = (new.len(), self.queue_of(owner).into_iter().flat_map(|queue| queue.entries.range(*first..)));
+            new.extend(slots.filter_map(|slot| self.new_entry(owner, slot)));
+            // A queue that was removed and created again has the keys of its predecessor.
+            let keys = new.get(start).zip(new.last()).map(|(first, last)| (&first.key, &last.key));
+            let next_change = |key| changes.get(changes.partition_point(|(changed, _)| changed < key));
+            if keys.is_some_and(|(first, last)| next_change(first).is_some_and(|(changed, _)| changed <= last)) {
+                replacing.extend(new.drain(start..).map(|record| (record.key, Some(record.value))));
+            }
+        }
+        if !replacing.is_empty() {
+            changes.append(&mut replacing);
+            changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        }
         if self.disk.is_some() {
             self.just_written = queues;
         }
-        changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         // A record can be listed by its key, its session and its queue. All have its current value.
         changes.dedup_by(|(one, _), (other, _)| one == other);
-        changes
+        (changes, new)
+    }
+
+    fn new_entry(&self, owner: &QueueOwner, slot: &Slot) -> Option<NewRecord> {
+        let (key, value) = (owner.entry_key(slot.seq()), self.slot_value(owner, slot)?);
+        Some(match slot.message().filter(|_| self.payloads.id_of(slot.stored()).is_none()) {
+            Some(whole) => NewRecord { summary: slot.summary(), ..NewRecord::new(key, value, &whole.payload, whole.topic.len()) },
+            None => NewRecord::new(key, value, &[], 0),
+        })
+    }
+
+    /// A created record, if it is a channel's message or a part of a payload.
+    fn new_record(&self, key: &RecordKey) -> Option<NewRecord> {
+        let end = match key {
+            RecordKey::PayloadPart(id, ordinal) => self.payloads.part(*id, *ordinal)?.1,
+            RecordKey::Channel(ChannelRecord::Message(id, number)) => self.channels.unwritten_body(*id, *number)?,
+            _ => return None,
+        };
+        let value = self.value(key)?;
+        let at = value.len().saturating_sub(end.len());
+        Some(NewRecord::new(key.encode(), value, end, at))
     }
 
     /// Gives the changed sessions their new layouts. Adds their own records to `changes`, and the
