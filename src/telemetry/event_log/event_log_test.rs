@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use super::drop_limit::BURST_LINES;
 use super::*;
+use crate::signal::{DropReason, Receiver};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -118,7 +120,7 @@ fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
     let lost = counter();
     let files = EventLogFiles { file_bytes_max: u64::MAX, ..settings(folder.path()) };
     let log = EventLog::start(files, lost.clone(), clock, |_| false).unwrap();
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     let long = "x".repeat(1_000);
     for _ in 0..PENDING_BYTES_MAX * 2 / long.len() {
         record(&log, &long);
@@ -129,6 +131,55 @@ fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
     let pending = log.0.as_ref().unwrap().shared.pending.lock().text.len();
     assert!(pending <= PENDING_BYTES_MAX, "{pending}");
     drop(hold);
+}
+
+fn drop_messages(log: &EventLog, topic: &str, reason: DropReason, count: u64) {
+    let receiver = Receiver::Client("slow".into());
+    (0..count).for_each(|_| log.record(&Event::Dropped { receiver: &receiver, topic, qos: 1, reason }));
+}
+
+/// The drops on the topic `flood` that have a line, and those that a summary counts.
+fn listed_and_left_out(folder: &Path) -> (u64, u64) {
+    let text = read(folder, "event.log");
+    let count = |line: &str| line.split_once(" - ")?.1.split_once(" more messages were dropped")?.0.parse::<u64>().ok();
+    (text.matches("topic: flood,").count() as u64, text.lines().filter_map(count).sum())
+}
+
+#[test]
+fn a_flood_of_drops_gets_a_bounded_number_of_lines_and_other_events_keep_theirs() {
+    let folder = tempfile::tempdir().unwrap();
+    let (lost, began) = (counter(), Instant::now());
+    let files = EventLogFiles { file_bytes_max: u64::MAX, ..settings(folder.path()) };
+    let log = EventLog::start(files, lost.clone(), clock, |_| false).unwrap();
+    drop_messages(&log, "flood", DropReason::ClientMessageQueueFull, BURST_LINES);
+    log.flush(LONG);
+    assert_eq!(listed_and_left_out(folder.path()), (BURST_LINES, 0));
+
+    drop_messages(&log, "flood", DropReason::ClientMessageQueueFull, 100_000);
+    drop_messages(&log, "flood", DropReason::Qos0MemoryExceeded, 100_000);
+    drop_messages(&log, "large", DropReason::MaximumPacketSizeExceeded, 500);
+    record(&log, "<other>");
+    log.flush(LONG);
+    let ((listed, left_out), text) = (listed_and_left_out(folder.path()), read(folder.path(), "event.log"));
+    assert!(listed <= BURST_LINES + REFILL_LINES * (1 + began.elapsed().as_secs()), "{listed}");
+    assert_eq!((listed + left_out, lost.get()), (BURST_LINES + 200_000, 0));
+    assert_eq!((text.matches("topic: large,").count(), text.matches("<other>").count()), (500, 1));
+}
+
+#[test]
+fn after_a_flood_the_summary_is_written_and_drops_get_lines_again_without_another_event() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = EventLogFiles { file_bytes_max: u64::MAX, ..settings(folder.path()) };
+    let log = EventLog::start(files, counter(), clock, |_| false).unwrap();
+    drop_messages(&log, "flood", DropReason::ClientMessageQueueFull, 2 * BURST_LINES);
+    let began = Instant::now();
+    while <[u64; 2]>::from(listed_and_left_out(folder.path())).iter().sum::<u64>() < 2 * BURST_LINES {
+        assert!(began.elapsed() < LONG, "no summary");
+        thread::park_timeout(BATCH_DELAY);
+    }
+    drop_messages(&log, "later", DropReason::ClientMessageQueueFull, 1);
+    log.flush(LONG);
+    assert!(read(folder.path(), "event.log").contains("topic: later,"));
 }
 
 #[test]

@@ -166,6 +166,12 @@ pub(super) fn write_fields(
     out.raw("\n");
 }
 
+/// Appends the line that stands for the drops that got none.
+pub(super) fn write_left_out(out: &mut String, now_ms: u64, count: u64) {
+    start(out, now_ms, |_| false)
+        .put(format_args!("{count} more messages were dropped for slow receivers, and are not listed.\n"));
+}
+
 /// Begins a line with the time. HiveMQ's log pattern is `%-24(%d)- %msg%n`.
 fn start(out: &mut String, now_ms: u64, is_secret: IsSecret) -> Line<'_> {
     SECOND.with_borrow_mut(|(second, text)| {

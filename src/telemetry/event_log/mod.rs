@@ -4,6 +4,7 @@
 //! batches. Callers never wait for the disk. Lines that do not fit are counted, and the log reports
 //! how many are missing.
 
+mod drop_limit;
 mod files;
 mod line;
 
@@ -13,12 +14,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use prometheus::IntCounter;
 
 use super::RateLimited;
+use drop_limit::{DropLimit, REFILL_INTERVAL, REFILL_LINES};
 pub use files::Files;
 pub use line::{ClientInfo, Event, IsSecret};
 
@@ -64,6 +66,7 @@ struct Shared {
     pending: Mutex<Pending>,
     /// Notified when `pending` changes.
     changed: Condvar,
+    drops: DropLimit,
 }
 
 /// Work for the writer thread.
@@ -107,7 +110,9 @@ impl EventLog {
 
     /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
-        self.push(|out, now_ms, is_secret| line::write(out, now_ms, is_secret, event));
+        if self.0.as_ref().is_some_and(|handle| handle.shared.drops.admits(event)) {
+            self.push(|out, now_ms, is_secret| line::write(out, now_ms, is_secret, event));
+        }
     }
 
     /// Like [`Self::record`], for an event of a service: `Client ID: x, IP: y <name>, key: value`.
@@ -154,16 +159,28 @@ impl Drop for Handle {
 
 /// The writer thread. Ends when the last handle is dropped.
 fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: Clock) {
-    let mut spare = String::new();
+    let (mut spare, mut refill_at) = (String::new(), Instant::now());
     loop {
-        let mut taken = take(shared, spare);
+        let mut taken = take(shared, spare, refill_at);
+        let is_due = Instant::now() >= refill_at;
+        if is_due {
+            refill_at = Instant::now() + REFILL_INTERVAL;
+        }
+        if (is_due || taken.closed || !taken.flushes.is_empty())
+            && let left_out @ 1.. = shared.drops.refill(if is_due { REFILL_LINES } else { 0 })
+        {
+            line::write_left_out(&mut taken.text, clock(), left_out);
+            taken.lines += 1;
+        }
         let unreported = mem::take(&mut taken.lost);
         if unreported > 0 {
             let mut line = String::new();
             line::write(&mut line, clock(), |_| false, &Event::LinesLost { count: unreported });
             taken.text.insert_str(0, &line);
         }
-        if let Err(error) = files.append(taken.text.as_bytes()) {
+        if !taken.text.is_empty()
+            && let Err(error) = files.append(taken.text.as_bytes())
+        {
             shared.pending.lock().lost += unreported + taken.lines;
             lost_total.inc_by(taken.lines);
             crate::warn_limited!(CANNOT_WRITE, path = %files.path().display(), %error, "cannot write the event log; dropping its lines");
@@ -177,11 +194,16 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
     }
 }
 
-/// Waits for the next batch of lines. `spare` is the empty buffer for the batch after it.
-fn take(shared: &Shared, spare: String) -> Pending {
+/// Waits for the next batch of lines, or for a refill that is due. `spare` is the empty buffer for the batch
+/// after it.
+fn take(shared: &Shared, spare: String, refill_at: Instant) -> Pending {
     let mut pending = shared.pending.lock();
     while pending.text.is_empty() && !pending.is_urgent() {
-        shared.changed.wait(&mut pending);
+        if !shared.drops.needs_refill() {
+            shared.changed.wait(&mut pending);
+        } else if shared.changed.wait_until(&mut pending, refill_at).timed_out() {
+            break;
+        }
     }
     if !pending.is_urgent() {
         _ = shared.changed.wait_while_for(&mut pending, |pending| !pending.is_urgent(), BATCH_DELAY);
