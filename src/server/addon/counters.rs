@@ -4,7 +4,7 @@
 //! further inside the topic, republishing is suppressed, and the event counts for that namespace
 //! too.
 
-use super::render::Count;
+use super::render::{Count, Counts};
 use crate::mqtt::Message;
 use crate::signal::DropReason;
 use crate::signal::namespace::{Namespace, chain};
@@ -21,9 +21,14 @@ pub fn on_enqueued(message: &Message, receivers: usize) -> Option<Count> {
     (receivers > 0).then_some(Count { counter, by: receivers })
 }
 
+/// Like `chain`, without searching an ordinary topic for its first level.
+pub(super) fn namespaces(topic: &str) -> impl Iterator<Item = Namespace> + '_ {
+    chain(if topic.starts_with('$') { topic } else { "" })
+}
+
 /// A copy of `message` expired.
-pub(super) fn on_expired(message: &Message) -> Vec<Count> {
-    affected(&message.topic, Namespace::Expired, |namespace| match namespace {
+pub(super) fn on_expired(message: &Message) -> Counts {
+    affected(namespaces(&message.topic), Namespace::Expired, |namespace| match namespace {
         Namespace::Expired => Some(AddonCounter::ExpiredTopicExpired),
         Namespace::Dead => Some(AddonCounter::DeadTopicExpired),
         // HiveMQ lists no such counter.
@@ -33,7 +38,7 @@ pub(super) fn on_expired(message: &Message) -> Vec<Count> {
 
 /// A copy of `message` was dropped. As in HiveMQ, the counters of `$expired` and `$dropped` cover
 /// only drops caused by queue limits, and the counter of `$dead` covers all drops.
-pub(super) fn on_dropped(message: &Message, reason: DropReason) -> Vec<Count> {
+pub(super) fn on_dropped(message: &Message, reason: DropReason) -> Counts {
     let queue_limit = match reason {
         DropReason::ClientMessageQueueFull | DropReason::Qos0MemoryExceeded => true,
         DropReason::Qos0ChannelNotWritable
@@ -43,16 +48,16 @@ pub(super) fn on_dropped(message: &Message, reason: DropReason) -> Vec<Count> {
         | DropReason::InternalError
         | DropReason::RetainedMessageLimitReached => false,
     };
-    affected(&message.topic, Namespace::Dropped, |namespace| match namespace {
+    affected(namespaces(&message.topic), Namespace::Dropped, |namespace| match namespace {
         Namespace::Expired => queue_limit.then_some(AddonCounter::ExpiredTopicDropped),
         Namespace::Dropped => queue_limit.then_some(AddonCounter::DroppedTopicDropped),
         Namespace::Dead => Some(AddonCounter::DeadTopicDropped),
     })
 }
 
-/// No subscription matched a message on this topic.
-pub(super) fn on_dead(topic: &str) -> Vec<Count> {
-    affected(topic, Namespace::Dead, |namespace| {
+/// No subscription matched a message in these namespaces.
+pub(super) fn on_dead(namespaces: impl Iterator<Item = Namespace>) -> Counts {
+    affected(namespaces, Namespace::Dead, |namespace| {
         Some(match namespace {
             Namespace::Expired => AddonCounter::ExpiredTopicDead,
             Namespace::Dropped => AddonCounter::DroppedTopicDead,
@@ -61,10 +66,14 @@ pub(super) fn on_dead(topic: &str) -> Vec<Count> {
     })
 }
 
-fn affected(topic: &str, event: Namespace, counter: impl Fn(Namespace) -> Option<AddonCounter>) -> Vec<Count> {
-    let outermost = chain(topic).next();
-    let repeated = chain(topic).skip(1).find(|namespace| *namespace == event);
-    outermost.into_iter().chain(repeated).filter_map(counter).map(Count::one).collect()
+fn affected(
+    mut namespaces: impl Iterator<Item = Namespace>,
+    event: Namespace,
+    counter: impl Fn(Namespace) -> Option<AddonCounter>,
+) -> Counts {
+    let Some(outermost) = namespaces.next() else { return Counts::new() };
+    let repeated = namespaces.find(|namespace| *namespace == event);
+    [outermost].into_iter().chain(repeated).filter_map(counter).map(Count::one).collect()
 }
 
 #[cfg(test)]
@@ -102,22 +111,22 @@ mod tests {
             ("$dropped/$dead/a", [&[], &[DroppedTopicDropped], &[DroppedTopicDead, DeadTopicDead]]),
             ("$expired/$dropped/a", [&[ExpiredTopicExpired], &[ExpiredTopicDropped, DroppedTopicDropped], &[ExpiredTopicDead]]),
         ];
-        let counters = |counts: Vec<Count>| counts.into_iter().map(|count| count.counter).collect::<Vec<_>>();
+        let counters = |counts: Counts| counts.into_iter().map(|count| count.counter).collect::<Vec<_>>();
         for (topic, [expired, dropped, dead]) in table {
             let message = message(topic);
             assert_eq!(counters(on_expired(&message)), expired, "{topic} expires");
             assert_eq!(counters(on_dropped(&message, full)), dropped, "{topic} is dropped");
-            assert_eq!(counters(on_dead(&message.topic)), dead, "{topic} is dead");
+            assert_eq!(counters(on_dead(namespaces(topic))), dead, "{topic} is dead");
         }
     }
 
     #[test]
     fn only_dead_messages_count_drops_that_no_queue_limit_caused() {
         let too_large = DropReason::MaximumPacketSizeExceeded;
-        assert_eq!(on_dropped(&message("$expired/a"), too_large), []);
-        assert_eq!(on_dropped(&message("$dropped/a"), too_large), []);
-        assert_eq!(on_dropped(&message("$dead/a"), too_large), [Count::one(DeadTopicDropped)]);
+        assert_eq!(on_dropped(&message("$expired/a"), too_large)[..], []);
+        assert_eq!(on_dropped(&message("$dropped/a"), too_large)[..], []);
+        assert_eq!(on_dropped(&message("$dead/a"), too_large)[..], [Count::one(DeadTopicDropped)]);
         let memory = DropReason::Qos0MemoryExceeded;
-        assert_eq!(on_dropped(&message("$expired/a"), memory), [Count::one(ExpiredTopicDropped)]);
+        assert_eq!(on_dropped(&message("$expired/a"), memory)[..], [Count::one(ExpiredTopicDropped)]);
     }
 }

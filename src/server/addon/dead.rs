@@ -1,16 +1,16 @@
 //! `$dead/<topic>`: messages that no subscription matched.
 
-use super::counters;
-use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
+use super::counters::{self, namespaces};
+use super::render::{Count, Counts, Property, Rendered, rendered, republish, timestamp};
 use super::settings::AddonSettings;
 use crate::mqtt::Origin;
 use crate::replica::consumer;
 use crate::signal::Dead;
-use crate::signal::namespace::{Namespace, chain};
+use crate::signal::namespace::{Namespace, TOPIC_BYTES_MAX};
 use crate::telemetry::{AddonCounter, Metrics};
 
 pub(super) fn render(dead: &Dead, settings: &AddonSettings, now_ms: u64) -> Rendered {
-    let counts = counts(&dead.message.topic);
+    let counts = counts(namespaces(&dead.message.topic));
     if !settings.dead {
         return rendered(Ok(None), counts, None);
     }
@@ -19,24 +19,36 @@ pub(super) fn render(dead: &Dead, settings: &AddonSettings, now_ms: u64) -> Rend
 }
 
 /// The counts that apply whether or not a message is published.
-pub(super) fn counts(topic: &str) -> Vec<Count> {
-    let mut counts = vec![Count::one(AddonCounter::Dead)];
-    counts.extend(counters::on_dead(topic));
+pub(super) fn counts(namespaces: impl Iterator<Item = Namespace>) -> Counts {
+    let mut counts = counters::on_dead(namespaces);
+    counts.insert(0, Count::one(AddonCounter::Dead));
     counts
 }
 
-/// Counts `times` dead messages whose `$dead` messages have no subscriber either, and so are dead
-/// too. The result equals that of `render` and `record` for both, without building the messages.
-pub(super) fn record_without_subscribers(metrics: &Metrics, topic: &str, times: usize, settings: &AddonSettings) {
-    let record = |topic: &str| {
-        counts(topic).into_iter().for_each(|count| metrics.addon(count.counter, count.by * times));
+/// Whether `topic` is a valid Topic Name inside these namespaces.
+pub(super) fn fits(outer: impl IntoIterator<Item = Namespace>, topic: &str) -> bool {
+    outer.into_iter().map(|namespace| namespace.level().len() + 1).sum::<usize>() + topic.len() <= TOPIC_BYTES_MAX
+}
+
+/// Counts `times` dead messages on `topic` inside `outer`, whose `$dead` messages have no subscriber either, and so
+/// are dead too. The result equals that of `render` and `record` for both, without building the messages.
+pub(super) fn record_without_subscribers(
+    metrics: &Metrics,
+    (outer, topic): (Option<Namespace>, &str),
+    times: usize,
+    settings: &AddonSettings,
+) {
+    let inside = || outer.into_iter().chain(namespaces(topic));
+    let record = |outermost: Option<Namespace>| {
+        counts(outermost.into_iter().chain(inside())).iter().for_each(|count| metrics.addon(count.counter, count.by * times));
         metrics.hivemq.without_matching_subscribers.add(i64::try_from(times).unwrap_or(i64::MAX));
     };
-    record(topic);
-    if settings.dead && !chain(topic).any(|passed| passed == Namespace::Dead) {
-        match Namespace::Dead.wrap(topic) {
-            Some(dead_topic) => record(&dead_topic),
-            None => metrics.own.addon_topics_too_long_total.inc_by(times as u64),
+    record(None);
+    if settings.dead && !inside().any(|passed| passed == Namespace::Dead) {
+        if fits(outer.into_iter().chain([Namespace::Dead]), topic) {
+            record(Some(Namespace::Dead));
+        } else {
+            metrics.own.addon_topics_too_long_total.inc_by(times as u64);
         }
     }
 }

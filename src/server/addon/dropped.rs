@@ -1,7 +1,7 @@
 //! `$dropped/<topic>`: one message for each receiver that missed a message.
 
 use super::counters;
-use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
+use super::render::{Count, Counts, Property, Rendered, rendered, republish, timestamp};
 use super::settings::AddonSettings;
 use crate::mqtt::QoS;
 use crate::signal::namespace::Namespace;
@@ -18,20 +18,13 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
 }
 
 /// The counts that apply whether or not a message is published.
-fn counts(dropped: &Dropped) -> Vec<Count> {
-    let mut counts = vec![Count::one(AddonCounter::Dropped)];
-    counts.extend(counters::on_dropped(&dropped.message, dropped.reason));
+pub(super) fn counts(dropped: &Dropped) -> Counts {
+    let mut counts = counters::on_dropped(&dropped.message, dropped.reason);
+    counts.insert(0, Count::one(AddonCounter::Dropped));
     counts
 }
 
-/// The counts that `render` returns when it produces a message.
-pub(super) fn counts_with_message(dropped: &Dropped) -> Vec<Count> {
-    let mut counts = counts(dropped);
-    counts.push(Count::one(created(&dropped.receiver)));
-    counts
-}
-
-fn created(receiver: &Receiver) -> AddonCounter {
+pub(super) fn created(receiver: &Receiver) -> AddonCounter {
     match receiver {
         Receiver::Client(_) => AddonCounter::DroppedTopicCreatedClient,
         Receiver::SharedSubscription(_) | Receiver::SharedSubscriptionMember { .. } => AddonCounter::DroppedTopicCreatedShared,

@@ -1,7 +1,7 @@
 //! `$expired/<topic>`: one message for each receiver whose copy of a message expired.
 
 use super::counters;
-use super::render::{Count, Property, Rendered, rendered, republish, timestamp};
+use super::render::{Count, Counts, Property, Rendered, rendered, republish, timestamp};
 use super::settings::AddonSettings;
 use crate::signal::namespace::Namespace;
 use crate::signal::{Expired, Receiver};
@@ -17,9 +17,9 @@ pub(super) fn render(expired: &Expired, settings: &AddonSettings, now_ms: u64) -
 }
 
 /// The counts that apply whether or not a message is published.
-pub(super) fn counts(expired: &Expired) -> Vec<Count> {
-    let mut counts = vec![Count::one(AddonCounter::Expired)];
-    counts.extend(counters::on_expired(&expired.message));
+pub(super) fn counts(expired: &Expired) -> Counts {
+    let mut counts = counters::on_expired(&expired.message);
+    counts.insert(0, Count::one(AddonCounter::Expired));
     counts
 }
 

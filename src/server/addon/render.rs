@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use smallvec::{SmallVec, smallvec};
 
 use super::settings::AddonSettings;
-use super::{dropped, expired, lifecycle};
+use super::{counters, dropped, expired, lifecycle};
 use crate::mqtt::{Message, Origin, QoS, UserProperties};
 use crate::signal::Signal;
 use crate::signal::namespace::{Namespace, chain};
@@ -29,6 +30,9 @@ pub struct Count {
     pub counter: AddonCounter,
     pub by: usize,
 }
+
+/// All increments of one signal, which take no allocation.
+pub(super) type Counts = SmallVec<[Count; 4]>;
 
 impl Count {
     pub(super) fn one(counter: AddonCounter) -> Self {
@@ -63,35 +67,44 @@ pub fn dead(message: &Arc<Message>, now_ms: u64, settings: &AddonSettings) -> Re
     super::dead::render(&crate::signal::Dead { message: message.clone(), at_ms: now_ms }, settings, now_ms)
 }
 
-/// The counts that `render` returns when it produces a message, without building the message.
-fn counts_with_message(signal: &Signal) -> Vec<Count> {
-    match signal {
-        Signal::Expired(expired) => expired::counts(expired),
-        Signal::Dropped(dropped) => dropped::counts_with_message(dropped),
-        Signal::Dead(dead) => super::dead::counts(&dead.message.topic),
-        Signal::Lifecycle(_) => vec![Count::one(AddonCounter::LifecyclePublished)],
-    }
-}
-
 /// Like `record`, for a signal whose message was already rendered.
 pub fn record_rendered(metrics: &Metrics, signal: &Signal) {
-    record(metrics, signal, &Rendered { message: None, counts: counts_with_message(signal), skipped: None });
+    let counts = counts(signal);
+    let created = if let Signal::Dropped(dropped) = signal { Some(dropped::created(&dropped.receiver)) } else { None };
+    record_counts(metrics, signal, counts.iter().copied().chain(created.map(Count::one)));
+}
+
+/// Like `record`, for a dead, dropped or expired message whose add-on is off.
+pub(super) fn record_unpublished(metrics: &Metrics, signal: &Signal) {
+    record_counts(metrics, signal, counts(signal).iter().copied());
+}
+
+/// The counts that `render` returns with a message, except for that of a created `$dropped` message.
+fn counts(signal: &Signal) -> Counts {
+    match signal {
+        Signal::Expired(expired) => expired::counts(expired),
+        Signal::Dropped(dropped) => dropped::counts(dropped),
+        Signal::Dead(dead) => super::dead::counts(counters::namespaces(&dead.message.topic)),
+        Signal::Lifecycle(_) => smallvec![Count::one(AddonCounter::LifecyclePublished)],
+    }
 }
 
 /// Updates all metrics for a signal: the rendered counts, the drop reason's counter,
 /// `publish.without-matching-subscribers`, and the counter of overlong topics. Call it once per
 /// signal across the cluster.
 pub fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
-    for count in &rendered.counts {
-        metrics.addon(count.counter, count.by);
+    record_counts(metrics, signal, rendered.counts.iter().copied());
+    if rendered.skipped == Some(Skipped::TopicTooLong) {
+        metrics.own.addon_topics_too_long_total.inc();
     }
+}
+
+fn record_counts(metrics: &Metrics, signal: &Signal, counts: impl Iterator<Item = Count>) {
+    counts.for_each(|count| metrics.addon(count.counter, count.by));
     match signal {
         Signal::Dropped(dropped) => metrics.dropped_because(dropped.reason),
         Signal::Dead(_) => metrics.hivemq.without_matching_subscribers.inc(),
         Signal::Expired(_) | Signal::Lifecycle(_) => {}
-    }
-    if rendered.skipped == Some(Skipped::TopicTooLong) {
-        metrics.own.addon_topics_too_long_total.inc();
     }
 }
 
@@ -132,11 +145,7 @@ pub(super) fn republish(
 }
 
 /// Assembles the result. `created` is counted only if there is a message.
-pub(super) fn rendered(
-    outcome: Result<Option<Message>, Skipped>,
-    mut counts: Vec<Count>,
-    created: Option<AddonCounter>,
-) -> Rendered {
+pub(super) fn rendered(outcome: Result<Option<Message>, Skipped>, mut counts: Counts, created: Option<AddonCounter>) -> Rendered {
     let (message, skipped) = match outcome {
         Ok(message) => (message, None),
         Err(skipped) => (None, Some(skipped)),
@@ -144,7 +153,7 @@ pub(super) fn rendered(
     if message.is_some() {
         counts.extend(created.map(Count::one));
     }
-    Rendered { message, counts, skipped }
+    Rendered { message, counts: counts.into_vec(), skipped }
 }
 
 /// UNIX time in ms as a decimal string, as in every `hmq-*-timestamp`.

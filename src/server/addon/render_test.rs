@@ -459,7 +459,7 @@ fn what_is_counted_without_rendering_is_what_rendering_counts() {
                 record(&rendered, &signal, &made);
                 next = made.message;
             }
-            super::super::dead::record_without_subscribers(&unheard, topic, 1, &settings);
+            super::super::dead::record_without_subscribers(&unheard, (None, topic), 1, &settings);
             assert_eq!(counted(&unheard), counted(&rendered), "{} bytes of {:.20}", topic.len(), topic);
         }
     }

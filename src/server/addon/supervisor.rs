@@ -7,12 +7,15 @@
 //! receiver gets each event once.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use actix::{Actor, Context};
 use bytestring::ByteString;
 
+use super::dead::{fits, record_without_subscribers};
+use super::render::record_unpublished;
 use super::settings::AddonSettings;
-use super::{AddonCounter, dead::record_without_subscribers, lifecycle, on_enqueued, record, record_rendered, render};
+use super::{AddonCounter, lifecycle, on_enqueued, record, record_rendered, render};
 use crate::actor::context::render::Renderer;
 use crate::actor::context::signal_bus::{BusItem, BusListener, PENDING_MAX};
 use crate::actor::mailbox::critical::Critical;
@@ -21,24 +24,31 @@ use crate::actor::publish::Stored;
 use crate::internal_client::InternalClient;
 use crate::mqtt::Message;
 use crate::replica::OutboxEvent;
-use crate::signal::namespace::{Namespace, chain};
-use crate::signal::{Lifecycle, Signal};
+use crate::signal::namespace::{Namespace, is_in_namespace};
+use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::event_log::Event;
 use crate::telemetry::{EventLog, Metrics};
 
 #[doc(hidden)]
 pub use super::compat::SupervisorMail;
 
+/// The log names one receiver whose queue drops messages in each such period.
+const WARNING_PERIOD_MS: u64 = 10_000;
+/// Longer names of receivers are cut.
+const NAME_CHARS_MAX: usize = 200;
+
 /// Implements the actors' `Renderer` interface with the add-ons.
 pub struct AddonRenderer {
     settings: AddonSettings,
     metrics: Arc<Metrics>,
     events: EventLog,
+    /// The time of a drop from which the next warning is due.
+    warn_at_ms: AtomicU64,
 }
 
 impl AddonRenderer {
     pub fn new(settings: AddonSettings, metrics: Arc<Metrics>) -> Self {
-        Self { settings, metrics, events: EventLog::default() }
+        Self { settings, metrics, events: EventLog::default(), warn_at_ms: AtomicU64::new(0) }
     }
 
     /// Also records dropped messages in the event log.
@@ -52,6 +62,25 @@ impl AddonRenderer {
         if let Signal::Dropped(dropped) = signal {
             let (topic, qos) = (&*dropped.message.topic, dropped.qos as u8);
             self.events.record(&Event::Dropped { receiver: &dropped.receiver, topic, qos, reason: dropped.reason });
+            self.warn(dropped);
+        }
+    }
+
+    /// Goes by the time of the drop, because `warn_limited` would read the clock for each one.
+    fn warn(&self, Dropped { receiver, reason, at_ms, .. }: &Dropped) {
+        let next = |due_ms| (*at_ms >= due_ms).then_some(at_ms.saturating_add(WARNING_PERIOD_MS));
+        if *reason == DropReason::ClientMessageQueueFull
+            && self.warn_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        {
+            let (kind, name) = match receiver {
+                Receiver::Client(client) => ("client", client),
+                Receiver::SharedSubscription(name) | Receiver::SharedSubscriptionMember { shared_subscription: name, .. } => {
+                    ("shared", name)
+                }
+                Receiver::Consumer(consumer) => ("consumer", consumer),
+            };
+            let receiver = name.chars().take(NAME_CHARS_MAX).collect::<String>();
+            tracing::warn!(kind, ?receiver, "a full queue is dropping messages");
         }
     }
 }
@@ -111,7 +140,7 @@ impl Renderer for AddonRenderer {
     }
 
     fn count_unheard(&self, topic: &ByteString) {
-        record_without_subscribers(&self.metrics, topic, 1, &self.settings);
+        record_without_subscribers(&self.metrics, (None, topic), 1, &self.settings);
     }
 
     fn count_without_subscribers(&self, signal: &Signal) -> bool {
@@ -122,14 +151,14 @@ impl Renderer for AddonRenderer {
             Signal::Lifecycle(_) => return false,
         };
         if !is_enabled {
-            self.count(signal, false, 0);
-            return true;
+            record_unpublished(&self.metrics, signal);
+        } else if !is_in_namespace(&message.topic, namespace) && fits([namespace], &message.topic) {
+            record_rendered(&self.metrics, signal);
+            record_without_subscribers(&self.metrics, (Some(namespace), &message.topic), 1, &self.settings);
+        } else {
+            return false;
         }
-        let is_due = !chain(&message.topic).any(|passed| passed == namespace);
-        let Some(topic) = is_due.then(|| namespace.wrap(&message.topic)).flatten() else { return false };
-        record_rendered(&self.metrics, signal);
         self.write(signal);
-        self.count_unheard(&topic);
         true
     }
 
@@ -147,7 +176,7 @@ impl Renderer for AddonRenderer {
         }
         if ordinary > 0 {
             self.metrics.addon(AddonCounter::LifecyclePublished, ordinary);
-            record_without_subscribers(&self.metrics, lifecycle::ORDINARY_TOPIC, ordinary, &self.settings);
+            record_without_subscribers(&self.metrics, (None, lifecycle::ORDINARY_TOPIC), ordinary, &self.settings);
         }
     }
 
@@ -290,7 +319,7 @@ mod tests {
     use super::*;
     use crate::addon::fixture::{all_on, facts, message};
     use crate::mqtt::{Origin, QoS};
-    use crate::signal::{ConnectionFacts, Dead, DropReason, Dropped, Expired, LifecycleEvent, Receiver, RenderedOnce};
+    use crate::signal::{ConnectionFacts, Dead, Expired, LifecycleEvent, RenderedOnce};
 
     /// The metrics after `way`, without those that describe the machine.
     fn count(settings: AddonSettings, way: &dyn Fn(&AddonRenderer)) -> Vec<String> {
@@ -324,15 +353,15 @@ mod tests {
                         next = renderer.render(&Signal::Dead(Dead { message, at_ms: 0 }), 0, true);
                     }
                 };
-                for dead in [true, false] {
-                    let (settings, is_counted) = (|| AddonSettings { dead, ..all_on() }, std::cell::Cell::new(false));
+                for (dead, dropped) in [(true, true), (false, true), (true, false)] {
+                    let (settings, is_counted) = (|| AddonSettings { dead, dropped, ..all_on() }, std::cell::Cell::new(false));
                     let at_once = count(settings(), &|renderer| is_counted.set(renderer.count_without_subscribers(&signal)));
                     assert_eq!(at_once, count(settings(), if is_counted.get() { &publish } else { &|_| {} }));
                     counted += usize::from(is_counted.get());
                 }
             }
         }
-        assert_eq!(counted, 20);
+        assert_eq!(counted, 31);
     }
 
     #[test]
