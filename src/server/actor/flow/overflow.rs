@@ -3,58 +3,76 @@
 //! Sending costs a commit or a round trip to another node, and the publisher's acknowledgement waits
 //! for that. So a flood would run at the pace of the commits for a receiver that takes almost none of it.
 
+use std::ops::Range;
+
 use crate::routing::RouteState;
 
 /// The pause between readings of a queue that overflows.
 pub(crate) const READ_INTERVAL_MS: u64 = 20;
-/// A reading counts for this long after it was requested.
-const VALID_MS: u64 = 100;
-/// Below this rate of messages, the readings would cost more than they save.
-const FLOOD_PER_S: u64 = 200;
+/// A reading of an in-memory queue counts for this long after it was requested.
+pub(crate) const VALID_MS: u64 = 100;
+/// A commit confirms that the local replica is current. It is repeated after this time, and the replica's
+/// readings count for twice as long after it was requested.
+pub(crate) const CONFIRM_MS: u64 = 250;
+/// Messages that are further apart on average are no flood. The readings would cost more than they save.
+const FLOOD_GAP_MS: u64 = 5;
+/// A flood outlasts a pause of this length, such as that of publishers who wait for a commit.
+const FLOOD_PAUSE_MS: u64 = 500;
 /// A client could empty a shorter queue between two readings.
 const MESSAGES_MIN: u32 = 500;
-/// A queue overflows if at most this part of it is free. A faster receiver gets every message sent.
-const FREE_PART_MAX: u32 = 16;
+/// A queue begins to overflow when at most this part of it is free. Once full, it is refilled when this part
+/// is free, because each refill of a replicated queue costs commits.
+const FREE_PART: u32 = 16;
 
-/// A reading that includes all of this node's earlier messages, of a queue that discards new messages when it is full.
-#[derive(Debug, Clone, Copy)]
+/// A reading of a queue that discards new messages when it is full.
+#[derive(Debug, Clone)]
 pub(crate) struct Occupancy {
     pub(crate) messages: u32,
     pub(crate) limit: u32,
-    pub(crate) requested_ms: u64,
+    /// When it counts, by the wall clock. A drop needs that time anyway, and a step of the clock leaves the range.
+    pub(crate) valid_ms: Range<u64>,
     /// The client's state before the reading. Another connection may have another queue.
     pub(crate) owner: RouteState,
-}
-
-impl Occupancy {
-    /// The free places, if the queue overflows.
-    pub(crate) fn room(self) -> Option<u32> {
-        let free = self.limit.saturating_sub(self.messages);
-        (self.messages >= MESSAGES_MIN && free <= self.limit / FREE_PART_MAX).then_some(free)
-    }
 }
 
 /// The state for one receiver that no publisher waits for.
 #[derive(Debug, Default)]
 pub(crate) struct Overflow {
-    /// The last reading, if the queue overflowed then, and the places that are not taken since.
+    /// The last reading, if a flood overflowed the queue then, and how many more messages are sent.
     last: Option<(Occupancy, u32)>,
-    offered: u64,
+    /// How long the messages so far count as a flood.
+    flood_ms: u64,
 }
 
 impl Overflow {
+    pub(crate) fn is_active(&self) -> bool {
+        self.last.is_some()
+    }
+
     /// Counts a message, and returns whether it is dropped.
     pub(crate) fn drops(&mut self, owner: RouteState, now_ms: u64) -> bool {
-        self.offered += 1;
-        let is_valid = |reading: &Occupancy| reading.owner == owner && now_ms < reading.requested_ms + VALID_MS;
+        self.flood_ms = FLOOD_PAUSE_MS.min(self.flood_ms + FLOOD_GAP_MS);
+        let is_valid = |reading: &Occupancy| reading.owner == owner && reading.valid_ms.contains(&now_ms);
         let Some((_, room)) = self.last.as_mut().filter(|(reading, _)| is_valid(reading)) else { return false };
         std::mem::replace(room, room.saturating_sub(1)) == 0
     }
 
-    /// Replaces the last reading. Returns whether the messages since then were a flood.
-    pub(crate) fn record(&mut self, reading: Option<Occupancy>, elapsed_ms: u64) -> bool {
-        self.last = reading.and_then(|reading| Some((reading, reading.room()?)));
-        std::mem::take(&mut self.offered) * 1000 >= FLOOD_PER_S * elapsed_ms.max(READ_INTERVAL_MS)
+    /// Replaces the last reading.
+    pub(crate) fn record(&mut self, reading: Option<Occupancy>, elapsed_ms: u64) {
+        let left_ms = self.flood_ms.checked_sub(elapsed_ms.max(READ_INTERVAL_MS));
+        self.flood_ms = left_ms.unwrap_or(0);
+        let unused = self.last.take().map(|(_, room)| room);
+        let Some(reading) = reading.filter(|_| left_ms.is_some()) else { return };
+        let (free, part) = (reading.limit.saturating_sub(reading.messages), reading.limit / FREE_PART);
+        let room = match unused {
+            None if reading.messages >= MESSAGES_MIN && free <= part => free,
+            Some(0) if free < part => 0,
+            Some(_) if free <= reading.limit / 2 => free,
+            // So fast a receiver could run out of messages. It gets all, and the next reading follows soon.
+            Some(0) => u32::MAX,
+            _ => return,
+        };
+        self.last = Some((reading, room));
     }
 }
 
@@ -63,41 +81,72 @@ mod tests {
     use super::*;
 
     const OWNER: RouteState = RouteState { connection: Some((1, 1, 1)), persistent: false };
+    const FLOOD: usize = 2_000;
+
+    fn reading(messages: u32, limit: u32) -> Occupancy {
+        Occupancy { messages, limit, valid_ms: 1_000..1_100, owner: OWNER }
+    }
 
     fn after(messages: u32, limit: u32) -> Overflow {
         let mut overflow = Overflow::default();
-        overflow.record(Some(Occupancy { messages, limit, requested_ms: 1_000, owner: OWNER }), 20);
+        assert_eq!(sent(&mut overflow, OWNER, 1_000), FLOOD);
+        overflow.record(Some(reading(messages, limit)), 20);
         overflow
     }
 
     fn sent(overflow: &mut Overflow, owner: RouteState, now_ms: u64) -> usize {
-        (0..200).filter(|_| !overflow.drops(owner, now_ms)).count()
+        (0..FLOOD).filter(|_| !overflow.drops(owner, now_ms)).count()
     }
 
     #[test]
     fn only_the_free_places_of_a_long_full_queue_are_filled() {
         for (messages, limit, expected) in
-            [(1_000, 1_000, 0), (1_050, 1_000, 0), (938, 1_000, 62), (937, 1_000, 200), (499, 499, 200)]
+            [(1_000, 1_000, 0), (1_050, 1_000, 0), (938, 1_000, 62), (937, 1_000, FLOOD), (499, 499, FLOOD)]
         {
             assert_eq!(sent(&mut after(messages, limit), OWNER, 1_000), expected, "{messages} of {limit}");
         }
     }
 
     #[test]
-    fn a_reading_ends_with_time_with_the_connection_and_with_the_next_reading() {
+    fn a_full_queue_is_refilled_with_its_free_places_once_a_sixteenth_is_free() {
         let mut overflow = after(1_000, 1_000);
-        assert_eq!([1_099, 1_100].map(|now_ms| sent(&mut overflow, OWNER, now_ms)), [0, 200]);
-        assert_eq!(sent(&mut overflow, RouteState { connection: Some((1, 1, 2)), ..OWNER }, 1_000), 200);
-        overflow.record(None, 20);
-        assert_eq!(sent(&mut overflow, OWNER, 1_000), 200);
+        for (messages, expected) in [(999, 0), (939, 0), (938, 62), (999, 0), (500, 500), (499, FLOOD), (990, 10), (999, 0)] {
+            overflow.record(Some(reading(messages, 1_000)), 20);
+            assert_eq!((sent(&mut overflow, OWNER, 1_000), overflow.is_active()), (expected, true), "{messages}");
+        }
+        (0..2).for_each(|_| overflow.record(Some(reading(499, 1_000)), 20));
+        assert!(!overflow.is_active());
     }
 
     #[test]
-    fn a_flood_is_200_messages_a_second() {
-        for (messages, elapsed_ms, expected) in [(20, 100, true), (19, 100, false), (4, 0, true), (3, 0, false)] {
+    fn a_queue_that_fills_slowly_reaches_its_limit() {
+        let mut overflow = after(940, 1_000);
+        for messages in (945..=1_000).step_by(5) {
+            assert!((0..5).all(|_| !overflow.drops(OWNER, 1_000)), "{messages}");
+            overflow.record(Some(reading(messages, 1_000)), 20);
+        }
+        assert!(overflow.drops(OWNER, 1_000));
+    }
+
+    #[test]
+    fn a_reading_ends_with_time_with_the_connection_and_with_the_next_reading() {
+        let mut overflow = after(1_000, 1_000);
+        assert_eq!([999, 1_099, 1_100].map(|now_ms| sent(&mut overflow, OWNER, now_ms)), [FLOOD, 0, FLOOD]);
+        assert_eq!(sent(&mut overflow, RouteState { connection: Some((1, 1, 2)), ..OWNER }, 1_000), FLOOD);
+        overflow.record(None, 20);
+        assert_eq!(sent(&mut overflow, OWNER, 1_000), FLOOD);
+    }
+
+    #[test]
+    fn a_flood_is_200_messages_a_second_and_ends_within_half_a_second() {
+        for (messages, elapsed_ms, readings) in [(20, 100, 1), (19, 100, 0), (4, 0, 1), (3, 0, 0), (FLOOD, 20, 25)] {
             let mut overflow = Overflow::default();
             assert!((0..messages).all(|_| !overflow.drops(OWNER, 0)));
-            assert_eq!(overflow.record(None, elapsed_ms), expected, "{messages} in {elapsed_ms} ms");
+            let stays_active = |_: &u32| {
+                overflow.record(Some(reading(1_000, 1_000)), elapsed_ms);
+                overflow.is_active()
+            };
+            assert_eq!((0..100).take_while(stays_active).count(), readings, "{messages} in {elapsed_ms} ms");
         }
     }
 }

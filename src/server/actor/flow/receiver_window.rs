@@ -128,7 +128,7 @@ impl Usage<'_> {
 }
 
 /// Identifies a receiver for as long as a monitor keeps its counter alive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct ReceiverKey(usize);
 
 /// Resolves when the publisher should try again, with the number of messages that it may send ahead
@@ -180,7 +180,7 @@ impl Monitor {
 }
 
 /// A reading of a queue.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Sample {
     /// The part of the count that the reading includes.
     pub(crate) seen: u32,
@@ -189,6 +189,8 @@ pub(crate) struct Sample {
     /// The time since the reading before.
     pub(crate) elapsed_ms: u64,
     pub(crate) uses_grace: bool,
+    /// Set for a released receiver whose queue discards new messages.
+    pub(crate) occupancy: Option<Occupancy>,
 }
 
 /// A monitored receiver at its last reading.
@@ -197,6 +199,8 @@ pub(crate) struct Status {
     pub(crate) fill: u32,
     /// No publisher waits for the receiver, however full it is.
     pub(crate) is_released: bool,
+    /// This node drops what does not fit.
+    pub(crate) is_overflowing: bool,
     /// What is left of a release for a used grace.
     pub(crate) release_ms: u64,
     /// The waiting publishers, unless the wait is brief.
@@ -212,6 +216,8 @@ pub(crate) enum Verdict {
     WaitIfAlone,
     /// The receiver is stalled or released, and may lose the message.
     Ignore,
+    /// Like `Ignore`, and this node drops the message.
+    Drop,
 }
 
 /// What a monitor's task does after a reading.
@@ -262,6 +268,7 @@ impl ReceiverWindows {
         let status = |it: &Monitor| Status {
             fill: it.fill,
             is_released: it.is_released(),
+            is_overflowing: it.overflow.is_active(),
             release_ms: it.grace.release_ms(),
             held_publishers: it.held_publishers,
         };
@@ -274,27 +281,27 @@ impl ReceiverWindows {
         }
     }
 
-    /// Whether a message for a released receiver is dropped on this node.
-    pub(crate) fn overflows(&self, usage: Usage<'_>, owner: RouteState, now_ms: u64) -> bool {
-        self.monitors.lock().get_mut(&usage.key()).is_some_and(|monitor| monitor.overflow.drops(owner, now_ms))
-    }
-
-    /// See [`Overflow::record`].
-    pub(crate) fn record_occupancy(&self, usage: Usage<'_>, reading: Option<Occupancy>, elapsed_ms: u64) -> bool {
-        self.monitors.lock().get_mut(&usage.key()).is_some_and(|monitor| monitor.overflow.record(reading, elapsed_ms))
-    }
-
-    /// Decides on one message, which `is_shared` if it has other receivers. Returns `None` if the receiver
-    /// has no monitor.
-    pub(crate) fn verdict(&self, usage: Usage<'_>, weight: u32, has_turn: bool, is_shared: bool) -> Option<Verdict> {
+    /// Decides on one message, which `is_shared` if it has other receivers. `droppable` returns the receiver's state
+    /// and the time, unless the message must reach the queue. Returns `None` if the receiver has no monitor.
+    pub(crate) fn verdict(
+        &self,
+        usage: Usage<'_>,
+        weight: u32,
+        has_turn: bool,
+        is_shared: bool,
+        droppable: impl FnOnce() -> Option<(RouteState, u64)>,
+    ) -> Option<Verdict> {
         let mut monitors = self.monitors.lock();
         let monitor = monitors.get_mut(&usage.key())?;
         if is_shared {
             monitor.grace.on_shared_message();
         }
+        if monitor.is_released() {
+            let is_dropped = droppable().is_some_and(|(owner, now_ms)| monitor.overflow.drops(owner, now_ms));
+            return Some(if is_dropped { Verdict::Drop } else { Verdict::Ignore });
+        }
         let is_next = has_turn || monitor.waiting.is_empty();
         Some(match monitor.pace {
-            _ if monitor.is_released() => Verdict::Ignore,
             _ if is_next && self.limits().admits(monitor.fill, usage.used(), weight) => Verdict::Admit,
             Pace::Slow => Verdict::WaitIfAlone,
             Pace::Normal | Pace::Stalled => {
@@ -350,7 +357,7 @@ impl ReceiverWindows {
     pub(crate) fn record(
         &self,
         usage: Usage<'_>,
-        Sample { seen, fill, pace, elapsed_ms, uses_grace }: Sample,
+        Sample { seen, fill, pace, elapsed_ms, uses_grace, occupancy }: Sample,
         unit: u32,
     ) -> Next {
         let (mut monitors, limits) = (self.monitors.lock(), self.limits());
@@ -362,6 +369,7 @@ impl ReceiverWindows {
         let used = usage.used().saturating_sub(seen);
         let has_slowed = std::mem::replace(&mut monitor.pace, pace) != pace && pace != Pace::Normal;
         monitor.fill = fill;
+        monitor.overflow.record(occupancy, elapsed_ms);
         monitor.waiting.retain(|waiting| !waiting.is_closed());
         monitor.delayed.retain(|_, handle| Arc::strong_count(handle) > 1);
         let (waiting, is_full) = (u32::try_from(monitor.waiting.len()).unwrap_or(u32::MAX), monitor.is_full(limits));

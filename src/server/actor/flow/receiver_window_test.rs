@@ -3,7 +3,7 @@ use super::*;
 const UNIT: u32 = FULL / 1000;
 
 fn sample(fill: u32, pace: Pace) -> Sample {
-    Sample { seen: 0, fill, pace, elapsed_ms: 100, uses_grace: true }
+    Sample { seen: 0, fill, pace, elapsed_ms: 100, uses_grace: true, occupancy: None }
 }
 
 #[test]
@@ -53,22 +53,22 @@ fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_
 fn publishers_resume_in_order_as_far_as_there_is_room() {
     let (windows, counter) = (ReceiverWindows::default(), AtomicU32::new(0));
     let usage = Usage(&counter);
-    assert_eq!(windows.verdict(usage, UNIT, false, false), None);
+    assert_eq!(windows.verdict(usage, UNIT, false, false, || None), None);
     assert!(windows.start(usage, USABLE).is_some() && windows.start(usage, USABLE).is_none());
     assert!(!usage.has_room(UNIT, windows.limits()));
-    assert_eq!(windows.verdict(usage, UNIT, false, false), Some(Verdict::Wait));
+    assert_eq!(windows.verdict(usage, UNIT, false, false, || None), Some(Verdict::Wait));
     let mut turns: Vec<_> = (0..3).map(|_| windows.wait(usage, std::iter::empty(), &[]).turn).collect();
 
     assert_eq!(windows.record(usage, sample(USABLE - 16 * UNIT, Pace::Normal), UNIT), Next::Soon);
     assert_eq!(turns.iter_mut().map(|turn| turn.try_recv().ok()).collect::<Vec<_>>(), [Some(8), Some(8), None]);
     assert_eq!(
-        [true, false].map(|has_turn| windows.verdict(usage, UNIT, has_turn, false)),
+        [true, false].map(|has_turn| windows.verdict(usage, UNIT, has_turn, false, || None)),
         [Some(Verdict::Admit), Some(Verdict::Wait)]
     );
 
     windows.record(usage, sample(USABLE, Pace::Stalled), UNIT);
     assert!(turns[2].try_recv().is_ok());
-    assert_eq!(windows.verdict(usage, UNIT, false, false), Some(Verdict::Ignore));
+    assert_eq!(windows.verdict(usage, UNIT, false, false, || None), Some(Verdict::Ignore));
 
     assert_eq!(windows.record(usage, sample(0, Pace::Normal), UNIT), Next::Stop);
     assert!(usage.has_room(UNIT, windows.limits()) && windows.monitors.lock().is_empty());

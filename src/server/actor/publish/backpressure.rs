@@ -4,6 +4,7 @@
 //! Most messages cost one counter per receiver. Once half of a receiver's window is used, a task
 //! reads its queue, and keeps doing so while the queue is filling.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,7 +18,7 @@ use crate::mqtt::{Message, QoS};
 use crate::routing::Matches;
 
 use super::monitor;
-use super::overflowing::Overflowing;
+use super::overflowing::{Overflowing, has_report_subscriber};
 use super::probe::{self, Watched};
 
 /// How long the number of live nodes is cached.
@@ -57,63 +58,64 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
     let stored = unit.max(fraction(bytes, resources.queue_max_bytes));
     let in_memory =
         unit.max(fraction(node.memory().limits.weight(message.size_bytes()) as u64, resources.memory_queue_max_bytes));
-    let clients = matches.clients.iter().filter(|found| found.qos != QoS::AtMostOnce).map(|found| {
+    // Each receiver with a queue, by its index for `Watched::at`.
+    let clients = matches.clients.iter().enumerate().filter(|(_, found)| found.qos != QoS::AtMostOnce).map(|(index, found)| {
         let weight = if stored == in_memory || found.route.state().persistent { stored } else { in_memory };
-        (&found.route, weight)
+        (index, Usage(found.route.routed()), weight)
     });
-    if matches.groups.is_empty() && clients.clone().all(|(route, weight)| has_room(Usage(route.routed()), weight)) {
-        clients.for_each(|(route, weight)| Usage(route.routed()).add(weight, via_outbox));
-        return Ok(Overflowing::default());
-    }
-    let groups = matches.groups.iter().filter(|found| found.qos != QoS::AtMostOnce);
-    let groups: SmallVec<[_; 2]> = groups.map(|found| (&found.group, windows.group(&found.group))).collect();
+    let groups = (matches.clients.len()..).zip(&matches.groups).filter(|(_, found)| found.qos != QoS::AtMostOnce);
+    let groups: SmallVec<[_; 2]> = groups.map(|(index, found)| (index, windows.group(&found.group))).collect();
+    let receivers = clients.chain(groups.iter().map(|(index, counter)| (*index, Usage(counter), stored)));
 
-    let tight_clients = clients.clone().filter(|(route, weight)| !has_room(Usage(route.routed()), *weight));
-    let tight_groups = groups.iter().filter(|(_, counter)| !has_room(Usage(counter), stored));
-    let tight = tight_clients
-        .map(|(route, weight)| (Watched::Client(Arc::clone(route)), weight))
-        .chain(tight_groups.map(|(group, counter)| (Watched::Group((*group).clone(), Arc::clone(counter)), stored)));
-    let (mut full, mut slow, mut lagging, mut released) = (Vec::new(), None, 0, SmallVec::<[_; 2]>::new());
+    let (now_ms, needs_shard) = (LazyCell::new(clock::wall_ms), LazyCell::new(|| has_report_subscriber(node, message)));
+    let droppable = |index: usize| {
+        let client = matches.clients.get(index).map(|found| found.route.state());
+        // The shard that consumes an outbox finds the receivers itself. And only a shard's report survives the loss
+        // of this node, so a subscriber of the report needs that.
+        let must_send = via_outbox || (client.is_none_or(|state| state.persistent) && *needs_shard);
+        (!must_send).then(|| (client.unwrap_or_default(), *now_ms))
+    };
+    let (mut full, mut slow, mut lagging, mut overflowing) = (Vec::new(), None, 0, Overflowing::default());
     let is_shared = matches.clients.len() + matches.groups.len() > 1;
     // Check all of them, so that their queues are read in parallel.
-    for (receiver, weight) in tight {
-        match verdict(node, &receiver, weight, offer.has_turn, is_shared) {
-            Verdict::Admit | Verdict::Wait if offer.behind.contains(&receiver.usage().key()) => full.insert(0, receiver),
+    receivers.clone().filter(|(_, usage, weight)| !has_room(*usage, *weight)).for_each(|(index, usage, weight)| {
+        let ask = || windows.verdict(usage, weight, offer.has_turn, is_shared, || droppable(index));
+        let watch_and_ask = || watch(node, Watched::at(node, matches, index)?.0, weight).then(ask)?;
+        match ask().or_else(watch_and_ask).unwrap_or(Verdict::Admit) {
+            Verdict::Admit | Verdict::Wait if offer.behind.contains(&usage.key()) => full.insert(0, usage),
             Verdict::Admit => {}
-            Verdict::Wait => full.push(receiver),
-            Verdict::WaitIfAlone => (slow, lagging) = (Some(receiver), lagging + 1),
-            Verdict::Ignore => released.push(receiver),
+            Verdict::Wait => full.push(usage),
+            Verdict::WaitIfAlone => (slow, lagging) = (Some(usage), lagging + 1),
+            Verdict::Ignore => lagging += 1,
+            Verdict::Drop => {
+                lagging += 1;
+                overflowing.push(index, *now_ms);
+            }
         }
-    }
-    if let Some(receiver) =
-        full.first().or_else(|| slow.as_ref().filter(|_| connected(node, matches) <= lagging + released.len()))
-    {
+    });
+    let connected = || all(node, matches).filter(|(receiver, _)| receiver.is_connected(node)).count();
+    if let Some(usage) = full.first().copied().or_else(|| slow.filter(|_| connected() <= lagging)) {
         let others = if is_shared && mode == Backpressure::Auto { emptiest(node, matches) } else { Vec::new() };
-        return Err(windows.wait(receiver.usage(), full.iter().map(|receiver| receiver.usage().key()), &others));
+        return Err(windows.wait(usage, full.iter().map(|usage| usage.key()), &others));
     }
-    clients.for_each(|(route, weight)| Usage(route.routed()).add(weight, via_outbox));
-    groups.iter().for_each(|(_, counter)| Usage(counter).add(stored, via_outbox));
-    // The shard that consumes an outbox finds the receivers itself.
-    Ok(if via_outbox { Overflowing::default() } else { Overflowing::among(node, message, &released) })
+    receivers.filter(|(index, ..)| !overflowing.has(*index)).for_each(|(_, usage, weight)| usage.add(weight, via_outbox));
+    Ok(overflowing)
+}
+
+fn all(node: &ServerContext, matches: &Matches) -> impl Iterator<Item = (Watched, QoS)> {
+    (0..).map_while(|index| Watched::at(node, matches, index))
 }
 
 /// The receivers of a message that are most likely to have room while it waits.
 fn emptiest(node: &ServerContext, matches: &Matches) -> Vec<Other> {
-    let windows = &node.limits.windows;
-    let clients = matches.clients.iter().map(|found| (Watched::Client(Arc::clone(&found.route)), found.qos));
-    // A group at QoS 0 has no queue, whose removal would free a counter.
-    let groups = matches.groups.iter().map(|found| {
-        let counter = if found.qos == QoS::AtMostOnce { Arc::default() } else { windows.group(&found.group) };
-        (Watched::Group(found.group.clone(), counter), found.qos)
-    });
     let mut monitored = Vec::new();
-    for (receiver, qos) in clients.chain(groups) {
+    for (receiver, qos) in all(node, matches) {
         let has_room = || {
             receiver.is_connected(node)
                 || (receiver.queues_offline(qos) && probe::stored(node, &receiver).is_none_or(|reading| reading.fill < FULL))
         };
         let other = (receiver.usage().key(), if let Watched::Client(route) = &receiver { Some(Arc::clone(route)) } else { None });
-        match windows.status(receiver.usage()) {
+        match node.limits.windows.status(receiver.usage()) {
             None if has_room() => return vec![other],
             Some(status) => monitored.push(((status.is_released, status.fill), other)),
             None => {}
@@ -136,34 +138,25 @@ fn unit(node: &ServerContext) -> u32 {
     (FULL / node.settings.queue.max_queue_size.max(1)).max(1)
 }
 
-/// The number of a message's receivers that are connected.
-fn connected(node: &ServerContext, matches: &Matches) -> usize {
-    let clients = matches.clients.iter().filter(|found| found.route.state().connection.is_some());
-    clients.count() + matches.groups.iter().filter(|found| probe::has_connected_member(node, &found.group)).count()
-}
-
-/// Decides for a receiver that may be short of room, and starts to read its queue if needed.
-fn verdict(node: &Arc<ServerContext>, receiver: &Watched, weight: u32, has_turn: bool, is_shared: bool) -> Verdict {
+/// Starts to read the queue of a receiver that may be short of room. Returns false if that is not needed.
+fn watch(node: &Arc<ServerContext>, receiver: Watched, weight: u32) -> bool {
     let (windows, usage) = (&node.limits.windows, receiver.usage());
-    if let Some(verdict) = windows.verdict(usage, weight, has_turn, is_shared) {
-        return verdict;
-    }
     if !receiver.is_connected(node) {
         windows.relax(usage, usage.used());
-        return Verdict::Admit;
+        return false;
     }
     count_nodes(node);
     let limits = windows.limits();
     // A queue without a monitor was below this at its last reading, unless its client has reconnected.
-    let fill = probe::stored(node, receiver).map_or(limits.relaxed(), |reading| reading.fill.max(limits.relaxed()));
+    let fill = probe::stored(node, &receiver).map_or(limits.relaxed(), |reading| reading.fill.max(limits.relaxed()));
     if fill == limits.relaxed() && usage.used() + weight <= limits.window / 2 {
         windows.relax(usage, 0);
-        return Verdict::Admit;
+        return false;
     }
     if let Some(wanted) = windows.start(usage, fill) {
-        tokio::spawn(monitor::run(Arc::clone(node), receiver.clone(), wanted, unit(node)));
+        tokio::spawn(monitor::run(Arc::clone(node), receiver, wanted, unit(node)));
     }
-    windows.verdict(usage, weight, has_turn, is_shared).unwrap_or(Verdict::Admit)
+    true
 }
 
 fn count_nodes(node: &ServerContext) {
@@ -174,3 +167,7 @@ fn count_nodes(node: &ServerContext) {
         windows.nodes.store(u32::try_from(peers + 1).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 }
+
+#[cfg(test)]
+#[path = "backpressure_test.rs"]
+mod tests;

@@ -103,7 +103,7 @@ pub(crate) fn route(
 pub(crate) fn post_directly(node: &ServerContext, message: &Arc<Message>, matches: &Matches, reserved: &Reservations) -> bool {
     if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
         && reserved.retained.is_none()
-        && !reserved.overflowing.has_client(only)
+        && !reserved.overflowing.has(0)
         && !topic_name::is_reserved(&message.topic)
         && let Some(connection) = unstored_connection(message, only).filter(|connection| node.is_local(*connection))
         && let Some(hub) = node.hub_of(connection.2)

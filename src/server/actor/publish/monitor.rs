@@ -42,23 +42,33 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
     let mut report = Report { node: &node, receiver: &receiver, last: Status::default(), is_logged: false, series: None };
     let (mut progress, mut read_at) = (Progress::default(), Instant::now());
     let (mut pause_ms, mut waited_ms, mut announce_at) = (PAUSE_MIN_MS, 0, read_at);
-    let mut is_overflowing = false;
+    let mut confirmed_ms = 0;
     releases::listen(&node);
     loop {
         let (seen, via_outbox) = usage.begin_reading();
-        let catch_up = is_overflowing || (!report.last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS));
-        let (requested_ms, owner, mut occupancy) = (clock::now().mono_ms, receiver.state(), None);
+        let (requested_ms, owner, is_replicated) = (clock::wall_ms(), receiver.state(), receiver.shard(&node).is_some());
+        let (last, mut occupancy) = (report.last, None);
+        let catch_up = if last.is_overflowing {
+            seen > 0 || requested_ms.abs_diff(confirmed_ms) >= overflow::CONFIRM_MS
+        } else {
+            !last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS)
+        };
         let (fill, pace, elapsed_ms) = match probe::read(&node, &receiver, catch_up, via_outbox).await {
             Probed::Gone => return windows.stop(usage),
             Probed::Reading(reading) => {
-                let limit = report.last.is_released.then(|| probe::discards_beyond(&node, &receiver)).flatten();
-                occupancy = limit.map(|limit| Occupancy { messages: reading.messages, limit, requested_ms, owner });
+                if catch_up || !is_replicated {
+                    confirmed_ms = requested_ms;
+                }
+                let valid_ms =
+                    confirmed_ms..confirmed_ms + if is_replicated { 2 * overflow::CONFIRM_MS } else { overflow::VALID_MS };
+                let limit = last.is_released.then(|| probe::discards_beyond(&node, &receiver)).flatten();
+                occupancy = limit.map(|limit| Occupancy { messages: reading.messages, limit, valid_ms, owner });
                 let has_moved = progress.observe(reading, waited_ms, unit);
                 pause_ms = if has_moved { PAUSE_MIN_MS } else { (pause_ms * 2).min(PAUSE_MAX_MS) };
                 let pace = match progress.pace {
                     pace if pace == Pace::Stalled || node.resources().backpressure != Backpressure::Auto => pace,
                     // Probably a person who watches `#`.
-                    _ if progress.stays_slow && receiver.shard(&node).is_none() => Pace::Stalled,
+                    _ if progress.stays_slow && !is_replicated => Pace::Stalled,
                     _ => Pace::Normal,
                 };
                 (reading.fill, pace, capped_ms(std::mem::replace(&mut read_at, Instant::now())))
@@ -74,10 +84,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
             }
         };
         // At such a rate, the commits of a replicated queue set its pace, and not the client.
-        let uses_grace = !progress.is_fast(elapsed_ms) || receiver.shard(&node).is_none();
-        let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms, uses_grace }, unit);
-        let is_flooded = windows.record_occupancy(usage, occupancy.filter(|_| catch_up), elapsed_ms);
-        is_overflowing = is_flooded && occupancy.and_then(Occupancy::room).is_some();
+        let uses_grace = !progress.is_fast(elapsed_ms) || !is_replicated;
+        let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms, uses_grace, occupancy }, unit);
         report.update(windows.status(usage).unwrap_or_default());
         if report.last.release_ms > 0 && read_at >= announce_at {
             announce_at = read_at + Duration::from_millis(releases::INTERVAL_MS);
@@ -92,7 +100,7 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
             }
             Next::Later => {
                 let since = Instant::now();
-                let pause_ms = if is_overflowing { overflow::READ_INTERVAL_MS } else { IDLE_PAUSE_MS };
+                let pause_ms = if report.last.is_overflowing { overflow::READ_INTERVAL_MS } else { IDLE_PAUSE_MS };
                 let _ = timeout(Duration::from_millis(pause_ms), wanted.notified()).await;
                 capped_ms(since)
             }

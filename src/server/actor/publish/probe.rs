@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Queue, QueueHead};
 use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State, consumer};
-use crate::routing::{ClientRoute, RouteState};
+use crate::routing::{ClientRoute, GroupMatch, Matches, RouteState};
 
 use super::forward;
 
@@ -39,6 +39,17 @@ pub(super) enum Watched {
 }
 
 impl Watched {
+    /// The receiver at `index` among a message's clients and then its groups, with the QoS of its subscription.
+    pub(super) fn at(node: &ServerContext, matches: &Matches, index: usize) -> Option<(Self, QoS)> {
+        if let Some(found) = matches.clients.get(index) {
+            return Some((Self::Client(Arc::clone(&found.route)), found.qos));
+        }
+        let GroupMatch { group, qos } = matches.groups.get(index - matches.clients.len())?;
+        // A group at QoS 0 has no queue, whose removal would free a counter.
+        let counter = if *qos == QoS::AtMostOnce { Arc::default() } else { node.limits.windows.group(group) };
+        Some((Self::Group(group.clone(), counter), *qos))
+    }
+
     pub(super) fn usage(&self) -> Usage<'_> {
         match self {
             Self::Client(route) => Usage(route.routed()),
@@ -49,7 +60,7 @@ impl Watched {
     pub(super) fn is_connected(&self, node: &ServerContext) -> bool {
         match self {
             Self::Client(route) => route.state().connection.is_some(),
-            Self::Group(group, _) => has_connected_member(node, group),
+            Self::Group(group, _) => node.routing.members(group).iter().any(|member| member.route.state().connection.is_some()),
         }
     }
 
@@ -73,10 +84,6 @@ impl Watched {
             Self::Group(group, _) => Some(node.shard_of_group(group)),
         }
     }
-}
-
-pub(super) fn has_connected_member(node: &ServerContext, group: &GroupId) -> bool {
-    node.routing.members(group).iter().any(|member| member.route.state().connection.is_some())
 }
 
 pub(super) enum Probed {

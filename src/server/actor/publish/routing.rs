@@ -39,13 +39,10 @@ impl<'a> Routing<'a> {
             return routing;
         }
         let plan = &mut routing.plan;
-        let clients = matches
-            .clients
-            .iter()
-            .filter(|found| !overflowing.has_client(found) && plan.add_client(node, message, found))
-            .count();
-        let groups =
-            matches.groups.iter().filter(|found| !overflowing.has_group(found) && plan.add_group(node, message, found)).count();
+        let clients = (0..).zip(&matches.clients).filter(|(index, _)| !overflowing.has(*index));
+        let clients = clients.filter(|(_, found)| plan.add_client(node, message, found)).count();
+        let groups = (matches.clients.len()..).zip(&matches.groups).filter(|(index, _)| !overflowing.has(*index));
+        let groups = groups.filter(|(_, found)| plan.add_group(node, message, found)).count();
         overflowing.report(node, message, matches, &plan.nodes);
         if topic_name::is_reserved(&message.topic) {
             node.renderer.enqueued(message, clients + groups);

@@ -107,3 +107,24 @@ impl<T> Run<T> {
         Poll::Ready(self.messages.pop_front().map(|member| (member.owner, result)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actor::fixture::{local_with, message};
+    use crate::config::ResourceSettings;
+
+    #[actix_rt::test]
+    async fn the_runs_of_all_arbiters_hold_an_eighth_of_a_queue_in_messages_and_in_bytes() {
+        let mut resources = ResourceSettings::default();
+        resources.queue_max_bytes = 64 << 20;
+        // A run always takes its first message.
+        for (arbiters, queue_max, bytes, per_run) in
+            [(1, 1_000, 10, 125), (4, 1_000, 10, 31), (4, 1_000, 100_000, 20), (4, 20, 10, 1), (1, 1_000, 9 << 20, 1)]
+        {
+            let local = local_with(&resources, |settings| settings.mqtt.max_queue_size = queue_max);
+            local.node().connect_arbiters(vec![actix_rt::Arbiter::current(); arbiters]);
+            assert_eq!(FULL / share_of_run(local.node(), &message(bytes)), per_run, "{arbiters}, {queue_max}, {bytes}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+use super::*;
+use crate::actor::fixture::{local_with, message};
+use crate::actor::flow::overflow::Occupancy;
+use crate::actor::flow::pace::Pace;
+use crate::actor::flow::receiver_window::Sample;
+use crate::config::ResourceSettings;
+use crate::mqtt::{GroupId, SubscriptionIds};
+use crate::routing::{ClientMatch, ClientRoute, GroupMatch, RouteState};
+
+/// A client on the peer with this number.
+fn client(peer: u64) -> ClientMatch {
+    let state = RouteState { connection: Some((peer, 1, 1)), persistent: false };
+    let route = Arc::new(ClientRoute::new(format!("on-{peer}").into(), 0, state));
+    ClientMatch { route, qos: QoS::AtLeastOnce, retain_as_published: false, subscription_ids: SubscriptionIds::new() }
+}
+
+fn qos_1() -> Arc<Message> {
+    Arc::new(Message { qos: QoS::AtLeastOnce, ..Message::clone(&message(10)) })
+}
+
+/// Makes a receiver stalled, with a queue that a flood has filled.
+fn overflow(node: &ServerContext, matches: &Matches, index: usize) {
+    let (windows, (receiver, _)) = (&node.limits.windows, Watched::at(node, matches, index).unwrap());
+    let (usage, owner) = (receiver.usage(), receiver.state());
+    windows.start(usage, FULL);
+    for _ in 0..2 {
+        (0..100).for_each(|_| _ = windows.verdict(usage, 1, false, true, || Some((owner, 0))));
+        let occupancy = Some(Occupancy { messages: 1_000, limit: 1_000, valid_ms: 0..u64::MAX, owner });
+        windows.record(
+            usage,
+            Sample { seen: 0, fill: FULL, pace: Pace::Stalled, elapsed_ms: 20, uses_grace: true, occupancy },
+            1,
+        );
+    }
+}
+
+#[test]
+fn an_early_drop_for_a_client_is_counted_without_an_allocation() {
+    for has_addons in [false, true] {
+        let local = local_with(&ResourceSettings::default(), |it| (it.addons.dropped, it.addons.dead) = (has_addons, has_addons));
+        let (node, message) = (local.node(), qos_1());
+        let matches = Matches { clients: vec![client(1), client(2)], groups: Vec::new(), any: true };
+        overflow(node, &matches, 1);
+        let offer = Offer { node, has_turn: false, behind: &[] };
+        let publish = || check(offer, &message, &matches, false).unwrap().report(node, &message, &matches, &[1]);
+        // The first drop is logged.
+        publish();
+        assert_eq!(allocation_counter::measure(|| (0..99).for_each(|_| publish())).count_total, 0);
+        assert_eq!(node.metrics.hivemq.dropped_queue_full.get(), 100);
+    }
+}
+
+#[test]
+fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
+    let local = local_with(&ResourceSettings::default(), |_| {});
+    let (node, message) = (local.node(), qos_1());
+    let group = |(share, qos): (&str, _)| GroupMatch { group: GroupId { share: share.into(), filter: "t".into() }, qos };
+    let matches = Matches {
+        clients: vec![ClientMatch { qos: QoS::AtMostOnce, ..client(1) }, client(1), client(2), client(3)],
+        groups: [("a", QoS::AtMostOnce), ("b", QoS::AtLeastOnce), ("c", QoS::AtLeastOnce)].map(group).into(),
+        any: true,
+    };
+    [1, 3, 6].into_iter().for_each(|index| overflow(node, &matches, index));
+    let offer = Offer { node, has_turn: false, behind: &[] };
+    let overflowing = check(offer, &message, &matches, false).unwrap();
+    assert_eq!((0..7).filter(|index| overflowing.has(*index)).collect::<Vec<_>>(), [1, 3, 6]);
+    let used: Vec<_> = all(node, &matches).map(|(receiver, _)| receiver.usage().used() / unit(node)).collect();
+    assert_eq!(used, [0, 0, 1, 0, 0, 1, 0]);
+
+    // Peer 1 gets the message for its other client, and reports the drop itself.
+    overflowing.report(node, &message, &matches, &[1, 2]);
+    assert_eq!(node.metrics.vitals.backpressure_early_drops_total.get(), 2);
+
+    let via_outbox = check(offer, &message, &matches, true).unwrap();
+    assert!((0..7).all(|index| !via_outbox.has(index)));
+}
