@@ -105,27 +105,42 @@ pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
 
 /// A healthy subscriber beside a watcher of `#` that takes 40 messages a second, compared with one alone.
 pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 5 } else { 1 });
+    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 3 } else { 1 });
     let (program, nodes) = (run.program, trio.mqtt());
-    for (load, rate) in [("5,000 messages/s", "--rate 5000"), ("Full speed", "")] {
-        // The warm-up covers the watcher's grace.
-        let flood = || loads::flood(program, &nodes, &format!("fanin --warm-up 4 {rate}"), seconds);
-        for (kind, is_persistent) in [("clean", false), ("persistent", true)] {
-            let (alone, _) = flood()?;
+    // Single runs at full speed vary by 15 %.
+    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", if run.scale == 1 { 3 } else { 1 })] {
+        let flood = |warm_up: u32| loads::flood(program, &nodes, &format!("fanin --warm-up {warm_up} {rate}"), seconds);
+        let beside_watcher = |is_persistent| {
             let mut watcher = Client::connect(nodes[nodes.len() - 1], "watcher", is_persistent);
             watcher.subscribe("#");
-            let (beside, lost) = thread::scope(|scope| {
-                let flooding = scope.spawn(flood);
+            let result = thread::scope(|scope| {
+                // The warm-up covers the watcher's grace.
+                let flooding = scope.spawn(|| flood(4));
                 while !flooding.is_finished() {
                     watcher.receive(1, |_, _| {});
                     thread::sleep(Duration::from_millis(25));
                 }
                 flooding.join().unwrap()
-            })?;
+            });
             // Clean Start ends the watcher's session.
             Client::connect(nodes[0], "watcher", false).disconnect();
-            let value = format!("{beside:.0}/s, {:.0} % of the rate without it, {lost} lost", 100.0 * beside / alone);
-            run.add(&format!("{load} beside a slow {kind} watcher"), value, "90 %, 0 lost", beside >= 0.9 * alone && lost == 0.0);
+            result
+        };
+        // Each run without a watcher is paired with the runs before and after it, whose order alternates.
+        let mut results = [Vec::new(), Vec::new()];
+        for pair in 0..pairs {
+            let is_persistent = pair % 2 == 1;
+            let (before, (alone, _), after) = (beside_watcher(is_persistent)?, flood(2)?, beside_watcher(!is_persistent)?);
+            for (is_persistent, (beside, lost)) in [(is_persistent, before), (!is_persistent, after)] {
+                results[usize::from(is_persistent)].push((beside / alone, beside, lost));
+            }
+        }
+        for (kind, mut results) in ["clean", "persistent"].into_iter().zip(results) {
+            results.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let ((ratio, beside, _), lost) = (results[pairs / 2], results.iter().map(|result| result.2).sum::<f64>());
+            let median = if pairs > 1 { format!(" (median of {pairs} pairs)") } else { String::new() };
+            let value = format!("{beside:.0}/s, {:.0} % of the rate without it{median}, {lost} lost", 100.0 * ratio);
+            run.add(&format!("{load} beside a slow {kind} watcher"), value, "90 %, 0 lost", ratio >= 0.9 && lost == 0.0);
         }
     }
     Ok(())
