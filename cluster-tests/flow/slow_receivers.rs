@@ -1,7 +1,7 @@
 //! A slow receiver delays neither the other receivers of its messages nor other topics.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
@@ -107,6 +107,45 @@ async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_on_one_no
 async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |_| {});
     a_flood_is_dropped_early(&trio.nodes.iter().collect::<Vec<_>>()).await;
+}
+
+/// The flood has its own thread, so that it goes on while the test reads metrics.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flood_for_a_stalled_persistent_watcher_costs_few_log_entries_and_few_lines() {
+    let node = Node::ready(Config::default());
+    let _watcher = subscriber(node.mqtt(), &Options::v5("watcher").persistent(), "#").await;
+    let (mut publisher, started) = (burst(node.mqtt(), "t", 0).await, Instant::now());
+    let (stop, mut stopped) = tokio::sync::oneshot::channel();
+    let flood = tokio::spawn(async move {
+        while stopped.try_recv().is_err() {
+            for _ in 0..2_000 {
+                publisher.start_publish(publish("t", b"", AtLeastOnce)).await.unwrap();
+            }
+            acknowledged(&mut publisher).await;
+        }
+    });
+    let entries = || node.metrics().iter().filter(|it| it.0.starts_with("troupemq_raft_applied")).map(|it| it.1).sum::<f64>();
+    let has_dropped = |count| (node.metric(EARLY_DROPS) > count).then_some(());
+    wait::until("the node drops messages itself", SOON * 3, || has_dropped(0.0));
+    // The node confirms its replica with 4 entries a second. A commit for each reading would take 50.
+    wait::until("a flood takes fewer than 10 entries a second", SOON * 3, || {
+        let (began, entries_before, early_before) = (Instant::now(), entries(), node.metric(EARLY_DROPS));
+        wait::until("the flood goes on", SOON, || has_dropped(early_before).filter(|()| began.elapsed().as_secs() >= 2));
+        (entries() - entries_before < 10.0 * began.elapsed().as_secs_f64()).then_some(())
+    });
+    stop.send(()).unwrap();
+    flood.await.unwrap();
+
+    let listed = wait::until("the event log accounts for every drop", SOON, || {
+        let text = std::fs::read_to_string(node.data().join("log/event.log")).ok()?;
+        let count = |line: &str| line.split_once(" - ")?.1.split_once(" more messages were dropped")?.0.parse::<u32>().ok();
+        let listed = u32::try_from(text.matches("message was dropped").count()).ok()?;
+        (f64::from(listed + text.lines().filter_map(count).sum::<u32>()) == node.metric(DROPPED)).then_some(listed)
+    });
+    assert!(u64::from(listed) <= 10_100 + 100 * started.elapsed().as_secs(), "{listed}");
+    let log = node.stdout() + &node.stderr();
+    let warnings = log.lines().filter(|line| line.contains("a full queue is dropping messages") && line.contains("watcher"));
+    assert!((1..=1 + started.elapsed().as_secs() / 10).contains(&(warnings.count() as u64)), "{log}");
 }
 
 #[tokio::test]
