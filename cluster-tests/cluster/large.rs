@@ -6,7 +6,7 @@ use troupemq_mqtt::{QoS, ReasonCode};
 use crate::harness::client::{Client, Options};
 use crate::harness::large::{Bystander, LONG, MIB, assert_bounded, connect, expect, largest, payload, publish_large};
 use crate::harness::permit::Weight;
-use crate::harness::trio::Trio;
+use crate::harness::trio::{Trio, wait_balanced};
 use crate::harness::{SOON, wait};
 
 const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
@@ -64,6 +64,31 @@ async fn large_messages_reach_the_clients_of_all_nodes() {
         wait::until("what is missing is counted", SOON, || (dropped() == missed).then_some(()));
     }
     bystander.was_served().await;
+}
+
+/// At least two of the three connections are not on the dispatcher's node, and read large messages from their own
+/// replicas. The messages are queued first, so that they are dispatched together.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_messages_of_a_shared_subscription_wait_for_a_large_one() {
+    let trio = Trio::ready(Weight::Whole);
+    wait_balanced(&trio);
+    let options = Options::v5("member").persistent();
+    let mut member = connect(trio.mqtt(0), &options).await;
+    member.subscribe("$share/g/large", QoS::AtLeastOnce).await;
+    let mut publisher = connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    let payloads = [payload(MIB + 1), payload(10), payload(MIB + 2), payload(11), payload(12)];
+    for node in 0..3 {
+        member.disconnect().await;
+        let queued = || trio.nodes.iter().map(|node| node.metric("com_hivemq_messages_queued_count")).sum::<f64>();
+        wait::until("the queue is empty", SOON, || (queued() == 0.0).then_some(()));
+        for payload in &payloads {
+            assert_eq!(publish_large(&mut publisher, "large", payload, QoS::AtLeastOnce, false).await, ReasonCode::Success);
+        }
+        member = connect(trio.mqtt(node), &options).await;
+        for payload in &payloads {
+            expect(&mut member, "large", payload).await;
+        }
+    }
 }
 
 /// The largest legal packet, delivered live to another node.

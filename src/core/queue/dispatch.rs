@@ -7,8 +7,12 @@
 //! Entries are dispatched lowest first, so a returned entry is always lower than any entry not yet
 //! dispatched. One ordered set therefore puts returned entries first. The exception is an entry that
 //! `dispatch_if` skips: later entries overtake it, but only on their way to other members.
+//!
+//! A member that finishes entries in batches gets consecutive entries, a *run*. Its next batch then
+//! leaves the queue in one piece, and completes the messages of few publishers instead of a few
+//! messages of each.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 /// Identifies a member by its connection: (node id, incarnation, connection number).
@@ -30,19 +34,22 @@ pub struct Dispatcher {
     waiting_bytes: usize,
     /// Entries that no member with free capacity was allowed to take, with their sizes.
     skipped: BTreeMap<u64, usize>,
-    in_flight: BTreeMap<u64, MemberKey>,
-    members: BTreeMap<MemberKey, MemberState>,
-    /// Members that can take an entry, the next one first.
-    ready: BTreeSet<Rank>,
+    /// Entries in flight, with their members and sizes.
+    in_flight: BTreeMap<u64, (MemberKey, usize)>,
+    /// Sorted by key.
+    members: Vec<MemberState>,
+    /// Calls of `done_together` so far.
+    batches: u64,
     /// Entries handed out so far.
     turn: u64,
 }
 
 #[derive(Debug, Default)]
 struct MemberState {
+    key: MemberKey,
     window: u32,
-    /// Entries in flight, with their sizes.
-    held: BTreeMap<u64, usize>,
+    /// The number and size of its entries in flight.
+    held: u32,
     held_bytes: usize,
     /// The value of `Dispatcher::turn` when the member last got an entry.
     turn: u64,
@@ -52,12 +59,13 @@ struct MemberState {
     finished: u32,
     /// The member returned an entry and has not finished one since.
     refused: bool,
-    /// The member's key in `ready`.
-    rank: Option<Rank>,
+    /// The last batch in which the member finished entries, and how many.
+    batch: u64,
+    batch_len: usize,
 }
 
-/// Orders members by fewest entries in flight, then by longest wait.
-type Rank = (usize, u64, MemberKey);
+/// Orders members by fewest entries in flight, then by longest wait. The last field is the index in `members`.
+type Rank = (u32, u64, usize);
 
 /// A member's limit grows by one after it has finished this many times its limit.
 const GROW_AFTER_WINDOWS: u32 = 16;
@@ -75,29 +83,25 @@ impl Dispatcher {
     /// members, which are dispatched again before new ones.
     pub fn set_members(&mut self, members: &[(MemberKey, u32)]) -> Vec<u64> {
         let now: BTreeMap<MemberKey, u32> = members.iter().copied().collect();
-        let mut freed = BTreeMap::new();
-        for (key, gone) in self.members.extract_if(.., |key, _| !now.contains_key(key)) {
-            if let Some(rank) = gone.rank {
-                self.ready.remove(&rank);
+        let mut before: BTreeMap<_, _> = self.members.drain(..).map(|member| (member.key, member)).collect();
+        for (key, window) in &now {
+            let mut member = before.remove(key).unwrap_or(MemberState { key: *key, ..MemberState::default() });
+            if member.window != *window {
+                (member.window, member.limit) = (*window, *window);
             }
-            debug_assert!(gone.held.keys().all(|seq| self.in_flight.get(seq) == Some(&key)));
-            freed.extend(gone.held);
+            self.members.push(member);
         }
-        for (seq, bytes) in &freed {
-            self.in_flight.remove(seq);
+        let mut freed = Vec::new();
+        if before.values().any(|gone| gone.held > 0) {
+            freed.extend(self.in_flight.extract_if(.., |_, (key, _)| before.contains_key(key)));
+        }
+        for (seq, (_, bytes)) in &freed {
             self.wait(*seq, *bytes);
         }
         for (seq, bytes) in std::mem::take(&mut self.skipped) {
             self.wait(seq, bytes);
         }
-        for (key, window) in now {
-            let member = self.members.entry(key).or_insert_with(|| MemberState { limit: window, ..MemberState::default() });
-            if member.window != window {
-                (member.window, member.limit) = (window, window);
-            }
-            self.rank(key);
-        }
-        freed.into_keys().collect()
+        freed.into_iter().map(|(seq, _)| seq).collect()
     }
 
     /// The highest `seq` offered so far. The caller reads the entries after it.
@@ -125,7 +129,8 @@ impl Dispatcher {
     }
 
     /// Dispatches waiting entries up to `through`. Each goes to the member with the fewest in
-    /// flight, round robin among equals.
+    /// flight, round robin among equals. A member's turn lasts for as many entries as it last finished
+    /// together, but for no more than an equal share of the waiting entries.
     ///
     /// A member that returned an entry is skipped until it finishes another or `retry` is called.
     pub fn dispatch(&mut self, through: u64) -> Vec<Dispatched> {
@@ -137,36 +142,71 @@ impl Dispatcher {
     #[doc(hidden)]
     pub fn dispatch_if(&mut self, through: u64, mut may_take: impl FnMut(u64, MemberKey) -> bool) -> Vec<Dispatched> {
         let mut dispatched = Vec::new();
-        let mut after = 0;
-        while !self.ready.is_empty()
+        let Some((first, _)) = self.next_entry(0).filter(|(seq, _)| *seq <= through) else { return dispatched };
+        let mut ready = self.ready();
+        let reserved = usize::try_from(through - first).unwrap_or(usize::MAX).saturating_add(1);
+        let count = self.waiting.len().min(reserved);
+        dispatched.reserve_exact(count.min(self.free_capacity()));
+        // The length of the run of the first ready member, which keeps its place until the run ends.
+        let (mut after, mut run) = (0, 0);
+        // A round has as many turns as there are ready members. Each may take an equal share of what is left.
+        let (mut turns_left, mut run_max) = (0, 0);
+        while !ready.is_empty()
             && let Some((seq, bytes)) = self.next_entry(after)
             && seq <= through
         {
             after = seq;
             self.remove_undispatched(seq);
-            let Some(key) = self.ready.iter().map(|rank| rank.2).find(|key| may_take(seq, *key)) else {
+            let takes = |rank: &Rank| self.members.get(rank.2).is_some_and(|member| may_take(seq, member.key));
+            let Some((place, index)) = ready.iter().position(takes).and_then(|place| Some((place, ready.get(place)?.2))) else {
                 self.skipped.insert(seq, bytes);
                 continue;
             };
-            let Some(member) = self.members.get_mut(&key) else {
+            let Some(member) = self.members.get_mut(index) else {
                 self.wait(seq, bytes);
                 break;
             };
             self.turn += 1;
             member.turn = self.turn;
-            member.held.insert(seq, bytes);
+            member.held += 1;
             member.held_bytes += bytes;
-            self.in_flight.insert(seq, key);
-            self.rank(key);
-            dispatched.push(Dispatched { seq, member: key });
+            self.in_flight.insert(seq, (member.key, bytes));
+            dispatched.push(Dispatched { seq, member: member.key });
+            let rank = member.rank(index);
+            if place == 0 {
+                if turns_left == 0 {
+                    turns_left = ready.len();
+                    run_max = count.saturating_sub(dispatched.len() - 1) / turns_left;
+                }
+                run += 1;
+                if rank.is_some() && run < member.batch_len.min(run_max) {
+                    continue;
+                }
+                (run, turns_left) = (0, turns_left - 1);
+            }
+            ready.remove(place);
+            if let Some(rank) = rank {
+                ready.insert(ready.partition_point(|other| *other < rank), rank);
+            }
         }
         dispatched
     }
 
+    /// The members that can take an entry, the next one first.
+    fn ready(&self) -> VecDeque<Rank> {
+        let mut ready: Vec<Rank> = self.members.iter().enumerate().filter_map(|(index, member)| member.rank(index)).collect();
+        ready.sort_unstable();
+        ready.into()
+    }
+
     /// The lowest entry that is waiting, or is skipped and above `after`, with its size.
     fn next_entry(&self, after: u64) -> Option<(u64, usize)> {
+        let waiting = self.waiting.first_key_value().map(|(seq, bytes)| (*seq, *bytes));
+        if self.skipped.is_empty() {
+            return waiting;
+        }
         let skipped = self.skipped.range((Bound::Excluded(after), Bound::Unbounded)).next();
-        skipped.into_iter().chain(self.waiting.first_key_value()).map(|(seq, bytes)| (*seq, *bytes)).min()
+        skipped.map(|(seq, bytes)| (*seq, *bytes)).into_iter().chain(waiting).min()
     }
 
     fn remove_undispatched(&mut self, seq: u64) {
@@ -186,14 +226,28 @@ impl Dispatcher {
     /// Unknown entries are ignored.
     pub fn done(&mut self, seq: u64) {
         match self.take_back(seq) {
-            Some((key, _)) => {
-                if let Some(member) = self.members.get_mut(&key) {
-                    member.finished();
-                }
-                self.rank(key);
-            }
+            Some((member, _)) => member.finished(),
             None => self.remove_undispatched(seq),
         }
+    }
+
+    /// Like `done`, for entries that members reported at one time. Their number sets the length of each
+    /// member's runs. Returns whether all of them were in flight.
+    #[doc(hidden)]
+    pub fn done_together(&mut self, seqs: &[u64]) -> bool {
+        self.batches += 1;
+        let (batch, mut were_in_flight) = (self.batches, true);
+        for seq in seqs {
+            let Some((member, _)) = self.take_back(*seq) else {
+                self.remove_undispatched(*seq);
+                were_in_flight = false;
+                continue;
+            };
+            member.finished();
+            member.batch_len = if member.batch == batch { member.batch_len + 1 } else { 1 };
+            member.batch = batch;
+        }
+        were_in_flight
     }
 
     /// Returns an entry for redispatch without lowering the member's limit, for example because its
@@ -211,38 +265,29 @@ impl Dispatcher {
     }
 
     fn returned(&mut self, seq: u64, is_full: bool) {
-        let Some((key, bytes)) = self.take_back(seq) else { return };
-        self.wait(seq, bytes);
-        if let Some(member) = self.members.get_mut(&key) {
-            member.refused = true;
-            if is_full {
-                member.finished = 0;
-                member.limit = u32::try_from(member.held.len()).unwrap_or(u32::MAX).clamp(1, member.window.max(1));
-            }
+        let Some((member, bytes)) = self.take_back(seq) else { return };
+        member.refused = true;
+        if is_full {
+            member.finished = 0;
+            member.limit = member.held.clamp(1, member.window.max(1));
         }
-        self.rank(key);
+        self.wait(seq, bytes);
     }
 
     /// Makes members that returned an entry eligible again. Call it after a delay, so that the
     /// entry does not bounce in a tight loop.
     pub fn retry(&mut self) {
-        let refused: Vec<MemberKey> = self.members.iter().filter(|(_, member)| member.refused).map(|(key, _)| *key).collect();
-        for key in refused {
-            if let Some(member) = self.members.get_mut(&key) {
-                member.refused = false;
-            }
-            self.rank(key);
-        }
+        self.members.iter_mut().for_each(|member| member.refused = false);
     }
 
     /// The member that has an entry in flight.
     pub fn holder(&self, seq: u64) -> Option<MemberKey> {
-        self.in_flight.get(&seq).copied()
+        self.in_flight.get(&seq).map(|(key, _)| *key)
     }
 
     /// Entries a member has in flight.
     pub fn in_flight_of(&self, member: MemberKey) -> u32 {
-        self.members.get(&member).map_or(0, |member| u32::try_from(member.held.len()).unwrap_or(u32::MAX))
+        self.index_of(member).and_then(|index| self.members.get(index)).map_or(0, |member| member.held)
     }
 
     /// Number of entries that wait for a member.
@@ -263,7 +308,7 @@ impl Dispatcher {
 
     /// Estimated number of further entries that the members can take.
     pub fn free_capacity(&self) -> usize {
-        self.members.values().map(MemberState::free).fold(0, usize::saturating_add)
+        self.members.iter().map(MemberState::free).fold(0, usize::saturating_add)
     }
 
     /// The `seq` that covers the next `count` undispatched entries, including entries not yet
@@ -289,37 +334,33 @@ impl Dispatcher {
         self.waiting.is_empty() && self.skipped.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Removes an entry from the in-flight set. The caller must rank its member again.
-    fn take_back(&mut self, seq: u64) -> Option<(MemberKey, usize)> {
-        let key = self.in_flight.remove(&seq)?;
-        let member = self.members.get_mut(&key)?;
-        let bytes = member.held.remove(&seq).unwrap_or(0);
+    /// Removes an entry from the in-flight set. Returns its member and its size.
+    fn take_back(&mut self, seq: u64) -> Option<(&mut MemberState, usize)> {
+        let (key, bytes) = self.in_flight.remove(&seq)?;
+        let index = self.index_of(key)?;
+        let member = self.members.get_mut(index)?;
+        member.held -= 1;
         member.held_bytes -= bytes;
-        Some((key, bytes))
+        Some((member, bytes))
     }
 
-    /// Updates the member's position in `ready`, or removes it if it cannot take an entry.
-    fn rank(&mut self, key: MemberKey) {
-        let Some(member) = self.members.get_mut(&key) else { return };
-        if let Some(old) = member.rank.take() {
-            self.ready.remove(&old);
-        }
-        let held = member.held.len();
-        if !member.refused && member.free() > 0 {
-            let rank = (held, member.turn, key);
-            member.rank = Some(rank);
-            self.ready.insert(rank);
-        }
+    fn index_of(&self, key: MemberKey) -> Option<usize> {
+        self.members.binary_search_by(|member| member.key.cmp(&key)).ok()
     }
 }
 
 impl MemberState {
+    /// `None` if the member cannot take an entry.
+    fn rank(&self, index: usize) -> Option<Rank> {
+        (!self.refused && self.free() > 0).then_some((self.held, self.turn, index))
+    }
+
     /// The number of further entries that the member can take.
     fn free(&self) -> usize {
         if self.held_bytes >= Dispatcher::MEMBER_BYTES_MAX {
             return 0;
         }
-        (self.limit.min(self.window) as usize).saturating_sub(self.held.len())
+        self.limit.min(self.window).saturating_sub(self.held) as usize
     }
 
     /// Records a finished entry, and occasionally raises the limit by one.

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
@@ -34,6 +34,54 @@ fn entries_go_in_turn_to_members_with_equally_many() {
         assert_eq!(dispatch(&mut dispatcher), [(seq, to)]);
         dispatcher.done(seq);
     }
+}
+
+/// Two members with a window of 10. The first has finished four entries together, the second `together`.
+fn after_batches(together: usize) -> Dispatcher {
+    let mut dispatcher = group(&[(1, 10), (2, 10)], 8);
+    dispatch(&mut dispatcher);
+    assert!(dispatcher.done_together(&[1, 3, 5, 7]));
+    assert!([2, 4, 6, 8].chunks(together).all(|seqs| dispatcher.done_together(seqs)));
+    dispatcher
+}
+
+fn takers(dispatched: Vec<Dispatched>) -> Vec<u64> {
+    dispatched.iter().map(|d| d.member.0).collect()
+}
+
+#[test]
+fn a_member_gets_as_many_consecutive_entries_as_it_finished_together() {
+    let mut dispatcher = after_batches(4);
+    dispatcher.offer(9..=18);
+    assert_eq!(takers(dispatcher.dispatch(u64::MAX)), [1, 1, 1, 1, 2, 2, 2, 2, 1, 2]);
+    let mut dispatcher = after_batches(1);
+    dispatcher.offer([9]);
+    dispatch(&mut dispatcher);
+    dispatcher.offer(10..=17);
+    assert_eq!(takers(dispatcher.dispatch(u64::MAX)), [2, 1, 1, 1, 1, 2, 2, 2], "the second takes one at a time");
+    assert!(!dispatcher.done_together(&[9, 99]));
+}
+
+#[test]
+fn a_run_is_at_most_an_equal_share_of_what_may_be_handed_out() {
+    for (last, through, expected) in [(10, u64::MAX, &[1, 2][..]), (13, u64::MAX, &[1, 1, 2, 2, 1]), (99, 12, &[1, 1, 2, 2])] {
+        let mut dispatcher = after_batches(4);
+        dispatcher.offer(9..=last);
+        assert_eq!(takers(dispatcher.dispatch(through)), expected);
+    }
+}
+
+#[test]
+fn a_run_keeps_to_the_window_the_bytes_and_the_permissions_of_its_member() {
+    let mut dispatcher = after_batches(4);
+    dispatcher.offer(9..=99);
+    assert_eq!((dispatch(&mut dispatcher).len(), dispatcher.in_flight_of(member(1))), (20, 10));
+    let mut dispatcher = after_batches(4);
+    (9..=99).for_each(|seq| dispatcher.offer_sized(seq, Dispatcher::MEMBER_BYTES_MAX / 2));
+    assert_eq!(takers(dispatcher.dispatch(u64::MAX)), [1, 1, 2, 2]);
+    let mut dispatcher = after_batches(4);
+    dispatcher.offer(9..=16);
+    assert_eq!(takers(dispatcher.dispatch_if(u64::MAX, |seq, key| seq != 10 || key == member(2))), [1, 2, 1, 1, 1, 2, 2, 2]);
 }
 
 #[test]
@@ -199,6 +247,7 @@ enum Op {
     Members(Vec<(u64, u32)>),
     Dispatch,
     Done(prop::sample::Index),
+    DoneTogether(usize),
     GiveBack(prop::sample::Index),
     Stray(u64),
 }
@@ -209,6 +258,7 @@ fn op_strategy() -> impl Strategy<Value = Op> {
         1 => prop::collection::vec((0_u64..6, 0_u32..5), 0..6).prop_map(Op::Members),
         4 => Just(Op::Dispatch),
         4 => any::<prop::sample::Index>().prop_map(Op::Done),
+        2 => (1_usize..8).prop_map(Op::DoneTogether),
         1 => any::<prop::sample::Index>().prop_map(Op::GiveBack),
         1 => (0_u64..100).prop_map(Op::Stray),
     ]
@@ -268,6 +318,11 @@ proptest! {
                     world.held.remove(&seq);
                     world.done.insert(seq);
                     dispatcher.done(seq);
+                }
+                Op::DoneTogether(count) => {
+                    let seqs: Vec<u64> = std::iter::from_fn(|| Some(world.held.pop_first()?.0)).take(count).collect();
+                    world.done.extend(&seqs);
+                    prop_assert!(dispatcher.done_together(&seqs));
                 }
                 Op::GiveBack(index) => {
                     let seq = *world.held.keys().nth(index.index(world.held.len())).unwrap();

@@ -10,6 +10,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
+use crate::actor::worker::short_queue;
 use crate::cluster::Cluster;
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, TakeOver, WillRecord};
@@ -32,11 +33,9 @@ pub(super) fn assigned_client_id(connection: ConnectionRef) -> String {
 
 /// Whether a session's entries take so little of its window and its limits that their removal can wait.
 fn is_queue_short(state: &State, identity: &Identity, window: u16) -> bool {
-    const BYTES_MAX: u64 = 16 * 1024;
-    let bytes_max = state.limits().map_or(BYTES_MAX, |limits| BYTES_MAX.min(limits.queue_bytes_max / 100));
     state.session(identity.client()).is_some_and(|session| {
-        let (entries, window) = (session.queue.entries.len(), session.window().min(window.into()));
-        entries * 2 < window && entries * 100 <= session.queue_head.limit as usize && session.queue.bytes() <= bytes_max
+        session.queue.entries.len() * 2 < session.window().min(window.into())
+            && short_queue::is_short(state, &session.queue, &session.queue_head)
     })
 }
 

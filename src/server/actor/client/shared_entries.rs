@@ -1,8 +1,11 @@
 //! The entries of shared subscriptions that were given to one client.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 use crate::mqtt::GroupId;
+
+/// A report has room for this many entries before it grows.
+const DONE_RESERVED_MAX: usize = 64;
 
 /// A client's entries, by group. A group is listed while it has entries.
 #[derive(Debug, Default)]
@@ -12,16 +15,52 @@ pub(super) struct SharedEntries(Vec<OfGroup>);
 struct OfGroup {
     group: GroupId,
     /// Unfinished entries, at most the client's window.
-    held: BTreeSet<u64>,
+    held: Held,
     /// Finished entries that are not yet reported to the dispatcher.
     done: Vec<u64>,
 }
 
+/// Sorted sequence numbers. They nearly always arrive and finish in order, which touches only the ends.
+#[derive(Debug, Default)]
+pub(super) struct Held(VecDeque<u64>);
+
+impl Held {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn contains(&self, seq: &u64) -> bool {
+        self.find(*seq).is_ok()
+    }
+
+    fn find(&self, seq: u64) -> Result<usize, usize> {
+        if self.0.back().is_none_or(|last| *last < seq) {
+            Err(self.0.len())
+        } else if self.0.front() == Some(&seq) {
+            Ok(0)
+        } else {
+            self.0.binary_search(&seq)
+        }
+    }
+
+    fn insert(&mut self, seq: u64) {
+        if let Err(index) = self.find(seq) {
+            self.0.insert(index, seq);
+        }
+    }
+
+    fn remove(&mut self, seq: u64) {
+        if let Ok(index) = self.find(seq) {
+            self.0.remove(index);
+        }
+    }
+}
+
 impl SharedEntries {
     /// The unfinished entries of a group.
-    pub(super) fn held(&self, group: &GroupId) -> &BTreeSet<u64> {
-        static NONE: BTreeSet<u64> = BTreeSet::new();
-        self.0.iter().find(|of| of.group == *group).map_or(&NONE, |of| &of.held)
+    pub(super) fn held(&self, group: &GroupId) -> &Held {
+        static NONE: Held = Held(VecDeque::new());
+        self.0.iter().find(|of| is_same(&of.group, group)).map_or(&NONE, |of| &of.held)
     }
 
     pub(super) fn hold(&mut self, group: &GroupId, seq: u64) {
@@ -30,12 +69,15 @@ impl SharedEntries {
 
     /// Forgets an entry without reporting it as finished.
     pub(super) fn release(&mut self, group: &GroupId, seq: u64) {
-        self.of(group).held.remove(&seq);
+        self.of(group).held.remove(seq);
     }
 
     pub(super) fn finish(&mut self, group: &GroupId, seq: u64) {
         let of = self.of(group);
-        of.held.remove(&seq);
+        if of.done.is_empty() {
+            of.done.reserve_exact(of.held.len().min(DONE_RESERVED_MAX));
+        }
+        of.held.remove(seq);
         of.done.push(seq);
     }
 
@@ -45,17 +87,22 @@ impl SharedEntries {
             if !of.done.is_empty() {
                 report(&of.group, std::mem::take(&mut of.done));
             }
-            !of.held.is_empty()
+            !of.held.0.is_empty()
         });
     }
 
     fn of(&mut self, group: &GroupId) -> &mut OfGroup {
-        let index = self.0.iter().position(|of| of.group == *group).unwrap_or_else(|| {
-            self.0.push(OfGroup { group: group.clone(), held: BTreeSet::new(), done: Vec::new() });
+        let index = self.0.iter().position(|of| is_same(&of.group, group)).unwrap_or_else(|| {
+            self.0.push(OfGroup { group: group.clone(), held: Held::default(), done: Vec::new() });
             self.0.len() - 1
         });
         &mut self.0[index]
     }
+}
+
+/// The entries from a local dispatcher share its strings, so their bytes need no comparison.
+fn is_same(one: &GroupId, other: &GroupId) -> bool {
+    (std::ptr::eq::<str>(&*one.share, &*other.share) && std::ptr::eq::<str>(&*one.filter, &*other.filter)) || one == other
 }
 
 #[cfg(test)]
@@ -78,6 +125,14 @@ mod tests {
             entries.report(|group, seqs| reported.push((group.clone(), seqs)));
         }
         assert_eq!(reported, [(one.clone(), vec![3, 1])]);
-        assert_eq!((entries.held(&one), entries.0.len()), (&BTreeSet::from([2]), 1));
+        assert_eq!((&entries.held(&one).0, entries.0.len()), (&VecDeque::from([2]), 1));
+    }
+
+    #[test]
+    fn entries_may_arrive_twice_and_finish_in_any_order() {
+        let mut held = Held::default();
+        [5, 9, 2, 7, 5, 9, 2].into_iter().for_each(|seq| held.insert(seq));
+        [7, 1, 8, 10].into_iter().for_each(|seq| held.remove(seq));
+        assert_eq!(((1..=10).filter(|seq| held.contains(seq)).collect::<Vec<_>>(), held.len()), (vec![2, 5, 9], 3));
     }
 }

@@ -10,6 +10,7 @@ use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::actor::mailbox::member_backlog::Backlogs;
 use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
 use crate::mqtt::GroupId;
 
@@ -19,6 +20,8 @@ use super::ServerContext;
 #[derive(Default)]
 pub struct Groups {
     pub(crate) actors: Mutex<AHashMap<GroupId, GroupMailbox>>,
+    /// Entries from other nodes' dispatchers that wait for local members.
+    pub(crate) backlogs: Backlogs,
 }
 
 impl Groups {

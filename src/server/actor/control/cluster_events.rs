@@ -7,6 +7,7 @@ use crate::actor::client::{takeover, will_order};
 use crate::actor::context::ServerContext;
 use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
+use crate::actor::mailbox::member_backlog::Arrival;
 use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
 use crate::actor::publish::{backpressure, forward, probe, routed_sessions};
 use crate::actor::{publish, shared};
@@ -117,22 +118,13 @@ impl Hooks for NodeHooks {
                 }
             }
             PeerMessage::Dispatch { group, seq, message, qos, retain, subscription_ids, dup, connection, .. } => {
-                if !self.0.is_local(triple(connection)) {
-                    return; // an earlier incarnation, whose end the dispatcher sees in the routing table
-                }
-                let source = Source::Share { group, seq };
+                let source = Source::Share { group: group.clone(), seq };
                 let delivery = Box::new(Delivery { message, qos, retain, subscription_ids, dup, source });
-                if let Some(hub) = self.0.hub_of(connection.connection) {
-                    hub.post(HubItem::Dispatch { connection: connection.connection, delivery });
-                }
+                shared::arrivals::arrive(&self.0, connection, (group, seq), Arrival::Whole(delivery));
             }
             PeerMessage::DispatchStored { group, seq, qos, retain, subscription_ids, dup, connection, .. } => {
-                if !self.0.is_local(triple(connection)) {
-                    return;
-                }
                 let delivery = move |message, source| Delivery { message, qos, retain, subscription_ids, dup, source };
-                let taking = shared::take_stored(Arc::clone(&self.0), connection.connection, (group, seq), delivery);
-                tokio::spawn(taking);
+                shared::arrivals::arrive(&self.0, connection, (group, seq), Arrival::Stored(Box::new(delivery)));
             }
             PeerMessage::Settle { ticket, shard, client, connection } => {
                 takeover::for_peer(&self.0, from, ticket, shard, client, connection);

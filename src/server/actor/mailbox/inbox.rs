@@ -35,23 +35,24 @@ impl<T> Default for Inbox<T> {
 }
 
 impl<T> Inbox<T> {
-    /// Adds an item and returns the new length. Only the first item wakes the actor, which then
-    /// takes all of them.
-    fn push(&self, item: T) -> usize {
-        let (task, count) = {
+    /// Adds items with `add`, and returns the lengths before and after. Only the first item wakes the
+    /// actor, which then takes all of them.
+    fn add(&self, add: impl FnOnce(&mut Vec<T>)) -> (usize, usize) {
+        let (task, lengths) = {
             let mut waiting = self.waiting.lock();
             let Waiting { items, task } = &mut *waiting;
             if items.capacity() == 0 {
                 // Most connections never have more than one item waiting.
                 items.reserve_exact(1);
             }
-            items.push(item);
-            (task.as_ref().filter(|_| items.len() == 1).cloned(), items.len())
+            let before = items.len();
+            add(items);
+            (task.as_ref().filter(|_| before == 0).cloned(), (before, items.len()))
         };
         if let Some(task) = task {
             task.wake();
         }
-        count
+        lengths
     }
 
     /// Sets the task to wake. The actor must call this before it checks for items.
@@ -101,7 +102,12 @@ impl<T> Mailbox<T> {
 
     /// Adds an item and wakes the actor. Items for a stopped actor are dropped with its inbox.
     pub fn post(&self, item: T) {
-        self.inbox.push(item);
+        self.inbox.add(|items| items.push(item));
+    }
+
+    /// Like `post`. The actor gets all items in the same turn. The inbox is locked while they are produced.
+    pub(crate) fn post_all(&self, new: impl Iterator<Item = T>) {
+        self.inbox.add(|items| items.extend(new));
     }
 
     pub fn len(&self) -> usize {
@@ -132,7 +138,16 @@ impl InboxPressure {
 
     /// Replaces `Mailbox::post`. All items for the inbox must go through it.
     pub fn post<T>(&self, mailbox: &Mailbox<T>, item: T) {
-        if mailbox.inbox.push(item) == self.items_max + 1 {
+        self.count(mailbox.inbox.add(|items| items.push(item)));
+    }
+
+    /// Replaces `Mailbox::post_all`.
+    pub(crate) fn post_all<T>(&self, mailbox: &Mailbox<T>, new: impl Iterator<Item = T>) {
+        self.count(mailbox.inbox.add(|items| items.extend(new)));
+    }
+
+    fn count(&self, (before, after): (usize, usize)) {
+        if before <= self.items_max && after > self.items_max {
             self.over_limit.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -239,6 +254,18 @@ mod tests {
         assert_eq!([post(&one, 2), post(&other, 2), take(&one)], [false; 3]);
         assert_eq!([post(&other, 1), post(&one, 9), take(&other), take(&other)], [true; 4]);
         assert_eq!([take(&one), post(&one, 2), post(&one, 1)], [false, false, true]);
+    }
+
+    #[test]
+    fn items_posted_together_wake_the_actor_once_and_pass_the_limit_once() {
+        let (mailbox, task) = (Mailbox::new(Arc::new(Inbox::default())), Arc::new(Task::default()));
+        mailbox.inbox.register(&Arc::clone(&task).into());
+        let (pressure, mut taken) = (InboxPressure::new(2), Vec::new());
+        pressure.post_all(&mailbox, 0..4);
+        pressure.post_all(&mailbox, 4..6);
+        assert_eq!((pressure.is_any(), task.woken.load(Ordering::Relaxed)), (true, 1));
+        pressure.take(&mailbox.inbox, &mut taken);
+        assert_eq!((pressure.is_any(), taken), (false, vec![0, 1, 2, 3, 4, 5]));
     }
 
     /// Adds up its items, and reports the sum when it receives 0.

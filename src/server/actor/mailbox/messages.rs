@@ -81,6 +81,12 @@ impl HubMailbox {
         self.pressure.post(&self.mailbox, item);
     }
 
+    /// Posts entries of a shared subscription for one connection, which gets them in one turn.
+    pub(crate) fn dispatch(&self, connection: u64, deliveries: impl Iterator<Item = Box<Delivery>>) {
+        let items = deliveries.map(|delivery| HubItem::Dispatch { connection, delivery });
+        self.pressure.post_all(&self.mailbox, items.inspect(|item| self.bytes.add(item.message_bytes())));
+    }
+
     /// The number of waiting items.
     pub fn pending(&self) -> usize {
         self.mailbox.len()

@@ -12,7 +12,9 @@ use crate::queue::{ReserveRequest, SharedQueueView};
 use crate::replica::command::QueueStep;
 use crate::replica::{Command, State};
 
-use super::{AHEAD_MAX, RETRY, SharedSubscription, submit_steps};
+use super::read_ahead::AHEAD_MAX;
+use super::reports::submit_steps;
+use super::{RETRY, SharedSubscription};
 
 /// If no entry is finished for this long, unused reservations are released.
 const STALL: Duration = Duration::from_millis(250);
@@ -22,6 +24,7 @@ const EXPIRY_CHECK_MIN: Duration = Duration::from_millis(20);
 /// Entries read per expiry check, beyond those offered. It exceeds the entries that can be reserved ahead
 /// or awaiting removal.
 const RESERVED_MAX: usize = 2 * (AHEAD_MAX + PREFETCH_MAX);
+
 impl SharedSubscription {
     fn view(&self) -> Option<SharedQueueView> {
         let read = |state: &State| {

@@ -15,7 +15,8 @@ use crate::replica::State;
 use crate::replica::command::QueueStep;
 use crate::signal::DropReason;
 
-use super::{SharedSubscription, submit_steps};
+use super::SharedSubscription;
+use super::reports::submit_steps;
 
 /// With this many skipped entries, the dispatcher reads no further ones.
 pub(super) const SKIPPED_MAX: usize = 1024;

@@ -4,6 +4,7 @@
 //! A fan-out crosses threads once per arbiter, not once per subscriber.
 
 use std::cell::{Cell, RefCell};
+use std::iter::{self, Peekable};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -284,7 +285,8 @@ impl Hub {
         HubMailbox { mailbox: Mailbox::new(inbox), pressure, bytes }
     }
 
-    fn handle_item(&self, item: HubItem) {
+    /// Handles an item, and removes from `rest` those that are handled with it.
+    fn handle_item(&self, item: HubItem, rest: &mut Peekable<impl Iterator<Item = HubItem>>) {
         match item {
             HubItem::Publish { message, targets } => self.publish(&message, targets),
             HubItem::Barrier { connection, seen } => self.local.post_existing(connection, QueueItem::Barrier(seen)),
@@ -293,9 +295,13 @@ impl Hub {
             }
             HubItem::Dispatch { connection, delivery } => {
                 // If the connection is gone, the dispatcher learns that from the routing table.
-                if let Some(mailbox) = self.local.mailbox(connection) {
-                    mailbox.post(ClientItem::Deliver(delivery));
-                }
+                let Some(mailbox) = self.local.mailbox(connection) else { return };
+                let same = |item: &HubItem| matches!(item, HubItem::Dispatch { connection: next, .. } if *next == connection);
+                let following = iter::from_fn(|| match rest.next_if(same)? {
+                    HubItem::Dispatch { delivery, .. } => Some(delivery),
+                    _ => None,
+                });
+                mailbox.post_all(iter::once(delivery).chain(following).map(ClientItem::Deliver));
             }
             HubItem::Queued { connection } => self.local.post(connection, QueueItem::Queued),
             HubItem::Reconcile { shard } => self.reconcile(shard),
@@ -423,10 +429,12 @@ impl InboxHandler for Hub {
     fn on_mail(&mut self, _: &mut Self::Context) {
         let mut batch = std::mem::take(&mut self.batch);
         self.local.node.limits.hub_pressure.take(&self.inbox, &mut batch);
-        for item in batch.drain(..) {
-            self.local.node.memory().hub_inboxes.remove(item.message_bytes());
-            self.handle_item(item);
+        let bytes = &self.local.node.memory().hub_inboxes;
+        let mut items = batch.drain(..).inspect(|item| bytes.remove(item.message_bytes())).peekable();
+        while let Some(item) = items.next() {
+            self.handle_item(item, &mut items);
         }
+        drop(items);
         self.batch = batch;
     }
 }

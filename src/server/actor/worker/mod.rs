@@ -11,4 +11,5 @@ mod memory_queue;
 pub mod paused_reads;
 pub mod queue;
 pub(crate) mod retained;
+pub(crate) mod short_queue;
 pub mod timers;

@@ -1,0 +1,93 @@
+//! Passes the entries from another node's dispatcher to local members, in order.
+//!
+//! A large message is not sent with its entry. This node reads it from its own replica, and the
+//! member's later entries of that group wait behind it [MQTT-4.6.0-6].
+
+use std::sync::Arc;
+
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::member_backlog::{Arrival, BacklogKey, Joined};
+use crate::actor::mailbox::messages::HubItem;
+use crate::actor::worker::fetch::{self, Fetched};
+use crate::mqtt::{Delivery, GroupId, Message, Source};
+use crate::replica::{ConnectionRef, QueueRead, State};
+
+use super::barrier;
+
+/// Handles an entry for a local member.
+pub(crate) fn arrive(node: &Arc<ServerContext>, to: ConnectionRef, (group, seq): (GroupId, u64), arrival: Arrival) {
+    if !node.is_local((to.node, to.incarnation, to.connection)) {
+        return; // an earlier incarnation, whose end the dispatcher sees in the routing table
+    }
+    let key = (to.connection, group);
+    match node.groups.backlogs.join(&key, seq, arrival) {
+        Joined::Passed(delivery) => post(node, to.connection, delivery),
+        Joined::First => drop(tokio::spawn(serve(Arc::clone(node), key))),
+        // The dispatcher sends an entry again until it is finished.
+        Joined::Waiting | Joined::Full => {}
+    }
+}
+
+/// Delivers the entries of a member's backlog until it is empty.
+async fn serve(node: Arc<ServerContext>, key: BacklogKey) {
+    let (connection, group) = &key;
+    let mut served = None;
+    while let Some((seq, arrival)) = node.groups.backlogs.next(&key, served) {
+        served = Some(seq);
+        match arrival {
+            Arrival::Whole(delivery) => post(&node, *connection, delivery),
+            Arrival::Stored(delivery) => take_stored(Arc::clone(&node), *connection, (group.clone(), seq), delivery).await,
+        }
+    }
+}
+
+/// Delivers a large message to a local member from the local replica, unless it has left the queue.
+pub async fn take_stored(
+    node: Arc<ServerContext>,
+    connection: u64,
+    (group, seq): (GroupId, u64),
+    delivery: impl FnOnce(Arc<Message>, Source) -> Delivery,
+) {
+    if let Some(message) = read_stored(&node, &group, seq).await {
+        post(&node, connection, Box::new(delivery(message, Source::Share { group, seq })));
+    }
+}
+
+/// Waits until the replica has the message. Returns `None` if it has been removed, or if this node has lost
+/// its connections.
+async fn read_stored(node: &ServerContext, group: &GroupId, seq: u64) -> Option<Arc<Message>> {
+    let cluster = node.cluster()?;
+    let (shard, incarnation) = (node.shard_of_group(group), cluster.incarnation());
+    let (mut fetched, mut has_caught_up) = (Fetched::default(), false);
+    while cluster.incarnation() == incarnation {
+        let read = |state: &State| state.read_group_queue(group, seq.saturating_sub(1), 1);
+        let QueueRead { queue, mut found, fetch } = cluster.read(shard, read)?;
+        match found.pop().map(|found| (found.seq, found.entry)) {
+            Some((next, _)) if next != seq => return None,
+            Some((_, Some(entry))) => return entry.message,
+            Some((_, None)) => {
+                fetched.begin(queue, seq);
+                if fetched.end(fetch::run(Arc::clone(&node.limits.fetches), fetch?).await) {
+                    return fetched.take(queue, seq)?.message;
+                }
+                fetched.stop_where_missing(node);
+                fetched.resume();
+            }
+            None if has_caught_up => return None,
+            None => {
+                has_caught_up = cluster.submit(shard, barrier()).await.is_ok();
+                if has_caught_up {
+                    continue;
+                }
+            }
+        }
+        tokio::time::sleep(fetch::RETRY).await;
+    }
+    None
+}
+
+fn post(node: &ServerContext, connection: u64, delivery: Box<Delivery>) {
+    if let Some(hub) = node.hub_of(connection) {
+        hub.post(HubItem::Dispatch { connection, delivery });
+    }
+}

@@ -1,0 +1,175 @@
+//! Hands entries to the members that were chosen for them, on this node and on others.
+
+use std::iter;
+use std::sync::Arc;
+
+use actix::Context;
+use ahash::AHashSet;
+use bytestring::ByteString;
+use tokio::time::Instant;
+
+use crate::actor::mailbox::clock;
+use crate::cluster::PeerMessage;
+use crate::mqtt::{Delivery, Message, QoS, Source};
+use crate::replica::command::{Assignment, QueueStep};
+use crate::replica::large_payload::INLINE_BYTES_MAX;
+use crate::replica::{Command, ConnectionRef, ShardId, State};
+use crate::routing::Member;
+
+use super::assign::Moving;
+use super::read_ahead::AHEAD_MAX;
+use super::reports::submit_steps;
+use super::{BUSY_RETRY, RESEND, RETRY, SharedSubscription};
+
+impl SharedSubscription {
+    pub(super) fn dispatch(&mut self, through: u64, ctx: &mut Context<Self>) {
+        let version = self.node.cluster().map_or(0, |cluster| cluster.cluster_version());
+        let mut refused = None;
+        let (mut assignments, mut busy) = (Vec::new(), AHashSet::new());
+        let (mut local, mut steps) = (std::mem::take(&mut self.local), Vec::new());
+        for handed in self.choose_members(through) {
+            let Some(message) = self.entries.message(handed.seq) else {
+                if self.entries.contains(handed.seq) {
+                    steps.push((handed.seq, QueueStep::Completed));
+                }
+                self.forget(handed.seq);
+                continue;
+            };
+            let Some(member) = self.members.get(&handed.member) else { continue };
+            // Only at QoS 1 can a member already have the message. An assigned QoS 2 message has
+            // left this queue.
+            let nobody_has_it = version < Command::LEND_SHARED_SINCE
+                || self.prefetch.is_known(handed.seq)
+                || message.qos.min(member.options.qos) != QoS::AtLeastOnce;
+            if nobody_has_it && message.expires_at_ms().is_some() && message.is_expired(clock::wall_ms()) {
+                self.forget(handed.seq);
+                steps.push((handed.seq, QueueStep::Expired));
+                continue;
+            }
+            if message.qos.min(member.options.qos) == QoS::ExactlyOnce {
+                // A busy member stays busy for this turn, so that later entries do not overtake the
+                // one it could not take.
+                if busy.contains(&handed.member) || self.is_busy(handed.member, member) {
+                    busy.insert(handed.member);
+                    self.dispatcher.give_back(handed.seq);
+                    refused = Some(BUSY_RETRY);
+                    continue;
+                }
+                let (client, shard) = (member.route.client.clone(), ShardId(member.route.shard));
+                assignments.push(Assignment {
+                    seq: handed.seq,
+                    client: client.clone(),
+                    retain: message.retain && member.options.retain_as_published,
+                    subscription_ids: member.identifier.into_iter().collect(),
+                });
+                self.moving.insert(handed.seq, Moving { client, shard, is_stored: false });
+                self.entries.remove(handed.seq);
+                continue;
+            }
+            let delivery = self.delivery(handed.seq, message, member);
+            if self.node.is_local(handed.member) {
+                local.push((handed.member.2, Box::new(delivery)));
+            } else if self.send(handed.member, &member.route.client, delivery) {
+                self.remote.insert(handed.seq, Instant::now());
+            } else {
+                self.dispatcher.give_back(handed.seq);
+                refused = Some(RETRY);
+            }
+        }
+        self.post(&mut local);
+        local.shrink_to(AHEAD_MAX);
+        self.local = local;
+        submit_steps(&self.node, &self.group, steps);
+        self.assign(assignments, ctx);
+        if let Some(pause) = refused {
+            self.retry_after(pause, ctx);
+        }
+    }
+
+    /// Sends overdue entries to remote members again. A member that still has the entry in flight
+    /// ignores the duplicate.
+    pub(super) fn hand_over_again(&mut self) {
+        let overdue: Vec<u64> = self.remote.iter().filter(|(_, at)| at.elapsed() >= RESEND).map(|(seq, _)| *seq).collect();
+        for seq in overdue {
+            // The member's node acknowledged it directly, while this node was unreachable or not
+            // yet the leader.
+            if !self.is_queued(seq) {
+                self.dispatcher.done(seq);
+                self.entries.remove(seq);
+                self.remote.remove(&seq);
+                continue;
+            }
+            let handed = self.dispatcher.holder(seq).and_then(|key| Some((key, self.members.get(&key)?)));
+            let message = self.entries.message(seq);
+            let (Some((key, member)), Some(message)) = (handed, message) else {
+                self.remote.remove(&seq);
+                continue;
+            };
+            if self.send(key, &member.route.client, self.delivery(seq, message, member)) {
+                self.remote.insert(seq, Instant::now());
+            }
+        }
+    }
+
+    fn is_queued(&self, seq: u64) -> bool {
+        let read =
+            |state: &State| state.read_group_queue(&self.group, seq.saturating_sub(1), 1).found.first().map(|found| found.seq);
+        self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).flatten() == Some(seq)
+    }
+
+    fn delivery(&self, seq: u64, message: Arc<Message>, member: &Member) -> Delivery {
+        Delivery {
+            qos: message.qos.min(member.options.qos),
+            retain: message.retain && member.options.retain_as_published,
+            subscription_ids: member.identifier.into_iter().collect(),
+            dup: false,
+            source: Source::Share { group: self.group.clone(), seq },
+            message,
+        }
+    }
+
+    /// Posts each local member's deliveries at once, so that they leave in one write.
+    fn post(&self, local: &mut Vec<(u64, Box<Delivery>)>) {
+        local.sort_by_key(|(connection, _)| *connection);
+        let mut local = local.drain(..).peekable();
+        while let Some((connection, first)) = local.next() {
+            let following = iter::from_fn(|| Some(local.next_if(|(next, _)| *next == connection)?.1));
+            if let Some(hub) = self.node.hub_of(connection) {
+                hub.dispatch(connection, iter::once(first).chain(following));
+            }
+        }
+    }
+
+    /// Sends a delivery to a member on another node. Returns false if the link does not take it.
+    fn send(&self, member: (u64, u64, u64), client: &ByteString, delivery: Delivery) -> bool {
+        let Source::Share { group, seq } = delivery.source else { return false };
+        let client = client.clone();
+        let connection = ConnectionRef { node: member.0, incarnation: member.1, connection: member.2 };
+        if delivery.message.payload.len() > INLINE_BYTES_MAX {
+            let dispatch = PeerMessage::DispatchStored {
+                group,
+                seq,
+                qos: delivery.qos,
+                retain: delivery.retain,
+                subscription_ids: delivery.subscription_ids,
+                dup: delivery.dup,
+                client,
+                connection,
+            };
+            return self.node.cluster().is_some_and(|cluster| cluster.send(member.0, dispatch));
+        }
+        let Some(cluster) = self.node.cluster() else { return false };
+        let dispatch = PeerMessage::Dispatch {
+            group,
+            seq,
+            message: delivery.message,
+            qos: delivery.qos,
+            retain: delivery.retain,
+            subscription_ids: delivery.subscription_ids,
+            dup: delivery.dup,
+            client,
+            connection,
+        };
+        cluster.send(member.0, dispatch)
+    }
+}

@@ -1,0 +1,81 @@
+//! Reads entries from the local replica and offers them to the members.
+
+use std::sync::Arc;
+
+use actix::fut::ActorFutureExt;
+use actix::{AsyncContext, Context, WrapFuture};
+
+use crate::actor::worker::fetch;
+use crate::queue::Dispatcher;
+use crate::replica::{Fetch, Found, QueueRead};
+
+use super::SharedSubscription;
+use super::readers::SKIPPED_MAX;
+
+/// Entries that are read from the replica and wait for a member.
+pub(super) const AHEAD_MAX: usize = 512;
+/// Approximate byte limit for those entries. A larger entry is read alone.
+const AHEAD_BYTES_MAX: usize = 1024 * 1024;
+/// Those entries and the ones in flight take at most one of this many parts of the memory budget.
+const BUDGET_PARTS: u64 = 16;
+
+impl SharedSubscription {
+    /// Entries in flight count only against the memory budget, so that a member that keeps its entries does
+    /// not stop the others.
+    pub(super) fn may_read_ahead(&self) -> bool {
+        self.dispatcher.waiting() < AHEAD_MAX
+            && self.dispatcher.waiting_bytes() < AHEAD_BYTES_MAX
+            && self.dispatcher.skipped().len() < SKIPPED_MAX
+            && self.entries.bytes() < self.offered_bytes_max()
+    }
+
+    pub(super) fn offered_bytes_max(&self) -> usize {
+        self.node.resources().budget_share(BUDGET_PARTS).max(2 * Dispatcher::MEMBER_BYTES_MAX)
+    }
+
+    pub(super) fn read_ahead(&mut self, ctx: &mut Context<Self>) {
+        if self.members.is_empty() || !self.may_read_ahead() {
+            return;
+        }
+        let (after, want) = (self.dispatcher.offered(), AHEAD_MAX - self.dispatcher.waiting());
+        let Some(cluster) = self.node.cluster() else { return };
+        let read = cluster.read(self.shard, |state| state.read_group_queue(&self.group, after, want));
+        let QueueRead { queue, found, fetch } = read.unwrap_or_default();
+        let mut found = found.into_iter();
+        while self.may_read_ahead()
+            && let Some(Found { seq, entry, .. }) = found.next()
+        {
+            let Some(entry) = entry.or_else(|| self.fetched.take(queue, seq)) else {
+                // Later entries must not overtake one that is on disk.
+                let last = found.take_while(|found| found.entry.is_none()).last().map_or(seq, |found| found.seq);
+                if let Some(fetch) = fetch {
+                    self.fetch((queue, seq), fetch.of(seq, last), ctx);
+                }
+                return;
+            };
+            if entry.message.as_ref().is_some_and(|message| message.expires_at_ms().is_some()) {
+                self.prefetch.saw_expiry();
+            }
+            self.dispatcher.offer_sized(seq, self.entries.insert(seq, entry.message));
+        }
+    }
+
+    /// Reads entries from disk, then resumes dispatch.
+    fn fetch(&mut self, (queue, first): (u64, u64), fetch: Fetch, ctx: &mut Context<Self>) {
+        if !self.fetched.begin(queue, first) {
+            return;
+        }
+        let reading = fetch::run(Arc::clone(&self.node.limits.fetches), fetch).into_actor(self);
+        ctx.spawn(reading.map(|read, actor, ctx| {
+            if actor.fetched.end(read) {
+                actor.advance(ctx);
+            } else {
+                actor.fetched.stop_where_missing(&actor.node);
+                ctx.run_later(fetch::RETRY, |actor, ctx| {
+                    actor.fetched.resume();
+                    actor.advance(ctx);
+                });
+            }
+        }));
+    }
+}

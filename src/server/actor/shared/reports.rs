@@ -1,0 +1,93 @@
+//! Takes the results of deliveries from a member to the group's dispatcher or shard.
+
+use std::sync::Arc;
+
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::messages::GroupItem;
+use crate::cluster::{Cluster, PeerMessage, SubmitError};
+use crate::mqtt::GroupId;
+use crate::replica::command::QueueStep;
+use crate::replica::{Command, ConnectionRef, ShardId};
+
+/// Reports entries that a local member has finished to the dispatcher, on any node.
+pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
+    let Some(cluster) = node.cluster() else { return };
+    let shard = node.shard_of_group(group);
+    let reached = match cluster.leader(shard) {
+        Some(leader) if leader == cluster.node() => return done(node, group, seqs),
+        Some(leader) => {
+            let entries = seqs.iter().map(|seq| (*seq, true)).collect();
+            cluster.send(leader, PeerMessage::DispatchDone { group: group.clone(), entries })
+        }
+        None => false,
+    };
+    if !reached {
+        // The leader is unreachable, so submit the acknowledgements directly. They are stored once
+        // there is one.
+        submit_steps(node, group, seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect());
+    }
+}
+
+/// Removes an entry that expired or was dropped at a local member. The shard raises the signal,
+/// once. The dispatcher is notified only afterwards, because its own command would record the entry
+/// as completed.
+pub fn discard(node: &Arc<ServerContext>, group: GroupId, seq: u64, step: QueueStep, connection: ConnectionRef) {
+    let Some(cluster) = node.cluster() else { return };
+    let command = Command::AcknowledgeShared { group: group.clone(), steps: vec![(seq, step)] };
+    let submitted = cluster.submit(node.shard_of_group(&group), command);
+    let node = Arc::clone(node);
+    tokio::spawn(async move {
+        match submitted.await {
+            Ok(_) => report(&node, &group, vec![seq]),
+            Err(_) => refuse(&node, &group, seq, connection),
+        }
+    });
+}
+
+/// Returns an entry that a local connection cannot take, so that another member gets it.
+pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
+    let Some(cluster) = node.cluster() else { return };
+    match cluster.leader(node.shard_of_group(group)) {
+        Some(leader) if leader == cluster.node() => refused(node, group, seq, connection),
+        // If this message is lost, the dispatcher sends the entry again later.
+        Some(leader) => {
+            let _ = cluster.send(leader, PeerMessage::DispatchRefused { group: group.clone(), seq, connection });
+        }
+        None => {}
+    }
+}
+
+/// Passes a member's refusal to the local dispatcher.
+pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
+    if let Some(mailbox) = node.groups.get(group) {
+        let member = (connection.node, connection.incarnation, connection.connection);
+        mailbox.post(GroupItem::Refused { seq, member });
+    }
+}
+
+/// Passes finished entries to the local dispatcher, or submits them if there is none.
+pub fn done(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
+    match node.groups.get(group) {
+        Some(mailbox) => mailbox.post(GroupItem::Done(seqs)),
+        None => submit_steps(node, group, seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect()),
+    }
+}
+
+pub(super) fn submit_steps(node: &ServerContext, group: &GroupId, steps: Vec<(u64, QueueStep)>) {
+    if !steps.is_empty() {
+        submit_steps_by(Cluster::submit_nowait, node, group, steps);
+    }
+}
+
+pub(super) fn submit_steps_by(
+    submit: fn(&Cluster, ShardId, Command) -> Result<(), SubmitError>,
+    node: &ServerContext,
+    group: &GroupId,
+    steps: Vec<(u64, QueueStep)>,
+) {
+    let Some(cluster) = node.cluster() else { return };
+    let command = Command::AcknowledgeShared { group: group.clone(), steps };
+    if submit(cluster, node.shard_of_group(group), command).is_err() {
+        tracing::debug!(group = %group.full(), "acknowledged entries could not be stored and may be delivered again");
+    }
+}
