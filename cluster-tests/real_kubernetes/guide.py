@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/kubernetes.md."""
+"""Runs the shell blocks of docs/kubernetes.md and docs/tutorial.md."""
 
 import contextlib
 import os
@@ -13,12 +13,12 @@ from kube import PATIENCE, REPOSITORY, environment
 from release import Release
 
 
-def blocks(heading: str) -> list[str]:
-    """The shell blocks between this heading and the next."""
-    text = (REPOSITORY / "docs/kubernetes.md").read_text()
+def blocks(heading: str, page: str = "docs/kubernetes.md", language: str = "sh") -> list[str]:
+    """The blocks between this heading and the next."""
+    text = (REPOSITORY / page).read_text()
     section = re.search(rf"^##+ {re.escape(heading)}\n(.*?)(?=^##+ |\Z)", text, re.MULTILINE | re.DOTALL)
-    assert section, f"the guide has no section {heading}"
-    return re.findall(r"^```sh[^\n]*\n(.*?)^```", section[1], re.MULTILINE | re.DOTALL)
+    assert section, f"{page} has no section {heading}"
+    return re.findall(rf"^```{language}[^\n]*\n(.*?)^```", section[1], re.MULTILINE | re.DOTALL)
 
 
 def free_port() -> int:
@@ -28,12 +28,16 @@ def free_port() -> int:
 
 
 def follow(release: Release, heading: str, *numbers: int, replace: Mapping[str, str] | None = None) -> str:
-    """Runs the blocks with these numbers, or all, in one shell without pauses. Returns the output.
-
-    Only the namespace, the local ports and the texts in `replace` differ from the guide.
-    """
+    """Runs a section's blocks with these numbers, or all. Returns the output."""
     found = blocks(heading)
-    script = "".join(found[number] for number in numbers or range(len(found)))
+    return execute(release, heading, "".join(found[number] for number in numbers or range(len(found))), replace)
+
+
+def execute(release: Release, heading: str, script: str, replace: Mapping[str, str] | None = None) -> str:
+    """Runs commands in one shell without pauses. Returns the output.
+
+    Only the namespace, the local ports and the texts in `replace` are changed.
+    """
     assert script, f"{heading} has no commands"
     script = re.sub(r"(-n|namespace) mqtt\b", rf"\1 {release.namespace}", script)
     ports = {port: str(free_port()) for port in re.findall(r"port-forward \S+ (\d+):", script)}
