@@ -229,11 +229,16 @@ sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 1
 	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
 
 # The second clippy run checks the production build, which has no simulator or test hooks.
-lint: $(LINT)/.done ## Check the format and run the linters
+lint: $(LINT)/.done licences ## Check the format and the licences, and run the linters
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	$(CARGO) clippy --workspace --lib --bins -- -D warnings
 	.ci/lint/scripts.sh
+
+.PHONY: licences
+licences: ## Check the licences of the dependencies
+	@python3 -B .ci/lint/licences_test.py --quiet
+	@CARGO="$(CARGO)" python3 .ci/lint/licences.py
 
 $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-lock.json .ci/lint/eslint.config.mjs
 	@$(MAKE) -s test-node test-python TEST_COMMANDS='node:nodejs npm:npm'
