@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::harness::{ports, wait};
 
 const ARRIVAL: Duration = Duration::from_secs(60);
-/// In place of a status: close the connection, or wait until the broker does.
+/// In place of a status: close the connection, or serve other requests until the broker does.
 pub const CLOSE: u16 = 998;
 pub const HANG: u16 = 999;
 
@@ -121,7 +121,11 @@ fn serve(mut stream: &TcpStream, state: &Mutex<(Vec<Request>, Answer)>) -> Optio
     drop(state);
     match status {
         CLOSE => return None,
-        HANG => return reader.read_exact(&mut [0]).ok(),
+        HANG => {
+            let mut stream = stream.try_clone().ok()?;
+            std::thread::spawn(move || stream.read_exact(&mut [0]));
+            return None;
+        }
         _ => {}
     }
     stream.write_all(format!("HTTP/1.1 {status} -\r\n{headers}content-length: 0\r\nconnection: close\r\n\r\n").as_bytes()).ok()

@@ -17,7 +17,7 @@ fn refusing(status: u16) -> Receiver {
 }
 
 /// Takes more than a sixteenth of the timeout for each answer. With a faster server, the node abandons writes after as
-/// little as 50 ms once one has timed out, and a busy machine misses that deadline for good messages too.
+/// little as 10 ms once one has timed out, and a busy machine misses that deadline for good messages too.
 fn hanging_if(timeout_ms: u64, hangs: fn(&[String]) -> bool) -> Receiver {
     Receiver::start(move |request| {
         if hangs(&request.payloads()) {
@@ -74,6 +74,28 @@ async fn only_the_first_of_many_hanging_messages_costs_the_others_a_timeout() {
         let arrived: std::collections::HashSet<_> = receiver.payloads(1).into_iter().collect();
         (arrived.len() == 201).then_some(())
     });
+}
+
+#[tokio::test]
+async fn hanging_messages_are_dropped_while_the_others_keep_coming() {
+    let _permit = acquire(Weight::Node);
+    let receiver = refusing(HANG);
+    let node = node_with(section(&receiver, "<timeout-ms>1000</timeout-ms>"));
+    let rounds = (0..20).flat_map(|round| [numbers(round * 5..round * 5 + 5), vec!["bad".to_owned()]].concat());
+    publish_all(&node, "t", rounds.collect::<Vec<_>>()).await;
+    // One at a time, their timeouts would take 100 s even without other messages.
+    let (mut client, mut ticks) = (connect(node.mqtt(), "sensor").await, tokio::time::interval(Duration::from_millis(100)));
+    let mut good = 100;
+    while connector::metric(&node, "rejected_total") < 20 {
+        assert!(good < 700, "{}", node.stderr());
+        client.publish("t", good.to_string().as_bytes(), QoS::AtLeastOnce).await;
+        good += 1;
+        ticks.tick().await;
+    }
+    connector::wait_for(&node, "backlog_messages", 0);
+    let arrived: std::collections::HashSet<_> = receiver.payloads(good).into_iter().collect();
+    assert_eq!(arrived.len(), good);
+    wait_left_out(&node, "webhook-hook", "refused", 20);
 }
 
 #[tokio::test]

@@ -76,6 +76,10 @@ impl Sink for WebhookSink {
     fn take_cause(&mut self) -> Option<Cause> {
         self.cause.take()
     }
+
+    fn concurrent(&self) -> Option<Self> {
+        Some(Self::new(Arc::clone(&self.webhook), self.client.clone()))
+    }
 }
 
 fn unanswered(error: reqwest::Error) -> (Cause, Failure) {

@@ -18,6 +18,8 @@ pub(super) enum Turn {
     Alone(Instant),
     /// The sink gets an answer for each message, so several can share a write.
     Together(Instant),
+    /// It makes the external system hang, and `Postponed` schedules its retries.
+    Postponed,
 }
 
 #[derive(Default)]
@@ -26,8 +28,8 @@ pub(super) struct Entry {
     /// The last pause before a retry.
     pub(super) pause: Duration,
     pub(super) score: Score,
-    /// It has missed a deadline while others passed.
-    pub(super) is_postponed: bool,
+    /// The last deadline that it missed, if it has failed in no other way.
+    pub(super) missed: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -35,20 +37,11 @@ pub(super) struct Aside {
     entries: BTreeMap<u64, (Turn, Entry)>,
     unexplained: BTreeSet<u64>,
     due: BTreeSet<(Instant, u64)>,
-    postponed: u32,
 }
 
 impl Aside {
     pub(super) fn contains(&self, position: u64) -> bool {
         self.entries.contains_key(&position)
-    }
-
-    pub(super) fn is_unexplained(&self, position: u64) -> bool {
-        self.unexplained.contains(&position)
-    }
-
-    pub(super) fn postponed(&self) -> u32 {
-        self.postponed
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -64,8 +57,8 @@ impl Aside {
         match turn {
             Turn::AfterSuccess => self.unexplained.insert(position),
             Turn::Alone(at) | Turn::Together(at) => self.due.insert((at, position)),
+            Turn::Postponed => false,
         };
-        self.postponed += u32::from(entry.is_postponed);
         self.entries.insert(position, (turn, entry));
     }
 
@@ -74,8 +67,8 @@ impl Aside {
         match turn {
             Turn::AfterSuccess => self.unexplained.remove(&position),
             Turn::Alone(at) | Turn::Together(at) => self.due.remove(&(at, position)),
+            Turn::Postponed => false,
         };
-        self.postponed -= u32::from(entry.is_postponed);
         Some((turn, entry))
     }
 
@@ -101,10 +94,10 @@ impl Aside {
         if positions.is_empty() { due().take(1).collect() } else { positions }
     }
 
-    /// Removes the messages whose failures an outage explains, and optionally the postponed ones. Returns whether there were any.
-    pub(super) fn release(&mut self, with_postponed: bool) -> bool {
+    /// Removes the messages whose failures an outage explains. Returns whether there were any.
+    pub(super) fn release(&mut self) -> bool {
         let stays = |(turn, entry): &(Turn, Entry)| {
-            matches!(turn, Turn::Together(_)) || entry.score.failed_between_successes() || (entry.is_postponed && !with_postponed)
+            matches!(turn, Turn::Together(_) | Turn::Postponed) || entry.score.failed_between_successes()
         };
         let released: Vec<u64> = self.entries.iter().filter(|(_, entry)| !stays(entry)).map(|(position, _)| *position).collect();
         for position in &released {

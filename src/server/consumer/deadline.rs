@@ -7,45 +7,65 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Deadlines apply for this long after a timeout, and while messages are postponed.
+/// Deadlines apply for this long after a timeout, plus the time that the next one would take.
 const APPLIES_FOR: Duration = Duration::from_secs(60);
-/// The first deadline is this part of the timeout. It halves with each postponed message.
-const FIRST_PART: u32 = 16;
-const DEADLINE_MIN: Duration = Duration::from_millis(50);
+/// A deadline is this part of the time between two hanging messages, or of the timeout if that is shorter.
+const PART: u32 = 16;
+const DEADLINE_MIN: Duration = Duration::from_millis(10);
 /// A deadline is at least this many times the slowest recent success.
 const MARGIN: u32 = 8;
 
 #[derive(Default)]
 pub(super) struct Deadline {
-    /// When the last timeout ended, and how long it took.
-    timeout: Option<(Instant, Duration)>,
-    /// When the last success ended, and the longest duration of one, which decays with each.
-    success: Option<(Instant, Duration)>,
+    /// How long the last timeout took.
+    timeout: Duration,
+    /// The last timeout, or the last message found after it.
+    applies_from: Option<Instant>,
+    /// A postponed message has passed since the last timeout, so the messages found may only be slow.
+    has_doubt: bool,
+    /// The longest duration of a success, which decays with each.
+    slowest: Option<Duration>,
+    /// When the last hanging message was found, and how long after the one before it.
+    found: Option<(Instant, Duration)>,
+    /// Each probe since the last success has doubled the deadline.
+    missed_probes: u32,
 }
 
 impl Deadline {
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     pub(super) fn timed_out(&mut self, took: Duration, now: Instant) {
-        self.timeout = Some((now, took));
+        (self.timeout, self.applies_from, self.has_doubt) = (took, Some(now), false);
     }
 
-    pub(super) fn passed(&mut self, took: Duration, now: Instant) {
-        self.success = Some((now, self.success.map_or(took, |(_, slowest)| took.max(slowest * 15 / 16))));
+    pub(super) fn passed(&mut self, took: Duration) {
+        self.slowest = Some(self.slowest.map_or(took, |slowest| took.max(slowest * 15 / 16)));
+        self.missed_probes = 0;
     }
 
-    /// A postponed message has passed, so it was only slow.
-    pub(super) fn end(&mut self) {
-        self.timeout = None;
+    pub(super) fn missed_probe(&mut self) {
+        self.missed_probes += 1;
     }
 
-    pub(super) fn get(&self, postponed: u32, now: Instant) -> Option<Duration> {
-        let ((timed_out_at, timeout), (_, slowest)) = self.timeout.zip(self.success)?;
-        let part = timeout / FIRST_PART / 2_u32.saturating_pow(postponed);
-        let deadline = part.max(DEADLINE_MIN).max(slowest * MARGIN);
-        (deadline < timeout / 2 && (postponed > 0 || now < timed_out_at + APPLIES_FOR)).then_some(deadline)
+    pub(super) fn found(&mut self, now: Instant) {
+        self.found = self.found.map(|(at, _)| at).or(self.applies_from).map(|before| (now, now - before));
+        if !self.has_doubt {
+            self.applies_from = Some(now);
+        }
     }
 
-    /// Until this time, a retry that takes the whole timeout would probably delay new messages.
-    pub(super) fn busy_until(&self) -> Option<Instant> {
-        self.timeout.zip(self.success).map(|((_, timeout), (passed_at, _))| passed_at + timeout)
+    pub(super) fn postponed_passed(&mut self, was_last: bool) {
+        self.has_doubt = true;
+        self.applies_from.take_if(|_| was_last);
+    }
+
+    pub(super) fn get(&self, now: Instant) -> Option<Duration> {
+        let (from, slowest) = self.applies_from.zip(self.slowest)?;
+        let interval = self.found.map_or(self.timeout, |(at, interval)| interval.max(now - at).min(self.timeout));
+        let first = (interval / PART).max(DEADLINE_MIN).max(slowest * MARGIN);
+        let deadline = first.saturating_mul(2_u32.saturating_pow(self.missed_probes));
+        (deadline < self.timeout / 2 && now < from + self.timeout + APPLIES_FOR).then_some(deadline)
     }
 }

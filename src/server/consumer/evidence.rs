@@ -99,6 +99,19 @@ impl Evidence {
         (self.recoveries, self.recovered_at) = ((self.recoveries + 1).min(RECOVERIES_MAX), Some(now));
     }
 
+    /// Scores a timeout during which other messages have passed. Returns whether the message is at fault.
+    pub(super) fn weigh_concurrent(&self, score: &mut Score) -> bool {
+        score.add_failure_between_successes();
+        if self.recoveries < RECOVERIES_FLAPPING {
+            score.points = score.points.saturating_add(AFTER_SUCCESS);
+        }
+        self.is_at_fault(score)
+    }
+
+    fn is_at_fault(&self, score: &Score) -> bool {
+        score.points >= SCORE_TO_DROP * (1 + self.recoveries)
+    }
+
     /// Scores a failed retry. `others_fail` is set while new messages fail too.
     pub(super) fn weigh(&self, score: &mut Score, cause: Cause, others_fail: bool) -> Finding {
         let is_steady = self.recoveries < RECOVERIES_FLAPPING;
@@ -120,7 +133,7 @@ impl Evidence {
         score.points = score.points.saturating_add(points);
         if points == 0 && !is_contrast {
             Finding::Nothing
-        } else if score.points >= SCORE_TO_DROP * (1 + self.recoveries) {
+        } else if self.is_at_fault(score) {
             Finding::AtFault
         } else if is_contrast {
             Finding::Contrast

@@ -6,6 +6,9 @@
 //! continue in rounds with back-off. Each round begins with the oldest message, so the end of an
 //! outage normally keeps the order.
 //!
+//! If the sink allows concurrent writes, a message that hangs before and after a probe is *postponed*:
+//! its retries no longer delay the other writes.
+//!
 //! This module performs no I/O and reads no clock.
 
 use std::time::Duration;
@@ -16,6 +19,7 @@ use super::aside::{Aside, Entry, Turn};
 use super::batch_size::BatchSize;
 use super::deadline::Deadline;
 use super::evidence::{Evidence, Finding};
+use super::postponed::{Others, Postponed};
 use super::sink::Cause;
 
 /// Unchanged repetitions of a failed write before it is split.
@@ -33,6 +37,23 @@ const ROUNDS_PER_REVISIT: u32 = 4;
 const NEW_PER_RETRY: u32 = 9;
 /// The longest pause of a message that is aside, unless the consumer's own is longer.
 const ASIDE_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A timeout that is reported faster than this costs the other messages no more than any other failure.
+const HANG_MIN: Duration = Duration::from_millis(100);
+/// A probe that waits for this part of the timeout interrupts the retries of postponed messages.
+const STALL_PART: u32 = 64;
+/// With this many postponed messages, deadlines are short and are sometimes missed by chance. If the system
+/// were flapping, one of these messages would pass.
+const POSTPONED_MANY: usize = 4;
+
+/// How a sink's writes relate to each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writes {
+    OneAtATime,
+    /// See `Sink::answers_in_order`.
+    AnsweredInOrder,
+    /// See `Sink::concurrent`.
+    Concurrent,
+}
 
 pub(super) enum Step {
     /// Write the next messages of the queue, up to this number and position.
@@ -87,6 +108,7 @@ struct Search {
     through: u64,
     messages: usize,
     cause: Cause,
+    is_only_late: bool,
 }
 
 /// The rounds of probes since the last success.
@@ -106,10 +128,11 @@ struct Rounds {
 pub(super) struct Isolation {
     pause_range: (Duration, Duration),
     pause: Duration,
-    answers_in_order: bool,
+    writes: Writes,
     size: BatchSize,
     deadline: Deadline,
     aside: Aside,
+    postponed: Postponed,
     evidence: Evidence,
     search: Option<Search>,
     /// Repetitions since the last success outside a search.
@@ -123,14 +146,15 @@ pub(super) struct Isolation {
 }
 
 impl Isolation {
-    pub(super) fn new(batch_messages_max: usize, pause_range: (Duration, Duration), answers_in_order: bool) -> Self {
+    pub(super) fn new(batch_messages_max: usize, pause_range: (Duration, Duration), writes: Writes) -> Self {
         Self {
             pause_range,
             pause: pause_range.0,
-            answers_in_order,
+            writes,
             size: BatchSize::new(batch_messages_max.max(1)),
             deadline: Deadline::default(),
             aside: Aside::default(),
+            postponed: Postponed::default(),
             evidence: Evidence::default(),
             search: None,
             repeats: 0,
@@ -147,7 +171,13 @@ impl Isolation {
 
     /// Forgets a message that has left the queue.
     pub(super) fn forget(&mut self, position: u64) {
-        self.aside.remove(position);
+        if let Some((Turn::Postponed, _)) = self.aside.remove(position) {
+            self.postponed.remove(position);
+        }
+    }
+
+    pub(super) fn answers_in_order(&self) -> bool {
+        self.writes == Writes::AnsweredInOrder
     }
 
     /// Whether the next write would not grow by waiting for more than these messages.
@@ -156,13 +186,31 @@ impl Isolation {
     }
 
     pub(super) fn expects_refusals(&self, now: Instant) -> bool {
-        self.refused_at.is_some_and(|at| now < at + REFUSALS_EXPECTED_FOR)
+        self.postponed.len() > 0 || self.refused_at.is_some_and(|at| now < at + REFUSALS_EXPECTED_FOR)
     }
 
-    /// The time after which a write is abandoned. `retried` is the first position of a `Step::Retry`.
-    pub(super) fn deadline(&self, retried: Option<u64>, now: Instant) -> Option<Duration> {
-        let is_search = retried.is_none_or(|position| self.evidence.is_up() && self.aside.is_unexplained(position));
-        self.deadline.get(self.aside.postponed(), now).filter(|_| is_search && !self.answers_in_order)
+    /// The time after which a write is abandoned.
+    pub(super) fn deadline(&self, is_retry: bool, now: Instant) -> Option<Duration> {
+        self.deadline.get(now).filter(|_| self.writes == Writes::Concurrent && (!is_retry || self.evidence.is_up()))
+    }
+
+    /// The postponed message whose retry may begin now. None begins during the first probes, which it could delay.
+    pub(super) fn next_postponed(&self, now: Instant) -> Option<u64> {
+        self.postponed.next(now).filter(|_| self.aside.unexplained_after(0).is_none() || self.rounds.count > 1)
+    }
+
+    /// Returns the time after which this retry is abandoned.
+    pub(super) fn begin_postponed(&mut self, position: u64, now: Instant) -> Option<Duration> {
+        self.postponed.begin(position, self.deadline.timeout(), now)
+    }
+
+    /// If this is false, the caller abandons the retries of postponed messages that it has begun.
+    pub(super) fn awaits_postponed(&self) -> bool {
+        self.postponed.is_running()
+    }
+
+    pub(super) fn interrupt_postponed(&mut self, now: Instant) {
+        self.postponed.interrupt(self.deadline.timeout(), now);
     }
 
     /// Returns the pause after a failure, and doubles the next.
@@ -190,10 +238,7 @@ impl Isolation {
             (may_write, round_at) = (false, self.rounds.next_at);
         }
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        // With several postponed messages, retries would otherwise take all the time between two new messages.
-        let busy_until = self.deadline.busy_until().filter(|_| self.aside.postponed() > 1);
-        let allowed_at = busy_until.map(|until| self.retry_at.map_or(until, |at| at.min(until)));
-        let next_due = self.aside.next_due().map(|due| allowed_at.map_or(due, |at| at.max(due)));
+        let next_due = self.aside.next_due();
         if is_due(next_due) && (!may_write || is_due(self.retry_at)) {
             return Step::Retry(self.aside.due(now, self.size.limit()));
         }
@@ -236,7 +281,7 @@ impl Isolation {
             self.finished(attempt, last_passed.is_some(), now);
             return Decision::Report;
         }
-        if self.answers_in_order && cause.may_be_the_message() && last_passed > Some(first.position) {
+        if self.answers_in_order() && cause.may_be_the_message() && last_passed > Some(first.position) {
             // The later messages have served as probes.
             for tried in unfinished.iter().take_while(|tried| Some(tried.position) < last_passed) {
                 self.aside.insert(tried.position, Turn::AfterSuccess, tried.entry());
@@ -245,16 +290,25 @@ impl Isolation {
             self.success(now);
             return Decision::Continue;
         }
-        self.search = Some(Search { through: last.position, messages: unfinished.len(), cause });
+        self.search =
+            Some(Search { through: last.position, messages: unfinished.len(), cause, is_only_late: attempt.is_abandoned });
         self.failed(attempt, cause, unfinished.len(), now)
     }
 
     fn measure(&mut self, attempt: &Attempt, now: Instant) {
         match attempt.cause {
-            None if attempt.messages.iter().any(|tried| tried.fate == Fate::Passed) => self.deadline.passed(attempt.took, now),
-            Some(Cause::TimedOut) if !attempt.is_abandoned => {
-                self.deadline.timed_out(attempt.took, now);
-                self.retry_at = Some(now + attempt.took * NEW_PER_RETRY);
+            None if attempt.messages.iter().any(|tried| tried.fate == Fate::Passed) => {
+                self.deadline.passed(attempt.took);
+                self.postponed.other_passed(attempt.took, self.deadline.timeout(), now);
+            }
+            Some(Cause::TimedOut) => {
+                self.postponed.other_hung();
+                if attempt.has_hung() {
+                    self.deadline.timed_out(attempt.took, now);
+                }
+                if !attempt.is_abandoned {
+                    self.retry_at = Some(now + attempt.took * NEW_PER_RETRY);
+                }
             }
             _ => {}
         }
@@ -262,8 +316,12 @@ impl Isolation {
 
     fn finished(&mut self, attempt: &Attempt, has_passed: bool, now: Instant) {
         let finished = || attempt.messages.iter().filter(|tried| tried.fate != Fate::Unfinished);
-        let is_searching = self.search.as_ref().is_some_and(|search| search.cause != Cause::Slow) && !self.answers_in_order;
-        self.size.passed(attempt.messages.len(), attempt.took, is_searching);
+        let is_searching = self.search.as_ref().is_some_and(|search| search.cause != Cause::Slow) && !self.answers_in_order();
+        if self.postponed.len() > 0 {
+            self.size.passed_between_hangs(attempt.messages.len(), is_searching);
+        } else {
+            self.size.passed(attempt.messages.len(), attempt.took, is_searching);
+        }
         if let Some(mut search) = self.search.take() {
             search.messages = search.messages.saturating_sub(finished().count());
             if !has_passed && search.cause == Cause::Refused {
@@ -274,7 +332,7 @@ impl Isolation {
             } else if search.cause != Cause::Outage {
                 self.size.found_none();
                 if search.cause.may_be_the_message() {
-                    self.recovery(now);
+                    self.recovery(search.is_only_late, now);
                 }
             }
         }
@@ -297,7 +355,7 @@ impl Isolation {
         let repeats_max = if cause == Cause::Busy { REPEATS_IF_BUSY } else { REPEATS };
         let repeats = self.repeats < repeats_max && !is_probe && !self.expects_refusals(now);
         let [tried] = attempt.messages.as_slice() else {
-            if self.answers_in_order {
+            if self.answers_in_order() {
                 self.size.set(1);
             } else if repeats && cause != Cause::Refused {
                 self.repeats += 1;
@@ -320,9 +378,15 @@ impl Isolation {
         }
         self.search = None;
         self.size.found();
-        self.aside.insert(tried.position, Turn::AfterSuccess, tried.entry());
+        self.aside.insert(tried.position, Turn::AfterSuccess, Entry { missed: attempt.missed(), ..tried.entry() });
         if is_probe {
-            let is_slow = is_timeout || attempt.took > SLOW_PROBE;
+            if attempt.is_abandoned {
+                self.deadline.missed_probe();
+            }
+            if is_timeout && attempt.took >= self.deadline.timeout() / STALL_PART {
+                self.interrupt_postponed(now);
+            }
+            let is_slow = !attempt.is_abandoned && (is_timeout || attempt.took > SLOW_PROBE);
             self.rounds.probes_left = if is_slow { 0 } else { self.rounds.probes_left.saturating_sub(1) };
             self.rounds.next_at = self.rounds.next_at.map(|at| at + attempt.took);
             self.rounds.missed_probes = 0;
@@ -344,24 +408,19 @@ impl Isolation {
             }
             match (tried.fate, attempt.cause) {
                 (Fate::Passed, _) if !is_deferred => {
-                    self.recovery(now);
+                    self.recovery(entry.missed.is_some(), now);
                     self.success(now);
-                    if entry.is_postponed {
-                        self.deadline.end();
-                    }
                     // The end of a refusal of this one message says nothing about the others.
-                    if !entry.score.failed_between_successes() && self.aside.release(entry.is_postponed) {
+                    if !entry.score.failed_between_successes() && self.aside.release() {
                         (self.search, decision) = (None, Decision::Rewind);
                     }
                 }
                 (Fate::Passed | Fate::LeftOut, _) => {}
                 (Fate::Unfinished, _) if attempt.is_abandoned => {
                     self.refused_at = Some(now);
-                    self.aside.insert(
-                        tried.position,
-                        Turn::Alone(now + self.pause_range.0),
-                        Entry { is_postponed: true, ..entry },
-                    );
+                    self.deadline.found(now);
+                    self.aside.insert(tried.position, Turn::Postponed, entry);
+                    self.postponed.add(tried.position);
                 }
                 (Fate::Unfinished, None) => self.aside.insert(tried.position, turn, entry),
                 (Fate::Unfinished, Some(cause)) if is_deferred || cause == Cause::Deferred => {
@@ -373,7 +432,9 @@ impl Isolation {
                     self.aside.insert(tried.position, turn, entry);
                     decision = Decision::Pause;
                 }
-                (Fate::Unfinished, Some(cause)) => decision = self.failed_again(tried.position, turn, entry, cause, now),
+                (Fate::Unfinished, Some(cause)) => {
+                    decision = self.failed_again(tried.position, (turn, entry), cause, attempt, now)
+                }
             }
         }
         if decision == Decision::Pause {
@@ -382,7 +443,47 @@ impl Isolation {
         decision
     }
 
-    fn failed_again(&mut self, position: u64, turn: Turn, mut entry: Entry, cause: Cause, now: Instant) -> Decision {
+    /// Records the result of a retry from [`Self::begin_postponed`].
+    pub(super) fn retried_postponed(&mut self, attempt: &Attempt, now: Instant) -> Decision {
+        let [Tried { position, fate, .. }] = attempt.messages[..] else { return Decision::Continue };
+        let others = self.postponed.end(position, attempt.has_hung());
+        let Some((others, (turn, mut entry))) = others.zip(self.aside.remove(position)) else { return Decision::Continue };
+        if attempt.has_hung() {
+            self.deadline.timed_out(attempt.took, now);
+            entry.missed = None;
+        }
+        let (goes_first, decision) = match (fate, attempt.cause) {
+            (Fate::Passed, _) => {
+                // A message that needs longer than its deadline is slow, so its misses were not transient failures.
+                if entry.missed.is_none_or(|deadline| attempt.took <= deadline) {
+                    self.recovery(false, now);
+                }
+                self.success(now);
+                self.deadline.postponed_passed(self.postponed.len() == 0);
+                return Decision::Continue;
+            }
+            (Fate::LeftOut, _) => return Decision::Continue,
+            (_, None | Some(Cause::Outage | Cause::Slow)) => {
+                self.outage();
+                (false, Decision::Pause)
+            }
+            _ if attempt.is_abandoned || (attempt.has_hung() && others == Others::Hung) => (false, Decision::Continue),
+            _ if attempt.has_hung() && others == Others::Passed => {
+                if self.evidence.weigh_concurrent(&mut entry.score) {
+                    return Decision::Drop;
+                }
+                (true, Decision::Continue)
+            }
+            (_, Some(cause)) => return self.failed_again(position, (turn, entry), cause, attempt, now),
+        };
+        self.aside.insert(position, turn, entry);
+        self.postponed.add_again(position, goes_first);
+        decision
+    }
+
+    fn failed_again(&mut self, position: u64, aside: (Turn, Entry), cause: Cause, attempt: &Attempt, now: Instant) -> Decision {
+        let (turn, mut entry) = aside;
+        entry.missed = None;
         if turn == Turn::AfterSuccess && !self.evidence.is_up() {
             self.aside.insert(position, turn, entry);
             if self.aside.unexplained_after(0) != Some(position) {
@@ -407,7 +508,12 @@ impl Isolation {
         }
         let backs_off = finding == Finding::Nothing || cause == Cause::Busy;
         entry.pause = if backs_off { self.longer(entry.pause) } else { self.pause_range.0 };
-        self.aside.insert(position, Turn::Alone(now + entry.pause), entry);
+        if self.writes == Writes::Concurrent && attempt.has_hung() {
+            self.aside.insert(position, Turn::Postponed, entry);
+            self.postponed.add_again(position, false);
+        } else {
+            self.aside.insert(position, Turn::Alone(now + entry.pause), entry);
+        }
         if finding == Finding::Nothing { Decision::Report } else { Decision::Continue }
     }
 
@@ -437,7 +543,10 @@ impl Isolation {
         }
     }
 
-    fn recovery(&mut self, now: Instant) {
+    fn recovery(&mut self, is_only_late: bool, now: Instant) {
+        if is_only_late && self.postponed.len() >= POSTPONED_MANY {
+            return;
+        }
         self.evidence.recovery(now);
         self.contrasted.clear();
         self.refused_at = None;
@@ -450,6 +559,18 @@ impl Isolation {
 
     fn longer(&self, pause: Duration) -> Duration {
         (pause * 2).min(self.pause_range.1.max(ASIDE_PAUSE_MAX)).max(self.pause_range.0)
+    }
+}
+
+impl Attempt {
+    /// The deadline that the write has missed.
+    fn missed(&self) -> Option<Duration> {
+        self.is_abandoned.then_some(self.took)
+    }
+
+    /// The write has waited for the sink's whole timeout.
+    fn has_hung(&self) -> bool {
+        self.cause == Some(Cause::TimedOut) && !self.is_abandoned && self.took >= HANG_MIN
     }
 }
 

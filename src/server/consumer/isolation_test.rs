@@ -1,14 +1,16 @@
 //! `Isolation` against models of an external system, on a virtual clock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried};
+use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried, Writes};
+use super::postponed::CONCURRENT_MAX;
 use super::sink::Cause;
 
 const TIMEOUT_MS: u64 = 15_000;
+const CHECK_MS: u64 = 5_000;
 const END_MS: u64 = 3_600_000;
 
 #[derive(Default)]
@@ -19,42 +21,81 @@ struct Run {
     pauses: u64,
     now_ms: u64,
     last_passed_ms: u64,
+    /// The retries of postponed messages that are under way, by their end and position.
+    concurrent: BTreeMap<(u64, u64), Attempt>,
+    concurrent_max: usize,
+}
+
+impl Run {
+    fn attempt(&mut self, batch: &[u64], (cause, took_ms): (Option<Cause>, u64), deadline: Option<Duration>) -> Attempt {
+        self.writes += 1;
+        let took = Duration::from_millis(took_ms);
+        let missed = deadline.filter(|deadline| took > *deadline);
+        let cause = missed.map_or(cause, |_| Some(Cause::TimedOut));
+        let fate = if cause.is_none() { Fate::Passed } else { Fate::Unfinished };
+        let messages = batch.iter().map(|&position| Tried { position, received_at_ms: 0, fate }).collect();
+        Attempt { messages, cause, took: missed.unwrap_or(took), is_abandoned: missed.is_some() }
+    }
 }
 
 /// Message n arrives at `n * interval_ms`. `system` returns a write's failure and duration.
 fn run(messages: u64, interval_ms: u64, mut system: impl FnMut(&[u64], &Run) -> (Option<Cause>, u64)) -> Run {
-    let mut isolation = Isolation::new(100, (Duration::from_millis(500), Duration::from_secs(10)), false);
+    let mut isolation = Isolation::new(100, (Duration::from_millis(500), Duration::from_secs(10)), Writes::Concurrent);
     let (start, mut queue, mut run) = (Instant::now(), (1..=messages).collect::<BTreeSet<u64>>(), Run::default());
-    let (at, ms) = (|ms| start + Duration::from_millis(ms), |time: Duration| u64::try_from(time.as_millis()).unwrap());
+    let (at, ms) =
+        (|ms| start + Duration::from_millis(ms), |time: Duration| u64::try_from(time.as_micros().div_ceil(1_000)).unwrap());
+    // All queued messages up to this one are aside.
+    let mut last_aside = 0;
     while !queue.is_empty() && run.now_ms < END_MS {
-        let arrived = queue.iter().copied().take_while(|n| n * interval_ms <= run.now_ms);
-        let new: Vec<u64> = arrived.filter(|n| !isolation.aside().contains(*n)).take(100).collect();
-        let (batch, is_retry) = match isolation.next(new.first().copied(), at(run.now_ms)) {
-            Step::Write { messages, through } => (new.into_iter().take(messages).filter(|n| *n <= through).collect(), false),
-            Step::Retry(positions) => (positions, true),
-            Step::Wait(until) => {
-                let arrival = queue.iter().map(|n| n * interval_ms).find(|ms| *ms > run.now_ms);
-                run.now_ms = until.map(|until| ms(until - start)).into_iter().chain(arrival).min().unwrap();
-                continue;
-            }
+        let now = at(run.now_ms);
+        let (attempt, decision) = if let Some(ended) = run.concurrent.first_entry().filter(|first| first.key().0 <= run.now_ms) {
+            let attempt = ended.remove();
+            let decision = isolation.retried_postponed(&attempt, now);
+            (attempt, decision)
+        } else if let Some(position) = isolation.next_postponed(now) {
+            let attempt = run.attempt(&[position], system(&[position], &run), isolation.begin_postponed(position, now));
+            run.concurrent.insert((run.now_ms + ms(attempt.took), position), attempt);
+            run.concurrent_max = run.concurrent_max.max(run.concurrent.len());
+            continue;
+        } else {
+            let waiting = || queue.range(last_aside + 1..).copied();
+            let arrived = waiting().take_while(|n| n * interval_ms <= run.now_ms);
+            let new: Vec<u64> = arrived.filter(|n| !isolation.aside().contains(*n)).take(100).collect();
+            let (batch, is_retry) = match isolation.next(new.first().copied(), now) {
+                Step::Write { messages, through } => (new.into_iter().take(messages).filter(|n| *n <= through).collect(), false),
+                Step::Retry(positions) => (positions, true),
+                Step::Wait(until) => {
+                    let arrival = waiting().map(|n| n * interval_ms).find(|ms| *ms > run.now_ms);
+                    let ended = run.concurrent.keys().next().map(|(end_ms, _)| *end_ms);
+                    let events = [until.map(|until| ms(until - start)), arrival, ended];
+                    run.now_ms = events.into_iter().flatten().fold(run.now_ms + CHECK_MS, u64::min);
+                    continue;
+                }
+            };
+            let attempt = run.attempt(&batch, system(&batch, &run), isolation.deadline(is_retry, now));
+            run.now_ms += ms(attempt.took);
+            let now = at(run.now_ms);
+            let decision = if is_retry { isolation.retried(&attempt, now) } else { isolation.written(&attempt, now) };
+            (attempt, decision)
         };
-        let deadline_ms = isolation.deadline(batch.first().copied().filter(|_| is_retry), at(run.now_ms)).map_or(u64::MAX, ms);
-        let (cause, took_ms) = system(&batch, &run);
-        let is_abandoned = took_ms > deadline_ms;
-        let (cause, took_ms) = if is_abandoned { (Some(Cause::TimedOut), deadline_ms) } else { (cause, took_ms) };
-        (run.writes, run.now_ms) = (run.writes + 1, run.now_ms + took_ms);
-        let fate = if cause.is_none() { Fate::Passed } else { Fate::Unfinished };
-        let messages = batch.iter().map(|&position| Tried { position, received_at_ms: 0, fate }).collect();
-        let attempt = Attempt { messages, cause, took: Duration::from_millis(took_ms), is_abandoned };
-        match if is_retry { isolation.retried(&attempt, at(run.now_ms)) } else { isolation.written(&attempt, at(run.now_ms)) } {
-            Decision::Pause => (run.pauses, run.now_ms) = (run.pauses + 1, run.now_ms + ms(isolation.back_off())),
-            Decision::Drop => run.dropped.extend(queue.take(&batch[0])),
-            Decision::Continue | Decision::Report | Decision::Rewind => {}
+        match decision {
+            Decision::Pause => {
+                isolation.interrupt_postponed(at(run.now_ms));
+                (run.pauses, run.now_ms) = (run.pauses + 1, run.now_ms + ms(isolation.back_off()));
+            }
+            Decision::Drop => run.dropped.extend(queue.take(&attempt.messages[0].position)),
+            Decision::Rewind => last_aside = 0,
+            Decision::Continue | Decision::Report => {}
         }
-        if cause.is_none() {
-            run.passed.extend(batch.iter().filter_map(|n| queue.take(n)));
+        if !isolation.awaits_postponed() {
+            run.concurrent.clear();
+        }
+        if attempt.cause.is_none() {
+            run.passed.extend(attempt.messages.iter().filter_map(|tried| queue.take(&tried.position)));
             run.last_passed_ms = run.now_ms;
         }
+        let aside = queue.range(last_aside + 1..).take_while(|n| isolation.aside().contains(**n));
+        last_aside = aside.last().copied().unwrap_or(last_aside);
     }
     run
 }
@@ -143,15 +184,80 @@ fn a_slow_system_clears_its_backlog_at_nearly_its_own_rate() {
     }
 }
 
+/// True for about one number in `one_in`, without a pattern.
+fn is_drawn(number: u64, one_in: u64) -> bool {
+    let mixed = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    ((mixed ^ (mixed >> 32)).wrapping_mul(0xD6E8_FEB8_6659_FD93) >> 33).is_multiple_of(one_in)
+}
+
+fn hangs_if(condition: bool, otherwise_ms: u64) -> (Option<Cause>, u64) {
+    if condition { (Some(Cause::TimedOut), TIMEOUT_MS) } else { (None, otherwise_ms) }
+}
+
 #[test]
 fn one_hanging_message_in_a_hundred_leaves_the_others_their_rate() {
-    for (messages, hanging) in [(3_000, 30), (30_000, 300)] {
-        let run = run(messages, 10, |batch, _| fails(Cause::TimedOut, batch.iter().any(|n| n % 100 == 50)));
-        assert!(run.passed.len() as u64 == messages - hanging && run.passed.is_sorted());
-        assert!(run.last_passed_ms * 8 < messages * 10 * 10, "{} ms for {messages}", run.last_passed_ms);
-        assert!(run.dropped.iter().all(|n| n % 100 == 50));
+    let patterns: [fn(&u64) -> bool; 2] = [|n| n % 100 == 50, |n| is_drawn(*n, 100)];
+    for (hangs, (interval_ms, write_ms)) in
+        patterns.into_iter().flat_map(|hangs| [(10, 2), (10, 15), (1, 1)].map(|ms| (hangs, ms)))
+    {
+        let messages = 120_000 / interval_ms;
+        let run = run(messages, interval_ms, |batch, _| hangs_if(batch.iter().any(hangs), write_ms));
+        assert!(run.passed.iter().copied().eq((1..=messages).filter(|n| !hangs(n))));
+        assert!(run.last_passed_ms < 125_000, "{} ms, one in {interval_ms} ms, {write_ms} ms a write", run.last_passed_ms);
+        assert!(run.concurrent_max <= CONCURRENT_MAX);
     }
+}
+
+#[test]
+fn hanging_messages_are_dropped_while_the_others_keep_coming() {
+    let mut kept_max = 0;
+    run(30_000, 10, |batch, run| {
+        kept_max = kept_max.max(run.passed.len() / 99 - run.dropped.len());
+        hangs_if(batch.iter().any(|n| n % 100 == 1 && *n > 1), 2)
+    });
+    assert!(kept_max < 100, "{kept_max} of 299");
     assert_eq!(run(500, 10, |batch, _| fails(Cause::TimedOut, batch.iter().any(|n| n % 100 == 50))).dropped.len(), 5);
+}
+
+#[test]
+fn deadlines_that_are_missed_by_chance_delay_neither_good_messages_nor_drops() {
+    let mut dropped = 0;
+    let run = run(30_000, 10, |batch, run| {
+        dropped = if run.now_ms < 300_000 { run.dropped.len() } else { dropped };
+        hangs_if(batch.iter().any(|n| n % 100 == 50), if is_drawn(run.writes, 500) { 200 } else { 2 })
+    });
+    assert!(run.passed.len() == 29_700 && run.last_passed_ms < 305_000, "{} ms", run.last_passed_ms);
+    assert!(dropped > 150, "{dropped}");
+}
+
+#[test]
+fn a_system_with_few_workers_keeps_its_rate_and_a_message_that_waits_for_one_is_not_dropped() {
+    for (workers, messages) in [1, 2, 8].into_iter().flat_map(|workers| [(workers, 1_000), (workers, 20_000)]) {
+        let mut last_good_ms = 0;
+        let run = run(messages, 10, |batch, run| {
+            last_good_ms = if batch.contains(&messages) { run.now_ms } else { last_good_ms };
+            let is_full = run.concurrent.values().filter(|attempt| attempt.messages[0].position % 100 == 50).count() >= workers;
+            hangs_if(is_full || batch.iter().any(|n| n % 100 == 50), if batch.contains(&777) { 3_000 } else { 2 })
+        });
+        assert!(run.dropped.iter().all(|n| n % 100 == 50), "{workers} workers: {:?}", run.dropped);
+        assert_eq!(run.passed.len() as u64, messages / 100 * 99, "{workers} workers");
+        assert!(messages == 1_000 || last_good_ms < messages * 10 * 10 / 8, "{workers} workers: {last_good_ms} ms");
+    }
+}
+
+#[test]
+fn a_system_that_hangs_at_random_or_for_a_time_causes_no_drop_of_a_good_message() {
+    for (interval_ms, seed) in [10, 300, 5_000].into_iter().flat_map(|interval_ms| (0..60).map(move |seed| (interval_ms, seed))) {
+        let random = run(200, interval_ms, |_, run| hangs_if(is_drawn(run.writes + seed * 10_000, 2 + seed % 9), 2));
+        assert_eq!((random.passed.len(), random.dropped.len()), (200, 0), "{interval_ms} ms, seed {seed}");
+    }
+    for begin_ms in (0..30).map(|step| 20_000 + step * 1_013) {
+        let run = run(6_000, 10, |batch, run| {
+            let is_down = (begin_ms..begin_ms + 600_000).contains(&run.now_ms);
+            hangs_if(is_down || batch.iter().any(|n| n % 1_000 == 50), if batch.iter().any(|n| n % 700 == 0) { 9_000 } else { 2 })
+        });
+        assert!(run.passed.len() == 5_994 && run.dropped.iter().all(|n| n % 1_000 == 50), "{begin_ms}: {:?}", run.dropped);
+    }
 }
 
 #[test]

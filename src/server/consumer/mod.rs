@@ -20,6 +20,7 @@ mod left_out;
 mod live;
 mod metrics;
 mod orphans;
+mod postponed;
 mod publisher;
 mod reader;
 mod registry;
@@ -27,6 +28,7 @@ mod resemblance;
 mod runner;
 mod sink;
 mod status;
+mod writes;
 
 pub use durable::{Consumer, ConsumerSpec, SpecError};
 #[doc(hidden)]

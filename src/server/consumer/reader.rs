@@ -65,6 +65,10 @@ impl<'a> Reader<'a> {
         self.is_full
     }
 
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
     /// Takes the first messages.
     pub(super) fn take(&mut self, messages: usize) -> Vec<Item> {
         let taken: Vec<Item> = self.items.drain(..messages).collect();

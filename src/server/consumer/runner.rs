@@ -2,21 +2,23 @@
 //!
 //! While one batch is written, the next is read and the previous one's acknowledgement is
 //! replicated. [`Isolation`] chooses each write. After a pause the runner starts again at the head
-//! of the queue.
+//! of the queue. Only the retries of postponed messages run concurrently with other writes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::durable::{self, ConsumerSpec, Control, submit};
-use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried};
+use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried, Writes};
 use super::left_out::LeftOut;
 use super::reader::Reader;
 use super::resemblance::Resemblance;
 use super::sink::{Cause, Failure, Item, Sink, Skipped, Verdict, Written};
 use super::status::Reporter;
+use super::writes::{self, Concurrent, Ended};
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::cluster::{Cluster, SubmitError};
@@ -52,6 +54,7 @@ struct Progress<'a> {
     reader: Reader<'a>,
     isolation: Isolation,
     resemblance: Resemblance,
+    concurrent: Concurrent,
     /// The acknowledgements that may not be applied yet, each with its number of messages.
     acknowledging: VecDeque<(Submitted, usize)>,
 }
@@ -59,7 +62,16 @@ struct Progress<'a> {
 enum Work {
     New(Vec<Item>),
     Retry(Vec<u64>),
+    BeginPostponed(u64),
+    EndPostponed(Option<Ended>),
     Check,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    New,
+    Retry,
+    Postponed,
 }
 
 /// Why the runner stops writing.
@@ -75,11 +87,17 @@ impl Runner<'_> {
         let Some(epoch) = durable::read(self.cluster, &self.spec.name).map(|queue| queue.epoch) else {
             return sleep(Duration::from_millis(500)).await;
         };
+        let writes = match sink.concurrent() {
+            _ if sink.answers_in_order() => Writes::AnsweredInOrder,
+            Some(_) => Writes::Concurrent,
+            None => Writes::OneAtATime,
+        };
         let mut progress = Progress {
             epoch,
             reader: Reader::new(self.node, self.cluster, self.spec, epoch),
-            isolation: Isolation::new(self.spec.batch_messages_max, self.spec.retry_pause, sink.answers_in_order()),
+            isolation: Isolation::new(self.spec.batch_messages_max, self.spec.retry_pause, writes),
             resemblance: Resemblance::default(),
+            concurrent: Concurrent::default(),
             acknowledging: VecDeque::new(),
         };
         tokio::select! {
@@ -92,6 +110,8 @@ impl Runner<'_> {
     async fn write_with_pauses(&self, sink: &mut impl Sink, progress: &mut Progress<'_>) -> Result<(), Interruption> {
         loop {
             let result = self.write_all(sink, progress).await;
+            progress.isolation.interrupt_postponed(Instant::now());
+            progress.concurrent = Concurrent::default();
             self.rewind(progress).await?;
             let Err(Interruption::Failed(failure)) = result else { return result };
             self.reporter.failing(&failure.text);
@@ -145,10 +165,14 @@ impl Runner<'_> {
                     self.await_acknowledgements(progress).await?;
                     self.check(sink, progress).await?;
                 }
-                Work::New(batch) => self.write(sink, progress, batch, false).await?,
+                Work::New(batch) => self.write(sink, progress, batch, Kind::New).await?,
                 Work::Retry(positions) => {
                     let batch = self.read_aside(progress, positions).await?;
-                    self.write(sink, progress, batch, true).await?;
+                    self.write(sink, progress, batch, Kind::Retry).await?;
+                }
+                Work::BeginPostponed(position) => self.begin_postponed(sink, progress, position).await?,
+                Work::EndPostponed(ended) => {
+                    self.conclude(progress, ended.ok_or(Interruption::Ended)?, Kind::Postponed, Vec::new()).await?;
                 }
             }
         }
@@ -164,7 +188,13 @@ impl Runner<'_> {
         let (check_at, mut linger_until) = (Instant::now() + CHECK_INTERVAL, None);
         loop {
             self.fill(progress).await;
-            let (now, Progress { reader, isolation, resemblance, .. }) = (Instant::now(), &mut *progress);
+            let (now, Progress { reader, isolation, resemblance, concurrent, .. }) = (Instant::now(), &mut *progress);
+            if let Some(ended) = concurrent.ended().now_or_never() {
+                return Work::EndPostponed(ended);
+            }
+            if let Some(position) = isolation.next_postponed(now).filter(|_| concurrent.bytes() <= reader.bytes_max()) {
+                return Work::BeginPostponed(position);
+            }
             let ready = reader.items().first().filter(|first| {
                 let waited = Duration::from_millis(clock::wall_ms().saturating_sub(first.message.received_at_ms));
                 let until = *linger_until.get_or_insert(now + self.spec.linger.saturating_sub(waited));
@@ -182,7 +212,11 @@ impl Runner<'_> {
                     if now >= until {
                         return Work::Check;
                     }
-                    _ = timeout_at(retry_at.map_or(until, |at| at.min(until)), self.control.queued.notified()).await;
+                    tokio::select! {
+                        biased;
+                        ended = concurrent.ended() => return Work::EndPostponed(ended),
+                        _ = timeout_at(retry_at.map_or(until, |at| at.min(until)), self.control.queued.notified()) => {}
+                    }
                 }
             }
         }
@@ -202,44 +236,68 @@ impl Runner<'_> {
         }
     }
 
-    /// Writes one batch, and acknowledges its finished messages.
     async fn write(
         &self,
         sink: &mut impl Sink,
         progress: &mut Progress<'_>,
         mut batch: Vec<Item>,
-        is_retry: bool,
+        kind: Kind,
     ) -> Result<(), Interruption> {
-        let mut steps = self.prepare(&progress.reader, &mut batch, progress.epoch).await?;
-        steps.iter().for_each(|(position, _)| progress.isolation.forget(*position));
+        let steps = self.prepare(progress, &mut batch).await?;
         if batch.is_empty() {
             return self.acknowledge(progress, steps).await;
         }
-        let began = Instant::now();
-        let deadline = progress.isolation.deadline(batch.first().map(|item| item.id.position).filter(|_| is_retry), began);
-        let writing = async { (timeout(deadline.unwrap_or(Duration::MAX), sink.write(&batch)).await, began.elapsed()) };
-        let ((written, took), ()) = tokio::join!(writing, progress.reader.fill(progress.isolation.aside()));
-        let is_abandoned = written.is_err();
-        let written =
-            written.unwrap_or_else(|_| Written::failed(Failure::new("after a timeout, a write took much longer than usual")));
-        let messages = self.record(&batch, &written, &sink.take_skipped(), &mut steps);
+        let deadline = progress.isolation.deadline(kind == Kind::Retry, Instant::now());
+        let (ended, ()) = tokio::join!(writes::write(sink, batch, deadline), progress.reader.fill(progress.isolation.aside()));
+        self.conclude(progress, ended, kind, steps).await
+    }
+
+    async fn begin_postponed(
+        &self,
+        sink: &mut impl Sink,
+        progress: &mut Progress<'_>,
+        position: u64,
+    ) -> Result<(), Interruption> {
+        let mut batch = self.read_aside(progress, vec![position]).await?;
+        let steps = self.prepare(progress, &mut batch).await?;
+        if let Some(item) = batch.pop() {
+            let deadline = progress.isolation.begin_postponed(position, Instant::now());
+            progress.concurrent.begin(sink.concurrent().ok_or(Interruption::Ended)?, item, deadline);
+        }
+        self.acknowledge(progress, steps).await
+    }
+
+    /// Acts on the result of a write, and acknowledges its finished messages together with `steps`.
+    async fn conclude(
+        &self,
+        progress: &mut Progress<'_>,
+        Ended { batch, written, skipped, cause, took, is_abandoned }: Ended,
+        kind: Kind,
+        mut steps: Vec<(u64, QueueStep)>,
+    ) -> Result<(), Interruption> {
+        let is_retry = kind != Kind::New;
+        let messages = self.record(&batch, &written, &skipped, &mut steps);
         let unfinished = messages.iter().filter(|tried| tried.fate == Fate::Unfinished).count();
-        let cause = if is_abandoned { Some(Cause::TimedOut) } else { sink.take_cause() };
         let attempt = Attempt { messages, cause, took, is_abandoned };
         let decision = if attempt.cause.is_none() && (unfinished == batch.len() || (unfinished > 0 && written.failure.is_some()))
         {
             progress.isolation.outage();
             Decision::Pause
-        } else if is_retry {
-            progress.isolation.retried(&attempt, Instant::now())
         } else {
-            progress.isolation.written(&attempt, Instant::now())
+            match kind {
+                Kind::New => progress.isolation.written(&attempt, Instant::now()),
+                Kind::Retry => progress.isolation.retried(&attempt, Instant::now()),
+                Kind::Postponed => progress.isolation.retried_postponed(&attempt, Instant::now()),
+            }
         };
+        if !progress.isolation.awaits_postponed() {
+            progress.concurrent = Concurrent::default();
+        }
         if let [item] = batch.as_slice() {
             match written.verdicts.first() {
                 Some(Verdict::Done) => progress.resemblance.passed(item),
                 // Such a refusal costs the other messages of a batch nothing.
-                Some(Verdict::Rejected { .. }) if sink.answers_in_order() && written.failure.is_none() => {}
+                Some(Verdict::Rejected { .. }) if progress.isolation.answers_in_order() && written.failure.is_none() => {}
                 Some(Verdict::Rejected { .. }) => progress.resemblance.refused(item),
                 _ if !is_retry && attempt.cause.is_some_and(Cause::may_be_the_message) => progress.resemblance.refused(item),
                 _ => {}
@@ -309,8 +367,9 @@ impl Runner<'_> {
         self.await_acknowledgements(progress).await
     }
 
+    /// Only the postponed messages that are being written stay reserved.
     fn end_reservation(&self, progress: &Progress<'_>) -> Submitted {
-        self.submit(ConsumerAction::Reserve { epoch: progress.epoch, through: 0 })
+        self.submit(ConsumerAction::Reserve { epoch: progress.epoch, through: progress.concurrent.through() })
     }
 
     async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Interruption> {
@@ -319,22 +378,17 @@ impl Runner<'_> {
 
     /// Keeps the shard from discarding or expiring messages while they are written, which would
     /// report a loss that did not happen. Takes expired messages out, and returns their steps.
-    async fn prepare(
-        &self,
-        reader: &Reader<'_>,
-        batch: &mut Vec<Item>,
-        epoch: u64,
-    ) -> Result<Vec<(u64, QueueStep)>, Interruption> {
+    async fn prepare(&self, progress: &mut Progress<'_>, batch: &mut Vec<Item>) -> Result<Vec<(u64, QueueStep)>, Interruption> {
         if self.spec.discard_oldest || batch.iter().any(|item| item.message.message_expiry_interval.is_some()) {
-            let through = batch.last().map_or(0, |item| item.id.position);
-            self.applied(self.submit(ConsumerAction::Reserve { epoch, through })).await?;
+            let through = batch.last().map_or(0, |item| item.id.position).max(progress.concurrent.through());
+            self.applied(self.submit(ConsumerAction::Reserve { epoch: progress.epoch, through })).await?;
         }
-        reader.keep_queued(batch);
+        progress.reader.keep_queued(batch);
         let now_ms = clock::wall_ms();
-        Ok(batch
-            .extract_if(.., |item| !self.spec.keep_expired && item.message.is_expired(now_ms))
-            .map(|item| (item.id.position, QueueStep::Expired))
-            .collect())
+        let expired = batch.extract_if(.., |item| !self.spec.keep_expired && item.message.is_expired(now_ms));
+        let steps: Vec<_> = expired.map(|item| (item.id.position, QueueStep::Expired)).collect();
+        steps.iter().for_each(|(position, _)| progress.isolation.forget(*position));
+        Ok(steps)
     }
 
     /// Adds the steps for the finished messages, and returns the result of each message.

@@ -45,6 +45,16 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// A further sink for the same external system, if writes may run concurrently and may be dropped
+    /// before they finish. Messages that make the system hang are then retried while the others pass.
+    #[doc(hidden)]
+    fn concurrent(&self) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
     /// How many messages from the start of a batch can share one write.
     #[doc(hidden)]
     fn fitting(&self, batch: &[Item]) -> usize {
@@ -61,8 +71,7 @@ pub enum Cause {
     Outage,
     /// A timeout that no single message causes. Writes get smaller.
     Slow,
-    /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`. Unless the sink
-    /// answers in order, the futures of later writes may be dropped before they finish.
+    /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`.
     TimedOut,
     /// A message or an outage. A message that keeps failing while others pass is dropped.
     Unclear,
