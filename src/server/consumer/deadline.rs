@@ -12,8 +12,8 @@ const APPLIES_FOR: Duration = Duration::from_secs(60);
 /// A deadline is this part of the time between two hanging messages, or of the timeout if that is shorter.
 const PART: u32 = 16;
 const DEADLINE_MIN: Duration = Duration::from_millis(10);
-/// A deadline is at least this many times the slowest recent success.
-const MARGIN: u32 = 8;
+/// A deadline is at least this many times the average and the slowest recent success.
+const MARGINS: (u32, u32) = (8, 2);
 
 #[derive(Default)]
 pub(super) struct Deadline {
@@ -23,8 +23,8 @@ pub(super) struct Deadline {
     applies_from: Option<Instant>,
     /// A postponed message has passed since the last timeout, so the messages found may only be slow.
     has_doubt: bool,
-    /// The longest duration of a success, which decays with each.
-    slowest: Option<Duration>,
+    /// The moving average of a success's duration, and the longest one, which decays with each success.
+    successes: Option<(Duration, Duration)>,
     /// When the last hanging message was found, and how long after the one before it.
     found: Option<(Instant, Duration)>,
     /// Each probe since the last success has doubled the deadline.
@@ -41,7 +41,8 @@ impl Deadline {
     }
 
     pub(super) fn passed(&mut self, took: Duration) {
-        self.slowest = Some(self.slowest.map_or(took, |slowest| took.max(slowest * 15 / 16)));
+        let (average, slowest) = self.successes.unwrap_or((took, took));
+        self.successes = Some(((average * 7 + took) / 8, took.max(slowest * 15 / 16)));
         self.missed_probes = 0;
     }
 
@@ -62,9 +63,9 @@ impl Deadline {
     }
 
     pub(super) fn get(&self, now: Instant) -> Option<Duration> {
-        let (from, slowest) = self.applies_from.zip(self.slowest)?;
+        let (from, (average, slowest)) = self.applies_from.zip(self.successes)?;
         let interval = self.found.map_or(self.timeout, |(at, interval)| interval.max(now - at).min(self.timeout));
-        let first = (interval / PART).max(DEADLINE_MIN).max(slowest * MARGIN);
+        let first = (interval / PART).max(DEADLINE_MIN).max(average * MARGINS.0).max(slowest * MARGINS.1);
         let deadline = first.saturating_mul(2_u32.saturating_pow(self.missed_probes));
         (deadline < self.timeout / 2 && now < from + self.timeout + APPLIES_FOR).then_some(deadline)
     }

@@ -231,6 +231,14 @@ fn deadlines_that_are_missed_by_chance_delay_neither_good_messages_nor_drops() {
 }
 
 #[test]
+fn occasional_slow_answers_do_not_make_hanging_messages_cost_the_rate() {
+    let run = run(20_000, 10, |batch, run| {
+        hangs_if(batch.iter().any(|n| n % 100 == 50), if is_drawn(run.writes, 10) { 70 } else { 10 })
+    });
+    assert!(run.passed.len() == 19_800 && run.last_passed_ms < 205_000, "{} ms", run.last_passed_ms);
+}
+
+#[test]
 fn a_system_with_few_workers_keeps_its_rate_and_a_message_that_waits_for_one_is_not_dropped() {
     for (workers, messages) in [1, 2, 8].into_iter().flat_map(|workers| [(workers, 1_000), (workers, 20_000)]) {
         let mut last_good_ms = 0;
