@@ -243,7 +243,8 @@ impl Isolation {
             return Step::Retry(self.aside.due(now, self.size.limit()));
         }
         if !may_write {
-            self.rounds.has_tried_oldest = false;
+            // While messages hang, the first probe does not wait for a whole timeout of the oldest.
+            self.rounds.has_tried_oldest &= self.rounds.count == 1 && self.deadline(false, now).is_some();
             return Step::Wait(round_at.into_iter().chain(next_due).min());
         }
         let Some(search) = &self.search else { return Step::Write { messages: self.size.limit(), through: u64::MAX } };

@@ -239,6 +239,19 @@ fn occasional_slow_answers_do_not_make_hanging_messages_cost_the_rate() {
 }
 
 #[test]
+fn a_hanging_message_that_is_found_before_the_next_one_arrives_costs_no_timeout() {
+    let mut delay_max_ms = 0;
+    run(1_000, 100, |batch, run| {
+        let hangs = batch.iter().any(|n| n % 7 == 0);
+        if !hangs && batch[0] > 400 {
+            delay_max_ms = delay_max_ms.max(run.now_ms - batch[0] * 100);
+        }
+        hangs_if(hangs, 2)
+    });
+    assert!(delay_max_ms < TIMEOUT_MS / 2, "{delay_max_ms} ms");
+}
+
+#[test]
 fn a_system_with_few_workers_keeps_its_rate_and_a_message_that_waits_for_one_is_not_dropped() {
     for (workers, messages) in [1, 2, 8].into_iter().flat_map(|workers| [(workers, 1_000), (workers, 20_000)]) {
         let mut last_good_ms = 0;
