@@ -196,7 +196,7 @@ impl Node {
     /// Waits until the node has migrated its log, which follows shortly after its first start.
     pub fn wait_for_segments(&self) {
         let has_them = || (self.data().join("wal").exists() && !self.data().join("raft").exists()).then_some(());
-        wait::until("the log is in segment files", SOON, has_them);
+        wait::until("the log is in segment files", super::SOON, has_them);
     }
 
     /// The data directory.
