@@ -38,7 +38,8 @@ const SEGMENT_BYTES_MIN: u64 = 256 * 1024;
 const SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The log counts as busy for this long after a segment was started.
 const BUSY_FOR: Duration = Duration::from_secs(3);
-/// Spare files of a busy log. One purge frees about as many, and any other log keeps one.
+/// Spare files are kept for this long after a segment was started. One purge frees about `SPARES_MAX`.
+const SPARES_KEPT_FOR: Duration = Duration::from_secs(10);
 const SPARES_MAX: u64 = 8;
 
 #[derive(Debug)]
@@ -182,9 +183,8 @@ impl Wal {
         let sizes: Vec<_> =
             segments.iter().filter_map(|number| Some((*number, index.segments.remove(number)?.file_bytes))).collect();
         drop(index);
-        // A segment ends with a whole batch, so it is a little larger than its nominal size.
-        let wanted_bytes = self.segment_bytes() * if self.is_busy() { SPARES_MAX } else { 1 } + self.segment_bytes() / 2;
-        self.files.release(sizes, wanted_bytes.min(spare_bytes_max));
+        let is_wanted = self.rolled_at.lock().is_some_and(|at| at.elapsed() < SPARES_KEPT_FOR);
+        self.files.release(sizes, if is_wanted { spare_bytes_max.min(SPARES_MAX * self.segment_bytes()) } else { 0 });
     }
 
     pub(crate) fn sizes(&self) -> Sizes {
