@@ -549,7 +549,7 @@ impl Files {
         let opening = Opening { groups, initialised, closed_at: closed_at.map(|at| at.log), marked };
         let logs = FileLogs::open(path, Arc::clone(&wal), opening, health.clone(), lost_tail)?;
         if initialised && stored.empty_replica && closed_at.is_none() && wal.is_active() {
-            file_state::roll_back(&directory.state(), wal.last_batch())?;
+            file_state::roll_back(&directory.state(), &wal)?;
         }
         let state_closed_at = closed_at.map(|at| at.state);
         let states = FileStates::open(directory.state(), groups, initialised, state_closed_at, health.clone(), Arc::clone(&wal))?;

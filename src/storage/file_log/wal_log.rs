@@ -10,6 +10,7 @@ use super::committer::{Change, Group, Moved, Shared};
 use super::flushed_mark::FlushedMark;
 use super::missing;
 use crate::interface::error::StorageError;
+use crate::interface::space::fits;
 use crate::memory::log_index::LogIndex;
 use crate::wal::{GroupLog, Kind, Wal, Writer};
 
@@ -89,7 +90,7 @@ pub(super) fn retire(shared: &Shared, any: &Arc<Group>, slack_bytes: u64, is_urg
     let (wal, roll) = (&shared.wal, || shared.wait_for(any, |done| Change::Roll { done }));
     let should_roll = is_urgent || !wal.is_busy();
     if let Some((first_kept, entries)) = wal.entries_to_move(slack_bytes) {
-        if first_kept > wal.last_segment() {
+        if first_kept > wal.end().0 {
             roll()?;
         }
         let mut entries = entries.into_iter().peekable();
@@ -99,6 +100,10 @@ pub(super) fn retire(shared: &Shared, any: &Arc<Group>, slack_bytes: u64, is_urg
                 let read = wal.entry(group, index).inspect_err(|error| shared.health.poison(error))?;
                 bytes += read.as_ref().map_or(0, |(_, entry)| entry.len());
                 moved.extend(read.map(|(from, entry)| Moved { group, index, from, entry }));
+            }
+            // A failed write would stop the node, while a purge may still free the space.
+            if !fits(wal.dir(), bytes as u64) {
+                break;
             }
             shared.wait_for(any, |done| Change::Move { entries: moved, done })?;
         }

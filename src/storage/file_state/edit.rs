@@ -199,7 +199,7 @@ impl<'a> Edit<'a> {
                 None => self.batch.remove(&self.keyspace, key),
             }
         }
-        let changed = self.tally.store(&mut self.batch, &self.keyspace, self.shared.wal.last_batch());
+        let changed = self.tally.store(&mut self.batch, &self.keyspace);
         self.shared
             .commit_with(self.batch, &place(self.group, "write"), self.versions, |references| references.update(changed))?;
         self.garbage.add(&self.deleted);

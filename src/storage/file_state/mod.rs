@@ -41,7 +41,7 @@ use crate::wal::Wal;
 
 use edit::Edit;
 use reclaim::{Garbage, Pressure};
-use references::{LOG_END_KEY, References, Versions};
+use references::{LOG_END_KEY, References, Versions, log_end};
 use run::Run;
 use view::{Detail, View};
 
@@ -293,11 +293,12 @@ impl Drop for FileStates {
     }
 }
 
-/// Undoes the writes to the closed database at `dir` from the first one that refers to a batch of the log
-/// after `last_batch`. The rest of the log brings the state up to date again. Writes that are already in
-/// a table stay, and opening the database then fails.
-pub(super) fn roll_back(dir: &Path, last_batch: u64) -> Result<(), StorageError> {
-    if journal_check::roll_back(dir, LOG_END_KEY, last_batch).map_err(|error| StorageError::io(dir, error))? {
+/// Undoes the writes to the closed database at `dir` from the first one that refers to bytes beyond the end of
+/// the log. The rest of the log brings the state up to date again. Opening the database still fails if such a
+/// write is in a table already, or if a segment or generation was deleted after it.
+pub(super) fn roll_back(dir: &Path, wal: &Wal) -> Result<(), StorageError> {
+    let (segment, offset) = wal.end();
+    if journal_check::roll_back(dir, LOG_END_KEY, log_end(segment, offset)).map_err(|error| StorageError::io(dir, error))? {
         tracing::warn!(dir = %dir.display(), "undid the state's last writes, which refer to the lost end of the log");
     }
     Ok(())
@@ -347,15 +348,11 @@ impl StateStore for FileState {
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        View::current(&self.shared, self.group)?.load(Detail::Value, &mut |key, value| visit(key, value).map(|()| true), &mut Err)
+        self.load_with(Detail::Value, visit)
     }
 
     fn load_summaries(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        View::current(&self.shared, self.group)?.load(
-            Detail::Summary,
-            &mut |key, value| visit(key, value).map(|()| true),
-            &mut Err,
-        )
+        self.load_with(Detail::Summary, visit)
     }
 
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError> {
@@ -374,6 +371,18 @@ impl StateStore for FileState {
 }
 
 impl FileState {
+    /// Damage poisons the storage. Every snapshot and backup of this node would otherwise fail, without end.
+    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
+    fn load_with(
+        &self,
+        detail: Detail,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let view = View::current(&self.shared, self.group)?;
+        let loaded = view.load(detail, &mut |key, value| visit(key, value).map(|()| true), &mut Err);
+        if matches!(loaded, Err(StorageError::Damaged { .. })) { self.shared.stop_on_error(loaded) } else { loaded }
+    }
+
     /// The caller must keep the engine for as long as the generation (`Handles::users`).
     fn engine(&self) -> Result<(Engine, Generation), StorageError> {
         let engine = self.shared.engine()?;

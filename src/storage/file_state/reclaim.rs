@@ -139,7 +139,7 @@ impl Shared {
     }
 
     /// Whether a snapshot is being read, which keeps all old versions alive.
-    pub(super) fn is_scanning(&self) -> bool {
+    fn is_scanning(&self) -> bool {
         self.scans.is_locked()
     }
 

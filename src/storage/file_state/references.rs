@@ -15,7 +15,7 @@ use crate::wal::{Position, Wal};
 
 const SEGMENT_PREFIX: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFsegment";
 const CLASS_PREFIX: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFclass";
-/// Holds the log's last batch number, in each write that adds a reference (`roll_back`).
+/// Holds `log_end` of the last byte that a write refers to, if no earlier write did (`roll_back`).
 pub(super) const LOG_END_KEY: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFlog end";
 
 /// A key's first byte and length, modulo 256. Other keys are written and read without a search for a run.
@@ -23,6 +23,12 @@ type Class = [u8; 2];
 
 fn class_of(key: &[u8]) -> Option<Class> {
     (key.len() <= run::KEY_BYTES_MAX).then_some([*key.first()?, key.len().to_le_bytes()[0]])
+}
+
+/// A segment and an offset as one number, in their order.
+pub(super) fn log_end(segment: u64, offset: u64) -> u64 {
+    // A segment ends with the batch that exceeds its size, so it is far below 4 GiB.
+    (segment << 32) | offset.min(u32::MAX.into())
 }
 
 /// The references to one segment.
@@ -115,9 +121,9 @@ impl Tally {
         self.changed.classes.extend(class_of(key).filter(|class| !self.before.classes.contains(class)));
     }
 
-    /// Adds the changes to `batch`, and returns them for `References::update`. `log_end` is the log's last batch.
-    pub(super) fn store(self, batch: &mut OwnedWriteBatch, keyspace: &Keyspace, log_end: u64) -> References {
-        let mut has_grown = false;
+    /// Adds the changes to `batch`, and returns them for `References::update`.
+    pub(super) fn store(self, batch: &mut OwnedWriteBatch, keyspace: &Keyspace) -> References {
+        let mut new_end = None;
         for (segment, referenced) in &self.changed.segments {
             let key = [SEGMENT_PREFIX, &segment.to_be_bytes()].concat();
             if referenced.bytes == 0 {
@@ -125,11 +131,13 @@ impl Tally {
             } else {
                 put(batch, keyspace, &key, [referenced.bytes, referenced.end].map(u64::to_be_bytes).as_flattened());
             }
-            has_grown |= self.before.segments.get(segment).is_none_or(|before| before.end < referenced.end);
+            if self.before.segments.get(segment).is_none_or(|before| before.end < referenced.end) {
+                new_end = Some(log_end(*segment, referenced.end));
+            }
         }
         self.changed.classes.iter().for_each(|class| put(batch, keyspace, &[CLASS_PREFIX, class].concat(), &[]));
-        if has_grown {
-            put(batch, keyspace, LOG_END_KEY, &log_end.to_be_bytes());
+        if let Some(end) = new_end {
+            put(batch, keyspace, LOG_END_KEY, &end.to_be_bytes());
         }
         self.changed
     }
@@ -161,11 +169,17 @@ impl Versions {
         Arc::make_mut(current)
     }
 
+    /// The segments of the earlier versions that readers hold.
+    pub(super) fn segments_of_readers(&self) -> BTreeSet<u64> {
+        let mut held = self.held.lock();
+        held.retain(|version| Arc::strong_count(version) > 1);
+        held.iter().flat_map(|version| version.segments.keys().copied()).collect()
+    }
+
     /// The segments that the records or a reader refer to. No later write refers to any other segment that
     /// was retired before this call.
     pub(super) fn segments_in_use(&self) -> BTreeSet<u64> {
-        let (_writing, current, mut held) = (self.writing.lock(), self.current.read(), self.held.lock());
-        held.retain(|version| Arc::strong_count(version) > 1);
-        held.iter().chain([&*current]).flat_map(|version| version.segments.keys().copied()).collect()
+        let (_writing, current) = (self.writing.lock(), self.current.read());
+        self.segments_of_readers().into_iter().chain(current.segments.keys().copied()).collect()
     }
 }

@@ -23,7 +23,7 @@ const BUSY_SLACK_BYTES: u64 = 64 * MIB;
 /// A busy node tolerates `DRAIN_SLACK_BYTES` for this long, so that it does not move what is being drained.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
 const DRAIN_SLACK_BYTES: u64 = 512 * MIB;
-/// The most that one pass moves, and about the most that one of its batches does.
+/// The most that one pass moves unless the tables are larger, and about the most that one of its batches does.
 const PASS_BYTES_MAX: u64 = 128 * MIB;
 const BATCH_BYTES: usize = 256 * 1024;
 /// A moved byte is written to the journal and to a table, and its record has a key.
@@ -80,7 +80,12 @@ impl Shared {
             self.references.iter().filter_map(|versions| Some(versions.current.read().segments.get(&segment)?.bytes)).sum()
         };
         let retired = self.wal.retired().into_iter().map(|(segment, bytes)| (used(segment), bytes, segment));
-        let mut retired: Vec<(u64, u64, u64)> = retired.filter(|(used, ..)| *used > 0).collect();
+        // A reader keeps its segments anyway. If space is short, full segments must not hide the waste in others.
+        let held: BTreeSet<u64> = self.references.iter().flat_map(Versions::segments_of_readers).collect();
+        let counts = |(used, bytes, segment): &(u64, u64, u64)| {
+            *used > 0 && !held.contains(segment) && (2 * used < *bytes || !matches!(pressure, Pressure::Tight { .. }))
+        };
+        let mut retired: Vec<(u64, u64, u64)> = retired.filter(counts).collect();
         let (all_used, all_bytes) = retired.iter().fold((0, 0), |sum, (used, bytes, _)| (sum.0 + used.min(bytes), sum.1 + bytes));
         let excess: u64 = all_bytes.saturating_sub(2 * all_used);
         // A pass reads the tables, so it must free space in proportion to them.
@@ -94,13 +99,12 @@ impl Shared {
             Pressure::Busy => DRAIN_SLACK_BYTES.max(table_bytes / 2),
             Pressure::Tight { garbage_bytes_max } => garbage_bytes_max.max(table_bytes / 16),
         };
-        // A snapshot that is being read keeps the segments anyway.
-        if excess <= slack_bytes || self.is_scanning() {
+        if excess <= slack_bytes {
             return BTreeSet::new();
         }
         retired.retain(|(used, bytes, _)| 2 * used < *bytes);
         retired.sort_unstable();
-        let mut left = Some(PASS_BYTES_MAX.min(usable_bytes(&self.dir) / 2 / WRITTEN_PER_MOVED));
+        let mut left = Some(PASS_BYTES_MAX.max(table_bytes).min(usable_bytes(&self.dir) / 2 / WRITTEN_PER_MOVED));
         let fits = |(used, ..): &(u64, u64, u64)| {
             left = left.and_then(|left| left.checked_sub(*used));
             left.is_some()
@@ -128,6 +132,8 @@ impl Shared {
                 if bytes >= BATCH_BYTES {
                     bytes = 0;
                     self.store_moved(group, std::mem::take(&mut batch))?;
+                    // The engine stalls all writers of a keyspace whose memtables pile up.
+                    self.stop_on_error(view.wait_for_memtables())?;
                 }
             }
         }

@@ -7,7 +7,7 @@ use fjall::{Iter, Keyspace, Readable, Snapshot};
 use super::references::References;
 use super::run::{self, Item, Run};
 use super::{Engine, KEY_LEN_SHOWN, RESERVED, Shared, long_key, place};
-use crate::engine::record::unseal;
+use crate::engine::{self, record::unseal};
 use crate::interface::error::{StorageError, closed};
 use crate::wal::Position;
 
@@ -34,7 +34,7 @@ pub(super) struct View<'a> {
     /// Keeps the segments that the snapshot refers to.
     pub(super) references: Arc<References>,
     /// Declared after the engine's handles (`Handles::users`).
-    _engine: Engine,
+    engine: Engine,
 }
 
 impl<'a> View<'a> {
@@ -47,12 +47,21 @@ impl<'a> View<'a> {
 
     /// A generation that has no runs.
     pub(super) fn incoming(shared: &'a Shared, group: u16, (engine, keyspace): (Engine, Keyspace)) -> Self {
-        Self { shared, group, snapshot: engine.db.snapshot(), keyspace, references: Arc::default(), _engine: engine }
+        Self { shared, group, snapshot: engine.db.snapshot(), keyspace, references: Arc::default(), engine }
     }
 
     /// The engine's records from `first` on.
     pub(super) fn stored_from(&self, first: &[u8]) -> Iter {
         self.snapshot.range(&self.keyspace, first..)
+    }
+
+    /// Waits until the engine has written the group's full memtables, or has failed.
+    pub(super) fn wait_for_memtables(&self) -> Result<(), StorageError> {
+        while self.keyspace.sealed_memtable_count() > 1 {
+            engine::check_worker(&self.engine.db).map_err(|error| self.failed("flush", error))?;
+            engine::poll();
+        }
+        Ok(())
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {

@@ -137,7 +137,11 @@ fn stored_messages_survive_a_power_cut_while_segments_are_retired_emptied_and_de
     run.step(|storage| storage.state(1).unwrap().write((0..4).map(|n| (key(1, n), None)).collect(), vec![5]).unwrap());
     run.step(|storage| storage.compact_logs().unwrap());
     assert_eq!(run.storage.wal().retired().len(), 3);
-    run.step(|storage| storage.is_on_disk().then(|| storage.file_states().move_all_messages()).unwrap_or_default());
+    run.step(|storage| {
+        if storage.is_on_disk() {
+            storage.file_states().move_all_messages()
+        }
+    });
     run.step(|storage| storage.compact_logs().unwrap());
     assert_eq!(run.storage.wal().retired().len(), 0);
 

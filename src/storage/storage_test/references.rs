@@ -178,6 +178,29 @@ fn one_message_in_each_segment_does_not_keep_the_segments() {
 }
 
 #[test]
+fn on_a_full_volume_neither_full_segments_nor_a_reader_prevent_emptying_the_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_migrated(dir.path());
+    storage.wal().set_segment_bytes(128 * 1024);
+    let state = storage.state(1).unwrap();
+    (0..10).for_each(|index| store(&storage, index, &[(key(0, index), message(index, 200_000))]));
+    let mut is_first = true;
+    let mut visit = |_: &[u8], _: &[u8]| {
+        if std::mem::take(&mut is_first) {
+            (10..14).for_each(|n| store(&storage, n, &[(key(1, n), message(n, 100)), (key(2, n), message(n, 200_000))]));
+            state.write((10..14).map(|number| (key(2, number), None)).collect(), Vec::new()).unwrap();
+            retire(&storage, 13);
+            assert_eq!(storage.wal().retired().len(), 14);
+            (0..2).for_each(|_| storage.reclaim(&full_volume()).unwrap());
+            assert_eq!(storage.wal().retired().len(), 10);
+        }
+        Ok(())
+    };
+    state.load(&mut visit).unwrap();
+    assert_eq!(records(&state).len(), 14);
+}
+
+#[test]
 fn a_snapshot_that_is_being_read_keeps_its_segments_and_no_others() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open_migrated(dir.path());
@@ -244,7 +267,11 @@ fn a_damaged_message_is_never_returned_and_a_missing_one_prevents_the_start() {
         assert!(check::run(dir.path(), &[std::env::temp_dir()]).unwrap().damage.iter().any(names_it), "{expected}");
         let error = match try_open(dir.path()) {
             Ok(storage) => {
-                let error = storage.state(1).unwrap().get(&key(0, 1)).unwrap_err();
+                let error = storage.state(1).unwrap().load(&mut |_, _| Ok(())).unwrap_err();
+                assert!(storage.stats().poisoned);
+                drop(storage);
+                let storage = open(dir.path());
+                assert!(storage.state(1).unwrap().get(&key(0, 1)).is_err());
                 assert!(opens && storage.failure().is_some_and(|why| why.contains("storage recover")));
                 error
             }

@@ -161,8 +161,9 @@ impl Wal {
         Some((first, entries.collect()))
     }
 
-    pub(crate) fn last_segment(&self) -> u64 {
-        self.index.read().last_segment()
+    /// The newest segment, and the end of its last batch.
+    pub(crate) fn end(&self) -> (u64, u64) {
+        self.index.read().segments.last_key_value().map_or((0, 0), |(number, segment)| (*number, segment.end))
     }
 
     /// The bytes that `Writer::roll` would retire.
