@@ -23,6 +23,8 @@ pub(super) struct Disk(Arc<Mutex<DiskContent>>);
 #[derive(Debug, Default)]
 struct DiskContent {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// What a start gets in place of some records.
+    summaries: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Point reads, and reads of ranges.
     reads: (usize, usize),
     broken: bool,
@@ -31,9 +33,17 @@ struct DiskContent {
 impl Disk {
     /// Writes the changed records and calls `State::written`.
     pub(super) fn write(&self, state: &mut State) {
-        let changes = state.take_changes();
-        let records = &mut self.0.lock().records;
+        let (changes, new) = state.take_changes_and_new();
+        let DiskContent { records, summaries, .. } = &mut *self.0.lock();
+        for record in new {
+            assert!(changes.binary_search_by(|(key, _)| key.cmp(&record.key)).is_err(), "a new record is not also a change");
+            if !record.summary.is_empty() {
+                summaries.insert(record.key.clone(), record.summary.to_vec());
+            }
+            assert!(records.insert(record.key, record.value).is_none(), "a new record is not on the disk");
+        }
         for (key, value) in changes {
+            summaries.remove(&key);
             match value {
                 Some(value) => records.insert(key, value),
                 None => records.remove(&key),
@@ -64,8 +74,10 @@ impl Disk {
     /// Loads a state that leaves its queued messages on this disk.
     pub(super) fn load(&self, resident_bytes_max: usize) -> State {
         let mut state = State::with_disk(ShardId(0), Arc::new(self.clone()), resident_bytes_max);
-        for (key, value) in self.records() {
-            state.load(&key, &value).unwrap();
+        let summaries = self.0.lock().summaries.clone();
+        // Only a record that refers to the log comes with its summary.
+        for (at, (key, value)) in self.records().into_iter().enumerate() {
+            state.load(&key, summaries.get(&key).filter(|_| at % 3 > 0).unwrap_or(&value)).unwrap();
         }
         state.finish_load();
         assert_eq!(state.failure(), None);

@@ -73,12 +73,12 @@ pub(super) struct LeaseTerms {
 }
 
 impl Entry {
-    pub(super) fn new(number: u64, header: &Header, content: &Content) -> Self {
+    pub(super) fn new(number: u64, header: &Header, bytes: u32) -> Self {
         Self {
             number,
             sequence: header.sequence,
             expires_at_ms: header.expires_at_ms,
-            bytes: content.indexed_bytes(),
+            bytes,
             receives: 0,
             receives_max: header.delivery.receives_max,
             has_dead_letter: !header.delivery.dead_letter.is_empty(),
@@ -221,7 +221,7 @@ impl Edit<'_> {
     /// Stores a message. The caller gives its entry a place.
     pub(super) fn add_entry(&mut self, header: Header, content: &Arc<Content>) -> Entry {
         self.head.last_message += 1;
-        let entry = Entry::new(self.head.last_message, &header, content);
+        let entry = Entry::new(self.head.last_message, &header, content.indexed_bytes());
         self.queue.count_in(&entry);
         self.write_message(entry.number, StoredMessage { header, content: Arc::clone(content) });
         entry

@@ -9,12 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::command::HolderId;
 use super::key::Pattern;
-use super::message::{Content, StoredMessage};
+use super::message::{Content, Header, StoredMessage};
 use super::queue::{Entry, Lease, LeaseTerms};
 use super::table::{Channel, ChannelHead, ChannelTable, ChannelUpdate, Edit, Registry};
 use super::transfer::Transfer;
 use crate::fault_injection::{ChannelFault, is_channel_fault};
-use crate::replica::records::{ChannelId, ChannelRecord, ReadError, Record, RecordError, RecordKey, damaged, decode, encode};
+use crate::replica::records::{
+    ChannelId, ChannelRecord, NewRecord, ReadError, Record, RecordError, RecordKey, SUMMARY, damaged, decode, encode,
+};
 
 /// The value of `ChannelRecord::Progress`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,9 +94,13 @@ impl ChannelTable {
         }
     }
 
-    /// The body of a message that is not written yet. It is the end of the record's value.
-    pub(crate) fn unwritten_body(&self, id: ChannelId, number: u64) -> Option<&[u8]> {
-        Some(&self.unwritten.messages.get(&(id, number))?.content.body)
+    /// The record of a message that is not written yet. Its summary is `SUMMARY` and a record of its header and size.
+    pub(crate) fn new_record(&self, id: ChannelId, number: u64) -> Option<NewRecord> {
+        let message = self.unwritten.messages.get(&(id, number))?;
+        let (value, body) = (encode_message(message), &message.content.body);
+        let (at, facts) = (value.len().saturating_sub(body.len()), encode(&(&message.header, message.content.indexed_bytes())));
+        let summary = std::iter::once(SUMMARY).chain(facts).collect();
+        Some(NewRecord { summary, ..NewRecord::new(ChannelRecord::Message(id, number).key(), value, body, at) })
     }
 
     /// Drops the values that are now on disk.
@@ -123,20 +129,20 @@ impl ChannelTable {
         }))
     }
 
-    fn load_message(&mut self, (id, number): (ChannelId, u64), message: &StoredMessage) -> Result<(), &'static str> {
+    fn load_message(&mut self, (id, number): (ChannelId, u64), header: &Header, bytes: u32) -> Result<(), &'static str> {
         let Channel { head, log, queue, .. } = &mut **self.by_id.get_mut(&id).ok_or("its channel is missing")?;
         if head.key.pattern == Pattern::Store {
             if number.checked_sub(head.first_sequence) != Some(log.len()) {
                 return Err("an event before it is missing");
             }
-            log.push(message.header.at_ms, message.content.indexed_bytes());
+            log.push(header.at_ms, bytes);
             return Ok(());
         }
-        let entry = Entry::new(number, &message.header, &message.content);
+        let entry = Entry::new(number, header, bytes);
         queue.count_in(&entry);
         let Some(Progress { sequence, receives, place }) = self.unwritten.progress.remove(&(id, number)) else {
             if entry.sequence == 0 {
-                queue.delayed.insert((message.header.delayed_to_ms, number), entry);
+                queue.delayed.insert((header.delayed_to_ms, number), entry);
             } else {
                 queue.push_waiting(entry);
             }
@@ -209,9 +215,14 @@ impl ChannelTable {
             ChannelRecord::Progress(id, number) => {
                 self.unwritten.progress.insert((id, number), decode(key, value)?);
             }
+            ChannelRecord::Message(id, number) if has_disk && let [SUMMARY, facts @ ..] = value => {
+                let (header, bytes) = decode(key, facts)?;
+                self.load_message((id, number), &header, bytes).map_err(|what| damaged(key, what))?;
+            }
             ChannelRecord::Message(id, number) => {
                 let message: StoredMessage = decode(key, value)?;
-                self.load_message((id, number), &message).map_err(|what| damaged(key, what))?;
+                self.load_message((id, number), &message.header, message.content.indexed_bytes())
+                    .map_err(|what| damaged(key, what))?;
                 if !has_disk {
                     self.unwritten.messages.insert((id, number), Arc::new(message));
                 }

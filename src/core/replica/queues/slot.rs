@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::payloads::{Budget, Charge, PayloadStore, StoredAs, StoredEntry};
-use crate::replica::records::PayloadId;
+use crate::replica::records::{PayloadId, SUMMARY};
 use crate::signal::DropReason;
 
 /// A queued message as it is stored.
@@ -84,8 +84,6 @@ const FACT_BITS: u32 = 4;
 const QOS: u64 = 0b11;
 const RETAINED_ORIGIN: u64 = 0b100;
 const HAS_MESSAGE: u64 = 0b1000;
-/// The first byte of a summary. No record has it as its format.
-const SUMMARY: u8 = 0xF5;
 
 /// An entry in memory, and its charge against the budget once it is also on disk.
 #[derive(Debug)]

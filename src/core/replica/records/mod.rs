@@ -20,5 +20,6 @@ pub(super) use codec::{
 };
 pub(super) use dirty::DirtyRecords;
 pub(super) use key::{ChannelRecord, ConsumerRecord, QueueOwner, RecordKey};
+pub(super) use new::SUMMARY;
 pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};
 pub(super) use stored::missing;

@@ -3,6 +3,8 @@
 
 use smallvec::SmallVec;
 
+/// The first byte of a summary, which is stored. No record has it as its format.
+pub(crate) const SUMMARY: u8 = 0xF5;
 /// The fields between the start of a value and its payload, other than the topic, rarely exceed this.
 const SEARCHED_BYTES: usize = 64;
 

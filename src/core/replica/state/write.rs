@@ -35,7 +35,7 @@ impl State {
     /// Like `take_changes`, but lists apart the new records with messages, of which the disk has no earlier
     /// version. Those of one queue, channel or payload are adjacent and in order.
     #[doc(hidden)]
-    pub fn take_changes_and_new(&mut self) -> (Vec<(Vec<u8>, Option<Vec<u8>>)>, Vec<NewRecord>) {
+    pub fn take_changes_and_new(&mut self) -> (Vec<RecordChange>, Vec<NewRecord>) {
         let with_start = |owner| Some(NewEntries { first: self.queue_of(&owner)?.first_unwritten(), owner });
         let queues: Vec<NewEntries> = self.dirty.queues().filter_map(with_start).collect();
         self.share_payloads(&queues);
@@ -102,14 +102,13 @@ impl State {
 
     /// A created record, if it is a channel's message or a part of a payload.
     fn new_record(&self, key: &RecordKey) -> Option<NewRecord> {
-        let end = match key {
-            RecordKey::PayloadPart(id, ordinal) => self.payloads.part(*id, *ordinal)?.1,
-            RecordKey::Channel(ChannelRecord::Message(id, number)) => self.channels.unwritten_body(*id, *number)?,
-            _ => return None,
-        };
-        let value = self.value(key)?;
-        let at = value.len().saturating_sub(end.len());
-        Some(NewRecord::new(key.encode(), value, end, at))
+        if let RecordKey::Channel(ChannelRecord::Message(id, number)) = key {
+            return self.channels.new_record(*id, *number);
+        }
+        let RecordKey::PayloadPart(id, ordinal) = key else { return None };
+        let (value, (_, part)) = self.value(key).zip(self.payloads.part(*id, *ordinal))?;
+        let at = value.len().saturating_sub(part.len());
+        Some(NewRecord::new(key.encode(), value, part, at))
     }
 
     /// Gives the changed sessions their new layouts. Adds their own records to `changes`, and the
