@@ -107,8 +107,8 @@ pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
 pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
     let (trio, seconds) = (run.start("")?, if run.scale == 1 { 3 } else { 1 });
     let (program, nodes) = (run.program, trio.mqtt());
-    // Single runs at full speed vary by 15 %.
-    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", if run.scale == 1 { 3 } else { 1 })] {
+    // Single runs at full speed vary by a third on a virtual machine.
+    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", if run.scale == 1 { 7 } else { 1 })] {
         let flood = |warm_up: u32| loads::flood(program, &nodes, &format!("fanin --warm-up {warm_up} {rate}"), seconds);
         let beside_watcher = |is_persistent| {
             let mut watcher = Client::connect(nodes[nodes.len() - 1], "watcher", is_persistent);
