@@ -231,6 +231,16 @@ async fn the_backup_of_record_format_4_is_restored() {
     backup_is_restored("record-4").await;
 }
 
+#[tokio::test]
+async fn directories_with_a_write_ahead_log_are_served() {
+    directories_are_served("wal-1").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_a_write_ahead_log_is_restored() {
+    backup_is_restored("wal-1").await;
+}
+
 async fn fixture_is_served(name: &str) -> Trio {
     let mut trio = Trio::new(Weight::Cluster, six_shards);
     start_from(name, &mut trio);
