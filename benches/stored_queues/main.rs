@@ -3,7 +3,8 @@
 //!
 //! Each scene fills a fresh node while its sessions are offline, kills and restarts it, and drains
 //! it, checking order and count. The scene `online` measures QoS 1 to connected persistent
-//! sessions. `--quick` divides all numbers by 20, and `TROUPEMQ_BENCH_SEED` seeds the payloads.
+//! sessions, and `ten-million` runs only if it is named. `--quick` divides all numbers by 20, and
+//! `TROUPEMQ_BENCH_SEED` seeds the payloads.
 //!
 //! `target/release/troupemq` must exist (`cargo build --release`), unless `TROUPEMQ_BENCH_BROKER`
 //! names another program.
@@ -47,10 +48,13 @@ struct Scene {
     fan_out: bool,
 }
 
-const SCENES: [Scene; 3] = [
+/// This scene runs only if it is named.
+const LARGE: &str = "ten-million";
+const SCENES: [Scene; 4] = [
     Scene { name: "many", sessions: 1000, messages: 1000, fan_out: false },
     Scene { name: "one", sessions: 1, messages: 1_000_000, fan_out: false },
     Scene { name: "fan-out", sessions: 20, messages: 50_000, fan_out: true },
+    Scene { name: LARGE, sessions: 1000, messages: 10_000, fan_out: false },
 ];
 
 fn main() -> ExitCode {
@@ -60,7 +64,8 @@ fn main() -> ExitCode {
 fn measure() -> Result<(), Failure> {
     let arguments: Vec<String> = env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let quick = arguments.iter().any(|argument| argument == "--quick");
-    let wanted = |name: &str| arguments.iter().all(|a| a.starts_with("--")) || arguments.iter().any(|a| a == name);
+    let is_all = arguments.iter().all(|a| a.starts_with("--"));
+    let wanted = |name: &str| (is_all && name != LARGE) || arguments.iter().any(|a| a == name);
     let seed = env::var("TROUPEMQ_BENCH_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
     let program = Program::under_test()?;
     println!("stored_queues: seed {seed}, payloads of {PAYLOAD_BYTES} bytes, {}", program.path.display());
