@@ -43,7 +43,8 @@ const MESSAGES_WITHIN: Duration = Duration::from_secs(300);
 
 const ARBITER: &[Method] = &[Method { of_type: "IoLoop", name: "poll" }];
 const APPLY: &[Method] = &[Method { of_type: "Shard", name: "apply" }];
-const STATE: &[Method] = &[Method { of_type: "Shard", name: "take_changes" }, Method { of_type: "FileState", name: "write" }];
+const STATE: &[Method] =
+    &[Method { of_type: "Shard", name: "take_changes_and_new" }, Method { of_type: "FileState", name: "write_with_new" }];
 
 /// A figure, and the methods whose inclusive counts add up to it.
 type Count = (Figure, &'static [Method]);
