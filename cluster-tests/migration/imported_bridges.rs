@@ -266,13 +266,14 @@ async fn a_node_without_persistence_gets_the_remote_retained_messages_after_a_re
     let remote = Mosquitto::new("log_type all", "");
     let mut far = Client::connect(remote.address, &Options::v3("far")).await;
     far.publish_retained("cfg/door", b"open", AtLeastOnce).await;
-    for _ in 0..2 {
+    for starts in 1..=2 {
         let lines = "topic cfg/# in 1\nbridge_protocol_version mqttv50\nbridge_session_expiry_interval 3600";
         let (mut near, _daemon, _site) = start(Broker::Imported, &remote, lines).await;
+        // Only an acknowledged message is sure to be retained, and does not come again from the remote session.
+        let acknowledged = || remote.log().matches("Received PUBACK from edge").count();
+        wait::until("the bridge has acknowledged", SOON, || (acknowledged() >= starts).then_some(()));
         near.subscribe("cfg/#", AtLeastOnce).await;
         assert_eq!(near.text().await, "open");
-        // An unacknowledged message would come again from the remote session.
-        wait::until("the bridge has acknowledged", SOON, || remote.log().contains("Received PUBACK from edge").then_some(()));
     }
 }
 
