@@ -41,7 +41,12 @@ const PASSING_RECORDS_MAX: usize = 16 * 1024;
 const PASSING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Records, and KiB, added to the limits for each message that passed through.
 const FOR_EACH_PASSED: usize = 8;
-const UNWRITTEN_COMMANDS_MAX: usize = 32 * 1024;
+/// Bounds the replay at a start.
+const UNWRITTEN_COMMANDS_MAX: usize = 64 * 1024;
+/// A periodic write is skipped while messages pass and this many commands were applied in the last period. It
+/// would only rewrite the heads of their queues, and delay every delivery meanwhile.
+const BUSY_COMMANDS_MIN: usize = 512;
+const SKIPPED_WRITES_MAX: usize = 10;
 
 /// The state that a group replicates. `apply` and the writing methods are called by one thread at a
 /// time.
@@ -117,9 +122,21 @@ struct Progress {
     has_failed: bool,
     commands: usize,
     bytes: usize,
+    /// The periodic writes that were skipped, and `commands` at the last of them.
+    skipped_writes: usize,
+    commands_at_skip: usize,
 }
 
 impl Progress {
+    /// Decides about a periodic write.
+    fn skips_write(&mut self, Unwritten { passed, .. }: Unwritten) -> bool {
+        let recent = self.commands - std::mem::replace(&mut self.commands_at_skip, self.commands);
+        // The first period after another write is incomplete.
+        let is_busy = recent >= BUSY_COMMANDS_MIN || self.skipped_writes == 0;
+        self.skipped_writes += 1;
+        is_busy && passed >= BUSY_COMMANDS_MIN && self.skipped_writes <= SKIPPED_WRITES_MAX
+    }
+
     fn is_far_ahead(&self, machine: &dyn Machine) -> bool {
         let Unwritten { records, passed } = machine.unwritten();
         let more = passed.saturating_mul(FOR_EACH_PASSED);
@@ -201,6 +218,16 @@ impl AppliedState {
         let mut progress = self.progress.lock();
         self.write_locked(&mut progress)?;
         Ok(progress.meta())
+    }
+
+    /// Like `write`, but does nothing for a few periods while many messages pass through the queues.
+    pub(crate) fn write_periodically(&self) -> io::Result<()> {
+        let mut progress = self.progress.lock();
+        if progress.is_ahead && progress.skips_write(self.machine.unwritten()) {
+            Ok(())
+        } else {
+            self.write_locked(&mut progress)
+        }
     }
 
     /// Returns `None` if the replica stays busy for `wait`.
@@ -385,6 +412,21 @@ mod tests {
     fn apply_blank(state: &AppliedState, term: u64, node: NodeId, index: u64) {
         let entry = Entry::new_blank(LogId::new(LeaderIdOf::<TypeConfig>::new(term, node).to_committed(), index));
         state.apply(&mut state.progress.lock(), &entry);
+    }
+
+    #[test]
+    fn periodic_writes_are_skipped_only_while_messages_pass_and_not_for_ever() {
+        let skipped = |commands_per_period: &dyn Fn(usize) -> usize, passed| {
+            let mut progress = Progress::default();
+            let skips = |period: &usize| {
+                progress.commands += commands_per_period(*period);
+                progress.skips_write(Unwritten { records: 100, passed })
+            };
+            (0..100).take_while(skips).count()
+        };
+        assert_eq!(skipped(&|_| 5_000, 2_500), SKIPPED_WRITES_MAX);
+        assert_eq!(skipped(&|_| 5_000, 0), 0, "queues fill");
+        assert_eq!(skipped(&|period| if period < 3 { 5_000 } else { 0 }, 2_500), 3, "the traffic ends");
     }
 
     #[tokio::test]

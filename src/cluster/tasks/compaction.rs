@@ -20,7 +20,9 @@ use crate::group::Group;
 use crate::state::ClusterState;
 use crate::storage::DiskSpace;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+/// The logs are checked every 5 s.
+const INTERVAL_STEP: Duration = Duration::from_millis(500);
+const INTERVAL_STEPS: u64 = 10;
 /// Interval of checks of the free disk space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// The first cluster version whose members can all read log segments.
@@ -96,8 +98,12 @@ async fn reclaim_when_idle(node: &ClusterState) {
     let mut compacted_bytes = (node.storage.log_table_bytes() < COMPACT_BYTES).then_some(0);
     let at_start = Seen { cut_bytes: compacted_bytes, ..Seen::default() };
     let mut seen: Vec<Seen> = node.groups.iter().map(|_| at_start).collect();
+    // A purge writes the state, which pauses the replica. Nodes that started together must not all do so at once.
+    let mut steps = 1 + node.id % INTERVAL_STEPS;
     loop {
-        sleep_aligned(INTERVAL).await;
+        for _ in 0..std::mem::replace(&mut steps, INTERVAL_STEPS) {
+            sleep_aligned(INTERVAL_STEP).await;
+        }
         let all_here = all_here(node);
         let mut quiet = true;
         for (group, seen) in node.groups.iter().zip(&mut seen) {

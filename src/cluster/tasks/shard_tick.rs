@@ -206,7 +206,7 @@ fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
     }
     let (node, flushing) = (Arc::clone(node), Arc::clone(flushing));
     spawn_detached(move || {
-        let written = node.groups.iter().try_for_each(|group| group.write_state());
+        let written = node.groups.iter().try_for_each(|group| group.applied_state().write_periodically());
         if let Err(error) = written.and_then(|()| state.flush().map_err(std::io::Error::other)) {
             tracing::debug!(%error, "cannot flush the state");
         }
