@@ -71,6 +71,10 @@ impl<'a> Edit<'a> {
         })
     }
 
+    pub(super) fn is_run(&self, key: &[u8]) -> bool {
+        self.tally.before.is_run(key)
+    }
+
     /// Writes or deletes a record that is in no run.
     pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         let stored = long_key::stored(key).0;

@@ -23,7 +23,6 @@ mod view;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use fjall::{Database, Keyspace, OwnedWriteBatch, PersistMode};
 use parking_lot::{Mutex, RwLock};
@@ -87,8 +86,8 @@ struct Shared {
     garbage: Vec<Garbage>,
     references: Vec<Versions>,
     wal: Arc<Wal>,
-    /// Since when the retired segments waste much space.
-    wasteful_since: Mutex<Option<Instant>>,
+    /// Set while the retired segments waste much space.
+    waste: Mutex<Option<retired::Waste>>,
     /// Held during a compaction, an idle flush or a journal reset.
     maintenance: Mutex<()>,
     /// Read-locked during each scan of a whole keyspace.
@@ -186,7 +185,7 @@ impl FileStates {
         let shared = Shared {
             references: references.collect::<Result<_, _>>()?,
             wal,
-            wasteful_since: Mutex::default(),
+            waste: Mutex::default(),
             garbage: engine.groups.iter().map(|group| Garbage::new(&group.keyspace)).collect(),
             dir,
             sizes,
@@ -332,6 +331,9 @@ impl StateStore for FileState {
         changes.iter().try_for_each(|(key, value)| check_record(key, value.as_deref().unwrap_or_default()))?;
         new.iter().try_for_each(|record| check_record(&record.key, &record.value))?;
         let mut edit = Edit::begin(&self.shared, self.group)?;
+        if changes.iter().any(|(key, _)| edit.is_run(key)) {
+            return Err(StorageError::Engine("a record has the reserved key of a run of messages".to_owned()));
+        }
         self.shared.stop_on_error(edit.change(&last_of_each(changes)))?;
         edit.add(&new);
         edit.set(APPLIED_KEY, Some(&applied));
@@ -551,7 +553,7 @@ fn check_record(key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         [] => "has an empty key",
         _ if key.len() > KEY_LEN_MAX => "has a key that is too long",
         _ if value.len() > VALUE_LEN_MAX => "has a value that is too long",
-        _ if key.starts_with(RESERVED) || run::is_run(key) => "has a reserved key",
+        _ if key.starts_with(RESERVED) => "has a reserved key",
         _ => return Ok(()),
     };
     let start = key.get(..64).unwrap_or(key).escape_ascii();

@@ -72,6 +72,11 @@ impl References {
         class_of(key).is_some_and(|class| self.classes.contains(&class))
     }
 
+    /// Whether this key of the engine is that of a run. In a group without such runs, any record can have it.
+    pub(super) fn is_run(&self, stored_key: &[u8]) -> bool {
+        stored_key.strip_suffix(run::SUFFIX).is_some_and(|last| self.may_be_in_run(last))
+    }
+
     /// The first bytes of all keys that may be in a run.
     pub(super) fn first_bytes(&self) -> BTreeSet<u8> {
         self.classes.iter().map(|[first, _]| *first).collect()

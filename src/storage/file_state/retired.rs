@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::edit::Edit;
 use super::reclaim::Pressure;
 use super::references::Versions;
-use super::run::{self, Item};
+use super::run::Item;
 use super::view::{Detail, View};
 use super::{Engine, FileStates, Shared};
 use crate::engine;
@@ -20,14 +20,36 @@ const MIB: u64 = 1024 * 1024;
 /// The space that retired segments may take beyond twice their messages, on an idle and a busy node.
 const IDLE_SLACK_BYTES: u64 = MIB;
 const BUSY_SLACK_BYTES: u64 = 64 * MIB;
-/// A busy node tolerates `DRAIN_SLACK_BYTES` for this long, so that it does not move what is being drained.
+/// A drain is under way while the referenced bytes fall by `1 / DRAINED_PART` in each `DRAIN_TIME`, and the
+/// retired segments grow by less than `DRAIN_SLACK_BYTES`.
 const DRAIN_TIME: Duration = Duration::from_secs(30);
+const DRAINED_PART: u64 = 8;
 const DRAIN_SLACK_BYTES: u64 = 512 * MIB;
 /// The most that one pass moves unless the tables are larger, and about the most that one of its batches does.
 const PASS_BYTES_MAX: u64 = 128 * MIB;
 const BATCH_BYTES: usize = 256 * 1024;
 /// A moved byte is written to the journal and to a table, and its record has a key.
 const WRITTEN_PER_MOVED: u64 = 3;
+
+/// Since when the retired segments of a busy node waste space, and their sizes then.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Waste {
+    since: Instant,
+    used_bytes: u64,
+    all_bytes: u64,
+}
+
+impl Waste {
+    /// The waste that a busy node tolerates `now`. Moving what is being drained would slow the drain and free nothing
+    /// sooner. Segments that pile up meanwhile are no drain.
+    fn slack_bytes(&mut self, now: Self) -> u64 {
+        if now.used_bytes < self.used_bytes - self.used_bytes / DRAINED_PART {
+            (self.since, self.used_bytes) = (now.since, now.used_bytes);
+        }
+        let has_grown = now.all_bytes >= self.all_bytes + DRAIN_SLACK_BYTES;
+        if has_grown || now.since.duration_since(self.since) >= DRAIN_TIME { BUSY_SLACK_BYTES } else { u64::MAX }
+    }
+}
 
 /// A run as it was read, with the values that leave the log by the last byte of their keys.
 struct Moving {
@@ -91,12 +113,11 @@ impl Shared {
         // A pass reads the tables, so it must free space in proportion to them.
         let of_groups = |engine: Engine| engine.groups.iter().map(|group| engine::usage(&group.keyspace).table_bytes).sum();
         let table_bytes: u64 = self.engine().map_or(0, of_groups);
-        let mut since = self.wasteful_since.lock();
-        *since = (excess > BUSY_SLACK_BYTES).then(|| since.unwrap_or_else(Instant::now));
+        let (mut waste, now) = (self.waste.lock(), Waste { since: Instant::now(), used_bytes: all_used, all_bytes });
+        *waste = (excess > BUSY_SLACK_BYTES).then(|| waste.unwrap_or(now));
         let slack_bytes = match pressure {
             Pressure::Idle => IDLE_SLACK_BYTES.max(table_bytes / 2),
-            Pressure::Busy if since.is_some_and(|since| since.elapsed() >= DRAIN_TIME) => BUSY_SLACK_BYTES.max(table_bytes / 2),
-            Pressure::Busy => DRAIN_SLACK_BYTES.max(table_bytes / 2),
+            Pressure::Busy => waste.as_mut().map_or(BUSY_SLACK_BYTES, |waste| waste.slack_bytes(now)).max(table_bytes / 2),
             Pressure::Tight { garbage_bytes_max } => garbage_bytes_max.max(table_bytes / 16),
         };
         if excess <= slack_bytes {
@@ -120,7 +141,7 @@ impl Shared {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for first in view.references.first_bytes() {
             for record in view.stored_from(&[first]) {
-                let read = record.into_inner_if(|key| run::is_run(key));
+                let read = record.into_inner_if(|key| view.references.is_run(key));
                 let (key, stored) = self.stop_on_error(read.map_err(|error| view.failed("scan of runs", error)))?;
                 if key.first() != Some(&first) {
                     break;
@@ -171,4 +192,28 @@ fn values_in(view: &View<'_>, record: (&[u8], &[u8]), segments: &BTreeSet<u64>) 
         view.expand(record, &|key| key.last().is_some_and(|byte| moved.contains(byte)), Detail::Value, &mut keep)?;
     }
     Ok(values)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After how many seconds a busy node starts to move messages, given the used and all MiB at each second.
+    fn first_move(sizes: impl Fn(u64) -> (u64, u64)) -> Option<u64> {
+        let start = Instant::now();
+        let at = |second| {
+            let (used, all) = sizes(second);
+            Waste { since: start + Duration::from_secs(second), used_bytes: used * MIB, all_bytes: all * MIB }
+        };
+        let mut waste = at(0);
+        (0..100).find(|second| waste.slack_bytes(at(*second)) == BUSY_SLACK_BYTES)
+    }
+
+    #[test]
+    fn messages_are_not_moved_during_a_drain_but_when_it_stalls_or_segments_pile_up() {
+        assert_eq!(first_move(|second| (2_000 - 20 * second, 4_000)), None);
+        assert_eq!(first_move(|_| (1_000, 4_000)), Some(30));
+        assert_eq!(first_move(|second| (if second < 10 { 2_000 } else { 1_000 }, 4_000)), Some(40));
+        assert_eq!(first_move(|second| (2_000 - 20 * second, 4_000 + 64 * second)), Some(8));
+    }
 }

@@ -86,10 +86,6 @@ impl<'a> Run<'a> {
     }
 }
 
-pub(super) fn is_run(stored_key: &[u8]) -> bool {
-    stored_key.ends_with(SUFFIX)
-}
-
 /// Whether two keys could be in one run.
 pub(super) fn are_siblings(one: &[u8], other: &[u8]) -> bool {
     matches!((one.split_last(), other.split_last()), (Some((a, x)), Some((b, y))) if a | LOW_BITS == b | LOW_BITS && x == y)

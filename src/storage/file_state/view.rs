@@ -97,7 +97,7 @@ impl<'a> View<'a> {
         let (bound, wanted) = (run::bound(&last), |key: &[u8]| (&*first..=&*last).contains(&key));
         let mut read = || {
             for record in self.snapshot.range(&self.keyspace, &*first..=bound.as_slice()) {
-                let is_needed = |key: &[u8]| !key.starts_with(RESERVED) && (wanted(key) || run::is_run(key));
+                let is_needed = |key: &[u8]| !key.starts_with(RESERVED) && (wanted(key) || self.references.is_run(key));
                 let (key, stored) = record.into_inner_if(|key| is_needed(key)).map_err(|error| self.failed("range", error))?;
                 let mut visit = |key: &[u8], value: &[u8]| Ok(visit(key, value));
                 let goes_on =
@@ -149,7 +149,7 @@ impl<'a> View<'a> {
         detail: Detail,
         visit: &mut Visit<'_>,
     ) -> Result<bool, StorageError> {
-        if !run::is_run(key) {
+        if !self.references.is_run(key) {
             return self.shared.original(self.group, key, stored).and_then(|(key, value)| visit(key, value));
         }
         let Run { stem, mut items } = self.shared.run(self.group, key, stored)?;

@@ -301,3 +301,15 @@ fn a_member_whose_log_lost_its_tail_undoes_the_writes_that_refer_to_it() {
         assert_eq!(all(&storage.log(1).unwrap()).len(), 4);
     }
 }
+
+#[test]
+fn a_key_that_ends_like_that_of_a_run_is_stored_unless_the_group_has_such_runs() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_migrated(dir.path());
+    let (state, alike) = (storage.state(2).unwrap(), [key(0, 1), vec![0xFF; 16]].concat());
+    state.write(vec![(alike.clone(), Some(b"value".into()))], Vec::new()).unwrap();
+    assert_eq!(state.get(&alike).unwrap(), Some(b"value".into()));
+    assert_eq!(records(&state), [(alike.clone(), b"value".into())]);
+    store(&storage, 0, &[(key(0, 1), message(1, 100))]);
+    assert!(storage.state(1).unwrap().write(vec![(alike, None)], Vec::new()).is_err());
+}
