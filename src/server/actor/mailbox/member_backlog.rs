@@ -10,7 +10,7 @@ use crate::mqtt::{Delivery, GroupId, Message, Source};
 use crate::queue::Dispatcher;
 
 /// The limits of one backlog. A dispatcher gives a member no more than this, so only entries from
-/// several dispatchers in turn can exceed them.
+/// several dispatchers in turn can exceed them. No new entry is discarded then, because later ones would pass it.
 const ENTRIES_MAX: usize = 32_767;
 const BYTES_MAX: usize = Dispatcher::MEMBER_BYTES_MAX;
 
@@ -31,6 +31,12 @@ impl Arrival {
             Self::Stored(_) => 0,
         }
     }
+
+    fn without_message(self) -> Self {
+        let Self::Whole(delivery) = self else { return self };
+        let Delivery { qos, retain, subscription_ids, dup, .. } = *delivery;
+        Self::Stored(Box::new(move |message, source| Delivery { message, qos, retain, subscription_ids, dup, source }))
+    }
 }
 
 /// What became of an entry.
@@ -40,19 +46,38 @@ pub(crate) enum Joined {
     /// It began a backlog. The caller must call `next` until that returns `None`.
     First,
     Waiting,
-    /// It was discarded.
-    Full,
 }
 
 #[derive(Default)]
 struct Backlog {
-    entries: BTreeMap<u64, Arrival>,
+    /// Each entry by its position, with its key in `arrivals`.
+    entries: BTreeMap<u64, (u64, Arrival)>,
+    /// The positions in the order of their last arrival.
+    arrivals: BTreeMap<u64, u64>,
     bytes: usize,
 }
 
 impl Backlog {
+    fn insert(&mut self, seq: u64, arrival: Arrival) {
+        self.remove(seq);
+        // The entry that arrived first is from a former dispatcher. The present one hands it out anew.
+        if self.entries.len() >= ENTRIES_MAX
+            && let Some((_, &stale)) = self.arrivals.first_key_value()
+        {
+            self.remove(stale);
+        }
+        let arrival = if self.bytes >= BYTES_MAX { arrival.without_message() } else { arrival };
+        let number = self.arrivals.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.bytes += arrival.bytes();
+        self.arrivals.insert(number, seq);
+        self.entries.insert(seq, (number, arrival));
+    }
+
     fn remove(&mut self, seq: u64) -> Option<Arrival> {
-        self.entries.remove(&seq).inspect(|arrival| self.bytes -= arrival.bytes())
+        let (number, arrival) = self.entries.remove(&seq)?;
+        self.arrivals.remove(&number);
+        self.bytes -= arrival.bytes();
+        Some(arrival)
     }
 }
 
@@ -67,16 +92,10 @@ impl Backlogs {
             if let Arrival::Whole(delivery) = arrival {
                 return Joined::Passed(delivery);
             }
-            all.insert(key.clone(), Backlog { entries: BTreeMap::from([(seq, arrival)]), bytes: 0 });
+            all.entry(key.clone()).or_default().insert(seq, arrival);
             return Joined::First;
         };
-        if !backlog.entries.contains_key(&seq) {
-            if backlog.entries.len() >= ENTRIES_MAX || backlog.bytes >= BYTES_MAX {
-                return Joined::Full;
-            }
-            backlog.bytes += arrival.bytes();
-            backlog.entries.insert(seq, arrival);
-        }
+        backlog.insert(seq, arrival);
         Joined::Waiting
     }
 
@@ -133,13 +152,27 @@ mod tests {
         assert!(matches!(backlogs.join(&key(1), 6, whole(1)), Joined::Passed(_)));
     }
 
+    /// Serves a backlog to its end. Returns the positions, each with the bytes that it held.
+    fn drain(backlogs: &Backlogs) -> Vec<(u64, usize)> {
+        std::iter::from_fn(|| backlogs.next(&key(1), None)).map(|(seq, arrival)| (seq, arrival.bytes())).collect()
+    }
+
     #[test]
-    fn a_backlog_is_bounded_in_bytes_and_in_entries() {
+    fn an_entry_beyond_the_byte_limit_keeps_its_place_without_its_message() {
         let backlogs = Backlogs::default();
-        let taken = |connection, arrival: &dyn Fn() -> Arrival| {
-            backlogs.join(&key(connection), 0, stored());
-            (1..100_000).take_while(|seq| !matches!(backlogs.join(&key(connection), *seq, arrival()), Joined::Full)).count()
-        };
-        assert_eq!((taken(1, &|| whole(BYTES_MAX / 4)), taken(2, &stored)), (4, ENTRIES_MAX - 1));
+        backlogs.join(&key(1), 0, stored());
+        (1..=6).for_each(|seq| drop(backlogs.join(&key(1), seq, whole(BYTES_MAX / 4))));
+        assert_eq!([(); 2].map(|()| backlogs.next(&key(1), None).map(|(seq, _)| seq)), [Some(0), Some(1)]);
+        backlogs.join(&key(1), 7, whole(1));
+        let served: Vec<_> = drain(&backlogs).into_iter().map(|(seq, bytes)| (seq, bytes > 0)).collect();
+        assert_eq!(served, [(2, true), (3, true), (4, true), (5, false), (6, false), (7, true)]);
+    }
+
+    #[test]
+    fn a_backlog_with_too_many_entries_loses_only_those_of_a_former_dispatcher() {
+        let (backlogs, max) = (Backlogs::default(), ENTRIES_MAX as u64);
+        let (former, present) = (0..max, (0..max).map(|index| index * 2));
+        former.chain(present.clone()).for_each(|seq| drop(backlogs.join(&key(1), seq, stored())));
+        assert!(drain(&backlogs).into_iter().map(|(seq, _)| seq).eq(present));
     }
 }

@@ -23,8 +23,7 @@ pub(crate) fn arrive(node: &Arc<ServerContext>, to: ConnectionRef, (group, seq):
     match node.groups.backlogs.join(&key, seq, arrival) {
         Joined::Passed(delivery) => post(node, to.connection, delivery),
         Joined::First => drop(tokio::spawn(serve(Arc::clone(node), key))),
-        // The dispatcher sends an entry again until it is finished.
-        Joined::Waiting | Joined::Full => {}
+        Joined::Waiting => {}
     }
 }
 
