@@ -1,39 +1,64 @@
-//! Rate limiting for warnings on hot paths: one line per interval, with the number suppressed.
+//! Rate limiting for log lines on hot paths: one line per interval, with the number suppressed.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-
-/// Admits one event per interval and counts the rest. It never blocks, and can be a `static`.
+/// Admits one event per interval and counts the rest. It takes no lock, and can be a `static`.
 #[derive(Debug)]
 pub struct RateLimited {
     interval: Duration,
+    /// How many events may come before their interval, after a quiet time.
+    early_max: u32,
+    /// The time of the first event.
+    origin: OnceLock<Instant>,
+    /// When the intervals of all admitted events end, in ns after `origin`.
+    due_ns: AtomicU64,
     suppressed: AtomicU64,
-    last: Mutex<Option<Instant>>,
 }
 
 impl RateLimited {
     pub const fn new(interval: Duration) -> Self {
-        Self { interval, suppressed: AtomicU64::new(0), last: Mutex::new(None) }
+        Self::with_burst(interval, 1)
+    }
+
+    /// Admits up to `burst` events at once, and regains one of them per interval.
+    pub(crate) const fn with_burst(interval: Duration, burst: u32) -> Self {
+        let early_max = burst.saturating_sub(1);
+        Self { interval, early_max, origin: OnceLock::new(), due_ns: AtomicU64::new(0), suppressed: AtomicU64::new(0) }
     }
 
     /// Returns `Some(n)` if the event may be logged. `n` events were suppressed since the last one.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        // If the lock is taken, another event is being handled right now, so suppress this one.
-        let admitted = self.last.try_lock().is_some_and(|mut last| {
-            let due = last.is_none_or(|last| now.saturating_duration_since(last) >= self.interval);
-            if due {
-                *last = Some(now);
-            }
-            due
-        });
-        if admitted {
-            return Some(self.suppressed.swap(0, Ordering::Relaxed));
-        }
-        self.suppressed.fetch_add(1, Ordering::Relaxed);
-        None
+        self.allows(now).then(|| self.take_suppressed())
     }
+
+    /// Like [`Self::admit`], for a caller that reports the suppressed events separately.
+    pub(crate) fn allows(&self, now: Instant) -> bool {
+        let (now_ns, interval_ns) =
+            (nanos(now.saturating_duration_since(*self.origin.get_or_init(|| now))), nanos(self.interval));
+        let latest_ns = now_ns.saturating_add(interval_ns.saturating_mul(self.early_max.into()));
+        let next = |due_ns: u64| (due_ns <= latest_ns).then(|| due_ns.max(now_ns).saturating_add(interval_ns));
+        let is_admitted = self.due_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok();
+        if !is_admitted {
+            self.suppressed.fetch_add(1, Ordering::Relaxed);
+        }
+        is_admitted
+    }
+
+    pub(crate) fn take_suppressed(&self) -> u64 {
+        self.suppressed.swap(0, Ordering::Relaxed)
+    }
+
+    /// Whether the whole burst is available, and no suppressed event is unreported.
+    pub(crate) fn is_idle(&self, now: Instant) -> bool {
+        let now_ns = self.origin.get().map_or(0, |origin| nanos(now.saturating_duration_since(*origin)));
+        self.due_ns.load(Ordering::Relaxed) <= now_ns && self.suppressed.load(Ordering::Relaxed) == 0
+    }
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// `warn_limited!(limit, field = value, .., "text")`: a `tracing::warn!` through a [`RateLimited`],
@@ -62,6 +87,17 @@ mod tests {
         assert_eq!(limit.admit(at(10)), Some(2));
         assert_eq!(limit.admit(at(11)), None);
         assert_eq!(limit.admit(at(40)), Some(1));
+    }
+
+    #[test]
+    fn a_burst_passes_at_once_and_is_regained_by_one_event_an_interval() {
+        let (limit, start) = (RateLimited::with_burst(Duration::from_secs(1), 5), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        assert!(limit.is_idle(start));
+        assert_eq!([0, 0, 2, 60].map(|seconds| (0..10).filter(|_| limit.allows(at(seconds))).count()), [5, 0, 2, 5]);
+        assert!(!limit.is_idle(at(65)));
+        assert_eq!(limit.take_suppressed(), 28);
+        assert_eq!([64, 65].map(|seconds| limit.is_idle(at(seconds))), [false, true]);
     }
 
     #[test]

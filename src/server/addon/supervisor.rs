@@ -7,7 +7,7 @@
 //! receiver gets each event once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use actix::{Actor, Context};
 use bytestring::ByteString;
@@ -27,13 +27,13 @@ use crate::replica::OutboxEvent;
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::event_log::Event;
-use crate::telemetry::{EventLog, Metrics};
+use crate::telemetry::{EventLog, Metrics, RateLimited};
 
 #[doc(hidden)]
 pub use super::compat::SupervisorMail;
 
 /// The log names one receiver whose queue drops messages in each such period.
-const WARNING_PERIOD_MS: u64 = 10_000;
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
 /// Longer names of receivers are cut.
 const NAME_CHARS_MAX: usize = 200;
 
@@ -42,13 +42,12 @@ pub struct AddonRenderer {
     settings: AddonSettings,
     metrics: Arc<Metrics>,
     events: EventLog,
-    /// The time of a drop from which the next warning is due.
-    warn_at_ms: AtomicU64,
+    warnings: RateLimited,
 }
 
 impl AddonRenderer {
     pub fn new(settings: AddonSettings, metrics: Arc<Metrics>) -> Self {
-        Self { settings, metrics, events: EventLog::default(), warn_at_ms: AtomicU64::new(0) }
+        Self { settings, metrics, events: EventLog::default(), warnings: RateLimited::new(WARNING_PERIOD) }
     }
 
     /// Also records dropped messages in the event log.
@@ -66,11 +65,9 @@ impl AddonRenderer {
         }
     }
 
-    /// Goes by the time of the drop, because `warn_limited` would read the clock for each one.
-    fn warn(&self, Dropped { receiver, reason, at_ms, .. }: &Dropped) {
-        let next = |due_ms| (*at_ms >= due_ms).then_some(at_ms.saturating_add(WARNING_PERIOD_MS));
+    fn warn(&self, Dropped { receiver, reason, .. }: &Dropped) {
         if *reason == DropReason::ClientMessageQueueFull
-            && self.warn_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+            && let Some(suppressed) = self.warnings.admit(Instant::now())
         {
             let (kind, name) = match receiver {
                 Receiver::Client(client) => ("client", client),
@@ -80,7 +77,7 @@ impl AddonRenderer {
                 Receiver::Consumer(consumer) => ("consumer", consumer),
             };
             let receiver = name.chars().take(NAME_CHARS_MAX).collect::<String>();
-            tracing::warn!(kind, ?receiver, "a full queue is dropping messages");
+            tracing::warn!(kind, ?receiver, suppressed, "a full queue is dropping messages");
         }
     }
 }

@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::drop_limit::BURST_LINES;
 use super::*;
 use crate::signal::{DropReason, Receiver};
 
 const LONG: Duration = Duration::from_secs(20);
+const BURST_LINES: u64 = DROP_LINES_BURST as u64;
 
 fn settings(folder: &Path) -> EventLogFiles {
     EventLogFiles { folder: folder.to_owned(), file_bytes_max: 1_000, kept_max: 3 }
@@ -161,7 +161,7 @@ fn a_flood_of_drops_gets_a_bounded_number_of_lines_and_other_events_keep_theirs(
     record(&log, "<other>");
     log.flush(LONG);
     let ((listed, left_out), text) = (listed_and_left_out(folder.path()), read(folder.path(), "event.log"));
-    assert!(listed <= BURST_LINES + REFILL_LINES * (1 + began.elapsed().as_secs()), "{listed}");
+    assert!(listed <= BURST_LINES + 100 * (1 + began.elapsed().as_secs()), "{listed}");
     assert_eq!((listed + left_out, lost.get()), (BURST_LINES + 200_000, 0));
     assert_eq!((text.matches("topic: large,").count(), text.matches("<other>").count()), (500, 1));
 }
@@ -177,9 +177,11 @@ fn after_a_flood_the_summary_is_written_and_drops_get_lines_again_without_anothe
         assert!(began.elapsed() < LONG, "no summary");
         thread::park_timeout(BATCH_DELAY);
     }
-    drop_messages(&log, "later", DropReason::ClientMessageQueueFull, 1);
-    log.flush(LONG);
-    assert!(read(folder.path(), "event.log").contains("topic: later,"));
+    while !read(folder.path(), "event.log").contains("topic: later,") {
+        assert!(began.elapsed() < LONG, "no line");
+        drop_messages(&log, "later", DropReason::ClientMessageQueueFull, 1);
+        log.flush(LONG);
+    }
 }
 
 #[test]

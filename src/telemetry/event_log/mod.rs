@@ -4,7 +4,6 @@
 //! batches. Callers never wait for the disk. Lines that do not fit are counted, and the log reports
 //! how many are missing.
 
-mod drop_limit;
 mod files;
 mod line;
 
@@ -20,7 +19,7 @@ use parking_lot::{Condvar, Mutex};
 use prometheus::IntCounter;
 
 use super::RateLimited;
-use drop_limit::{DropLimit, REFILL_INTERVAL, REFILL_LINES};
+use crate::signal::DropReason;
 pub use files::Files;
 pub use line::{ClientInfo, Event, IsSecret};
 
@@ -33,6 +32,12 @@ const PENDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// would add about a tenth to the CPU cost of a connection.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 const BATCH_BYTES: usize = 256 * 1024;
+/// The limit of the lines about messages that slow receivers lose. A flood of them would cost as much
+/// as routing the messages, and rotate all other lines out of the log within seconds.
+const DROP_LINES_BURST: u32 = 10_000;
+const DROP_LINE_INTERVAL: Duration = Duration::from_millis(10);
+/// One line in this time counts the drops that are not listed.
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(1);
 
 static CANNOT_WRITE: RateLimited = RateLimited::new(Duration::from_secs(60));
 
@@ -61,12 +66,12 @@ struct Handle {
 /// Wall clock, milliseconds since the epoch.
 type Clock = fn() -> u64;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Shared {
     pending: Mutex<Pending>,
     /// Notified when `pending` changes.
     changed: Condvar,
-    drops: DropLimit,
+    drops: RateLimited,
 }
 
 /// Work for the writer thread.
@@ -95,7 +100,8 @@ impl EventLog {
     /// # Errors
     /// The thread cannot be spawned.
     pub fn start(files: EventLogFiles, lost_total: IntCounter, clock: Clock, is_secret: IsSecret) -> io::Result<Self> {
-        let shared = Arc::new(Shared::default());
+        let drops = RateLimited::with_burst(DROP_LINE_INTERVAL, DROP_LINES_BURST);
+        let shared = Arc::new(Shared { pending: Mutex::default(), changed: Condvar::new(), drops });
         let handle = Handle { shared: Arc::clone(&shared), lost_total: lost_total.clone(), clock, is_secret };
         thread::Builder::new()
             .name("event-log".to_owned())
@@ -110,7 +116,7 @@ impl EventLog {
 
     /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
-        if self.0.as_ref().is_some_and(|handle| handle.shared.drops.admits(event)) {
+        if self.0.as_ref().is_some_and(|handle| !is_for_slow_receiver(event) || handle.shared.drops.allows(Instant::now())) {
             self.push(|out, now_ms, is_secret| line::write(out, now_ms, is_secret, event));
         }
     }
@@ -157,17 +163,22 @@ impl Drop for Handle {
     }
 }
 
+fn is_for_slow_receiver(event: &Event<'_>) -> bool {
+    use DropReason::{ClientMessageQueueFull, Qos0ChannelNotWritable, Qos0MemoryExceeded};
+    matches!(event, Event::Dropped { reason: ClientMessageQueueFull | Qos0MemoryExceeded | Qos0ChannelNotWritable, .. })
+}
+
 /// The writer thread. Ends when the last handle is dropped.
 fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: Clock) {
-    let (mut spare, mut refill_at) = (String::new(), Instant::now());
+    let (mut spare, mut summary_at) = (String::new(), Instant::now());
     loop {
-        let mut taken = take(shared, spare, refill_at);
-        let is_due = Instant::now() >= refill_at;
+        let mut taken = take(shared, spare, summary_at);
+        let is_due = Instant::now() >= summary_at;
         if is_due {
-            refill_at = Instant::now() + REFILL_INTERVAL;
+            summary_at = Instant::now() + SUMMARY_INTERVAL;
         }
         if (is_due || taken.closed || !taken.flushes.is_empty())
-            && let left_out @ 1.. = shared.drops.refill(if is_due { REFILL_LINES } else { 0 })
+            && let left_out @ 1.. = shared.drops.take_suppressed()
         {
             line::write_left_out(&mut taken.text, clock(), left_out);
             taken.lines += 1;
@@ -194,14 +205,14 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
     }
 }
 
-/// Waits for the next batch of lines, or for a refill that is due. `spare` is the empty buffer for the batch
+/// Waits for the next batch of lines, or for a summary that is due. `spare` is the empty buffer for the batch
 /// after it.
-fn take(shared: &Shared, spare: String, refill_at: Instant) -> Pending {
+fn take(shared: &Shared, spare: String, summary_at: Instant) -> Pending {
     let mut pending = shared.pending.lock();
     while pending.text.is_empty() && !pending.is_urgent() {
-        if !shared.drops.needs_refill() {
+        if shared.drops.is_idle(Instant::now()) {
             shared.changed.wait(&mut pending);
-        } else if shared.changed.wait_until(&mut pending, refill_at).timed_out() {
+        } else if shared.changed.wait_until(&mut pending, summary_at).timed_out() {
             break;
         }
     }
