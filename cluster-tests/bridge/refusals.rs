@@ -21,7 +21,9 @@ async fn a_line_feed_or_an_unlisted_reason_code_costs_only_its_message() {
     let mut bad = publish("t", b"bad", AtLeastOnce);
     bad.properties.user_properties = vec![("error".into(), "line 1\nline 2".into())];
     near.try_publish(bad.clone()).await.unwrap();
-    assert_eq!(dropped.text().await, "bad");
+    let report = dropped.message().await;
+    assert_eq!((&*report.payload, user_property(&report, "error")), (&b"bad"[..], Some("line 1\nline 2")));
+    assert!(user_property(&report, "troupemq-drop-detail").unwrap().contains("the remote broker closed"), "{report:?}");
     for (qos, payload) in [(AtMostOnce, "0"), (AtLeastOnce, "1")] {
         bad.qos = qos;
         for packet in [bad.clone(), bad.clone(), publish("t", &[b'x'; 2_000], AtLeastOnce), publish("t", payload.as_bytes(), qos)]

@@ -126,6 +126,10 @@ async fn a_batch_is_split_to_find_the_message_that_is_refused_for_good() {
     assert_eq!(receiver.payloads(19), [numbers(0..5), numbers(6..20)].concat());
     let report = watcher.message().await;
     assert_eq!((&*report.payload, user_property(&report, "hmq-drop-origin")), (&b"5"[..], Some("consumer")));
+    assert_eq!(
+        ["hmq-drop-consumer", "hmq-drop-reason", "troupemq-drop-detail"].map(|name| user_property(&report, name)),
+        ["webhook-hook", "Internal Error", "the server answered 422 Unprocessable Entity to a single message"].map(Some)
+    );
     wait_left_out(&node, "webhook-hook", "refused", 1);
 }
 

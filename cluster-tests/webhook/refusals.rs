@@ -6,6 +6,7 @@ use troupemq_mqtt::QoS;
 
 use super::receiver::{CLOSE, HANG, Receiver};
 use super::section;
+use crate::harness::client::user_property;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 use crate::kafka::support::{connect, count_in_order, wait_left_out};
@@ -39,7 +40,9 @@ async fn a_message_that_fails_while_others_pass_is_dropped_with_the_reason() {
         publish_all(&node, "t", [numbers(0..5), vec!["bad".to_owned(); 3], numbers(5..20)].concat()).await;
         receiver.listen();
         assert_eq!(receiver.payloads(20), numbers(0..20));
-        assert_eq!(watcher.text().await, "bad");
+        let report = watcher.message().await;
+        assert_eq!(&*report.payload, b"bad");
+        assert!(user_property(&report, "troupemq-drop-detail").unwrap().contains(reason), "{report:?}");
         wait_left_out(&node, "webhook-hook", "refused", 3);
         assert!(logged(&node, "left out")[0].contains(reason), "{}", node.stderr());
         connector::wait_for(&node, "running", 1);
@@ -55,8 +58,11 @@ async fn a_lone_message_that_hangs_is_kept_until_another_passes() {
     wait::until("several timeouts", SOON, || (receiver.requests().len() > 4).then_some(()));
     assert!(connector::health(&node).contains("timeout-ms"));
     assert_eq!(connector::metric(&node, "backlog_messages"), 1);
+    let mut watcher = watch_dropped(&node).await;
     publish_all(&node, "t", numbers(0..5)).await;
     receiver.payloads(5);
+    let report = watcher.message().await;
+    assert!(user_property(&report, "troupemq-drop-detail").unwrap().contains("timed out after 250ms"), "{report:?}");
     wait_left_out(&node, "webhook-hook", "refused", 1);
 }
 

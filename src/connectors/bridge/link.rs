@@ -242,7 +242,9 @@ impl Link {
         }
         if self.progressed_at.elapsed() > PUBACK_WAIT {
             self.ending = Cause::TimedOut;
-            return Err("the remote broker does not acknowledge messages; check the user's permissions".to_owned());
+            return Err(format!(
+                "the remote broker sent no acknowledgement within {PUBACK_WAIT:?}; check the user's permissions"
+            ));
         }
         self.ping();
         Ok(())

@@ -37,7 +37,8 @@ impl WebhookSink {
         }
         let request =
             request.header("webhook-id", id).header("webhook-timestamp", timestamp_s).headers(self.webhook.headers.clone());
-        let response = http_client::send_repeatable(request.body(body)).await.map_err(unanswered)?;
+        let response =
+            http_client::send_repeatable(request.body(body)).await.map_err(|error| unanswered(error, self.webhook.timeout))?;
         let answer = (response.status(), retry_after(response.headers(), wall_ms()));
         // The status alone decides.
         let _ = http_client::read_body(response, RESPONSE_BYTES_MAX).await;
@@ -82,15 +83,15 @@ impl Sink for WebhookSink {
     }
 }
 
-fn unanswered(error: reqwest::Error) -> (Cause, Failure) {
+fn unanswered(error: reqwest::Error, timeout: Duration) -> (Cause, Failure) {
     let (cause, advice) = if error.is_connect() {
-        (Cause::Outage, "")
+        (Cause::Outage, String::new())
     } else if error.is_timeout() {
-        (Cause::TimedOut, "; if this repeats, raise <timeout-ms> or lower batch/max-messages")
+        (Cause::TimedOut, format!(" after {timeout:?}; if this repeats, raise <timeout-ms> or lower batch/max-messages"))
     } else {
-        (Cause::Unclear, "")
+        (Cause::Unclear, String::new())
     };
-    (cause, Failure::new(http_client::describe(error) + advice))
+    (cause, Failure::new(http_client::describe(error) + &advice))
 }
 
 fn rejected(status: StatusCode) -> Verdict {

@@ -357,7 +357,15 @@ pub(super) fn submit(
     name: &str,
     action: ConsumerAction,
 ) -> futures_util::future::BoxFuture<'static, Result<Outcome, SubmitError>> {
-    let (shard, command) = (shard_of(cluster, name), Command::Consumer(Box::new(ConsumerCommand { name: name.into(), action })));
+    submit_to(cluster, shard_of(cluster, name), ConsumerCommand { name: name.into(), action })
+}
+
+pub(super) fn submit_to(
+    cluster: &Cluster,
+    shard: ShardId,
+    command: ConsumerCommand,
+) -> futures_util::future::BoxFuture<'static, Result<Outcome, SubmitError>> {
+    let command = Command::Consumer(Box::new(command));
     if command.is_acknowledged_as_effective() {
         Box::pin(cluster.submit_everywhere(shard, command))
     } else {

@@ -13,6 +13,7 @@ mod checkpoint;
 mod deadline;
 mod durable;
 mod evidence;
+mod finished;
 mod isolation;
 #[cfg(test)]
 mod isolation_test;

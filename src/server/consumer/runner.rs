@@ -11,7 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::durable::{self, ConsumerSpec, Control, submit};
+use super::durable::{self, ConsumerSpec, Control};
+use super::finished::Finished;
 use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried, Writes};
 use super::left_out::LeftOut;
 use super::reader::Reader;
@@ -24,7 +25,7 @@ use crate::actor::mailbox::clock;
 use crate::cluster::{Cluster, SubmitError};
 use crate::replica::Outcome;
 use crate::replica::command::QueueStep;
-use crate::replica::consumer::ConsumerAction;
+use crate::replica::consumer::{ConsumerAction, ConsumerCommand};
 use crate::signal::DropReason;
 
 /// An idle sink is checked this often.
@@ -46,7 +47,7 @@ pub(super) struct Runner<'a> {
 }
 
 /// A command that was submitted, and is repeated if it fails. Consumer commands are idempotent.
-struct Submitted(ConsumerAction, BoxFuture<'static, Result<Outcome, SubmitError>>);
+struct Submitted(ConsumerCommand, BoxFuture<'static, Result<Outcome, SubmitError>>);
 
 /// The state of a runner between writes.
 struct Progress<'a> {
@@ -56,7 +57,7 @@ struct Progress<'a> {
     resemblance: Resemblance,
     concurrent: Concurrent,
     /// The acknowledgements that may not be applied yet, each with its number of messages.
-    acknowledging: VecDeque<(Submitted, usize)>,
+    acknowledging: VecDeque<(Vec<Submitted>, usize)>,
 }
 
 enum Work {
@@ -172,7 +173,7 @@ impl Runner<'_> {
                 }
                 Work::BeginPostponed(position) => self.begin_postponed(sink, progress, position).await?,
                 Work::EndPostponed(ended) => {
-                    self.conclude(progress, ended.ok_or(Interruption::Ended)?, Kind::Postponed, Vec::new()).await?;
+                    self.conclude(progress, ended.ok_or(Interruption::Ended)?, Kind::Postponed, Finished::default()).await?;
                 }
             }
         }
@@ -273,7 +274,7 @@ impl Runner<'_> {
         progress: &mut Progress<'_>,
         Ended { batch, written, skipped, cause, took, is_abandoned }: Ended,
         kind: Kind,
-        mut steps: Vec<(u64, QueueStep)>,
+        mut steps: Finished,
     ) -> Result<(), Interruption> {
         let is_retry = kind != Kind::New;
         let messages = self.record(&batch, &written, &skipped, &mut steps);
@@ -309,7 +310,7 @@ impl Runner<'_> {
                 let cause = failure.as_ref().map_or("no reason given", |failure| &failure.text);
                 let detail = format!("the message failed alone at every attempt: {cause} (topic {:?})", item.message.topic);
                 self.reporter.left_out(LeftOut::Refused, 1, detail);
-                steps.push((item.id.position, QueueStep::Dropped(DropReason::InternalError)));
+                steps.refuse(item.id.position, DropReason::InternalError, cause);
             }
             (Decision::Report, Some(failure), _) => {
                 self.reporter.failing(&failure.text);
@@ -341,23 +342,24 @@ impl Runner<'_> {
     }
 
     /// Submits the steps, and waits for earlier ones, which limits what a failover repeats.
-    async fn acknowledge(&self, progress: &mut Progress<'_>, steps: Vec<(u64, QueueStep)>) -> Result<(), Interruption> {
+    async fn acknowledge(&self, progress: &mut Progress<'_>, steps: Finished) -> Result<(), Interruption> {
         let (pending, messages) = (&mut progress.acknowledging, steps.len());
         if messages > 0 {
-            pending.push_back((self.submit(ConsumerAction::Acknowledge { epoch: progress.epoch, steps }), messages));
+            let commands = steps.into_commands(&self.spec.name, progress.epoch, self.cluster.cluster_version());
+            pending.push_back((commands.map(|command| self.submit(command)).collect(), messages));
         }
         let max = if progress.isolation.expects_refusals(Instant::now()) { ACKNOWLEDGEMENTS_MAX } else { 1 };
         while (pending.len() > max || pending.iter().map(|(_, messages)| messages).sum::<usize>() > self.spec.batch_messages_max)
             && let Some((oldest, _)) = pending.pop_front()
         {
-            self.applied(oldest).await?;
+            self.all_applied(oldest).await?;
         }
         Ok(())
     }
 
     async fn await_acknowledgements(&self, progress: &mut Progress<'_>) -> Result<(), Interruption> {
         while let Some((oldest, _)) = progress.acknowledging.pop_front() {
-            self.applied(oldest).await?;
+            self.all_applied(oldest).await?;
         }
         Ok(())
     }
@@ -369,7 +371,11 @@ impl Runner<'_> {
 
     /// Only the postponed messages that are being written stay reserved.
     fn end_reservation(&self, progress: &Progress<'_>) -> Submitted {
-        self.submit(ConsumerAction::Reserve { epoch: progress.epoch, through: progress.concurrent.through() })
+        self.reserve(progress.epoch, progress.concurrent.through())
+    }
+
+    fn reserve(&self, epoch: u64, through: u64) -> Submitted {
+        self.submit(ConsumerCommand { name: self.spec.name.as_str().into(), action: ConsumerAction::Reserve { epoch, through } })
     }
 
     async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Interruption> {
@@ -378,21 +384,23 @@ impl Runner<'_> {
 
     /// Keeps the shard from discarding or expiring messages while they are written, which would
     /// report a loss that did not happen. Takes expired messages out, and returns their steps.
-    async fn prepare(&self, progress: &mut Progress<'_>, batch: &mut Vec<Item>) -> Result<Vec<(u64, QueueStep)>, Interruption> {
+    async fn prepare(&self, progress: &mut Progress<'_>, batch: &mut Vec<Item>) -> Result<Finished, Interruption> {
         if self.spec.discard_oldest || batch.iter().any(|item| item.message.message_expiry_interval.is_some()) {
             let through = batch.last().map_or(0, |item| item.id.position).max(progress.concurrent.through());
-            self.applied(self.submit(ConsumerAction::Reserve { epoch: progress.epoch, through })).await?;
+            self.applied(self.reserve(progress.epoch, through)).await?;
         }
         progress.reader.keep_queued(batch);
         let now_ms = clock::wall_ms();
-        let expired = batch.extract_if(.., |item| !self.spec.keep_expired && item.message.is_expired(now_ms));
-        let steps: Vec<_> = expired.map(|item| (item.id.position, QueueStep::Expired)).collect();
-        steps.iter().for_each(|(position, _)| progress.isolation.forget(*position));
+        let mut steps = Finished::default();
+        for item in batch.extract_if(.., |item| !self.spec.keep_expired && item.message.is_expired(now_ms)) {
+            steps.push(item.id.position, QueueStep::Expired);
+            progress.isolation.forget(item.id.position);
+        }
         Ok(steps)
     }
 
     /// Adds the steps for the finished messages, and returns the result of each message.
-    fn record(&self, batch: &[Item], written: &Written, skipped: &[Skipped], steps: &mut Vec<(u64, QueueStep)>) -> Vec<Tried> {
+    fn record(&self, batch: &[Item], written: &Written, skipped: &[Skipped], steps: &mut Finished) -> Vec<Tried> {
         let mut messages = Vec::with_capacity(batch.len());
         for (index, item) in batch.iter().enumerate() {
             let left_out = |reason, detail: &str| {
@@ -402,14 +410,14 @@ impl Runner<'_> {
             let position = item.id.position;
             let fate = match written.verdicts.get(index) {
                 Some(Verdict::Done) => {
-                    steps.push((position, QueueStep::Completed));
+                    steps.push(position, QueueStep::Completed);
                     skipped
                         .iter()
                         .find(|(at, ..)| *at == index)
                         .map_or(Fate::Passed, |&(_, reason, detail)| left_out(reason, detail))
                 }
                 Some(Verdict::Rejected { reason, detail }) => {
-                    steps.push((position, QueueStep::Dropped(*reason)));
+                    steps.refuse(position, *reason, detail);
                     left_out(LeftOut::of_rejection(*reason), detail)
                 }
                 Some(Verdict::Retry) | None => Fate::Unfinished,
@@ -420,9 +428,16 @@ impl Runner<'_> {
         messages
     }
 
-    fn submit(&self, action: ConsumerAction) -> Submitted {
-        let outcome = submit(self.cluster, &self.spec.name, action.clone());
-        Submitted(action, outcome)
+    fn submit(&self, command: ConsumerCommand) -> Submitted {
+        let outcome = durable::submit_to(self.cluster, durable::shard_of(self.cluster, &self.spec.name), command.clone());
+        Submitted(command, outcome)
+    }
+
+    async fn all_applied(&self, commands: Vec<Submitted>) -> Result<(), Interruption> {
+        for submitted in commands {
+            self.applied(submitted).await?;
+        }
+        Ok(())
     }
 
     /// Waits until a command is applied. Fails if the queue is not the one that was read.

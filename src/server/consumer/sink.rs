@@ -128,7 +128,8 @@ pub enum Verdict {
     /// The message stays queued and is written again.
     Retry,
     /// The message can never be written. It is reported on `$dropped` with `reason`, which is
-    /// `MaximumPacketSizeExceeded` or `InternalError`, and `detail` is logged.
+    /// `MaximumPacketSizeExceeded` or `InternalError`, and with `detail`, which is also
+    /// logged. It must contain no secret.
     Rejected {
         reason: DropReason,
         detail: String,
@@ -139,7 +140,7 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The cause and the remedy, without secrets. It is logged when it changes, so it should have no
-    /// part that differs between attempts.
+    /// part that differs between attempts. `$dropped` has it if a message is dropped for this failure.
     pub text: String,
     /// The earliest next attempt, if the external system names one.
     pub retry_after: Option<Duration>,

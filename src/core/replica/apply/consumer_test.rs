@@ -11,7 +11,7 @@ use crate::replica::queues::QueueStep;
 use crate::replica::sessions::{ConsumerAction, ConsumerCommand, Declaration};
 use crate::replica::testing::{Bench, expiring, message, outbox_of};
 use crate::replica::{StoredLimits, testing};
-use crate::signal::Receiver;
+use crate::signal::{DropReason, Receiver};
 
 const ID: &str = "\0consumer/sink";
 
@@ -58,6 +58,27 @@ fn a_consumer_has_its_own_byte_limit_and_its_losses_name_it() {
             if matches!(&**event, OutboxEvent::Dropped(dropped) if dropped.receiver == Receiver::Consumer("sink".into())))
     };
     assert_eq!(events.iter().filter(|event| is_reported(event)).count(), 1);
+}
+
+#[test]
+fn a_drop_detail_needs_version_7_and_is_reported_with_the_dropped_message() {
+    let (mut bench, epoch) = declared(declaration(&["#"]));
+    for topic in ["1", "2", "3"] {
+        bench.enqueue(ID, &message(topic));
+    }
+    let steps = vec![(1, QueueStep::Completed), (2, QueueStep::Dropped(DropReason::InternalError))];
+    let plain = ConsumerCommand { name: "sink".into(), action: ConsumerAction::Acknowledge { epoch, steps } };
+    let detailed = plain.clone().with_drop_detail("HTTP 422");
+    assert_eq!((plain.since(), detailed.since()), (6, 7));
+    let (outcome, events) = bench.run(Command::Consumer(Box::new(detailed)));
+    assert_eq!((outcome, bench.queued_seqs(ID)), (Outcome::Done, vec![3]));
+    let reports = events.iter().filter_map(|event| {
+        let Event::Outbox { event, .. } = event else { return None };
+        let OutboxEvent::Dropped(dropped) = &**event else { return None };
+        Some((dropped.receiver.clone(), dropped.message.user_properties.clone()))
+    });
+    let expected = (Receiver::Consumer("sink".into()), vec![("troupemq-drop-detail".into(), "HTTP 422".into())]);
+    assert_eq!(reports.collect::<Vec<_>>(), [expected]);
 }
 
 #[test]

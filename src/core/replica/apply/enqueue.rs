@@ -14,6 +14,9 @@ use crate::replica::records::QueueOwner;
 use crate::replica::state::State;
 use crate::signal::{DropReason, Receiver};
 
+/// The user property that says why a connector has dropped a message.
+const DROP_DETAIL: &str = "troupemq-drop-detail";
+
 impl State {
     /// Queues one message for each target.
     pub(super) fn enqueue(&mut self, scope: &mut Scope, message: &Arc<Message>, targets: &[Target], bounds: Bounds) -> Outcome {
@@ -133,12 +136,28 @@ impl State {
 
     /// Reports the entries that delivery steps dropped or expired.
     pub(super) fn report_lost(&mut self, scope: &mut Scope, owner: &QueueOwner, lost: Vec<(Slot, Loss)>) {
+        self.report_lost_with(scope, owner, lost, None);
+    }
+
+    /// `drop_detail` becomes the last user property of each dropped message.
+    pub(super) fn report_lost_with(
+        &mut self,
+        scope: &mut Scope,
+        owner: &QueueOwner,
+        lost: Vec<(Slot, Loss)>,
+        drop_detail: Option<&str>,
+    ) {
         for (entry, loss) in lost {
             let (qos, receiver) = (entry.qos(), self.sessions.receiver_of(owner, entry.seq()));
-            let Some(message) = self.message_to_report(scope, owner, entry) else { continue };
+            let Some(mut message) = self.message_to_report(scope, owner, entry) else { continue };
             match loss {
                 Loss::Expired => self.report_expired(scope, message, qos, receiver),
-                Loss::Dropped(reason) => self.report_dropped(scope, message, qos, receiver, reason),
+                Loss::Dropped(reason) => {
+                    if let Some(detail) = drop_detail {
+                        Arc::make_mut(&mut message).user_properties.push((ByteString::from_static(DROP_DETAIL), detail.into()));
+                    }
+                    self.report_dropped(scope, message, qos, receiver, reason);
+                }
             }
         }
     }

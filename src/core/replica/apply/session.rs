@@ -93,7 +93,8 @@ impl State {
             let is_saved = self.sessions.save_checkpoint(name, next, &mut self.due, &mut self.dirty);
             return if is_saved { Outcome::Done } else { Outcome::Stale };
         }
-        let client = client_id(&command.name);
+        let (name, drop_detail) = command.name_and_drop_detail();
+        let client = client_id(name);
         let owner = QueueOwner::Session(client.clone());
         let session = self.sessions.get_mut(&client);
         match &command.action {
@@ -115,7 +116,7 @@ impl State {
                 };
                 let queue = &mut session.queue;
                 let lost = self.queues.apply_steps(queue, &owner, steps, &mut self.due, &mut self.dirty, &mut self.payloads);
-                self.report_lost(scope, &owner, lost);
+                self.report_lost_with(scope, &owner, lost, drop_detail);
             }
             ConsumerAction::RemoveIfUnused => {
                 if session.is_some_and(|session| session.subscriptions.is_empty() && session.queue.entries.is_empty()) {

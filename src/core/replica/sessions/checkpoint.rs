@@ -49,6 +49,10 @@ impl Checkpoint {
 impl ConsumerCommand {
     /// The cluster version that this command requires.
     pub(crate) fn since(&self) -> u16 {
-        if Checkpoint::of(self).is_some() { Checkpoint::SINCE } else { Self::SINCE }
+        match self.name_and_drop_detail() {
+            (_, Some(_)) => Self::DROP_DETAIL_SINCE,
+            _ if Checkpoint::of(self).is_some() => Checkpoint::SINCE,
+            _ => Self::SINCE,
+        }
     }
 }

@@ -1,0 +1,89 @@
+//! Collects the messages that leave a consumer's queue after a write, and makes the commands that remove them.
+
+use crate::mqtt::codec::has_discouraged;
+use crate::replica::command::QueueStep;
+use crate::replica::consumer::{ConsumerAction, ConsumerCommand};
+use crate::signal::DropReason;
+
+/// A longer detail on `$dropped` is cut.
+const DETAIL_BYTES_MAX: usize = 256;
+
+/// A command has one detail for all its drops, so each change of the detail begins a part.
+#[derive(Default)]
+pub(super) struct Finished(Vec<Part>);
+
+#[derive(Default)]
+struct Part {
+    steps: Vec<(u64, QueueStep)>,
+    detail: Option<String>,
+}
+
+impl Finished {
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(|part| part.steps.len()).sum()
+    }
+
+    pub(super) fn push(&mut self, position: u64, step: QueueStep) {
+        match self.0.last_mut() {
+            Some(part) => part.steps.push((position, step)),
+            None => self.0.push(Part { steps: vec![(position, step)], detail: None }),
+        }
+    }
+
+    /// Adds a message that the external system has refused. `detail` is reported on `$dropped`.
+    pub(super) fn refuse(&mut self, position: u64, reason: DropReason, detail: &str) {
+        let detail = publishable(detail);
+        match self.0.last_mut() {
+            Some(part) if part.detail.as_ref().is_none_or(|known| *known == detail) => part.detail = Some(detail),
+            _ => self.0.push(Part { steps: Vec::new(), detail: Some(detail) }),
+        }
+        self.push(position, QueueStep::Dropped(reason));
+    }
+
+    pub(super) fn into_commands(self, name: &str, epoch: u64, cluster_version: u16) -> impl Iterator<Item = ConsumerCommand> {
+        self.0.into_iter().map(move |Part { steps, detail }| {
+            let command = ConsumerCommand { name: name.into(), action: ConsumerAction::Acknowledge { epoch, steps } };
+            match detail.filter(|_| cluster_version >= ConsumerCommand::DROP_DETAIL_SINCE) {
+                Some(detail) => command.with_drop_detail(&detail),
+                None => command,
+            }
+        })
+    }
+}
+
+/// Cuts a text, and replaces the characters for which a receiver may close its connection (MQTT 5 section 1.5.4).
+fn publishable(text: &str) -> String {
+    let kept = text.char_indices().take_while(|(at, char)| at + char.len_utf8() <= DETAIL_BYTES_MAX);
+    kept.map(|(_, char)| if has_discouraged(char.encode_utf8(&mut [0; 4])) { ' ' } else { char }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_drop_has_its_own_detail_once_the_cluster_version_allows_it() {
+        let commands = |version| {
+            let mut finished = Finished::default();
+            finished.push(1, QueueStep::Completed);
+            for (position, detail) in [(2, "a"), (3, "a"), (4, "b")] {
+                finished.refuse(position, DropReason::InternalError, detail);
+            }
+            finished.push(5, QueueStep::Completed);
+            assert_eq!(finished.len(), 5);
+            let shown = finished.into_commands("sink", 1, version).map(|command| {
+                let ConsumerAction::Acknowledge { steps, .. } = command.action else { panic!("no acknowledgement") };
+                format!("{} {:?}", command.name, steps.iter().map(|(position, _)| position).collect::<Vec<_>>())
+            });
+            shown.collect::<Vec<_>>()
+        };
+        assert_eq!(commands(7), ["sink\0a [1, 2, 3]", "sink\0b [4, 5]"]);
+        assert_eq!(commands(6), ["sink [1, 2, 3]", "sink [4, 5]"]);
+    }
+
+    #[test]
+    fn a_detail_is_short_and_has_no_control_characters() {
+        assert_eq!(publishable("a\0b\nc\u{ffff}é"), "a b c é");
+        assert_eq!(publishable(&"€".repeat(1_000)).len(), DETAIL_BYTES_MAX - 1);
+    }
+}
