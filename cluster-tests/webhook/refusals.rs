@@ -80,6 +80,11 @@ async fn only_the_first_of_many_hanging_messages_costs_the_others_a_timeout() {
         let arrived: std::collections::HashSet<_> = receiver.payloads(1).into_iter().collect();
         (arrived.len() == 201).then_some(())
     });
+    // The hanging messages are still queued.
+    wait::until("the connector is not healthy", SOON * 3, || {
+        connector::health(&node).contains("a message keeps failing: the request timed out").then_some(())
+    });
+    assert_eq!(connector::metric(&node, "failing"), 1);
 }
 
 #[tokio::test]

@@ -25,6 +25,8 @@ pub(super) enum Turn {
 #[derive(Default)]
 pub(super) struct Entry {
     pub(super) received_at_ms: u64,
+    /// When it was set aside.
+    pub(super) since: Option<Instant>,
     /// The last pause before a retry.
     pub(super) pause: Duration,
     pub(super) score: Score,
@@ -51,6 +53,11 @@ impl Aside {
     /// When the oldest message arrived, in Unix ms.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
         self.entries.values().next().map(|(_, entry)| entry.received_at_ms)
+    }
+
+    /// When the oldest message was set aside.
+    pub(super) fn since(&self) -> Option<Instant> {
+        self.entries.values().next()?.1.since
     }
 
     pub(super) fn insert(&mut self, position: u64, turn: Turn, entry: Entry) {

@@ -277,7 +277,7 @@ impl Isolation {
             return Decision::Continue;
         };
         if cause == Cause::Deferred {
-            unfinished.iter().for_each(|tried| self.defer(tried.position, tried.entry(), now));
+            unfinished.iter().for_each(|tried| self.defer(tried.position, tried.entry(now), now));
             self.search = None;
             self.finished(attempt, last_passed.is_some(), now);
             return Decision::Report;
@@ -285,7 +285,7 @@ impl Isolation {
         if self.answers_in_order() && cause.may_be_the_message() && last_passed > Some(first.position) {
             // The later messages have served as probes.
             for tried in unfinished.iter().take_while(|tried| Some(tried.position) < last_passed) {
-                self.aside.insert(tried.position, Turn::AfterSuccess, tried.entry());
+                self.aside.insert(tried.position, Turn::AfterSuccess, tried.entry(now));
             }
             self.search = None;
             self.success(now);
@@ -368,7 +368,7 @@ impl Isolation {
         };
         if cause == Cause::Likely && !is_probe {
             self.search = None;
-            self.aside.insert(tried.position, Turn::Alone(now), tried.entry());
+            self.aside.insert(tried.position, Turn::Alone(now), tried.entry(now));
             return Decision::Continue;
         }
         self.evidence.failure();
@@ -379,7 +379,7 @@ impl Isolation {
         }
         self.search = None;
         self.size.found();
-        self.aside.insert(tried.position, Turn::AfterSuccess, Entry { missed: attempt.missed(), ..tried.entry() });
+        self.aside.insert(tried.position, Turn::AfterSuccess, Entry { missed: attempt.missed(), ..tried.entry(now) });
         if is_probe {
             if attempt.is_abandoned {
                 self.deadline.missed_probe();
@@ -576,7 +576,7 @@ impl Attempt {
 }
 
 impl Tried {
-    fn entry(&self) -> Entry {
-        Entry { received_at_ms: self.received_at_ms, ..Entry::default() }
+    fn entry(&self, now: Instant) -> Entry {
+        Entry { received_at_ms: self.received_at_ms, since: Some(now), ..Entry::default() }
     }
 }

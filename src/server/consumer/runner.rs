@@ -131,6 +131,7 @@ impl Runner<'_> {
                 let is_full = is_near(messages, limits.messages_max.into()) || is_near(queue.bytes, limits.bytes_max);
                 self.reporter.sample_backlog(messages, self.reporter.is_late(self.spec.linger + LATE), is_full);
             }
+            self.reporter.sample_aside(Instant::now());
             sleep(Duration::from_secs(1)).await;
         }
     }
@@ -182,6 +183,7 @@ impl Runner<'_> {
     async fn fill(&self, Progress { reader, isolation, .. }: &mut Progress<'_>) {
         reader.fill(isolation.aside()).await;
         self.reporter.set_oldest(reader.items().first().map(|item| item.message.received_at_ms), isolation.aside().oldest_ms());
+        self.reporter.set_aside_since(isolation.aside().since());
     }
 
     /// Waits until there is something to write, or for `CHECK_INTERVAL`.
@@ -303,6 +305,9 @@ impl Runner<'_> {
                 _ if !is_retry && attempt.cause.is_some_and(Cause::may_be_the_message) => progress.resemblance.refused(item),
                 _ => {}
             }
+        }
+        if let Some(failure) = written.failure.as_ref().filter(|_| !is_abandoned) {
+            self.reporter.note_error(&failure.text);
         }
         let has_progress = unfinished == 0 || (attempt.cause == Some(Cause::Deferred) && unfinished < batch.len());
         match (decision, &written.failure, batch.first()) {

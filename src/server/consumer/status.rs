@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::backlog::Trend;
 use super::left_out::LeftOut;
@@ -19,6 +20,8 @@ const ERROR_CHARS_MAX: usize = 1_000;
 const RELOG_MS: u64 = 10_000;
 /// A message that is aside counts as late this much later than others, because its retries take time.
 const ASIDE_GRACE_MS: u64 = 15_000;
+/// A message that is aside for this long makes the connector failing. A refused one is normally dropped sooner.
+const ASIDE_FAILING: Duration = Duration::from_secs(10);
 const BEHIND: &str = "the backlog keeps growing: messages arrive faster than the connector can pass them on";
 
 /// What a connector is doing on one node. Later variants take precedence in the cluster's view.
@@ -32,7 +35,7 @@ pub enum ConnectorState {
     Standby,
     Starting,
     Running,
-    /// It retries, or its backlog keeps growing; see the last error.
+    /// It retries, a message keeps failing, or its backlog keeps growing; see the last error.
     Failing,
 }
 
@@ -84,6 +87,12 @@ pub(super) struct Reported {
     trend: Trend,
     /// Since when the backlog keeps growing, in Unix ms.
     behind_since_ms: Option<u64>,
+    /// When the oldest message that is aside was put there.
+    aside_since: Option<Instant>,
+    /// Since when that is longer ago than `ASIDE_FAILING`, in Unix ms.
+    stuck_since_ms: Option<u64>,
+    /// The error of the last failed write, even if the connector went on with other messages.
+    write_error: String,
     logged_ms: u64,
     /// When this was created, in Unix ms.
     pub(super) started_ms: u64,
@@ -127,9 +136,11 @@ impl Reported {
         let oldest_ms = self.oldest_ms.0.into_iter().chain(self.oldest_ms.1).min();
         let oldest_age_ms = oldest_ms.map(|at_ms| clock::wall_ms().saturating_sub(at_ms));
         let status = ConnectorStatus { oldest_age_ms, ..self.status.clone() };
-        match self.behind_since_ms.filter(|_| status.state != ConnectorState::Failing) {
-            Some(since_ms) => {
-                ConnectorStatus { state: ConnectorState::Failing, since_ms, last_error: Some(BEHIND.to_owned()), ..status }
+        let behind = self.behind_since_ms.map(|since_ms| (since_ms, BEHIND.to_owned()));
+        let stuck = || self.stuck_since_ms.map(|since_ms| (since_ms, format!("a message keeps failing: {}", self.write_error)));
+        match behind.or_else(stuck).filter(|_| status.state != ConnectorState::Failing) {
+            Some((since_ms, error)) => {
+                ConnectorStatus { state: ConnectorState::Failing, since_ms, last_error: Some(error), ..status }
             }
             None => status,
         }
@@ -145,6 +156,9 @@ impl Reporter {
             oldest_ms: (None, None),
             trend: Trend::default(),
             behind_since_ms: None,
+            aside_since: None,
+            stuck_since_ms: None,
+            write_error: String::new(),
             logged_ms: 0,
             left_out: BTreeMap::new(),
         })))
@@ -198,7 +212,7 @@ impl Reporter {
             status.rejected += messages;
             status.last_error = Some(cut(&detail.to_string()));
         }
-        let Some(suppressed) = limit.admit(Instant::now()) else { return };
+        let Some(suppressed) = limit.admit(Instant::now().into_std()) else { return };
         let (connector, label, detail) = (&*status.name, reason.label(), cut(&detail.to_string()));
         if reason.is_intended() {
             tracing::info!(connector, reason = label, messages, suppressed, detail, "the connector left out a message");
@@ -211,6 +225,7 @@ impl Reporter {
         let mut reported = self.0.lock();
         reported.status.enter(state);
         (reported.oldest_ms, reported.trend, reported.behind_since_ms) = ((None, None), Trend::default(), None);
+        (reported.aside_since, reported.stuck_since_ms) = (None, None);
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -219,6 +234,27 @@ impl Reporter {
 
     pub(super) fn set_oldest(&self, next_ms: Option<u64>, aside_ms: Option<u64>) {
         self.0.lock().oldest_ms = (next_ms, aside_ms);
+    }
+
+    pub(super) fn set_aside_since(&self, since: Option<Instant>) {
+        self.0.lock().aside_since = since;
+    }
+
+    pub(super) fn note_error(&self, error: &str) {
+        self.0.lock().write_error = cut(error);
+    }
+
+    /// Call this every second. The connector is shown as failing while a message stays aside, even if the others pass.
+    pub(super) fn sample_aside(&self, now: Instant) {
+        let Reported { status, aside_since, stuck_since_ms, write_error, .. } = &mut *self.0.lock();
+        if aside_since.is_none_or(|since| now < since + ASIDE_FAILING) {
+            if stuck_since_ms.take().is_some() {
+                tracing::info!(connector = status.name, "no message of the connector keeps failing any more");
+            }
+        } else if stuck_since_ms.is_none() && status.state != ConnectorState::Failing {
+            *stuck_since_ms = Some(clock::wall_ms());
+            tracing::warn!(connector = status.name, error = write_error.as_str(), "a message of the connector keeps failing");
+        }
     }
 
     /// Whether a queued message has waited for longer than `limit`.
@@ -246,4 +282,26 @@ impl Reporter {
 
 fn cut(text: &str) -> String {
     text.chars().take(ERROR_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connector_is_failing_while_a_message_stays_aside_even_if_others_pass() {
+        let (reporter, start) = (Reporter::new("hook", "webhook"), Instant::now());
+        let after = |time| {
+            reporter.sample_aside(start + time);
+            reporter.running();
+            let status = reporter.0.lock().current();
+            (status.state, status.last_error)
+        };
+        reporter.note_error("no answer");
+        reporter.set_aside_since(Some(start));
+        assert_eq!(after(ASIDE_FAILING / 2), (ConnectorState::Running, None));
+        assert_eq!(after(ASIDE_FAILING), (ConnectorState::Failing, Some("a message keeps failing: no answer".to_owned())));
+        reporter.set_aside_since(None);
+        assert_eq!(after(ASIDE_FAILING * 2), (ConnectorState::Running, None));
+    }
 }
