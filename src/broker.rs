@@ -132,14 +132,22 @@ impl Broker {
 
     /// Like [`Self::start`], with the byte limits of `<resources>` instead of their defaults.
     pub async fn start_with(settings: &Settings, resources: Resources, data: &Path) -> Result<Self, BrokerError> {
-        Box::pin(Self::start_node(settings, resources, data, None)).await
+        Box::pin(Self::start_node(settings, resources, data, None, None)).await
     }
 
     /// Like [`Self::start`], with all sections and the services that they configure. `file` is
     /// where the configuration was read from.
     pub async fn start_configured(config: Arc<Config>, file: Option<&Path>, data: &Path) -> Result<Self, BrokerError> {
         let resources = config.section().map_or_else(Resources::default, Resources::new);
-        Box::pin(Self::start_node(&config.loaded.settings, resources, data, Some((&config, file)))).await
+        Box::pin(Self::start_node(&config.loaded.settings, resources, data, Some((&config, file)), None)).await
+    }
+
+    /// Like [`Self::start_configured`] without a file, and serves the REST API and the console on
+    /// `console`. If that port is taken, they use a free one.
+    #[doc(hidden)]
+    pub async fn start_with_console(config: Arc<Config>, console: SocketAddr, data: &Path) -> Result<Self, BrokerError> {
+        let resources = config.section().map_or_else(Resources::default, Resources::new);
+        Box::pin(Self::start_node(&config.loaded.settings, resources, data, Some((&config, None)), Some(console))).await
     }
 
     async fn start_node(
@@ -147,8 +155,9 @@ impl Broker {
         resources: Resources,
         data: &Path,
         config: Option<(&Arc<Config>, Option<&Path>)>,
+        console: Option<SocketAddr>,
     ) -> Result<Self, BrokerError> {
-        let files = FileBudget::of_this_process(arbiter_count(), settings.http.len())?;
+        let files = FileBudget::of_this_process(arbiter_count(), settings.http.len() + usize::from(console.is_some()))?;
         let storage = Arc::new(open_storage(settings, data)?);
         storage.set_disk_reserve(resources.disk_reserve_bytes);
         warn_of_oversized(&resources, &storage);
@@ -222,8 +231,13 @@ impl Broker {
         let admin = Arc::new(admin);
         if let Some((config, file)) = config {
             let context = ServiceContext::new(client.clone(), Arc::clone(config), file.map(Path::to_owned), data.to_owned());
-            let parts =
-                services::Parts { admin: Arc::clone(&admin), health: Arc::clone(&health), sampler: Arc::clone(&sampler), files };
+            let parts = services::Parts {
+                admin: Arc::clone(&admin),
+                health: Arc::clone(&health),
+                sampler: Arc::clone(&sampler),
+                files,
+                console,
+            };
             let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
             authentication.remotes.start(&context).map_err(failed)?;
             broker.api = services::start(&context, &parts).await.map_err(failed)?;

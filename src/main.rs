@@ -1,5 +1,6 @@
 //! The `troupemq` binary: parses the command line, starts the broker and stops it on a signal.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +18,9 @@ use troupemq::telemetry::logging;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// The console and the REST API of a node without a configuration file.
+const CONSOLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8888);
 
 fn main() -> ExitCode {
     match program::parse() {
@@ -74,7 +78,11 @@ async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
     else {
         return fail("cannot install signal handlers");
     };
-    let broker = match Broker::start_configured(Arc::clone(&config), arguments.config.as_deref(), &arguments.data).await {
+    let started = match &arguments.config {
+        Some(file) => Broker::start_configured(Arc::clone(&config), Some(file), &arguments.data).await,
+        None => Broker::start_with_console(Arc::clone(&config), CONSOLE, &arguments.data).await,
+    };
+    let broker = match started {
         Ok(broker) => broker,
         Err(error) => return fail(&error.to_string()),
     };

@@ -7,10 +7,11 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
-use super::{accounts, trio_with_api};
+use super::{accounts, failing_webhook, trio_with_api};
 use crate::harness::repository;
 use crate::harness::script::interop_skipped;
 use crate::interop::javascript::modules;
+use crate::webhook::receiver::Receiver;
 
 /// The longest time between two lines of the script.
 const STEP: Duration = Duration::from_secs(120);
@@ -20,8 +21,10 @@ async fn an_operator_manages_clients_and_watches_a_failover_in_chromium() {
     if interop_skipped("the console in Chromium") {
         return;
     }
+    let erp = Receiver::start(|_| (503, ""));
     let (mut trio, apis) = trio_with_api(3, &accounts(), |config| {
         config.mqtt = "<queued-messages><max-queue-size>50</max-queue-size></queued-messages>".to_owned();
+        config.more += &failing_webhook(&erp);
     });
     let mut command = Command::new("node");
     command.env("NODE_PATH", modules()).arg(repository().join("cluster-tests/console/browser/console_checks.mjs"));

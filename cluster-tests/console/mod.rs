@@ -1,7 +1,9 @@
 //! Tests of the web console, the records behind it, and the commands that use the REST API.
 
+mod attention;
 mod browser;
 mod commands;
+mod quick_start;
 mod records;
 
 use std::net::SocketAddr;
@@ -13,6 +15,7 @@ use crate::harness::config::Config;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{http, ports};
+use crate::webhook::receiver::Receiver;
 
 const OPERATOR_TOKEN: &str = "an-operator-token-for-tests";
 const VIEWER_TOKEN: &str = "a-viewer-token-for-tests";
@@ -35,6 +38,11 @@ fn add_api(config: &mut Config, auth: &str) -> SocketAddr {
          </listeners>{auth}</rest-api>"
     );
     SocketAddr::from(([127, 0, 0, 1], port))
+}
+
+/// The connector `webhook-erp` for `orders/#`, whose receiver should refuse all requests.
+fn failing_webhook(receiver: &Receiver) -> String {
+    format!("<webhooks><webhook><name>erp</name><url>{}</url><topic>orders/#</topic></webhook></webhooks>", receiver.url())
 }
 
 /// A ready cluster, and the API addresses of its first `listeners` nodes. The others have no API.

@@ -1,6 +1,8 @@
 //! The API routes behind the console: timeline, client events, undelivered messages and samples.
 
+use std::fs;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -31,7 +33,7 @@ fn ended(api: SocketAddr, client: &str, reason: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() {
-    let (trio, apis) = trio_with_api(1, "", |config| {
+    let (mut trio, apis) = trio_with_api(1, "", |config| {
         config.addons = false;
         config.mqtt = "<queued-messages><max-queue-size>2</max-queue-size></queued-messages>".to_owned();
     });
@@ -70,6 +72,85 @@ async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() 
             |column: &str| series[column].as_array().is_some_and(|values| values.iter().any(|value| value.as_f64() > Some(0.0)));
         (any("messagesIn") && any("dropped") && any("dead") && series["queued"].as_array()?.last()? == 2.0).then_some(())
     });
+    wait::until("the overview lists the full queue and the drops", SOON, || {
+        let attention = get(api, "management/overview")["attention"].take();
+        let has_drops = attention[1]["message"] == "The broker dropped 4 messages in the last 5 minutes.";
+        (attention[0]["kind"] == "QUEUES_FULL" && attention[0]["names"] == json!(["offline"]) && has_drops).then_some(())
+    });
+
+    // Without a majority, the replicas keep the connections of the dead nodes.
+    let _cut_off = Client::connect(trio.mqtt(2), &Options::v5("cut-off")).await;
+    wait::until("the client is counted", SOON, || (get(api, "management/overview")["totals"]["connections"] == 1).then_some(()));
+    for node in &trio.nodes {
+        wait_until_saved(node, &["Client Message Queue Full\",\"count\":4", "No Matching Subscription"]);
+    }
+    trio.nodes[1].signal(Signal::STOP);
+    trio.nodes[2].kill();
+    trio.nodes[1].kill();
+    wait::until("the figures of the dead nodes are unknown", SOON, || {
+        let (overview, series) = (get(api, "management/overview"), get(api, "management/samples"));
+        let is_gap = series["unknownConnections"]["node3"].as_array()?.last() == series["times"].as_array()?.last();
+        (overview["missingNodes"] == json!(["node2", "node3"]) && overview["totals"]["connections"] == 0 && is_gap).then_some(())
+    });
+
+    wait_until_saved(&trio.nodes[0], &["\"node\":\"node2\"", "\"node\":\"node3\""]);
+    trio.nodes[0].kill();
+    trio.start_all();
+    wait::until("the timeline has the outage of each node once", SOON, || {
+        let all = get(api, "management/failovers")["items"].take();
+        let summary = |it: &Value| json!([it["node"], it["cause"], it["observer"], it["returnedAt"].is_string()]).to_string();
+        let mut found: Vec<String> = all.as_array()?.iter().map(summary).collect();
+        found.sort_unstable();
+        (found == ["node1", "node2", "node3"].map(|node| json!([node, "LOST", "node1", true]).to_string())).then_some(())
+    });
+    let counts = get(api, "mqtt/undelivered")["items"].take();
+    assert_eq!(
+        (&counts[0]["count"], &counts[1]["count"], &counts[0]["examples"]),
+        (&json!(4), &json!(3), &json!([])),
+        "{counts}"
+    );
+}
+
+fn history_file(node: &Node) -> PathBuf {
+    node.data().join("admin/console-history")
+}
+
+fn wait_until_saved(node: &Node, parts: &[&str]) {
+    wait::until(&format!("{} has saved {parts:?}", node.name), SOON, || {
+        fs::read_to_string(history_file(node)).ok().filter(|text| parts.iter().all(|part| text.contains(part)))
+    });
+}
+
+#[tokio::test]
+async fn a_stop_saves_the_history_and_a_node_starts_if_it_is_damaged_or_cannot_be_written() {
+    let _permit = acquire(Weight::Node);
+    let mut config = Config { addons: false, ..Config::default() };
+    let api = add_api(&mut config, "");
+    let mut node = Node::ready(config);
+    wait_until_saved(&node, &[]);
+    Client::connect(node.mqtt(), &Options::v5("publisher")).await.publish("nobody", b"private", QoS::AtLeastOnce).await;
+    let dead = || get(api, "mqtt/undelivered")["items"][0]["count"].as_u64();
+    wait::until("the message is counted", SOON, dead);
+    node.stop();
+    let saved = fs::read_to_string(history_file(&node)).unwrap();
+    assert!(!saved.contains("private"), "{saved}");
+    node.start();
+    assert_eq!(dead(), Some(1));
+    assert_eq!(failover(api, "node1", "the stop is listed", |_| true)["cause"], "STOPPED");
+
+    node.kill();
+    fs::write(history_file(&node), saved.replace("\"count\":1", "\"count\":9")).unwrap();
+    // Every write to this device fails as on a full disk.
+    let next = history_file(&node).with_extension("tmp");
+    _ = fs::remove_file(&next);
+    std::os::unix::fs::symlink("/dev/full", &next).unwrap();
+    node.start();
+    let causes = ["the file is damaged", "No space left"];
+    wait::until("both faults are logged", SOON, || causes.iter().all(|cause| node.stderr().contains(cause)).then_some(()));
+    assert_eq!(dead(), None);
+    fs::remove_file(next).unwrap();
+    assert!(node.stop().success());
+    wait_until_saved(&node, &["\"hasStopped\":true", "\"localLosses\":[]"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,6 +214,7 @@ fn bad_parameters_are_refused_with_their_cause() {
         ("management/samples?seconds=3601", "from 1 to 3600"),
         ("management/samples?seconds=x", "'seconds' is invalid"),
         ("management/failovers?limit=0", "from 1 to 100"),
+        ("mqtt/subscriptions?filter=a/%23/b", "'filter' is invalid"),
         ("mqtt/subscribe", "'topic' is missing"),
         ("mqtt/subscribe?topic=a/%23/b", "is not a topic filter"),
         ("mqtt/subscribe?topic=a&payloadBytes=9999999", "at most 1048576"),

@@ -30,7 +30,8 @@ async fn every_route_needs_a_login_and_every_change_an_operator() {
             let method: Method = method.to_uppercase().parse().unwrap();
             let path = template.replace(['{', '}'], "");
             refused(answer(api.request(method.clone(), &path)).await, 401, "Log in");
-            if (method != Method::GET && !path.ends_with("/logout")) || path.contains("/files/") || path.ends_with("/audit-log") {
+            let is_private = path.contains("/files/") || path.ends_with("/audit-log") || path.ends_with("/lines");
+            if (method != Method::GET && !path.ends_with("/logout")) || is_private {
                 refused(answer(viewer.request(method, &path)).await, 403, "needs the role operator");
             }
             checked += 1;

@@ -21,16 +21,20 @@ use crate::mqtt::QoS;
 use crate::replica::command::TakeOver;
 use crate::replica::{Batch, Command, ConnectCommand, ConnectionRef, Proposal, ShardId, State};
 
-fn on_a_node(test: impl AsyncFnOnce(&Broker, &InternalClient)) {
+fn in_memory_on_a_free_port() -> Arc<crate::config::Config> {
     let mut config = crate::cli::sections::schema().embedded_default().unwrap();
     let settings = &mut config.loaded.settings;
     settings.persistence = PersistenceMode::InMemory;
     settings.http.clear();
     settings.listeners.truncate(1);
     settings.listeners[0].port = 0;
+    Arc::new(config)
+}
+
+fn on_a_node(test: impl AsyncFnOnce(&Broker, &InternalClient)) {
     let data = tempfile::tempdir().unwrap();
     actix_rt::System::new().block_on(async {
-        let broker = Broker::start_configured(Arc::new(config), None, data.path()).await.unwrap();
+        let broker = Broker::start_configured(in_memory_on_a_free_port(), None, data.path()).await.unwrap();
         broker.ready().await;
         let client = broker.services().unwrap().client().clone();
         tokio::time::timeout(Duration::from_secs(60), test(&broker, &client)).await.expect("the test to end");
@@ -181,5 +185,23 @@ fn subscribers_without_a_stored_queue_are_disconnected_when_a_snapshot_skips_eve
         NodeHooks(Arc::clone(client.node())).shard_loaded(shard, &snapshot_after_an_event(shard));
         assert_eq!(socket.read(&mut responses).await.unwrap_or(0), 0);
         assert_eq!(live.recv().await, Err(LiveEnd::Interrupted));
+    });
+}
+
+#[test]
+fn the_console_of_a_node_without_a_file_moves_to_a_free_port_if_its_own_is_taken() {
+    let (taken, data) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+    let wanted = taken.local_addr().unwrap();
+    actix_rt::System::new().block_on(async {
+        let broker = Broker::start_with_console(in_memory_on_a_free_port(), wanted, data.path()).await.unwrap();
+        broker.ready().await;
+        let address = broker.api.as_ref().unwrap().endpoints()[0].address;
+        let line = ("Web console", format!("http://{address}/console/ (port {} is taken)", wanted.port()));
+        assert!(address.ip().is_loopback() && broker.services().unwrap().endpoints().contains(&line));
+        let (mut stream, mut page) = (TcpStream::connect(address).await.unwrap(), String::new());
+        stream.write_all(b"GET /console/ HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        stream.read_to_string(&mut page).await.unwrap();
+        assert!(page.starts_with("HTTP/1.1 200"), "{page}");
+        broker.stop(CancellationToken::new()).await;
     });
 }

@@ -5,11 +5,12 @@
 // TROUPEMQ_CONSOLE_ASSETS names a folder to serve the console's files from, for changing them without a rebuild.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import path from "node:path";
 import readline from "node:readline";
 
-import { MACHINES, MARKUP, startPlant } from "./plant.mjs";
+import { FORMULA, MACHINES, MARKUP, startPlant } from "./plant.mjs";
 
 const { chromium } = createRequire(import.meta.url)("playwright-core");
 
@@ -52,6 +53,12 @@ async function confirm(name, within = main) {
   await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
+/** The lines of a table's CSV export. */
+async function exported(within) {
+  const [download] = await Promise.all([page.waitForEvent("download"), button("Export CSV", within).click()]);
+  return (await readFile(await download.path(), "utf8")).trim().split("\r\n");
+}
+
 /** Checks that the current page fits a phone and ran no client's text, and takes its pictures. */
 async function inspect(name) {
   const picture = (variant) => TROUPEMQ_SCREENSHOTS && page.screenshot({ path: path.join(TROUPEMQ_SCREENSHOTS, `${name}-${variant}.png`), fullPage: true });
@@ -65,7 +72,7 @@ async function inspect(name) {
   await page.setViewportSize(DESKTOP);
   assert.ok(overflow <= 0, `${name} is ${overflow} px too wide for a phone`);
   assert.equal(await main.locator("img").count(), 0, `${name} took text for markup`);
-  assert.doesNotMatch(await main.innerText(), /\bundefined\b|\bNaN\b|\bnull\b|\[object /, name);
+  assert.doesNotMatch(await main.innerText(), /\bundefined\b|\bNaN\b|(?<!":)\bnull\b|\[object /, name);
   assert.deepEqual(problems, [], name);
   console.log(`ok ${name}`);
 }
@@ -100,20 +107,76 @@ async function emptyPages() {
   for (const [name, advice] of [
     ["Failover timeline", "No node has left"],
     ["Clients", "Connect an MQTT client"],
+    ["Subscriptions", "No client has a subscription"],
     ["Bans", "Nothing is banned"],
     ["Traces", "There are no recordings"],
     ["Undelivered", "No message was dropped"],
     ["Retained", "There are no retained messages"],
     ["Shared subscriptions", "There are no shared subscriptions"],
-    ["Connectors", /connector/],
     ["Channels", /channel/],
     ["Backups", "There are no backups"],
   ]) {
     await open(name);
     await main.getByRole("heading", { level: 1, name }).waitFor();
     await sees(advice, main.locator(".empty"));
-    if (name === "Connectors" || name === "Channels") await inspect(name.toLowerCase());
+    if (name === "Channels") await inspect("channels");
   }
+}
+
+async function attention() {
+  await open("Overview");
+  const list = main.getByRole("list", { name: "Needs attention" });
+  await sees("Needs attention. All 3 nodes are up.");
+  await sees("The broker dropped 7 messages", list);
+  await list.getByRole("link", { name: "tablet-warehouse" }).waitFor();
+  await sees(/Connector webhook-erp is failing on node\d with 57 messages waiting/, list);
+  await sees(/\d warnings/, page.getByRole("banner"));
+  await inspect("attention");
+  await list.getByRole("link", { name: "Connectors" }).click();
+  await sees("It keeps retrying");
+  await inspect("connectors");
+  await main.getByRole("link", { name: "Messages" }).click();
+  await sees("The oldest 20 of 57");
+  await inspect("backlog");
+}
+
+async function sortAndExport() {
+  await open("Clients");
+  const sessions = region("Sessions");
+  const first = sessions.locator("tbody tr:first-child");
+  await button("Queued", sessions).click();
+  await button("Queued", sessions).click();
+  await sees("tablet-warehouse", first);
+  await button("Queued", sessions).click();
+  await sees(MARKUP, first);
+  const lines = await exported(sessions);
+  assert.equal(lines[0], '"Client id","State","Node","User","Address","Last connect","Subscriptions","Queued"');
+  assert.match(lines[2], /^"'=1\+1;'@SUM\(1\)""","Connected","node1","' -2","127.0.0.1","20[^"]+Z",1,0$/);
+
+  await open("Subscriptions");
+  await main.getByRole("link", { name: "Next page" }).waitFor();
+  assert.equal((await exported(main)).length, 1 + 2 * MACHINES + 9, "the export has all pages");
+  await inspect("subscriptions");
+  await page.getByLabel("Topic or topic filter").fill("fleet/#");
+  await page.keyboard.press("Enter");
+  await main.getByRole("link", { name: "Clear" }).waitFor();
+  await sees(FORMULA);
+  assert.deepEqual(await main.locator("tbody td:first-child").allInnerTexts(), ["+/formula", "fleet/broadcast/#", "fleet/forklift-7/orders"]);
+}
+
+async function diagnostics() {
+  await open("Diagnostics");
+  await button("Change").click();
+  await page.getByRole("dialog").getByLabel("Level", { exact: true }).fill("info,troupemq::sse=warn");
+  await button("Change", page.getByRole("dialog")).click();
+  await sees("Changed the log level of node1, node2, node3.", page.locator("#toast"));
+  await sees("troupemq::sse=warn", region("Log level"));
+  await confirm("Create archive");
+  await region("Diagnostic archives").getByRole("link", { name: "Download" }).waitFor();
+  await inspect("diagnostics");
+  await open("Audit log");
+  await sees("PUT /api/v1/management/log-level");
+  await inspect("audit");
 }
 
 async function findAndDisconnect(plant) {
@@ -150,10 +213,20 @@ async function findAndDisconnect(plant) {
   await inspect("bans");
   await confirm("Remove");
   await sees("Nothing is banned");
+  await plant.connect("forklift-7", 1);
+  await open("Traces");
+  await main.getByRole("link", { name: "trace-" }).click();
+  await sees('received CONNECT clientId="forklift-7"', region("Packets"));
+  await inspect("trace-lines");
 
   await page.goto(`${origin}/console/#/client?id=tablet-warehouse`);
   await sees("The oldest 20 of 50");
   await inspect("queue");
+  for (const part of ["Another 20 of 50", "Another 10 of 50"]) {
+    await main.getByRole("link", { name: "Next page" }).click();
+    await sees(part);
+  }
+  await sees("orders/4149", region("Queue"));
   await confirm("Purge");
   await sees("No messages are waiting");
   await page.goto(`${origin}/console/#/client?id=${encodeURIComponent(MARKUP)}`);
@@ -169,6 +242,8 @@ async function messages() {
   await inspect("undelivered");
 
   await open("Retained");
+  await button("notice").click();
+  assert.equal(await region("Message").locator("pre").innerText(), "\\u{202e}abc\\u{9b}\nline");
   for (const level of ["plant", "hall-1", "press-01", "vendor"]) await main.locator("summary", { hasText: level }).click();
   await button("config").click();
   await sees('"firmware":"4.2.1"', region("Message"));
@@ -224,9 +299,13 @@ async function failover() {
   await open("Nodes and shards");
   await sees("node3 is down. No margin");
   await sees("0, down from 1", region("Shards"));
+  await sees("unknown", region("Nodes").getByRole("row", { name: "node3 Down" }));
+  await button("Forget").waitFor();
   await inspect("nodes");
   await open("Overview");
   await sees("node3 lost");
+  await sees("Unknown for node3", main.locator(".tiles"));
+  await sees("node3 unknown", main.locator(".legend"));
   await inspect("overview");
   await page.goto(`${origin}/console/#/client?id=robot-03`);
   await sees("Its node node3 was lost.");
@@ -239,6 +318,14 @@ async function failover() {
   await inspect("failovers");
 }
 
+async function forget() {
+  await ask("kill node3");
+  await open("Nodes and shards");
+  await confirm("Forget");
+  await sees("2 of 2 nodes up", page.getByRole("banner"));
+  await open("Failover timeline");
+}
+
 async function viewer() {
   await button("Log out", page).click();
   await sees("Log in");
@@ -247,7 +334,7 @@ async function viewer() {
   await sees("node3 was lost");
   await page.goto(`${origin}/console/#/client?id=robot-03`);
   await sees("Connected", region("Session"));
-  assert.equal(await main.getByRole("button").count(), 0, "a viewer is offered no changes");
+  assert.equal(await main.locator("button:not(.sort, .export)").count(), 0, "a viewer is offered no changes");
 
   await ask("kill node1");
   await sees("open the console on another node");
@@ -260,9 +347,13 @@ try {
   await firstLoad();
   await emptyPages();
   plant = await startPlant(brokers);
+  await attention();
+  await sortAndExport();
   await findAndDisconnect(plant);
   await messages();
+  await diagnostics();
   await failover();
+  await forget();
   await viewer();
   console.log("all checks passed");
 } catch (error) {

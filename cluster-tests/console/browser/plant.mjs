@@ -7,6 +7,8 @@ const mqtt = createRequire(import.meta.url)("mqtt");
 
 /** Runs if it is ever taken for markup. */
 export const MARKUP = '<img src=x onerror="window.injected=1">';
+/** A spreadsheet would run it, also one that splits cells at semicolons. */
+export const FORMULA = '=1+1;@SUM(1)"';
 export const MACHINES = 24;
 const KINDS = ["press", "oven", "robot", "pump"];
 
@@ -59,6 +61,9 @@ export async function startPlant(urls) {
   const hostile = await connect(MARKUP, 0, { username: MARKUP });
   await hostile.subscribeAsync([`$share/${MARKUP}/quiet`, MARKUP], { qos: 1 });
   await hostile.publishAsync(`vendor/${MARKUP}`, MARKUP, { qos: 1, retain: true, properties: { userProperties: { [MARKUP]: MARKUP } } });
+
+  await (await connect(FORMULA, 0, { username: " -2" })).subscribeAsync("+/formula", { qos: 1 });
+  await erp.publishAsync("notice", "\u202eabc\u009b\nline", { qos: 1, retain: true });
 
   let turn = 0;
   const timer = setInterval(() => {

@@ -10,6 +10,7 @@ mod sse;
 mod sys;
 mod webhook;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::admin::NodeAdmin;
@@ -25,6 +26,8 @@ pub(super) struct Parts {
     pub(super) health: Arc<NodeHealth>,
     pub(super) sampler: Arc<Sampler>,
     pub(super) files: FileBudget,
+    /// The preferred address of the API on a node that has no configuration file.
+    pub(super) console: Option<SocketAddr>,
 }
 
 /// Runs on the main thread, inside the actix `System`. The API's server also answers health probes,

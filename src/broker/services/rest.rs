@@ -1,4 +1,5 @@
-//! Starts the admin service, and the REST API with the console if they are configured.
+//! Starts the admin service, and the REST API with the console if they are configured
+//! or the node has no configuration file.
 
 mod channels;
 mod control;
@@ -9,9 +10,11 @@ use std::sync::Arc;
 
 use super::Parts;
 use crate::broker::reachable;
-use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings};
+use crate::config::Config;
+use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings, TlsSettings};
 use crate::edge::admin::{Admin, AdminSettings};
 use crate::edge::rest::{self, Access, ApiServer, Listener, Monitoring};
+use crate::kubemq::settings::KubeMqSettings;
 use crate::service::{ServiceContext, StartError};
 
 /// In the data directory.
@@ -42,26 +45,55 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     let listeners: Vec<Listener> = plain.chain(secure).collect();
     let access = Access::new(Arc::clone(&admin), api.access);
     reload::start(context, Arc::clone(&access));
-    let console = crate::edge::console::start(context, !listeners.is_empty());
+    let is_listening = !listeners.is_empty() || parts.console.is_some();
+    let console = crate::edge::console::start_with(context, is_listening, certificates(context.config()));
     let modules =
         vec![crate::edge::backup::start(context), rest::channel_routes(Arc::new(channels::KubeMq::new(context))), console];
-    if listeners.is_empty() {
+    if !is_listening {
         return Ok(None);
     }
 
     admin.prepare_listing();
-    let monitoring = Monitoring { sampled: parts.sampler.clone(), health: parts.health.clone() };
-    let server =
-        ApiServer::start(listeners, parts.files.http_connections_max, admin, access, monitoring, modules).map_err(StartError)?;
+    let serve = |listeners| {
+        let monitoring = Monitoring { sampled: parts.sampler.clone(), health: parts.health.clone() };
+        let (admin, access) = (Arc::clone(&admin), Arc::clone(&access));
+        ApiServer::start(listeners, parts.files.http_connections_max, admin, access, monitoring, modules.clone())
+    };
+    let preferred = parts.console.filter(|_| listeners.is_empty());
+    let server = match preferred {
+        None => serve(listeners),
+        Some(address) => {
+            let on_port = |port| serve(vec![Listener { address: SocketAddr::new(address.ip(), port), tls: None }]);
+            on_port(address.port()).or_else(|_| on_port(0))
+        }
+    };
+    let server = server.map_err(StartError)?;
     let has_status_page =
         node.http.iter().any(|http| matches!(http.kind, HttpListenerKind::Http | HttpListenerKind::ControlCenter));
     for endpoint in server.endpoints() {
         let base = format!("{}://{}", if endpoint.is_secure { "https" } else { "http" }, reachable(endpoint.address));
         context.announce("REST API", format!("{base}/api/v1/"));
-        context.announce("Web console", format!("{base}/console/"));
+        let taken = preferred.map(|address| address.port()).filter(|port| *port != endpoint.address.port());
+        if let Some(port) = taken {
+            tracing::warn!(port, url = base, "the console's port is taken; commands such as `troupemq top` need --url");
+        }
+        let note = taken.map(|port| format!(" (port {port} is taken)")).unwrap_or_default();
+        context.announce("Web console", format!("{base}/console/{note}"));
         if !has_status_page {
             context.announce("Status and metrics", format!("{base}/"));
         }
     }
     Ok(Some(server))
+}
+
+/// The TLS settings of all ports of this node, each with the name that the console shows.
+fn certificates(config: &Config) -> Vec<(String, TlsSettings)> {
+    let settings = &config.loaded.settings;
+    let mqtt = settings.listeners.iter().filter_map(|it| Some((format!("listener {}", it.name), it.tls.as_deref()?.clone())));
+    let https = config.section::<RestApiSettings>().into_iter().flat_map(|api| &api.https);
+    let https = https.map(|it| (format!("the REST API's listener {}", it.name), it.tls.clone()));
+    let peers = settings.cluster.tls.as_ref().filter(|_| settings.cluster.enabled);
+    let peers = peers.map(|tls| ("the cluster transport".to_owned(), tls.files.clone()));
+    let grpc = config.section::<KubeMqSettings>().and_then(|kubemq| kubemq.grpc.as_ref()?.tls.clone());
+    mqtt.chain(https).chain(peers).chain(grpc.map(|tls| ("the gRPC listener".to_owned(), tls))).collect()
 }

@@ -7,7 +7,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::peers::Request;
 use super::{Admin, blocking, files};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditEntry, Page};
+use crate::rest::model::{AuditEntry, Page, escape_json};
 
 pub(super) const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The number of rotated files.
@@ -23,7 +23,7 @@ impl Admin {
         if !self.settings.audit_log {
             return;
         }
-        let line = serde_json::to_string(entry).unwrap_or_default();
+        let line = escape_json(&serde_json::to_string(entry).unwrap_or_default());
         if let Err(error) = self.audit.lock().append(format!("{line}\n").as_bytes()) {
             warn_limited!(CANNOT_WRITE, %error, "cannot write audit.log; its entries go to this log");
             tracing::info!(entry = line, "audit");

@@ -174,7 +174,7 @@ impl Admin {
         Scan::new(self, str::cmp, after, read).page(limit, view).await
     }
 
-    fn client_ids_from(&self, start: &str) -> Vec<ByteString> {
+    pub(super) fn client_ids_from(&self, start: &str) -> Vec<ByteString> {
         let read = |state: &State| -> Vec<ByteString> {
             let ids = state.sessions_after(Some(start)).map(|session| &session.client);
             ids.take_while(|id| id.starts_with(start)).take(CANDIDATES_MAX).cloned().collect()

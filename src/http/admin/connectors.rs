@@ -1,10 +1,11 @@
 //! The status and the queues of connectors.
 
+use troupemq_core::replica::consumer;
 use troupemq_server::consumer::ConnectorStatus;
 
-use super::Admin;
+use super::{Admin, Cursor, Listing, QueueOwner};
 use crate::rest::ApiError;
-use crate::rest::model::{Connector, Timestamp};
+use crate::rest::model::{Connector, MessageView, Timestamp};
 
 impl Admin {
     pub async fn connectors(&self) -> Vec<Connector> {
@@ -24,6 +25,23 @@ impl Admin {
             failures: status.failures,
         };
         self.client.cluster_connectors().await.into_iter().map(view).collect()
+    }
+
+    /// The oldest messages of a connector's backlog.
+    pub(crate) async fn peek_connector(
+        &self,
+        name: &str,
+        cursor: Option<&Cursor>,
+        limit: usize,
+        payload_bytes_max: usize,
+    ) -> Result<Listing<MessageView>, ApiError> {
+        let (client, after) = (consumer::client_id(name), Cursor::number(cursor)?);
+        let shard = self.node.shard_of(&client);
+        self.catch_up([shard]).await?;
+        if !self.read(shard, |state| state.consumer(name).is_some())? {
+            return Err(ApiError::not_found(name));
+        }
+        self.peek_at((shard, None), &QueueOwner::Client(client), after, limit, payload_bytes_max).await
     }
 
     /// Returns the number of messages.

@@ -12,7 +12,7 @@ mod connectors;
 mod control;
 mod cursor;
 mod diagnostics;
-mod files;
+pub(crate) mod files;
 mod peers;
 mod publish;
 mod queues;
@@ -20,6 +20,7 @@ pub(crate) mod records;
 mod retained;
 mod scan;
 mod shared;
+mod subscriptions;
 mod traces;
 
 use std::path::PathBuf;

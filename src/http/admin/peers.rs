@@ -45,6 +45,10 @@ pub(super) enum Request {
     Archives,
     AuditLog(usize),
     IsHoldingPublishers(String),
+    TraceLines {
+        id: String,
+        limit: usize,
+    },
 }
 
 /// The responses of all members, ordered by name.
@@ -98,6 +102,7 @@ impl Admin {
             Request::Archives => json(&self.local_archives().await),
             Request::AuditLog(limit) => json(&self.local_audit_log(limit).await),
             Request::IsHoldingPublishers(client) => json(&Ok(self.node.is_holding_publishers(&client))),
+            Request::TraceLines { id, limit } => json(&self.local_trace_lines(id, limit).await),
         }
     }
 
@@ -150,6 +155,11 @@ impl Admin {
             }
         }
         all
+    }
+
+    /// The names of the members that this node has no link to.
+    pub(crate) fn unreachable_nodes(&self) -> Vec<String> {
+        self.cluster.members().into_iter().filter(|member| !member.connected).map(|member| member.name).collect()
     }
 
     /// The id of the named member, or of this node.

@@ -61,8 +61,19 @@ impl Admin {
         limit: usize,
         payload_bytes_max: usize,
     ) -> Result<Listing<MessageView>, ApiError> {
-        let mut after = Cursor::number(cursor)?;
-        let (shard, connection) = self.locate(owner).await?;
+        let after = Cursor::number(cursor)?;
+        self.peek_at(self.locate(owner).await?, owner, after, limit, payload_bytes_max).await
+    }
+
+    /// Like [`Self::peek`] for a queue that is already located.
+    pub(super) async fn peek_at(
+        &self,
+        (shard, connection): (ShardId, Option<ConnectionRef>),
+        owner: &QueueOwner,
+        mut after: u64,
+        limit: usize,
+        payload_bytes_max: usize,
+    ) -> Result<Listing<MessageView>, ApiError> {
         let (mut items, mut bytes, now_ms) = (Vec::new(), 0, Timestamp::now().0);
         while let Some((through, entries)) =
             self.read_entries(shard, owner, after, (limit + 1 - items.len()).min(CHUNK_MAX)).await?

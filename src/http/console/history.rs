@@ -47,8 +47,8 @@ pub(super) async fn list_samples(recorder: Data<Recorder>, query: Params<SampleQ
 
 /// List the failovers
 ///
-/// A failover is a period in which a node was lost, stopped or drained. The last 100 are kept in
-/// memory, for as long as any node runs.
+/// A failover is a period in which a node was lost, stopped or drained. The last 100 are kept,
+/// also across a stop of all nodes.
 #[utoipa::path(tag = "Monitoring", params(FailoverQuery), responses((status = 200, description = "Newest first", body = Page<Failover>)))]
 #[get("/api/v1/management/failovers")]
 pub(super) async fn list_failovers(

@@ -8,6 +8,7 @@ use troupemq_core::replica::{NodeId, ShardId, State};
 use troupemq_server::actor::mailbox::clock;
 use utoipa::ToSchema;
 
+use super::record::attention::{self, Attention};
 use super::record::samples::{Rates, Reading};
 use super::record::{Recorder, connections_by_node};
 use crate::rest::ApiError;
@@ -26,6 +27,19 @@ pub struct Overview {
     /// Sorted by name.
     pub nodes: Vec<OverviewNode>,
     pub groups: Vec<OverviewGroup>,
+}
+
+// The released `Overview` cannot gain a field.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OverviewResponse {
+    #[serde(flatten)]
+    overview: Overview,
+    /// Most urgent first. `health` describes only the nodes, so it can be `HEALTHY` although this list has items.
+    attention: Vec<Attention>,
+    /// Nodes that have not reported recently. Rates, in-memory queues and `attention` lack their part.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing_nodes: Vec<String>,
 }
 
 /// `DEGRADED` means that the cluster works although a node is out of service. `DOWN` means that the
@@ -56,6 +70,7 @@ pub struct OverviewNode {
     pub state: NodeState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// Unknown while the node is `UNREACHABLE` or `DOWN`. It is then 0, also in the totals.
     pub connections: u64,
     /// The groups that the node leads.
     pub leads: Vec<String>,
@@ -123,18 +138,19 @@ pub struct OverviewGroup {
 }
 
 /// Get the health, totals, rates, nodes and shards of the cluster
-#[utoipa::path(tag = "Monitoring", responses((status = 200, description = "The cluster as the answering node sees it", body = Overview)))]
+#[utoipa::path(tag = "Monitoring", responses((status = 200, description = "The cluster as the answering node sees it", body = OverviewResponse)))]
 #[get("/api/v1/management/overview")]
-pub(super) async fn get_overview(recorder: Data<Recorder>) -> Result<Json<Overview>, ApiError> {
+pub(super) async fn get_overview(recorder: Data<Recorder>) -> Result<Json<OverviewResponse>, ApiError> {
     let cluster = recorder.context.node().cluster().ok_or_else(|| ApiError::unavailable("The node is starting"))?;
     Ok(Json(overview(&recorder, cluster)))
 }
 
-fn overview(recorder: &Recorder, cluster: &Cluster) -> Overview {
+fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let (status, mut members, now_ms) = (cluster.status(), cluster.members(), clock::wall_ms());
     members.sort_by(|a, b| name_order(&a.name).cmp(&name_order(&b.name)));
     let connections = connections_by_node(cluster, &members);
-    let mut totals = ClusterTotals { connections: connections.iter().map(|(_, count)| count).sum(), ..ClusterTotals::default() };
+    let mut totals =
+        ClusterTotals { connections: connections.iter().filter_map(|(_, count)| *count).sum(), ..ClusterTotals::default() };
     let mut groups: Vec<OverviewGroup> = status.groups.iter().map(|status| group(status, &members)).collect();
     for group in &mut groups {
         let Some(shard) = group.name.parse().ok().and_then(|shard| cluster.read(ShardId(shard), totals_of)) else { continue };
@@ -148,12 +164,12 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> Overview {
     let samples = recorder.samples.lock();
     let (per_second, queued_in_memory) = samples.sums(now_ms);
     totals.queued += queued_in_memory;
-    let node = |(member, (_, connections)): (&MemberStatus, (NodeId, u64))| OverviewNode {
+    let node = |(member, (_, connections)): (&MemberStatus, (NodeId, Option<u64>))| OverviewNode {
         name: member.name.clone(),
         address: member.address.clone(),
         state: NodeState::of(member),
         version: member.version.as_ref().map(|(program, _)| program.clone()),
-        connections,
+        connections: connections.unwrap_or(0),
         leads: groups
             .iter()
             .filter(|group| group.leader.as_ref() == Some(&member.name))
@@ -165,7 +181,14 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> Overview {
     drop(samples);
     warnings.extend(nodes.iter().flat_map(node_warnings));
     let (health, summary) = assess(&nodes, &groups, status.waiting_for.map(|(what, _)| what).as_deref());
-    Overview { node: status.node_name, health, summary, warnings, totals, per_second, nodes, groups }
+    let (full_stored_queues, conditions) = (recorder.full_stored_queues.lock().clone(), recorder.conditions.lock());
+    let reporting = members.iter().zip(&nodes).filter(|(_, node)| node.reading.is_some());
+    let reports: Vec<_> = reporting.filter_map(|(member, _)| Some((member.name.as_str(), conditions.get(&member.id)?))).collect();
+    OverviewResponse {
+        attention: attention::list(&reports, &full_stored_queues, now_ms),
+        missing_nodes: nodes.iter().filter(|node| node.reading.is_none()).map(|node| node.name.clone()).collect(),
+        overview: Overview { node: status.node_name, health, summary, warnings, totals, per_second, nodes, groups },
+    }
 }
 
 /// Sorts `node2` before `node10`.

@@ -19,8 +19,17 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 
 /// The menu: each section with the names and titles of its pages. `main.js` maps names to modules.
 const NAVIGATION: [(&str, &[(&str, &str)]); 4] = [
-    ("Cluster", &[("overview", "Overview"), ("nodes", "Nodes and shards"), ("failovers", "Failover timeline")]),
-    ("Clients", &[("clients", "Clients"), ("bans", "Bans"), ("traces", "Traces")]),
+    (
+        "Cluster",
+        &[
+            ("overview", "Overview"),
+            ("nodes", "Nodes and shards"),
+            ("failovers", "Failover timeline"),
+            ("diagnostics", "Diagnostics"),
+            ("audit", "Audit log"),
+        ],
+    ),
+    ("Clients", &[("clients", "Clients"), ("subscriptions", "Subscriptions"), ("bans", "Bans"), ("traces", "Traces")]),
     (
         "Messages",
         &[
@@ -42,24 +51,29 @@ const ASSETS: &[(&str, &str)] = assets![
     "api.js",
     "chart.js",
     "console.css",
+    "csv.js",
     "dom.js",
     "format.js",
     "health.js",
     "icon.svg",
     "main.js",
+    "table.js",
     "widgets.js",
+    "pages/audit.js",
     "pages/backups.js",
     "pages/bans.js",
     "pages/channels.js",
     "pages/client.js",
     "pages/clients.js",
     "pages/connectors.js",
+    "pages/diagnostics.js",
     "pages/failovers.js",
     "pages/nodes.js",
     "pages/overview.js",
     "pages/publish.js",
     "pages/retained.js",
     "pages/shared.js",
+    "pages/subscriptions.js",
     "pages/traces.js",
     "pages/undelivered.js",
 ];
@@ -141,7 +155,7 @@ fn shell() -> Markup {
                 link rel="icon" href="assets/icon.svg";
                 link rel="stylesheet" href="assets/console.css";
                 script type="module" src="assets/main.js" {}
-                @for module in ["api", "dom", "format", "health", "widgets"] {
+                @for module in ["api", "dom", "format", "health", "table", "widgets"] {
                     link rel="modulepreload" href={ "assets/" (module) ".js" };
                 }
             }

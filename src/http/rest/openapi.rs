@@ -1,12 +1,18 @@
 //! The OpenAPI document, which is generated from the handlers. It also tells an unknown path from
-//! a wrong method.
+//! a wrong method, and finds unknown query parameters.
 
+use std::time::Duration;
+
+use actix_web::body::BoxBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::StatusCode;
-use actix_web::http::header::{ALLOW, ContentType, HeaderValue};
+use actix_web::http::header::{ALLOW, ContentType, HeaderName, HeaderValue};
+use actix_web::middleware::Next;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse, ResponseError, get};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use troupemq_telemetry::{RateLimited, warn_limited};
 use utoipa::OpenApi;
 
 use super::model::Errors;
@@ -35,10 +41,16 @@ const COMMON_ERRORS: [(&str, &str); 5] = [
 const BODY_ERRORS: [(&str, &str); 3] =
     [("408", "The body arrived too slowly."), ("413", "The body is too large."), ("415", "The body is not `application/json`.")];
 
+const IGNORED_PARAMETERS: HeaderName = HeaderName::from_static("troupemq-ignored-parameters");
+const IGNORED_BYTES_MAX: usize = 256;
+static IGNORED: RateLimited = RateLimited::new(Duration::from_secs(60));
+
 pub(super) struct Document {
     json: Bytes,
     /// Each path template with its methods.
     methods: Vec<(String, String)>,
+    /// The path template, method and query parameters of each operation.
+    parameters: Vec<(String, String, Vec<String>)>,
 }
 
 impl Document {
@@ -46,10 +58,15 @@ impl Document {
         let mut openapi = Base::openapi();
         modules.iter().for_each(|module| openapi.merge(module.openapi.as_ref().clone()));
         let mut document = serde_json::to_value(openapi).unwrap_or_default();
-        let mut methods = Vec::new();
+        let (mut methods, mut parameters) = (Vec::new(), Vec::new());
         for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
             let Some(operations) = item.as_object_mut() else { continue };
             operations.values_mut().for_each(|operation| complete(path, operation));
+            for (method, operation) in &*operations {
+                let in_query = operation["parameters"].as_array().into_iter().flatten().filter(|it| it["in"] == "query");
+                let names = in_query.filter_map(|it| it["name"].as_str().map(str::to_owned)).collect();
+                parameters.push((path.clone(), method.to_uppercase(), names));
+            }
             methods.push((path.clone(), operations.keys().map(|method| method.to_uppercase()).collect::<Vec<_>>().join(", ")));
         }
         document["components"]["securitySchemes"] = json!({
@@ -57,19 +74,49 @@ impl Document {
             "password": { "type": "http", "scheme": "basic" },
         });
         document["security"] = json!([{ "token": [] }, { "password": [] }]);
-        Self { json: document.to_string().into(), methods }
+        Self { json: document.to_string().into(), methods, parameters }
     }
 
     fn methods_of(&self, path: &str) -> Option<&str> {
-        let matches = |template: &str| {
-            template.split('/').count() == path.split('/').count()
-                && template
-                    .split('/')
-                    .zip(path.split('/'))
-                    .all(|(wanted, part)| wanted == part || (wanted.starts_with('{') && !part.is_empty()))
-        };
-        self.methods.iter().find(|(template, _)| matches(template)).map(|(_, methods)| methods.as_str())
+        self.methods.iter().find(|(template, _)| matches(template, path)).map(|(_, methods)| methods.as_str())
     }
+
+    /// The names in a request's query that its operation does not have, URL-encoded and joined by commas.
+    fn unknown_parameters(&self, request: &HttpRequest) -> Option<String> {
+        let query = Some(request.query_string()).filter(|query| !query.is_empty())?;
+        let is_requested = |template, method: &String| method == request.method().as_str() && matches(template, request.path());
+        let (.., known) = self.parameters.iter().find(|(template, method, _)| is_requested(template, method))?;
+        let unknown = url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| known.iter().all(|known| known != name));
+        let names: Vec<String> =
+            unknown.map(|(name, _)| url::form_urlencoded::byte_serialize(name.as_bytes()).collect()).collect();
+        let mut text = names.join(", ");
+        text.truncate(IGNORED_BYTES_MAX);
+        (!text.is_empty()).then_some(text)
+    }
+}
+
+fn matches(template: &str, path: &str) -> bool {
+    let is_same = |(wanted, part): (&str, &str)| wanted == part || (wanted.starts_with('{') && !part.is_empty());
+    template.split('/').count() == path.split('/').count() && template.split('/').zip(path.split('/')).all(is_same)
+}
+
+/// A middleware that names unknown query parameters in a header and in the log. Refusing them would
+/// break the programs that send some.
+pub(super) async fn report_ignored(request: ServiceRequest, next: Next<BoxBody>) -> Result<ServiceResponse, actix_web::Error> {
+    let mut response = next.call(request).await?;
+    let document = response.request().app_data::<Data<Document>>().filter(|_| response.status().is_success());
+    if let Some(names) = document.and_then(|document| document.unknown_parameters(response.request()))
+        && let Ok(value) = HeaderValue::from_str(&names)
+    {
+        warn_limited!(
+            IGNORED,
+            route = response.request().match_pattern(),
+            names,
+            "ignored unknown query parameters of a REST request"
+        );
+        response.headers_mut().insert(IGNORED_PARAMETERS, value);
+    }
+    Ok(response)
 }
 
 /// Adds the errors that a handler does not list itself, and gives all errors their schema.

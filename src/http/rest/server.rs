@@ -82,6 +82,7 @@ impl ApiServer {
                 .service(openapi::get_openapi)
                 .default_service(web::to(openapi::no_route))
                 .wrap(from_fn(move |request, next| guard(Arc::clone(&guarding), request, next)))
+                .wrap(from_fn(openapi::report_ignored))
         };
         let mut server = HttpServer::new(app)
             .workers(1)

@@ -12,11 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::files::{AdminFile, Zip, file_name};
+use super::files::{self, AdminFile, Zip, file_name};
+use super::peers::Request;
 use super::records::Record;
 use super::{Admin, TICK, blocking};
 use crate::rest::ApiError;
-use crate::rest::model::{NewTrace, Timestamp, TraceFilter, TraceRecording, TraceState};
+use crate::rest::model::{NewTrace, Page, Timestamp, TraceFilter, TraceLine, TraceRecording, TraceState};
 use recorder::{Recorder, Recorders, compile};
 
 const PREFIX: &str = "trace/";
@@ -24,6 +25,8 @@ const PREFIX: &str = "trace/";
 const RECORDINGS_MAX: usize = 20;
 const FILTERS_MAX: usize = 16;
 const REGEX_CHARS_MAX: usize = 1024;
+/// The API returns lines from this many bytes at the end of each node's file.
+const TAIL_BYTES_MAX: u64 = 256 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TraceRecord {
@@ -154,6 +157,28 @@ impl Admin {
             }
         }
         zip.finish()
+    }
+
+    /// The latest lines of all nodes, oldest first.
+    pub(crate) async fn trace_lines(&self, name: &str, limit: usize) -> Result<Page<TraceLine>, ApiError> {
+        let request = Request::TraceLines { id: self.trace_record(name)?.id, limit };
+        let mut page = self.ask_all::<Vec<TraceLine>>(&request).await.into_page(|lines| lines);
+        page.items.sort_by_key(|line| line.time);
+        page.items.drain(..page.items.len().saturating_sub(limit));
+        Ok(page)
+    }
+
+    pub(super) async fn local_trace_lines(&self, id: String, limit: usize) -> Result<Vec<TraceLine>, ApiError> {
+        self.flush_traces().await;
+        let path = self.path_of(&AdminFile::Trace(id));
+        let text = blocking(move || files::tail(&path, TAIL_BYTES_MAX)).await?.map_err(files::file_error)?;
+        let parse = |line: &str| {
+            let (time, text) = line.split_once(' ')?;
+            Some(TraceLine { time: serde_json::from_value(time.into()).ok()?, node: self.name.clone(), text: text.to_owned() })
+        };
+        let mut lines: Vec<TraceLine> = text.lines().rev().filter_map(parse).take(limit).collect();
+        lines.reverse();
+        Ok(lines)
     }
 
     /// Starts and ends this node's recorders according to the records and the time.

@@ -3,14 +3,15 @@
 import * as api from "./api.js";
 import { h } from "./dom.js";
 import * as format from "./format.js";
-import { action, card, choice, code, dim, field, href, payload, table, time } from "./widgets.js";
+import { table } from "./table.js";
+import { action, card, choice, code, dim, field, href, pager, payload, size, time } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
-/** @import { Message } from "./model.js" */
+/** @import { List, Message } from "./model.js" */
 /** @import { Context } from "./widgets.js" */
 
 const PACKETS = "CONNECT CONNACK SUBSCRIBE SUBACK PUBLISH PUBACK PUBREC PUBREL PUBCOMP UNSUBSCRIBE UNSUBACK PINGREQ PINGRESP DISCONNECT AUTH";
-/** How many messages of a queue are shown. */
+/** How many messages of a queue are shown on one page. */
 export const PEEK = 20;
 
 /**
@@ -74,11 +75,22 @@ export function traceAction(context, then, clientId = "") {
 }
 
 /**
- * The oldest messages of a queue.
+ * The page of a queue that the address asks for. Resolves with `null` if there is no such queue.
  * @param {Context} context
- * @param {{path: string, owner: string, size: number, messages: Message[], ifEmpty: string, then: () => unknown}} queue
+ * @param {string} path
+ * @returns {Promise<List<Message> | null>}
  */
-export function queueCard(context, { path, owner, size, messages, ifEmpty, then }) {
+export function loadQueue(context, path) {
+  return api.find(path, { limit: PEEK, cursor: context.query.get("cursor") });
+}
+
+/**
+ * One page of a queue's messages.
+ * @param {Context} context
+ * @param {{page: string, path: string, owner: string, length: number, list: List<Message> | null, ifEmpty: string, then: () => unknown}} queue
+ */
+export function queueCard(context, { page, path, owner, length, list, ifEmpty, then }) {
+  const [messages, isFirst] = [list?.items ?? [], !context.query.has("cursor")];
   const purge = action(context, {
     label: "Purge",
     title: ["Purge the queue of ", code(owner), "?"],
@@ -86,23 +98,25 @@ export function queueCard(context, { path, owner, size, messages, ifEmpty, then 
     run: async () => `Removed ${format.count((await api.send("DELETE", path)).removed, "message")}.`,
     then,
   });
-  const part = size > messages.length && messages.length > 0 && dim(`The oldest ${messages.length} of ${format.number(size)}`);
-  return card("Queue", messageTable(messages, ifEmpty), part, size > 0 && purge);
+  const part = length > messages.length && messages.length > 0 && dim(`${isFirst ? "The oldest" : "Another"} ${messages.length} of ${format.number(length)}`);
+  const shown = messageTable(messages, isFirst || length === 0 ? ifEmpty : "No further messages are waiting.", path);
+  return card("Queue", [shown, pager(page, context.query, list && api.nextCursor(list))], part, length > 0 && purge);
 }
 
 /**
  * @param {Message[]} messages
  * @param {Child} ifEmpty
+ * @param {string} path
  */
-function messageTable(messages, ifEmpty) {
+function messageTable(messages, ifEmpty, path) {
   return table(messages, (message, index) => `${message.receivedAt} ${index}`, [
     ["Topic", (message) => code(message.topic)],
     ["Payload", payload, "wide"],
-    ["Size", (message) => format.bytes(message.payloadBytes), "number"],
+    ["Size", (message) => size(message.payloadBytes), "number"],
     ["QoS", (message) => message.qos, "number"],
     ["Received", (message) => time(message.receivedAt)],
     ["Expires", (message) => time(message.expiresAt)],
-  ], ifEmpty);
+  ], ifEmpty, { name: "queue", path });
 }
 
 /** @param {string} id `$share/<name>/<filter>` */

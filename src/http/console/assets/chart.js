@@ -3,7 +3,7 @@
 import { h, patch, svg } from "./dom.js";
 import * as format from "./format.js";
 
-/** @typedef {{name: string, values: number[]}} Line */
+/** @typedef {{name: string, values: (number | null)[]}} Line A value is `null` if it is unknown. */
 /**
  * Times are in seconds since the Unix epoch. A mark is an event to point out.
  * @typedef {{from: number, to: number, step: number, times: number[], lines: Line[], marks: {at: number, text: string}[]}} Data
@@ -32,15 +32,18 @@ export function chart(title, signal, unit) {
     if (!data || plot.clientWidth === 0) return;
     const { from, to, step, times, lines, marks } = data;
     const right = plot.clientWidth - 4;
-    const top = ceiling(Math.max(2, ...lines.flatMap((line) => line.values)));
+    const top = ceiling(Math.max(2, ...lines.flatMap((line) => line.values.map(Number))));
     const x = (/** @type {number} */ time) => Math.round(LEFT + (Math.max(time - from, 0) / (to - from)) * (right - LEFT));
     const y = (/** @type {number} */ value) => Math.round(10 * (BOTTOM - (value / top) * (BOTTOM - TOP))) / 10;
     const index = selected === undefined ? times.length - 1 : nearest(times, selected);
     const rule = (/** @type {number} */ time, /** @type {string} */ style) =>
       svg("line", { class: style, x1: x(time), x2: x(time), y1: TOP, y2: BOTTOM });
-    // A gap in the samples is a gap in the line.
-    const points = (/** @type {Line} */ line) =>
-      times.map((time, n) => `${n > 0 && time - times[n - 1] <= 3 * step ? "L" : "M"}${x(time)} ${y(line.values[n])}`).join("");
+    // A gap in the samples or an unknown value is a gap in the line.
+    const points = (/** @type {Line} */ { values }) =>
+      values.map((value, n) => {
+        const continues = n > 0 && values[n - 1] !== null && times[n] - times[n - 1] <= 3 * step;
+        return value === null ? "" : `${continues ? "L" : "M"}${x(times[n])} ${y(value)}`;
+      }).join("");
     const visible = marks.filter((mark) => mark.at >= from);
     patch(
       plot,
@@ -63,7 +66,7 @@ export function chart(title, signal, unit) {
         selected !== undefined && index >= 0 && rule(times[index], "cursor"),
       ),
     );
-    const value = (/** @type {Line} */ line) => (index < 0 ? "–" : (unit ?? format.number)(line.values[index]));
+    const value = (/** @type {Line} */ { values }) => (index < 0 ? "–" : values[index] === null ? "unknown" : (unit ?? format.number)(values[index]));
     patch(
       legend,
       lines.map((line, n) => h("li", { class: `colour${n % COLOURS}` }, line.name, " ", h("b", {}, value(line)))),

@@ -66,6 +66,15 @@ export function group(group) {
   return group === "meta" ? "meta" : `shard ${group}`;
 }
 
+/**
+ * `meta, shards 0, 2`.
+ * @param {string[]} names
+ */
+export function groups(names) {
+  const shards = names.filter((name) => name !== "meta");
+  return [names.includes("meta") && "meta", shards.length > 0 && `shard${shards.length > 1 ? "s" : ""} ${shards.join(", ")}`].filter(Boolean).join(", ");
+}
+
 /** @param {string | number} level */
 export function qos(level) {
   return typeof level === "number" ? level : ["AT_MOST_ONCE", "AT_LEAST_ONCE", "EXACTLY_ONCE"].indexOf(level);
@@ -76,7 +85,15 @@ export function qos(level) {
  * @param {string} text
  */
 export function visible(text) {
-  return text.replaceAll(/[\p{Cc}\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu, (mark) => `\\u{${mark.charCodeAt(0).toString(16)}}`);
+  return text.replaceAll(/[\p{Cc}\u200e\u200f\u2028-\u202e\u2066-\u2069]/gu, (mark) => `\\u{${mark.charCodeAt(0).toString(16)}}`);
+}
+
+/**
+ * Like `visible`, but keeps line breaks and tabs.
+ * @param {string} text
+ */
+export function visibleLines(text) {
+  return text.replaceAll(/\r\n|[^\r\n\t]+|\r/g, (part) => (part === "\r\n" ? part : visible(part)));
 }
 
 /**

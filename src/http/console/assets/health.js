@@ -2,13 +2,19 @@
 
 import { h } from "./dom.js";
 import * as format from "./format.js";
-import { badge, code, dim, href, notice, table } from "./widgets.js";
+import { table } from "./table.js";
+import { badge, clientLink, code, dim, href, notice, size } from "./widgets.js";
 
-/** @import { ClusterNode, Overview } from "./model.js" */
-/** @import { Column, Tone } from "./widgets.js" */
+/** @import { Child } from "./dom.js" */
+/** @import { Attention, ClusterNode, Overview } from "./model.js" */
+/** @import { Column } from "./table.js" */
+/** @import { Tone } from "./widgets.js" */
 
 /** @type {Record<Overview["health"] | ClusterNode["state"], Tone>} */
 const TONES = { HEALTHY: "good", DEGRADED: "warn", DOWN: "bad", UP: "good", DRAINING: "warn", STARTING: "warn", UNREACHABLE: "bad" };
+
+/** @type {Record<string, [page: string, text: string]>} The page that has the details of each condition. */
+const DETAILS = { CONNECTOR_FAILING: ["connectors", "Connectors"], QUEUES_FULL: ["clients", "Fullest queues"], MESSAGES_DROPPED: ["undelivered", "Undelivered messages"] };
 
 /** @param {Overview["health"]} health */
 export function healthTone(health) {
@@ -16,10 +22,28 @@ export function healthTone(health) {
 }
 
 /** @param {Overview} overview */
-export function banner({ health, summary, warnings, nodes }) {
+export function banner({ health, summary, warnings, attention = [], nodes }) {
   const link = nodes.some((node) => node.state !== "UP") && h("a", { href: href("failovers") }, "Failover timeline");
-  const state = notice(TONES[health], h("span", {}, h("b", {}, `${format.words(health)}. `), summary), link);
-  return h("div", { class: "stack" }, state, warnings.map((warning) => notice("warn", sentence(warning))));
+  const isOnlyNodesHealthy = health === "HEALTHY" && warnings.length + attention.length > 0;
+  const title = isOnlyNodesHealthy ? "Needs attention" : format.words(health);
+  const state = notice(isOnlyNodesHealthy ? "warn" : TONES[health], h("span", {}, h("b", {}, `${title}. `), summary), link);
+  const items = [...warnings.map((warning) => h("li", {}, sentence(warning))), ...attention.map(condition)];
+  return h("div", { class: "stack" }, state, items.length > 0 && h("ul", { class: "card attention", "aria-label": "Needs attention" }, items));
+}
+
+/** @param {Attention} attention */
+function condition({ kind, message, names }) {
+  const link = (/** @type {string} */ id) => (id.startsWith("$share/") ? h("a", { href: href("shared", { id }) }, code(id)) : clientLink(id));
+  const [page, text] = DETAILS[kind] ?? [];
+  return h("li", {}, h("span", {}, format.visible(message), names.map((name, index) => [index > 0 ? ", " : " ", link(name)])), page && h("a", { href: href(page) }, text));
+}
+
+/**
+ * Whether the answering node has no link to a node, and so does not know its clients.
+ * @param {ClusterNode} node
+ */
+export function isSilent({ state }) {
+  return state === "UNREACHABLE" || state === "DOWN";
 }
 
 /** @param {string} warning It may begin with a node's name, and has commands in backticks. */
@@ -33,18 +57,18 @@ function sentence(warning) {
  * @param {...(Column<ClusterNode> | false)} more
  */
 export function nodeTable(overview, ...more) {
-  /** @type {(value: (reading: NonNullable<ClusterNode["reading"]>) => string) => (node: ClusterNode) => Node | string} */
-  const measured = (value) => (node) => (node.reading ? value(node.reading) : dim("–"));
+  /** @type {(value: (reading: NonNullable<ClusterNode["reading"]>) => Child) => (node: ClusterNode) => Child} */
+  const measured = (value) => (node) => (node.reading ? value(node.reading) : dim("unknown"));
   return table(overview.nodes, (node) => node.name, [
     ["Node", (node) => [h("b", {}, node.name), node.name === overview.node && dim(" (this)")]],
     ["State", (node) => badge(TONES[node.state], format.words(node.state))],
-    ["Leads", (node) => node.leads.join(", ") || dim("–")],
-    ["Clients", (node) => h("a", { href: href("clients", { node: node.name }) }, format.number(node.connections)), "number"],
+    ["Leads", (node) => format.groups(node.leads) || dim("–")],
+    ["Clients", (node) => (isSilent(node) ? dim("unknown") : h("a", { href: href("clients", { node: node.name }) }, format.number(node.connections))), "number"],
     ["In/s", measured((reading) => format.number(reading.perSecond.messagesIn)), "number"],
     ["Out/s", measured((reading) => format.number(reading.perSecond.messagesOut)), "number"],
-    ["Memory", measured((reading) => (reading.memoryBytes ? format.bytes(reading.memoryBytes) : "–")), "number"],
-    ["Disk free", measured((reading) => (reading.diskSizeBytes ? format.bytes(reading.diskFreeBytes) : "–")), "number"],
-    ["Uptime", measured((reading) => format.duration(Math.max(reading.uptimeSeconds, 1) * 1000)), "number"],
+    ["Memory", measured((reading) => (reading.memoryBytes ? size(reading.memoryBytes) : "–")), "number"],
+    ["Disk free", measured((reading) => (reading.diskSizeBytes ? size(reading.diskFreeBytes) : "–")), "number"],
+    ["Uptime", measured((reading) => h("data", { value: reading.uptimeSeconds }, format.duration(Math.max(reading.uptimeSeconds, 1) * 1000))), "number"],
     ...more,
   ]);
 }

@@ -15,8 +15,11 @@ const PAGES = {
   overview: { load: () => import("./pages/overview.js") },
   nodes: { load: () => import("./pages/nodes.js") },
   failovers: { load: () => import("./pages/failovers.js") },
+  diagnostics: { load: () => import("./pages/diagnostics.js") },
+  audit: { load: () => import("./pages/audit.js") },
   clients: { load: () => import("./pages/clients.js") },
   client: { load: () => import("./pages/client.js"), under: "clients" },
+  subscriptions: { load: () => import("./pages/subscriptions.js") },
   bans: { load: () => import("./pages/bans.js") },
   traces: { load: () => import("./pages/traces.js") },
   undelivered: { load: () => import("./pages/undelivered.js") },
@@ -114,16 +117,18 @@ async function showHealth() {
   if (!session || document.hidden || isAskingHealth) return;
   isAskingHealth = true;
   let state;
+  let open = 0;
   try {
     /** @type {Overview} */
-    const { health, nodes } = await api.get("management/overview");
+    const { health, nodes, warnings, attention = [] } = await api.get("management/overview");
+    open = warnings.length + attention.length;
     const up = nodes.filter((node) => node.state === "UP").length;
     state = badge(healthTone(health), `${up} of ${format.count(nodes.length, "node")} up`);
   } catch {
     state = badge("bad", "No answer");
   }
   isAskingHealth = false;
-  patch(byId("health"), session && h("a", { href: href("nodes") }, state));
+  patch(byId("health"), session && [h("a", { href: href("nodes") }, state), open > 0 && h("a", { href: href("overview") }, badge("warn", format.count(open, "warning")))]);
 }
 
 /** @param {string} theme */

@@ -6,12 +6,15 @@
  */
 /** @typedef {{name: string, role: "viewer" | "operator", anonymous: boolean, node: string}} Session */
 /** @typedef {Record<"messagesIn" | "messagesOut" | "bytesIn" | "bytesOut" | "dropped" | "expired" | "dead", number>} Rates */
+/** @typedef {{kind: string, message: string, names: string[]}} Attention */
 /**
  * @typedef {object} Overview
  * @property {string} node
  * @property {"HEALTHY" | "DEGRADED" | "DOWN"} health
  * @property {string} summary
  * @property {string[]} warnings
+ * @property {Attention[]} [attention] Older releases send none.
+ * @property {string[]} [missingNodes]
  * @property {Record<"connections" | "sessions" | "subscriptions" | "retained" | "queued", number>} totals
  * @property {Rates} perSecond
  * @property {ClusterNode[]} nodes
@@ -28,7 +31,7 @@
  */
 /**
  * @typedef {Record<keyof Rates | "queued" | "times", number[]> &
- *   {stepSeconds: number, connections: Record<string, number[]>}} Series
+ *   {stepSeconds: number, connections: Record<string, number[]>, unknownConnections?: Record<string, number[]>}} Series
  */
 /** @typedef {{group: string, to?: string, at?: string}} LeaderChange */
 /**
@@ -97,5 +100,12 @@
  *   outgoingMessages: number, messages: number, bytes: number, delayed: number, inFlight: number, consumers: number}} Channel
  */
 /** @typedef {Payload & {sequence: number, clientId: string, metadata: string, receivedAt: string}} ChannelMessage */
+/** @typedef {{time: string, node: string, text: string}} TraceLine */
+/**
+ * @typedef {{time: string, node: string, user: string, address: string | null, method: string, path: string,
+ *   status: number | null, detail?: string}} AuditEntry
+ */
+/** @typedef {{node: string, level: string}} LogLevel */
+/** @typedef {{id: string, createdAt: string, bytes: number, node: string}} Archive */
 
 export {};

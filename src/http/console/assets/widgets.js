@@ -10,10 +10,6 @@ import * as format from "./format.js";
  * What a page is given. `signal` aborts when the user leaves the page.
  * @typedef {{query: URLSearchParams, signal: AbortSignal, operator: boolean}} Context
  */
-/**
- * @template Row
- * @typedef {[title: string, cell: (row: Row) => Child, style?: "number" | "actions" | "wide" | "widest"]} Column
- */
 
 /**
  * The address of a console page.
@@ -130,9 +126,19 @@ export function dim(...content) {
   return h("span", { class: "dim" }, ...content);
 }
 
-/** @param {string} id */
+/** @param {string} id A long one loses its middle, so that it does not fill a list. */
 export function clientLink(id) {
-  return h("a", { href: href("client", { id }) }, code(id));
+  const characters = [...id];
+  const shown = characters.length > 100 ? `${characters.slice(0, 30).join("")}…${characters.slice(-30).join("")}` : id;
+  return h("a", { href: href("client", { id }) }, h("data", { value: id }, code(shown)));
+}
+
+/**
+ * A size that tables sort and export by its exact value.
+ * @param {number} bytes
+ */
+export function size(bytes) {
+  return h("data", { value: bytes }, format.bytes(bytes));
 }
 
 /** @param {string | null | undefined} at */
@@ -148,7 +154,7 @@ export function payload(message) {
   if (message.payloadBytes === 0) return dim("empty");
   const { text, binary } = format.payload(message);
   const line = [binary && dim("hex "), code(text.length > 60 ? `${text.slice(0, 60)}…` : text)];
-  return text.length > 60 ? h("details", { class: "payload" }, h("summary", {}, line), h("pre", {}, text)) : line;
+  return text.length > 60 ? h("details", { class: "payload" }, h("summary", {}, line), h("pre", {}, format.visibleLines(text))) : line;
 }
 
 /**
@@ -159,26 +165,6 @@ export function payload(message) {
 export function meter(used, limit, label) {
   const max = Math.max(limit, 1);
   return h("meter", { value: used, max, low: max * 0.7, high: max * 0.9, optimum: 0, "aria-label": label });
-}
-
-/**
- * A table. At phone width, each row becomes a block of labelled values.
- * @template Row
- * @param {readonly Row[]} rows
- * @param {(row: Row, index: number) => string | number} key Identifies a row across refreshes.
- * @param {(Column<Row> | false)[]} columns
- * @param {Child} [ifEmpty]
- */
-export function table(rows, key, columns, ifEmpty) {
-  if (rows.length === 0) return empty(ifEmpty);
-  const shown = columns.filter((column) => column !== false);
-  const titles = shown.map(([title, , style]) =>
-    h("th", { scope: "col", class: style }, h("span", { class: style === "actions" && "unseen" }, title)),
-  );
-  const cells = (/** @type {Row} */ row) =>
-    shown.map(([title, cell, style]) => h("td", { class: style, "data-label": title }, h("div", {}, cell(row))));
-  const body = rows.map((row, index) => h("tr", { "data-key": key(row, index) }, cells(row)));
-  return h("div", { class: "table" }, h("table", {}, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, body)));
 }
 
 /** @param {([string, Child] | false | undefined)[]} entries Those without a value are left out. */
@@ -203,7 +189,8 @@ export function pager(page, query, next) {
   const link = (/** @type {string | null} */ cursor, /** @type {string} */ text) =>
     h("a", { class: "button", href: href(page, { ...Object.fromEntries(query), cursor }) }, text);
   if (!next && !query.has("cursor")) return null;
-  return h("nav", { class: "actions pager", "aria-label": "Pages" }, query.has("cursor") && link(null, "First page"), next && link(next, "Next page"));
+  const note = dim("Sorting applies to this page.");
+  return h("nav", { class: "actions pager", "aria-label": "Pages" }, note, query.has("cursor") && link(null, "First page"), next && link(next, "Next page"));
 }
 
 /**

@@ -1,23 +1,29 @@
 //! Records what only the console needs: failovers, chart samples, connections and lost messages.
 //!
-//! The records are in memory and bounded. A node starts to record when it has an API listener, or
-//! hears from a node that has one. A node that starts copies the timeline and the samples of a peer.
+//! The records are bounded. A node starts to record when it has an API listener, or hears from a
+//! node that has one. A node that starts loads its timeline and loss counts from a file, and copies
+//! the timeline and the samples of its peers.
 
+pub mod attention;
+mod checks;
 pub mod connections;
+mod history_file;
 mod peers;
+mod persistence;
 pub mod samples;
 pub mod timeline;
 pub mod undelivered;
 mod watch;
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use troupemq_core::replica::{ConnectionRef, Event, ShardId, consumer};
+use troupemq_config::settings::{PersistenceMode, TlsSettings};
+use troupemq_core::replica::{ConnectionRef, Event, NodeId, ShardId, consumer};
 use troupemq_core::signal::{ConnectionFacts, Initiator, Signal};
 use troupemq_mqtt::ReasonCode;
 use troupemq_server::actor::context::observers::Observer;
@@ -25,9 +31,11 @@ use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::ServiceContext;
 
 use crate::rest::model::Timestamp;
+use attention::{Conditions, Names};
 use connections::{Connections, End};
+use history_file::HistoryFile;
 use samples::Samples;
-use timeline::{ClientChange, Timeline};
+use timeline::{ClientChange, PreviousRun, Timeline};
 use undelivered::{Loss, Undelivered};
 pub use watch::connections_by_node;
 
@@ -38,11 +46,19 @@ pub struct Recorder {
     pub context: ServiceContext,
     pub samples: Mutex<Samples>,
     pub timeline: Mutex<Timeline>,
+    /// The last report of each node, including this one.
+    pub conditions: Mutex<BTreeMap<NodeId, Conditions>>,
+    pub full_stored_queues: Mutex<Names>,
+    certificates: Vec<(String, TlsSettings)>,
+    /// `None` in the persistence mode `in-memory`.
+    file: Option<HistoryFile>,
     connections: Mutex<Connections>,
     losses: Mutex<Losses>,
     changes: Mutex<Changes>,
     hasher: RandomState,
+    is_listening: bool,
     is_recording: AtomicBool,
+    is_persisting: AtomicBool,
     started_ms: u64,
     started_mono_ms: u64,
 }
@@ -63,20 +79,31 @@ struct Changes {
 }
 
 impl Recorder {
-    pub fn start(context: &ServiceContext, is_listening: bool) -> Arc<Self> {
+    pub fn start(context: &ServiceContext, is_listening: bool, certificates: Vec<(String, TlsSettings)>) -> Arc<Self> {
         let now = clock::now();
+        let is_persistent = context.config().loaded.settings.persistence == PersistenceMode::File;
         let recorder = Arc::new(Self {
             context: context.clone(),
             samples: Mutex::default(),
             timeline: Mutex::default(),
+            conditions: Mutex::default(),
+            full_stored_queues: Mutex::default(),
+            certificates,
+            file: is_persistent.then(|| HistoryFile::new(context.data())),
             connections: Mutex::default(),
             losses: Mutex::default(),
             changes: Mutex::default(),
             hasher: RandomState::new(),
+            is_listening,
             is_recording: AtomicBool::new(false),
+            is_persisting: AtomicBool::new(false),
             started_ms: now.wall_ms,
             started_mono_ms: now.mono_ms,
         });
+        // Even a node that does not record keeps its file current, or this run would later look like an outage.
+        if let Some(previous) = recorder.restore() {
+            recorder.persist(Some(previous));
+        }
         peers::serve(&recorder);
         if is_listening {
             recorder.begin();
@@ -88,6 +115,13 @@ impl Recorder {
         if !self.context.stopping().is_cancelled() && !self.is_recording.swap(true, Ordering::AcqRel) {
             self.context.node().observers.add(Arc::<Self>::clone(self));
             self.context.spawn(watch::run(Arc::clone(self)));
+            self.persist(None);
+        }
+    }
+
+    fn persist(self: &Arc<Self>, previous: Option<PreviousRun>) {
+        if !self.is_persisting.swap(true, Ordering::AcqRel) {
+            self.context.spawn(persistence::run(Arc::clone(self), previous));
         }
     }
 

@@ -11,6 +11,7 @@ use troupemq_core::replica::NodeId;
 use troupemq_server::actor::mailbox::clock;
 
 use super::Recorder;
+use super::attention::Conditions;
 use super::connections::{self, Connection};
 use super::samples::{Reading, Sample};
 use super::timeline::{self, Failover};
@@ -28,6 +29,16 @@ enum Request {
     Samples,
     Connections { client: String },
     Undelivered,
+}
+
+/// What a node sends to its peers every second.
+#[derive(Debug, Serialize, Deserialize)]
+struct Report {
+    #[serde(flatten)]
+    reading: Reading,
+    /// Older releases send none.
+    #[serde(default)]
+    conditions: Conditions,
 }
 
 /// Has only the fields that were asked for.
@@ -49,7 +60,8 @@ pub(super) fn serve(recorder: &Arc<Recorder>) {
     let (node, receiver, answerer) = (recorder.context.node(), Arc::clone(recorder), Arc::clone(recorder));
     node.serve_calls(READINGS, move |from, body| {
         receiver.begin();
-        if let Ok(reading) = serde_json::from_slice(&body) {
+        if let Ok(Report { reading, conditions }) = serde_json::from_slice(&body) {
+            receiver.conditions.lock().insert(from, conditions);
             receiver.samples.lock().set_reading(from, reading, clock::wall_ms());
         }
         std::future::ready(Ok(Bytes::new()))
@@ -77,8 +89,14 @@ impl Recorder {
         (connections::merge(all.into_iter().flat_map(|records| records.connections)), missing)
     }
 
+    /// Dead members count as missing too, because only they have their local counts.
     pub async fn undelivered(&self) -> Gathered<UndeliveredReason> {
-        let (all, missing) = self.gather(&Request::Undelivered).await;
+        let (all, mut missing) = self.gather(&Request::Undelivered).await;
+        let node = self.context.node();
+        let members = node.cluster().map(troupemq_cluster::Cluster::members).unwrap_or_default();
+        missing.extend(members.into_iter().filter(|it| !it.alive && it.id != node.id()).map(|it| it.name));
+        missing.sort_unstable();
+        missing.dedup();
         let (local, replicated): (Vec<_>, Vec<_>) = all.into_iter().map(|it| (it.local_losses, it.replicated_losses)).unzip();
         (undelivered::merge(local.concat(), replicated.concat()), missing)
     }
@@ -96,7 +114,8 @@ impl Recorder {
     }
 
     pub(super) fn broadcast(&self, reading: &Reading, peers: &[NodeId]) {
-        let Ok(body) = serde_json::to_vec(reading).map(Bytes::from) else { return };
+        let conditions = self.conditions.lock().get(&self.context.node().id()).cloned().unwrap_or_default();
+        let Ok(body) = serde_json::to_vec(&Report { reading: reading.clone(), conditions }).map(Bytes::from) else { return };
         for peer in peers {
             // A peer that misses it gets the next one.
             let _unreachable = self.context.node().notify(*peer, READINGS, body.clone());

@@ -87,6 +87,7 @@ pub struct Sample {
     pub at_ms: u64,
     pub rates: Rates,
     pub queued: u64,
+    /// Lacks the nodes whose number was unknown.
     pub connections: Vec<(NodeId, u64)>,
 }
 
@@ -108,6 +109,8 @@ pub struct Series {
     pub queued: Vec<f64>,
     /// Connections by node name.
     pub connections: BTreeMap<String, Vec<f64>>,
+    /// The `times` at which a node's connections are unknown, because it did not answer. Its values there are 0.
+    pub unknown_connections: BTreeMap<String, Vec<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -141,7 +144,7 @@ impl Samples {
     }
 
     /// Adds a sample. `connections` names every member.
-    pub fn take(&mut self, connections: Vec<(NodeId, u64)>, stored: u64, now_ms: u64) {
+    pub fn take(&mut self, connections: Vec<(NodeId, Option<u64>)>, stored: u64, now_ms: u64) {
         self.readings.retain(|node, _| connections.iter().any(|(member, _)| member == node));
         // The wall clock may have been set back.
         while self.history.back().is_some_and(|last| last.at_ms > now_ms) {
@@ -151,6 +154,7 @@ impl Samples {
             self.history.pop_front();
         }
         let (rates, queued) = self.sums(now_ms);
+        let connections = connections.into_iter().filter_map(|(node, count)| Some((node, count?))).collect();
         self.history.push_back(Sample { at_ms: now_ms, rates, queued: stored + queued, connections });
     }
 
@@ -179,9 +183,16 @@ impl Samples {
         let connections = |node: NodeId| {
             column(&|sample| sample.connections.iter().find(|(of, _)| *of == node).map_or(0.0, |(_, count)| *count as f64))
         };
+        let time_of = |step: &&[&Sample]| step_of(step[0]) * u64::from(step_seconds);
+        let unknown = |(node, name): (&NodeId, &String)| {
+            let is_known = |sample: &&Sample| sample.connections.iter().any(|(of, _)| of == node);
+            let times: Vec<u64> = steps.iter().filter(|step| !step.iter().any(is_known)).map(time_of).collect();
+            (!times.is_empty()).then(|| (name.clone(), times))
+        };
         Series {
             step_seconds,
-            times: steps.iter().map(|step| step_of(step[0]) * u64::from(step_seconds)).collect(),
+            times: steps.iter().map(time_of).collect(),
+            unknown_connections: names.iter().filter_map(unknown).collect(),
             messages_in: column(&|sample| sample.rates.messages_in),
             messages_out: column(&|sample| sample.rates.messages_out),
             bytes_in: column(&|sample| sample.rates.bytes_in.round()),
@@ -218,17 +229,18 @@ mod tests {
         samples.set_reading(2, reading(5.0), 1_000);
         for second in 1..=4 {
             samples.set_reading(1, reading(1.0), second * 1_000);
-            samples.take(vec![(1, 7), (2, second)], 0, second * 1_000);
+            samples.take(vec![(1, Some(7)), (2, (second < 4).then_some(second))], 0, second * 1_000);
         }
         let series = samples.series(60, &names(), 4_000);
         assert_eq!((series.times, series.messages_in), (vec![1, 2, 3, 4], vec![6.0, 6.0, 6.0, 1.0]));
-        assert_eq!(series.connections["b"], [1.0, 2.0, 3.0, 4.0]);
+        assert_eq!(series.connections["b"], [1.0, 2.0, 3.0, 0.0]);
+        assert_eq!(series.unknown_connections, [("b".to_owned(), vec![4])].into());
     }
 
     #[test]
     fn an_hour_is_kept_and_averaged_down() {
         let mut samples = Samples::default();
-        (0..7_200).for_each(|second| samples.take(vec![(1, second % 2)], 0, second * 1_000));
+        (0..7_200).for_each(|second| samples.take(vec![(1, Some(second % 2))], 0, second * 1_000));
         assert_eq!(samples.history().len(), 3_600);
         let series = samples.series(SECONDS_MAX, &names(), 7_199_000);
         assert_eq!((series.step_seconds, series.times.len(), series.connections["a"][0]), (12, 300, 0.5));

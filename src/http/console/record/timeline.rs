@@ -51,7 +51,8 @@ pub struct Failover {
     /// The groups that the node took over after its return.
     pub leadership_regained: Vec<LeaderChange>,
     pub clients: FailoverClients,
-    /// The node that recorded this. All times are by its clock.
+    /// The node that recorded this. All times are by its clock. If it is `node` itself, no other node
+    /// saw the outage: its start may be up to five seconds early, and its clients are unknown.
     pub observer: String,
     /// Whether the observer could not reach a majority of the nodes at some point.
     pub majority_lost: bool,
@@ -180,17 +181,27 @@ pub struct ClientChange {
     pub at_ms: u64,
 }
 
+/// How this node's previous process ended.
+#[derive(Debug, Clone, Copy)]
+pub struct PreviousRun {
+    pub incarnation: Incarnation,
+    pub has_stopped: bool,
+    pub ended_ms: u64,
+}
+
 #[derive(Debug)]
 struct Entry {
     failover: Failover,
     awaited: HashSet<u64>,
     /// Reconnect times in ms after the start, ascending.
     reconnects: Vec<u32>,
+    /// It comes from this node's file, so a peer may know how it went on.
+    is_restored: bool,
 }
 
 impl Entry {
     fn new(failover: Failover) -> Self {
-        Self { failover, awaited: HashSet::new(), reconnects: Vec::new() }
+        Self { failover, awaited: HashSet::new(), reconnects: Vec::new(), is_restored: false }
     }
 }
 
@@ -357,9 +368,39 @@ impl Timeline {
     /// Takes over the failovers that other nodes recorded before this one started.
     pub fn adopt(&mut self, failovers: Vec<Failover>) {
         for failover in failovers {
-            if !self.failovers().any(|known| known.is_same(&failover)) {
-                self.push(failover);
+            match self.entries.iter_mut().find(|known| known.failover.is_same(&failover)) {
+                Some(known) if known.is_restored => *known = Entry::new(failover),
+                Some(_) => {}
+                None => self.push(failover),
             }
+        }
+    }
+
+    /// Starts with the failovers that this node saved in its previous run.
+    pub fn restore(&mut self, failovers: Vec<Failover>) {
+        self.entries = failovers.into_iter().map(|failover| Entry { is_restored: true, ..Entry::new(failover) }).collect();
+    }
+
+    /// Adds the time in which this node did not run, unless another node has recorded it. Nodes that
+    /// die together have no other record of that.
+    pub fn add_own_outage(&mut self, name: &str, previous: PreviousRun, ready_ms: u64) {
+        let own = Failover {
+            node: name.to_owned(),
+            incarnation: previous.incarnation,
+            cause: if previous.has_stopped { FailoverCause::Stopped } else { FailoverCause::Lost },
+            started_at: Timestamp(previous.ended_ms),
+            declared_dead_at: None,
+            returned_at: Some(Timestamp(ready_ms)),
+            removed_at: None,
+            leadership: Vec::new(),
+            leadership_regained: Vec::new(),
+            clients: FailoverClients { incomplete: true, ..FailoverClients::default() },
+            observer: name.to_owned(),
+            majority_lost: true,
+        };
+        let has_ended = |known: &Failover| known.incarnation == own.incarnation && known.declared_dead_at.is_some();
+        if !self.failovers().any(|known| known.node == name && (has_ended(known) || known.is_same(&own))) {
+            self.push(own);
         }
     }
 
@@ -407,7 +448,7 @@ fn advance(failover: &mut Failover, member: Option<&MemberView>, now_ms: u64) {
 /// same failover, the earlier timeline in `timelines` wins, unless its observer had no majority.
 pub fn merge(timelines: Vec<Vec<Failover>>) -> Vec<Failover> {
     let mut all: Vec<Failover> = timelines.into_iter().flatten().collect();
-    all.sort_by_key(|failover| failover.majority_lost);
+    all.sort_by_key(|failover| (failover.majority_lost, failover.observer == failover.node));
     let mut merged: Vec<Failover> = Vec::new();
     for failover in &all {
         if !merged.iter().any(|known| known.is_same(failover)) && !all.iter().any(|other| other.explains(failover)) {

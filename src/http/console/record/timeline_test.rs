@@ -179,3 +179,33 @@ fn failovers_and_awaited_clients_are_bounded() {
     }
     assert_eq!(bench.all().len(), FAILOVERS_MAX);
 }
+
+#[test]
+fn a_restored_failover_gives_way_to_the_record_of_a_peer_that_kept_running() {
+    let (mut stopped, mut running) = (Bench::new(1), Bench::new(2));
+    for bench in [&mut stopped, &mut running] {
+        bench.at(1_000, |view| (view.members[2].connected, view.members[2].alive) = (false, false));
+    }
+    running.at(5_000, |view| restarted(&mut view.members[2]));
+    let mut again = Bench::new(1);
+    again.timeline.restore(stopped.all());
+    again.at(60_000, |view| restarted(&mut view.members[2]));
+    assert_eq!(ms(again.all()[0].returned_at), Some(60_000));
+    again.timeline.adopt(running.all());
+    assert_eq!(ms(again.all()[0].returned_at), Some(5_000));
+}
+
+#[test]
+fn a_node_adds_its_own_outage_only_if_no_peer_has_recorded_it() {
+    let previous = PreviousRun { incarnation: 1, has_stopped: false, ended_ms: T };
+    let mut peer = Bench::new(1);
+    peer.at(1_000, |view| view.members[2].connected = false);
+    let (mut alone, mut informed) = (Bench::new(3), Bench::new(3));
+    informed.timeline.adopt(peer.all());
+    for bench in [&mut alone, &mut informed] {
+        bench.timeline.add_own_outage("n3", previous, T + 9_000);
+    }
+    assert_eq!((alone.only().observer, ms(alone.only().returned_at)), ("n3".to_owned(), Some(9_000)));
+    assert_eq!(informed.all(), peer.all());
+    assert_eq!(merge(vec![alone.all(), peer.all()]), peer.all());
+}

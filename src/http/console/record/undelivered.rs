@@ -30,7 +30,7 @@ pub enum UndeliveredKind {
 pub struct UndeliveredReason {
     pub kind: UndeliveredKind,
     pub reason: String,
-    /// The number since the running nodes started.
+    /// The number since recording began. It survives restarts, but a crash may lose the last five seconds.
     pub count: u64,
     pub last_at: Timestamp,
     /// Newest first.
@@ -68,7 +68,11 @@ struct Tally {
 }
 
 #[derive(Debug, Default)]
-pub struct Undelivered(BTreeMap<(UndeliveredKind, &'static str), Tally>);
+pub struct Undelivered {
+    tallies: BTreeMap<(UndeliveredKind, &'static str), Tally>,
+    /// The counts of this node's earlier runs.
+    restored: Vec<UndeliveredReason>,
+}
 
 /// One message that was not delivered.
 pub struct Loss<'a> {
@@ -127,7 +131,7 @@ impl<'a> Loss<'a> {
 impl Undelivered {
     pub fn record(&mut self, loss: &Loss<'_>) {
         let &Loss { kind, reason, at_ms, .. } = loss;
-        let tally = self.0.entry((kind, reason)).or_default();
+        let tally = self.tallies.entry((kind, reason)).or_default();
         if at_ms / 1000 != tally.last_ms / 1000 {
             tally.taken = 0;
         }
@@ -139,15 +143,28 @@ impl Undelivered {
         }
     }
 
+    pub fn restore(&mut self, counts: Vec<UndeliveredReason>) {
+        self.restored = counts;
+    }
+
     pub fn reasons(&self) -> Vec<UndeliveredReason> {
+        self.with_examples(EXAMPLES_MAX)
+    }
+
+    /// The reasons without their examples.
+    pub fn counts(&self) -> Vec<UndeliveredReason> {
+        self.with_examples(0)
+    }
+
+    fn with_examples(&self, examples: usize) -> Vec<UndeliveredReason> {
         let reason = |(&(kind, reason), tally): (&(UndeliveredKind, &str), &Tally)| UndeliveredReason {
             kind,
             reason: reason.to_owned(),
             count: tally.count,
             last_at: Timestamp(tally.last_ms),
-            examples: tally.examples.iter().cloned().collect(),
+            examples: tally.examples.iter().take(examples).cloned().collect(),
         };
-        self.0.iter().map(reason).collect()
+        merge(self.tallies.iter().map(reason).chain(self.restored.iter().cloned()).collect(), Vec::new())
     }
 }
 
@@ -189,7 +206,8 @@ fn example(&Loss { message, is_whole, receiver, at_ms, .. }: &Loss<'_>) -> Undel
 }
 
 /// Combines the records of all nodes. Each `local` loss is known to one node. All nodes see the
-/// losses of `replicated` queues, so only the node that has seen the most of them counts.
+/// losses of `replicated` queues, so only the node that has seen the most of them counts. A node
+/// misses those of its own downtime.
 pub fn merge(local: Vec<UndeliveredReason>, mut replicated: Vec<UndeliveredReason>) -> Vec<UndeliveredReason> {
     replicated.sort_by(|a, b| (a.kind, &a.reason, b.count).cmp(&(b.kind, &b.reason, a.count)));
     replicated.dedup_by(|a, b| a.kind == b.kind && a.reason == b.reason);

@@ -10,6 +10,7 @@ use troupemq_core::replica::{NodeId, ShardId, State};
 use troupemq_server::actor::mailbox::clock;
 
 use super::Recorder;
+use super::checks::{self, QuickChecks};
 use super::samples::{Counters, Rates, Reading};
 use super::timeline::{EARLY_MS, MemberView, View};
 use crate::telemetry::{IncomingPacket, OutgoingPacket};
@@ -21,46 +22,48 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 pub(super) async fn run(recorder: Arc<Recorder>) {
     let Some(cluster) = recorder.context.node().cluster() else { return };
     let stopping = recorder.context.stopping();
-    stopping.run_until_cancelled(async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster)) }).await;
+    let tasks = async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster), checks::run_slow(&recorder)) };
+    stopping.run_until_cancelled(tasks).await;
 }
 
 async fn watch(recorder: &Recorder, cluster: &Cluster) {
     while !cluster.has_been_ready() {
         tokio::time::sleep(WATCH_EVERY).await;
     }
-    let watching = async {
-        loop {
-            let (view, now_ms) = (recorder.view(cluster), clock::wall_ms());
-            recorder.advance_timeline(&view, now_ms);
-            tokio::time::sleep(if view.members.len() > 1 { WATCH_EVERY } else { SAMPLE_EVERY }).await;
-        }
-    };
-    tokio::join!(watching, recorder.adopt_history());
+    loop {
+        let (view, now_ms) = (recorder.view(cluster), clock::wall_ms());
+        recorder.advance_timeline(&view, now_ms);
+        tokio::time::sleep(if view.members.len() > 1 { WATCH_EVERY } else { SAMPLE_EVERY }).await;
+    }
 }
 
 async fn sample(recorder: &Recorder, cluster: &Cluster) {
     let mut ticks = interval(SAMPLE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = (recorder.counters(), clock::now().mono_ms);
+    let mut checks = QuickChecks::default();
     loop {
         ticks.tick().await;
+        checks.run(recorder, cluster);
         let (counters, now) = (recorder.counters(), clock::now());
         let reading = recorder.reading(cluster, Rates::between(before.0, counters, now.mono_ms - before.1));
         before = (counters, now.mono_ms);
         recorder.broadcast(&reading, &cluster.peers());
         recorder.samples.lock().set_reading(cluster.node(), reading, now.wall_ms);
         let connections = connections_by_node(cluster, &cluster.members());
+        recorder.conditions.lock().retain(|id, _| *id == cluster.node() || connections.iter().any(|(member, _)| member == id));
         let stored: usize = (0..cluster.shards()).filter_map(|shard| cluster.read(ShardId(shard), State::queued_count)).sum();
         recorder.samples.lock().take(connections, stored as u64, now.wall_ms);
     }
 }
 
-/// The MQTT connections of each member, according to the local replicas.
-pub fn connections_by_node(cluster: &Cluster, members: &[MemberStatus]) -> Vec<(NodeId, u64)> {
+/// The MQTT connections of each member, according to the local replicas. They are unknown for a
+/// member without a link: the replicas keep its connections until a majority declares it dead.
+pub fn connections_by_node(cluster: &Cluster, members: &[MemberStatus]) -> Vec<(NodeId, Option<u64>)> {
     let shards = (0..cluster.shards()).filter_map(|shard| cluster.read(ShardId(shard), State::connections_by_node));
     let counts: Vec<(NodeId, u64)> = shards.flatten().collect();
     let of = |node| counts.iter().filter(|(of, _)| *of == node).map(|(_, count)| count).sum();
-    members.iter().map(|member| (member.id, of(member.id))).collect()
+    members.iter().map(|member| (member.id, member.connected.then(|| of(member.id)))).collect()
 }
 
 impl Recorder {

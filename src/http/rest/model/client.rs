@@ -208,6 +208,16 @@ pub struct Subscription {
     pub subscription_identifier: Option<u32>,
 }
 
+/// A subscription in the list of all clients' subscriptions.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClientSubscription {
+    pub(crate) client_id: String,
+    pub(crate) connected: bool,
+    #[serde(flatten)]
+    pub(crate) subscription: Subscription,
+}
+
 impl Subscription {
     pub fn of(filter: &SubscriptionFilter, options: SubscriptionOptions, identifier: Option<u32>) -> Self {
         Self {

@@ -110,3 +110,13 @@ pub struct TraceChange {
 pub struct TraceChangeRequest {
     pub trace_recording: TraceChange,
 }
+
+/// One packet of a recording.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct TraceLine {
+    /// By the node's clock.
+    pub(crate) time: Timestamp,
+    pub(crate) node: String,
+    /// The line of the node's file, without its time.
+    pub(crate) text: String,
+}

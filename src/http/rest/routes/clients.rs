@@ -1,15 +1,16 @@
-//! Clients, their connections and their subscriptions. These routes are HiveMQ's.
+//! Clients, their connections and their subscriptions. The routes below `mqtt/clients` are HiveMQ's.
 
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, HttpResponse, delete, get};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::paging::{After, LIMIT_MAX, page, within};
+use super::paging::{After, LIMIT_MAX, Limit, page, within};
 use super::{Answer, module, no_content};
 use crate::admin::{Admin, ClientSearch, Listing, parse_network};
 use crate::rest::model::{
-    ClientItem, ClientStatus, ClientStatusResponse, ConnectionResponse, ConnectionState, Links, Page, Subscription,
+    ClientItem, ClientStatus, ClientStatusResponse, ClientSubscription, ConnectionResponse, ConnectionState, Links, Page,
+    Subscription,
 };
 use crate::rest::{ApiError, Module, Params};
 
@@ -17,7 +18,7 @@ const LIMIT_MIN: usize = 50;
 const LIMIT_DEFAULT: usize = 500;
 
 pub(super) fn routes() -> Module {
-    module!(list_clients, get_client, delete_client, get_connection, disconnect_client, list_subscriptions)
+    module!(list_clients, get_client, delete_client, get_connection, disconnect_client, list_subscriptions, search_subscriptions)
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -29,6 +30,8 @@ struct ClientQuery {
     limit: Option<usize>,
     /// A part of the client id.
     client_id: Option<String>,
+    /// Another spelling of `clientId`, which takes precedence.
+    clientid: Option<String>,
     /// A part of the user name.
     username: Option<String>,
     /// An IP address, or a network such as `192.0.2.0/24`.
@@ -50,6 +53,14 @@ struct WillQuery {
     prevent_will_message: Option<bool>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct SubscriptionQuery {
+    /// A topic or a filter. It selects the subscriptions that match at least one of its topics.
+    /// `$share/<name>/#` selects the members of shared subscriptions.
+    filter: Option<String>,
+}
+
 /// List and search clients
 ///
 /// The list includes offline sessions, and is ordered by client id. A page may be short or empty;
@@ -66,11 +77,11 @@ async fn list_clients(
     query: Params<ClientQuery>,
     after: Params<After>,
 ) -> Answer<Page<ClientItem>> {
-    let ClientQuery { limit, client_id, username, address, topic, connected, node, details } = query.0;
+    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, details } = query.0;
     let limit = within("limit", limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MIN..=LIMIT_MAX)?;
     // A form sends its empty fields too.
     let [client_id, username, address, topic, node] =
-        [client_id, username, address, topic, node].map(|text| text.filter(|text| !text.is_empty()));
+        [client_id.or(clientid), username, address, topic, node].map(|text| text.filter(|text| !text.is_empty()));
     let address = address.as_deref().map(parse_network).transpose().map_err(|why| ApiError::invalid_query("address", why))?;
     if let Some(topic) = &topic {
         super::retained::check_filter("topic", topic)?;
@@ -127,4 +138,28 @@ async fn list_subscriptions(
     let Listing { items, next } = admin.subscriptions(&id, after.get()?.as_ref()).await?;
     let links = next.map(|cursor| Links { next: format!("{}?cursor={cursor}", request.path()) });
     Ok(Json(Page { links, ..Page::of(items) }))
+}
+
+/// List and search the subscriptions of all clients
+///
+/// The list is ordered by client id. A page may be short or empty; only the last page has no `_links`.
+/// If a client changes its subscriptions between two pages, some of them may be skipped or repeated.
+#[utoipa::path(
+    tag = "Clients",
+    params(SubscriptionQuery, Limit, After),
+    responses((status = 200, description = "A page.", body = Page<ClientSubscription>))
+)]
+#[get("/api/v1/mqtt/subscriptions")]
+async fn search_subscriptions(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<SubscriptionQuery>,
+    limit: Params<Limit>,
+    after: Params<After>,
+) -> Answer<Page<ClientSubscription>> {
+    let (filter, limit) = (query.filter.as_deref().filter(|filter| !filter.is_empty()), limit.get()?);
+    if let Some(filter) = filter {
+        super::retained::check_filter("filter", filter)?;
+    }
+    Ok(page(&request, limit, admin.all_subscriptions(filter, after.get()?.as_ref(), limit).await?))
 }

@@ -102,7 +102,7 @@ async fn purge_shared_queue(admin: Data<Admin>, caller: Caller, id: Path<String>
     Ok(removed(&caller, admin.purge(&QueueOwner::Group(group(&id)?)).await?))
 }
 
-type PeekQuery = (Params<Limit>, Params<After>, Params<Preview>);
+pub(super) type PeekQuery = (Params<Limit>, Params<After>, Params<Preview>);
 
 async fn peek(
     request: &HttpRequest,

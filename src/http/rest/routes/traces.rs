@@ -1,15 +1,16 @@
-//! Trace recordings. These routes are HiveMQ's.
+//! Trace recordings. All routes but that of the lines are HiveMQ's.
 
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpResponse, delete, get, patch, post};
 
+use super::paging::Limit;
 use super::{Answer, ZipFile, module, no_content};
 use crate::admin::Admin;
-use crate::rest::model::{NewTraceRequest, Page, TraceChangeRequest, TraceRecording, TraceResponse, TraceState};
-use crate::rest::{ApiError, Body, Caller, Module, Operator};
+use crate::rest::model::{NewTraceRequest, Page, TraceChangeRequest, TraceLine, TraceRecording, TraceResponse, TraceState};
+use crate::rest::{ApiError, Body, Caller, Module, Operator, Params};
 
 pub(super) fn routes() -> Module {
-    module!(list_traces, create_trace, get_trace, stop_trace, delete_trace, download_trace)
+    module!(list_traces, create_trace, get_trace, stop_trace, delete_trace, list_trace_lines, download_trace)
 }
 
 /// List trace recordings
@@ -59,6 +60,24 @@ async fn stop_trace(admin: Data<Admin>, name: Path<String>, body: Body<TraceChan
 #[delete("/api/v1/management/trace-recordings/{name}")]
 async fn delete_trace(admin: Data<Admin>, name: Path<String>) -> Result<HttpResponse, ApiError> {
     admin.delete_trace(&name).await.map(|()| no_content())
+}
+
+/// Show the latest lines of a trace recording
+///
+/// They come from the last 256 KiB of each node's file. Like a download, this needs the role operator.
+#[utoipa::path(
+    tag = "Trace recordings",
+    params(Limit),
+    responses((status = 200, description = "Oldest first.", body = Page<TraceLine>))
+)]
+#[get("/api/v1/management/trace-recordings/{name}/lines")]
+async fn list_trace_lines(
+    admin: Data<Admin>,
+    _operator: Operator,
+    name: Path<String>,
+    limit: Params<Limit>,
+) -> Answer<Page<TraceLine>> {
+    admin.trace_lines(&name, limit.get()?).await.map(Json)
 }
 
 /// Download a trace recording

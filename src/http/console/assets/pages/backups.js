@@ -3,7 +3,8 @@
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { action, badge, card, code, dim, download, field, heading, live, missing, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { action, badge, card, code, dim, download, field, heading, live, missing, size, time } from "../widgets.js";
 
 /** @import { Backup, Contents, LeftOut, List } from "../model.js" */
 
@@ -53,10 +54,10 @@ export default function backups(context) {
       ["State", state],
       ["Created", (backup) => time(backup.createdAt)],
       ["Node", (backup) => backup.node],
-      ["Size", (backup) => (backup.bytes == null ? dim("–") : format.bytes(backup.bytes)), "number"],
+      ["Size", (backup) => (backup.bytes == null ? dim("–") : size(backup.bytes)), "number"],
       ["Contents", describe, "wide"],
       context.operator && ["Actions", actions, "actions"],
-    ], "There are no backups. An operator can create one here, or with troupemq backup create.")),
+    ], missingNodes?.length ? "The nodes that answered have no backups." : "There are no backups. An operator can create one here, or with troupemq backup create.")),
   ]);
   return [heading("Backups", "Sessions, subscriptions, queues, retained messages, wills and channels.", upload, create), region.element];
 }

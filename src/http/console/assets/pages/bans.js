@@ -4,7 +4,8 @@ import { banAction } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { action, card, clientLink, code, dim, heading, live, pager, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { action, card, clientLink, code, dim, heading, live, pager, time } from "../widgets.js";
 
 /** @import { Ban } from "../model.js" */
 
@@ -30,9 +31,9 @@ export default function bans(context) {
       ["Banned by", (ban) => (ban.cause === "OPERATOR" ? format.visible(ban.createdBy ?? "An operator") : `The broker (${ban.cause.toLowerCase()})`)],
       ["Note", (ban) => (ban.reason ? format.visible(ban.reason) : dim("–"))],
       ["Since", (ban) => time(ban.createdAt)],
-      ["Until", (ban) => (ban.expiresAt ? time(ban.expiresAt) : "Removed by an operator")],
+      ["Until", (ban) => (ban.expiresAt ? time(ban.expiresAt) : "No end")],
       context.operator && ["Actions", remove, "actions"],
-    ], "Nothing is banned. An operator can ban a client id or an address here, or on a client's page.");
+    ], "Nothing is banned. An operator can ban a client id or an address here, or on a client's page.", { name: "bans", path: "mqtt/bans" });
   const load = () => api.page("mqtt/bans", { cursor: context.query.get("cursor") });
   const region = live(context, load, ({ items, next }) => card("Active bans", [banTable(items), pager("bans", context.query, next)]), 5000);
   return [heading("Bans", "All nodes refuse these client ids and addresses.", banAction(context, then)), region.element];

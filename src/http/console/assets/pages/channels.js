@@ -4,13 +4,15 @@ import { PEEK } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { action, card, code, dim, heading, href, live, notice, pager, payload, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { action, card, code, dim, heading, href, live, notice, pager, payload, size, time } from "../widgets.js";
 
 /** @import { Channel, ChannelMessage, List } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
 /** The other types hold no messages. */
 const STORING = ["queues", "events_store"];
+const LENGTHS = [PEEK, 250, 2500];
 
 /** @param {Context} context */
 export default function channels(context) {
@@ -26,7 +28,7 @@ export default function channels(context) {
       run: () => api.send("DELETE", api.path`kubemq/channels/${type}/${name}`).then(() => `Deleted ${name}.`),
       then,
     });
-  const held = (/** @type {(channel: Channel) => string} */ value) => (/** @type {Channel} */ channel) =>
+  const held = (/** @type {(channel: Channel) => Node | string} */ value) => (/** @type {Channel} */ channel) =>
     STORING.includes(channel.type) ? value(channel) : dim("–");
   const channelTable = (/** @type {Channel[]} */ items) =>
     table(items, (channel) => `${channel.type} ${channel.name}`, [
@@ -36,11 +38,11 @@ export default function channels(context) {
       ["In", (channel) => format.number(channel.incomingMessages), "number"],
       ["Out", (channel) => format.number(channel.outgoingMessages), "number"],
       ["Stored", held((channel) => format.number(channel.messages)), "number"],
-      ["Size", held((channel) => format.bytes(channel.bytes)), "number"],
+      ["Size", held((channel) => size(channel.bytes)), "number"],
       ["In flight", held((channel) => format.number(channel.inFlight)), "number"],
       ["Consumers", (channel) => format.number(channel.consumers), "number"],
       context.operator && ["Actions", remove, "actions"],
-    ], "There are no channels. Enable <kubemq> in config.xml, and a channel appears when a client first uses it.");
+    ], "There are no channels. Enable <kubemq> in config.xml, and a channel appears when a client first uses it.", { name: "channels", path: "kubemq/channels" });
   const load = () =>
     api.page("kubemq/channels", { limit: 100, cursor: context.query.get("cursor") })
       .catch((error) => (error.status === 404 ? { items: [], next: null } : Promise.reject(error)));
@@ -64,7 +66,11 @@ function one(context, type, name) {
     run: async () => `Removed ${format.count((await api.send("DELETE", path)).removed, "message")}.`,
     then,
   });
-  const region = live(context, () => api.find(path, { limit: PEEK }), (/** @type {List<ChannelMessage> | null} */ list) =>
+  // A channel cannot be read from a position, so a longer list is loaded whole and only once.
+  const limit = LENGTHS.find((length) => String(length) === context.query.get("limit")) ?? PEEK;
+  const longer = LENGTHS.find((length) => length > limit);
+  const more = () => longer && h("a", { class: "button", href: href("channels", { type, name, limit: String(longer) }) }, `Show up to ${format.number(longer)}`);
+  const region = live(context, () => api.find(path, { limit }), (/** @type {List<ChannelMessage> | null} */ list) =>
     list === null
       ? notice("plain", "This channel does not exist.")
       : card("Oldest messages", table(list.items, (message) => message.sequence, [
@@ -73,8 +79,9 @@ function one(context, type, name) {
         ["Sender", (message) => code(message.clientId || null)],
         ["Metadata", (message) => code(message.metadata.slice(0, 200) || null)],
         ["Payload", payload, "wide"],
-        ["Size", (message) => format.bytes(message.payloadBytes), "number"],
-      ], "The channel holds no messages."), type === "queues" && list.items.length > 0 && purge()),
+        ["Size", (message) => size(message.payloadBytes), "number"],
+      ], "The channel holds no messages.", { name: "messages" }), list.items.length === limit && more(), type === "queues" && list.items.length > 0 && purge()),
+  limit === PEEK ? 2000 : 0,
   );
   return [heading(code(name), [`${format.words(type)}. `, h("a", { href: href("channels") }, "All channels")]), region.element];
 }

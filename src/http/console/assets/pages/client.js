@@ -1,10 +1,11 @@
 // One client: its connection, subscriptions, queue and recent events.
 
-import { PEEK, banAction, queueCard, sharedLink, traceAction } from "../actions.js";
+import { banAction, loadQueue, queueCard, sharedLink, traceAction } from "../actions.js";
 import * as api from "../api.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
-import { action, badge, card, code, dim, facts, field, heading, href, live, missing, notice, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { action, badge, card, code, dim, facts, field, heading, href, live, missing, notice, time } from "../widgets.js";
 
 /** @import { Client, ClientEvent, List, Message, Subscription } from "../model.js" */
 
@@ -21,7 +22,7 @@ export default function client(context) {
 
   /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>]>} */
   const load = () =>
-    Promise.all([api.find(path), api.find(`${path}/subscriptions`), api.find(`${path}/queue`, { limit: PEEK }), api.get(`${path}/events`)]);
+    Promise.all([api.find(path), api.find(`${path}/subscriptions`), loadQueue(context, `${path}/queue`), api.get(`${path}/events`)]);
 
   const will = () => field("Do not publish its will", "prevent", { type: "checkbox" });
   const disconnect = () => action(context, {
@@ -57,7 +58,7 @@ export default function client(context) {
       missing(events.missingNodes),
       card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN)), all.length > SUBSCRIPTIONS_SHOWN && dim(`The first ${SUBSCRIPTIONS_SHOWN} of ${format.number(all.length)}`)),
       history,
-      queueCard(context, { path: `${path}/queue`, owner: id, size: client.messageQueueSize, messages: queue?.items ?? [], ifEmpty, then }),
+      queueCard(context, { page: "client", path: `${path}/queue`, owner: id, length: client.messageQueueSize, list: queue, ifEmpty, then }),
     ];
   });
   return [heading(code(id), h("a", { href: href("clients") }, "All clients"), buttons), region.element];

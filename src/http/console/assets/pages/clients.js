@@ -4,7 +4,8 @@ import { sharedLink } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { badge, card, choice, clientLink, code, dim, field, form, heading, href, live, meter, pager, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { badge, card, choice, clientLink, code, dim, field, form, heading, href, live, meter, pager, size, time } from "../widgets.js";
 
 /** @import { ClientItem, List, Queue } from "../model.js" */
 
@@ -35,7 +36,7 @@ export default function clients(context) {
     : "There are no sessions. Connect an MQTT client, and it appears here.";
   const load = () => api.page("mqtt/clients", { ...search, details: true, limit: 50, cursor: query.get("cursor") });
   // A search may read all sessions, so it is repeated less often.
-  const list = live(context, load, ({ items, next }) => card("Sessions", [clientTable(items, none), pager("clients", query, next)]), isSearch ? 10_000 : 3000);
+  const list = live(context, load, ({ items, next }) => card("Sessions", [clientTable(items, none, { ...search, details: true }), pager("clients", query, next)]), isSearch ? 10_000 : 3000);
   const queues = !isSearch && !query.has("cursor") && live(context, () => api.get("mqtt/queues", { limit: 5 }), fullest, 10_000);
   return [heading("Clients", "Connected clients and offline sessions of the whole cluster."), controls, queues && queues.element, list.element];
 }
@@ -43,18 +44,19 @@ export default function clients(context) {
 /**
  * @param {ClientItem[]} clients
  * @param {import("../dom.js").Child} none
+ * @param {api.Query} query
  */
-function clientTable(clients, none) {
+function clientTable(clients, none, query) {
   return table(clients, (client) => client.id, [
     ["Client id", (client) => clientLink(client.id)],
     ["State", (client) => (client.connected ? badge("good", "Connected") : badge("plain", "Offline"))],
-    ["Node", (client) => client.node ?? dim("–")],
-    ["User", (client) => code(client.username)],
-    ["Address", (client) => client.sourceIp ?? dim("–")],
-    ["Last connect", (client) => time(client.connectedAt)],
-    ["Subscriptions", (client) => format.number(client.subscriptionCount), "number"],
+    ["Node", (client) => client.node ?? dim("–"), "minor"],
+    ["User", (client) => code(client.username), "minor"],
+    ["Address", (client) => client.sourceIp ?? dim("–"), "minor"],
+    ["Last connect", (client) => time(client.connectedAt), "minor"],
+    ["Subscriptions", (client) => format.number(client.subscriptionCount), "minor number"],
     ["Queued", (client) => format.number(client.messageQueueSize), "number"],
-  ], none);
+  ], none, { name: "clients", path: "mqtt/clients", query });
 }
 
 /** @param {List<Queue>} queues */
@@ -63,7 +65,7 @@ function fullest({ items }) {
   return filling.length > 0 && card("Fullest queues", table(filling, (queue) => `${queue.kind} ${queue.owner}`, [
     ["Owner", (queue) => (queue.kind === "SHARED_SUBSCRIPTION" ? sharedLink(queue.owner) : clientLink(queue.owner))],
     ["Messages", (queue) => format.number(queue.messages), "number"],
-    ["Size", (queue) => format.bytes(queue.bytes), "number"],
+    ["Size", (queue) => size(queue.bytes), "number"],
     ["Of its limit", (queue) => [`${queue.percent} %`, meter(queue.percent, 100, "Use of the limit")], "number"],
   ]));
 }

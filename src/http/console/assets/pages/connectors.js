@@ -1,17 +1,21 @@
 // The state and backlog of each connector.
 
+import { loadQueue, queueCard } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { action, badge, card, code, dim, empty, facts, heading, live, meter, notice, time } from "../widgets.js";
+import { action, badge, card, code, dim, empty, facts, heading, href, live, meter, missing, notice, time } from "../widgets.js";
 
-/** @import { Connector, List } from "../model.js" */
+/** @import { Connector, List, Message } from "../model.js" */
 
 /** @type {Record<string, import("../widgets.js").Tone>} */
 const TONES = { RUNNING: "good", STARTING: "warn", UNCONFIGURED: "warn", FAILING: "bad" };
 
 /** @param {import("../widgets.js").Context} context */
 export default function connectors(context) {
+  const name = context.query.get("name");
+  if (name) return backlog(context, name);
+  const messages = (/** @type {string} */ name) => h("a", { class: "button", href: href("connectors", { name }) }, "Messages");
   /** @returns {unknown} */
   const then = () => region.refresh();
   const purge = (/** @type {string} */ name) =>
@@ -23,12 +27,31 @@ export default function connectors(context) {
       then,
     });
   const none = "There are no connectors. Configure Kafka, MongoDB, a webhook or an MQTT bridge, and its state and backlog appear here.";
-  const region = live(context, () => api.get("connectors"), (/** @type {List<Connector>} */ { items }) =>
+  const region = live(context, () => api.get("connectors"), (/** @type {List<Connector>} */ { items, missingNodes }) => [
+    missing(missingNodes),
     items.length === 0
       ? card("No connectors", empty(none))
-      : items.map((it) => card(it.name, details(it), it.backlog > 0 && purge(it.name), badge(TONES[it.state] ?? "plain", format.words(it.state)))),
-  );
+      : items.map((it) => card(it.name, details(it), it.backlog > 0 && [messages(it.name), purge(it.name)], badge(TONES[it.state] ?? "plain", format.words(it.state)))),
+  ]);
   return [heading("Connectors", "Each connector runs on one node at a time. Its queue is replicated."), region.element];
+}
+
+/**
+ * @param {import("../widgets.js").Context} context
+ * @param {string} name
+ */
+function backlog(context, name) {
+  const path = api.path`connectors/${name}/queue`;
+  /** @returns {unknown} */
+  const then = () => region.refresh();
+  /** @returns {Promise<[List<Connector>, List<Message> | null]>} */
+  const load = () => Promise.all([api.get("connectors"), loadQueue(context, path)]);
+  const region = live(context, load, ([{ items }, list]) => {
+    if (!list) return notice("plain", "No connector of this name has a queue.");
+    const length = items.find((connector) => connector.name === name)?.backlog ?? 0;
+    return queueCard(context, { page: "connectors", path, owner: name, length, list, ifEmpty: "No messages are waiting.", then });
+  });
+  return [heading(code(name), h("a", { href: href("connectors") }, "All connectors")), region.element];
 }
 
 /** @param {Connector} connector */

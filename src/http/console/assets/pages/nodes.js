@@ -4,10 +4,11 @@ import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { banner, nodeTable } from "../health.js";
-import { action, badge, card, code, dim, heading, live, table } from "../widgets.js";
+import { table } from "../table.js";
+import { action, badge, card, code, dim, heading, live } from "../widgets.js";
 
 /** @import { ClusterNode, Group, Overview } from "../model.js" */
-/** @import { Column } from "../widgets.js" */
+/** @import { Column } from "../table.js" */
 
 /** @param {import("../widgets.js").Context} context */
 export default function nodes(context) {
@@ -28,9 +29,18 @@ export default function nodes(context) {
       run: async () => (await api.send("POST", `cluster/${label.toLowerCase()}`, { query: { node } })).message,
       then,
     });
+  const forget = (/** @type {string} */ member) =>
+    action(context, {
+      label: "Forget",
+      title: `Forget ${member}?`,
+      body: () => h("p", {}, "The node is removed from the cluster, and no longer counts towards a majority. If it starts again, it rejoins."),
+      run: async () => (await api.send("POST", "cluster/forget", { query: { member } })).message,
+      then,
+    });
   const drain = (/** @type {ClusterNode} */ { name, state }) => [
     state === "UP" && command("Drain", `Drain ${name}?`, "The node disconnects its clients, refuses new ones and gives up leadership. It still replicates and votes.", name),
     state === "DRAINING" && command("Undrain", `End the drain of ${name}?`, "The node accepts clients and leadership again.", name),
+    state === "DOWN" && forget(name),
   ];
   const region = live(context, () => api.get("management/overview"), (/** @type {Overview} */ overview) => [
     banner(overview),

@@ -4,7 +4,7 @@ import * as api from "../api.js";
 import { chart } from "../chart.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
-import { banner, nodeTable } from "../health.js";
+import { banner, isSilent, nodeTable } from "../health.js";
 import { card, heading, href, live, tiles } from "../widgets.js";
 
 /** @import { Failover, List, Overview, Series } from "../model.js" */
@@ -15,10 +15,10 @@ const RANGES = [[60, "1 min"], [300, "5 min"], [900, "15 min"], [3600, "1 hour"]
 /** @param {import("../widgets.js").Context} context */
 export default function overview(context) {
   const [seconds] = RANGES.find(([range]) => String(range) === context.query.get("seconds")) ?? RANGES[1];
-  /** @type {[title: string, lines: (series: Series) => Record<string, number[]>, unit?: (value: number) => string][]} */
+  /** @type {[title: string, lines: (series: Series) => Record<string, (number | null)[]>, unit?: (value: number) => string][]} */
   const definitions = [
     ["Messages per second", (series) => ({ In: series.messagesIn, Out: series.messagesOut })],
-    ["Connections", (series) => series.connections],
+    ["Connections", connections],
     ["Queued messages", (series) => ({ Queued: series.queued })],
     ["Undelivered per second", (series) => ({ Dropped: series.dropped, Expired: series.expired, Dead: series.dead })],
   ];
@@ -43,16 +43,21 @@ export default function overview(context) {
       update({ from: to - seconds, to, step: series.stepSeconds, times: series.times, lines: named, marks });
     }
     patch(nodes, card("Nodes", nodeTable(overview)));
-    const { totals, perSecond } = overview;
+    const { totals, perSecond, missingNodes = [], groups } = overview;
+    const silent = overview.nodes.filter(isSilent).map((node) => node.name);
+    /** @type {(label: string, value: string, lacking: string[], note?: string) => [string, string, string | undefined]} */
+    const tile = (label, value, lacking, note) => (lacking.length > 0 ? [label, `≥ ${value}`, `Unknown for ${lacking.join(", ")}`] : [label, value, note]);
+    // Without a majority, this node's replicas may be behind the cluster.
+    const stale = groups.some((group) => group.margin < 0) ? "Last known value" : undefined;
     return [
       banner(overview),
       tiles([
-        ["Connections", format.number(totals.connections), format.count(totals.sessions, "session")],
-        ["Messages in", `${format.number(perSecond.messagesIn)}/s`, `${format.bytes(perSecond.bytesIn)}/s`],
-        ["Messages out", `${format.number(perSecond.messagesOut)}/s`, `${format.bytes(perSecond.bytesOut)}/s`],
-        ["Subscriptions", format.number(totals.subscriptions)],
-        ["Queued messages", format.number(totals.queued)],
-        ["Retained messages", format.number(totals.retained)],
+        tile("Connections", format.number(totals.connections), silent, format.count(totals.sessions, "session")),
+        tile("Messages in", `${format.number(perSecond.messagesIn)}/s`, missingNodes, `${format.bytes(perSecond.bytesIn)}/s`),
+        tile("Messages out", `${format.number(perSecond.messagesOut)}/s`, missingNodes, `${format.bytes(perSecond.bytesOut)}/s`),
+        ["Subscriptions", format.number(totals.subscriptions), stale],
+        stale ? ["Queued messages", format.number(totals.queued), stale] : tile("Queued messages", format.number(totals.queued), missingNodes),
+        ["Retained messages", format.number(totals.retained), stale],
       ]),
     ];
   }, 1000);
@@ -60,4 +65,12 @@ export default function overview(context) {
     h("a", { class: "button", href: href("overview", { seconds: String(range) }), "aria-current": range === seconds && "true" }, text),
   );
   return [heading("Overview", null, ranges), state.element, h("div", { class: "columns charts" }, charts.map(({ element }) => element)), nodes];
+}
+
+/** @param {Series} series */
+function connections({ times, connections, unknownConnections = {} }) {
+  return Object.fromEntries(Object.entries(connections).map(([node, values]) => {
+    const unknown = new Set(unknownConnections[node]);
+    return [node, values.map((value, index) => (unknown.has(times[index]) ? null : value))];
+  }));
 }

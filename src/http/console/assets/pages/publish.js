@@ -3,7 +3,8 @@
 import * as api from "../api.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
-import { badge, card, choice, clientLink, code, dim, empty, field, form, heading, messageOf, notice, payload, table, time, toast } from "../widgets.js";
+import { table } from "../table.js";
+import { badge, card, choice, clientLink, code, dim, empty, field, form, heading, messageOf, notice, payload, size, time, toast } from "../widgets.js";
 
 /** @import { Message } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
@@ -75,7 +76,7 @@ function subscriber(context, output) {
       ["Time", (message) => time(message.receivedAt)],
       ["Publisher", (message) => (message.publisher ? clientLink(message.publisher) : dim("–"))],
       ["QoS", (message) => message.qos, "number"],
-      ["Size", (message) => format.bytes(message.payloadBytes), "number"],
+      ["Size", (message) => size(message.payloadBytes), "number"],
     ], filter === undefined ? "Subscribe to a topic filter to see its messages." : "Waiting for messages."), received > 0 && [dim(counts), h("button", { onclick: clear }, "Clear")]));
   }
 

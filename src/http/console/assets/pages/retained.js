@@ -3,7 +3,8 @@
 import * as api from "../api.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
-import { action, card, clientLink, code, dim, empty, facts, field, form, heading, href, live, messageOf, notice, pager, payload, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { action, card, clientLink, code, dim, empty, facts, field, form, heading, href, live, messageOf, notice, pager, payload, size, time } from "../widgets.js";
 
 /** @import { Message, TopicLevel } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
@@ -42,10 +43,10 @@ function matches(context, filter) {
     table(messages, (message) => message.topic, [
       ["Topic", (message) => code(message.topic)],
       ["Payload", payload, "wide"],
-      ["Size", (message) => format.bytes(message.payloadBytes), "number"],
+      ["Size", (message) => size(message.payloadBytes), "number"],
       ["Received", (message) => time(message.receivedAt)],
       context.operator && ["Actions", (message) => remove(context, message.topic, then), "actions"],
-    ], "No retained message matches. End the filter with /# to include all levels below it.");
+    ], "No retained message matches. End the filter with /# to include all levels below it.", { name: "retained", path: "mqtt/retained", query: { filter } });
   const region = live(context, load, ({ items, next }) => card("Matches", [messageTable(items), pager("retained", context.query, next)], items.length > 0 && removeAll()), 0);
   return region.element;
 }
@@ -164,6 +165,6 @@ function view(message) {
       ["Response topic", message.responseTopic && code(message.responseTopic)],
       properties.length > 0 && ["User properties", properties],
     ]),
-    h("div", {}, dim(binary ? "Payload, in hexadecimal" : "Payload"), h("pre", { tabindex: 0 }, text)),
+    h("div", {}, dim(binary ? "Payload, in hexadecimal" : "Payload"), h("pre", { tabindex: 0 }, format.visibleLines(text))),
   );
 }

@@ -1,10 +1,11 @@
 // Shared subscriptions, and the members and queue of one.
 
-import { PEEK, queueCard, sharedLink } from "../actions.js";
+import { loadQueue, queueCard, sharedLink } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { badge, card, clientLink, code, dim, heading, href, live, notice, pager, table, tiles } from "../widgets.js";
+import { table } from "../table.js";
+import { badge, card, clientLink, code, dim, heading, href, live, notice, pager, size, tiles } from "../widgets.js";
 
 /** @import { List, Message, Shared } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
@@ -20,8 +21,8 @@ export default function shared(context) {
       ["Declared", (item) => (item.declared ? "Yes" : "No")],
       ["Connected members", (item) => `${format.number(item.connectedCount)} of ${format.number(item.memberCount)}`, "number"],
       ["Queued", (item) => format.number(item.messageQueueSize), "number"],
-      ["Size", (item) => format.bytes(item.queuedBytes), "number"],
-    ], ["There are no shared subscriptions. One appears when a client subscribes to ", code("$share/<name>/<filter>"), "."]);
+      ["Size", (item) => size(item.queuedBytes), "number"],
+    ], ["There are no shared subscriptions. One appears when a client subscribes to ", code("$share/<name>/<filter>"), "."], { name: "shared-subscriptions", path: "mqtt/shared-subscriptions" });
   const load = () => api.page("mqtt/shared-subscriptions", { limit: 100, cursor: context.query.get("cursor") });
   const region = live(context, load, ({ items, next }) => card("Subscriptions", [sharedTable(items), pager("shared", context.query, next)]));
   return [heading("Shared subscriptions", "Each message goes to one member of the group."), region.element];
@@ -39,7 +40,7 @@ function state({ connectedCount }) {
 function one(context, id) {
   const path = api.path`mqtt/shared-subscriptions/${id}`;
   /** @returns {Promise<[{sharedSubscription: Shared} | null, List<Message> | null]>} */
-  const load = () => Promise.all([api.find(path), api.find(`${path}/queue`, { limit: PEEK })]);
+  const load = () => Promise.all([api.find(path), loadQueue(context, `${path}/queue`)]);
   /** @returns {unknown} */
   const then = () => region.refresh();
   const region = live(context, load, ([found, queue]) => {
@@ -56,7 +57,7 @@ function one(context, id) {
         ["Node", (member) => member.node ?? dim("–")],
         ["QoS", (member) => format.qos(member.qos)],
       ], "No client is a member. Messages wait in the queue until one subscribes.")),
-      queueCard(context, { path: `${path}/queue`, owner: id, size: messageQueueSize, messages: queue?.items ?? [], ifEmpty: "No messages are waiting.", then }),
+      queueCard(context, { page: "shared", path: `${path}/queue`, owner: id, length: messageQueueSize, list: queue, ifEmpty: "No messages are waiting.", then }),
     ];
   });
   return [heading(code(id), h("a", { href: href("shared") }, "All shared subscriptions")), region.element];

@@ -4,12 +4,17 @@ import { traceAction } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { action, badge, card, code, dim, download, heading, live, missing, table, time } from "../widgets.js";
+import { table } from "../table.js";
+import { action, badge, card, code, dim, download, heading, href, live, missing, notice, time } from "../widgets.js";
 
-/** @import { List, Trace } from "../model.js" */
+/** @import { List, Trace, TraceLine } from "../model.js" */
+
+const LINES = 500;
 
 /** @param {import("../widgets.js").Context} context */
 export default function traces(context) {
+  const name = context.query.get("name");
+  if (name) return lines(context, name);
   /** @returns {unknown} */
   const then = () => region.refresh();
   const actions = (/** @type {Trace} */ { name, state }) => {
@@ -38,7 +43,7 @@ export default function traces(context) {
   const region = live(context, () => api.get("management/trace-recordings"), (/** @type {List<Trace>} */ { items, missingNodes }) => [
     missing(missingNodes),
     card("Recordings", table(items, (trace) => trace.name, [
-      ["Name", (trace) => code(trace.name)],
+      ["Name", ({ name }) => (context.operator ? h("a", { href: href("traces", { name }) }, code(name)) : code(name))],
       ["State", state],
       ["Clients", (trace) => filters(trace.clientIdFilters)],
       ["Topics", (trace) => filters(trace.topicFilters)],
@@ -48,4 +53,23 @@ export default function traces(context) {
     ], "There are no recordings. An operator can start a trace here, or on a client's page.")),
   ]);
   return [heading("Traces", "A trace records the MQTT packets of chosen clients and topics on all nodes.", traceAction(context, then)), region.element];
+}
+
+/**
+ * The latest lines of a recording. Each read is audited, so they are loaded only on request.
+ * @param {import("../widgets.js").Context} context
+ * @param {string} name
+ */
+function lines(context, name) {
+  const load = () => api.find(api.path`management/trace-recordings/${name}/lines`, { limit: LINES });
+  const region = live(context, load, (/** @type {List<TraceLine> | null} */ list) => list === null ? notice("plain", "This recording does not exist.") : [
+    missing(list.missingNodes),
+    card("Packets", table(list.items.toReversed(), (_, index) => index, [
+      ["Time", (line) => h("time", { datetime: line.time, title: line.time }, format.moment(line.time), line.time.slice(-5, -1))],
+      ["Node", (line) => line.node],
+      ["Packet", (line) => code(line.text), "widest"],
+    ], "No packet has been recorded yet.", { name }), dim(`The latest ${LINES} at most, newest first. The download has all.`)),
+  ], 0);
+  const reload = h("button", { onclick: region.refresh }, "Reload");
+  return [heading(code(name), h("a", { href: href("traces") }, "All traces"), download(context, api.path`management/files/trace-recordings/${name}`), reload), region.element];
 }

@@ -4,7 +4,8 @@ import { sharedLink } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { badge, card, clientLink, code, dim, empty, heading, live, missing, payload, table, tiles, time } from "../widgets.js";
+import { table } from "../table.js";
+import { badge, card, clientLink, code, dim, empty, heading, live, missing, payload, tiles, time } from "../widgets.js";
 
 /** @import { List, Undelivered } from "../model.js" */
 
@@ -35,11 +36,11 @@ export default function undelivered(context) {
         ["Expired", total("EXPIRED"), "It waited too long in a queue"],
         ["Dead", total("DEAD"), "No subscription matched"],
       ]),
-      lost.length === 0 && card("Reasons", empty("No message was dropped, expired or dead since the nodes started.")),
+      lost.length === 0 && card("Reasons", empty("No message was dropped, expired or dead so far.")),
       [...lost, ...items.filter((item) => item.reason === UNHEARD)].map(reason),
     ];
   });
-  return [heading("Undelivered messages", "Counted since each running node started, with the latest examples."), region.element];
+  return [heading("Undelivered messages", "Counted across restarts. The examples are the latest since the nodes started."), region.element];
 }
 
 /** @param {Undelivered} item */
@@ -50,7 +51,7 @@ function reason({ kind, reason, count, lastAt, examples }) {
     reason,
     [
       h("p", { class: "dim" }, ADVICE[reason] ?? (kind === "EXPIRED" && EXPIRED)),
-      shown > 0 && exampleTable(kind, examples.slice(0, shown)),
+      shown > 0 && examples.length > 0 && exampleTable(kind, examples.slice(0, shown)),
       rest.length > 0 && h("details", {}, h("summary", {}, shown > 0 ? `${rest.length} more` : format.count(rest.length, "example")), exampleTable(kind, rest)),
     ],
     dim("Last at ", time(lastAt)),

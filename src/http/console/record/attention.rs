@@ -1,0 +1,203 @@
+//! The conditions that need an operator's attention, and their sentences. This module is pure.
+//!
+//! Each node sends its [`Conditions`] to the others with its chart reading, so an overview asks no node.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Timestamp, clip};
+
+/// Drops and failed logins are listed for this long.
+const RECENT_MINUTES: u64 = 5;
+/// Automatic renewals usually happen earlier than this before the expiry.
+const CERTIFICATE_NOTICE_MS: u64 = 14 * 86_400_000;
+const NAMES_MAX: usize = 5;
+/// Longer names and errors are cut.
+pub const TEXT_BYTES_MAX: usize = 256;
+
+/// One condition that needs an operator's attention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Attention {
+    pub kind: AttentionKind,
+    /// The condition and its remedy in words.
+    pub message: String,
+    /// Up to five of the clients and shared subscriptions concerned, each cut to 256 bytes.
+    pub names: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum AttentionKind {
+    ConnectorFailing,
+    PublishersHeldBack,
+    QueuesFull,
+    MessagesDropped,
+    LoginsFailed,
+    CertificateExpiring,
+}
+
+/// What only a node itself knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Conditions {
+    pub failing_connectors: Vec<FailingConnector>,
+    /// The receivers that this node's publishers wait for.
+    pub slow_receivers: Names,
+    pub full_memory_queues: Names,
+    pub recent_drops: u64,
+    pub recent_failed_logins: u64,
+    /// The user of each certificate, and its expiry in Unix ms.
+    pub certificates: Vec<(String, u64)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingConnector {
+    pub name: String,
+    pub backlog: u64,
+    pub error: String,
+}
+
+/// A number of queue owners, and the names of the first few.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Names {
+    count: u64,
+    first: Vec<String>,
+}
+
+impl Names {
+    pub fn add(&mut self, name: &str) {
+        self.count += 1;
+        if self.first.len() < NAMES_MAX {
+            self.first.push(clip(name, TEXT_BYTES_MAX).into_owned());
+        }
+    }
+}
+
+impl<T: AsRef<str>> FromIterator<T> for Names {
+    fn from_iter<I: IntoIterator<Item = T>>(all: I) -> Self {
+        let mut names = Self::default();
+        all.into_iter().for_each(|name| names.add(name.as_ref()));
+        names
+    }
+}
+
+/// A sliding window over a counter. It keeps one entry for each sample in which the counter rose.
+#[derive(Debug, Default)]
+pub struct RecentIncrease {
+    total: u64,
+    /// The time of each rise, and the total before it.
+    rises: VecDeque<(u64, u64)>,
+}
+
+impl RecentIncrease {
+    /// Returns the increase within the window.
+    pub fn sample(&mut self, total: u64, mono_ms: u64) -> u64 {
+        if total > self.total {
+            self.rises.push_back((mono_ms, std::mem::replace(&mut self.total, total)));
+        }
+        while self.rises.front().is_some_and(|(at_ms, _)| at_ms + RECENT_MINUTES * 60_000 <= mono_ms) {
+            self.rises.pop_front();
+        }
+        self.rises.front().map_or(0, |(_, before)| self.total - before)
+    }
+}
+
+/// Describes the conditions of the named nodes and the full stored queues, most urgent first.
+pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names, now_ms: u64) -> Vec<Attention> {
+    let mut all = Vec::new();
+    let mut add = |kind, message, names| all.push(Attention { kind, message, names });
+    let conditions = || nodes.iter().map(|(_, conditions)| *conditions);
+    for (node, conditions) in nodes {
+        for FailingConnector { name, backlog, error } in &conditions.failing_connectors {
+            let message = format!("Connector {name} is failing on {node} with {} waiting: {error}", count(*backlog, "message"));
+            add(AttentionKind::ConnectorFailing, message, Vec::new());
+        }
+    }
+    let slow = first_names(conditions().map(|it| &it.slow_receivers));
+    if !slow.is_empty() {
+        let message = "Publishers are held back until these receivers catch up. Make them faster, or disconnect them.";
+        add(AttentionKind::PublishersHeldBack, message.to_owned(), slow);
+    }
+    let full = || std::iter::once(full_stored_queues).chain(conditions().map(|it| &it.full_memory_queues));
+    let queues: u64 = full().map(|names| names.count).sum();
+    if queues > 0 {
+        let subject = if queues == 1 { "1 queue is".to_owned() } else { format!("{queues} queues are") };
+        let message = format!("{subject} at least 80 % full. A receiver is offline or too slow.");
+        add(AttentionKind::QueuesFull, message, first_names(full()));
+    }
+    let drops: u64 = conditions().map(|it| it.recent_drops).sum();
+    if drops > 0 {
+        let message = format!("The broker dropped {} in the last {RECENT_MINUTES} minutes.", count(drops, "message"));
+        add(AttentionKind::MessagesDropped, message, Vec::new());
+    }
+    let failed = nodes.iter().filter(|(_, it)| it.recent_failed_logins > 0);
+    let places: Vec<&str> = failed.map(|(node, _)| *node).collect();
+    if !places.is_empty() {
+        let (logins, places) = (count(conditions().map(|it| it.recent_failed_logins).sum(), "client login"), places.join(", "));
+        let message = format!("{logins} failed in the last {RECENT_MINUTES} minutes. See event.log on {places}.");
+        add(AttentionKind::LoginsFailed, message, Vec::new());
+    }
+    for (node, conditions) in nodes {
+        for (user, ends_ms) in conditions.certificates.iter().filter(|(_, ends_ms)| *ends_ms < now_ms + CERTIFICATE_NOTICE_MS) {
+            let (verb, at) = (if *ends_ms < now_ms { "expired" } else { "expires" }, Timestamp(*ends_ms).to_string());
+            let at = at.get(.."2020-07-20T14:59".len()).unwrap_or_default().replace('T', " ");
+            let message = format!("The certificate of {user} on {node} {verb} at {at} UTC. Replace its file.");
+            add(AttentionKind::CertificateExpiring, message, Vec::new());
+        }
+    }
+    all
+}
+
+fn first_names<'a>(lists: impl Iterator<Item = &'a Names>) -> Vec<String> {
+    let mut names: Vec<String> = lists.flat_map(|names| names.first.iter().cloned()).collect();
+    names.sort_unstable();
+    names.dedup();
+    names.truncate(NAMES_MAX);
+    names
+}
+
+fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    #[test]
+    fn an_increase_is_forgotten_after_five_minutes() {
+        let mut recent = RecentIncrease::default();
+        let samples = [(0, 0), (3, 1), (10, 200), (10, 300), (10, 301), (10, 500), (11, 501)];
+        assert_eq!(samples.map(|(total, second)| recent.sample(total, second * 1_000)), [0, 3, 10, 10, 7, 0, 1]);
+    }
+
+    #[test]
+    fn the_conditions_of_all_nodes_are_added_up_and_names_are_bounded() {
+        let one = Conditions {
+            slow_receivers: Names::from_iter(["slow"]),
+            full_memory_queues: (0..100).map(|number| format!("{number}{}", "x".repeat(60_000))).collect(),
+            recent_drops: 1,
+            ..Conditions::default()
+        };
+        let other = Conditions { slow_receivers: one.slow_receivers.clone(), recent_drops: 2, ..Conditions::default() };
+        assert!(serde_json::to_vec(&one).unwrap().len() < 2_000);
+        let all = list(&[("n1", &one), ("n2", &other)], &Names::from_iter(["stored"]), 0);
+        let [slow, full, drops] = all.as_slice() else { panic!("{all:?}") };
+        assert_eq!(slow.names, ["slow"]);
+        assert!(full.message.starts_with("101 queues are") && full.names.len() == NAMES_MAX, "{full:?}");
+        assert_eq!(drops.message, "The broker dropped 3 messages in the last 5 minutes.");
+    }
+
+    #[test]
+    fn a_certificate_is_listed_from_two_weeks_before_its_expiry() {
+        let node = Conditions { certificates: vec![("listener a".to_owned(), 20 * DAY_MS)], ..Conditions::default() };
+        let on = |day| list(&[("n1", &node)], &Names::default(), day * DAY_MS).pop().map(|it| it.message);
+        assert_eq!(on(5), None);
+        assert_eq!(on(7).unwrap(), "The certificate of listener a on n1 expires at 1970-01-21 00:00 UTC. Replace its file.");
+        assert!(on(21).unwrap().contains(" expired at "));
+    }
+}

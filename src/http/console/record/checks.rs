@@ -1,0 +1,167 @@
+//! The periodic checks that find this node's [`Conditions`](super::attention::Conditions) and the full stored queues.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytestring::ByteString;
+use prometheus::core::Collector;
+use troupemq_cluster::Cluster;
+use troupemq_config::settings::TlsSettings;
+use troupemq_config::tls::Files;
+use troupemq_core::replica::session::{Queue, QueueHead};
+use troupemq_core::replica::{ShardId, State, consumer};
+use troupemq_server::actor::context::memory::NEARLY_FULL_PERCENT;
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::consumer::{ConnectorState, ConnectorStatus};
+
+use super::attention::{FailingConnector, Names, RecentIncrease, TEXT_BYTES_MAX};
+use super::{Recorder, clip};
+
+const CONNECTORS_MAX: usize = 20;
+/// The most sessions that are checked each second, and under one lock.
+const SESSIONS_PER_STEP: usize = 20_000;
+const SESSIONS_PER_LOCK: usize = 128;
+const SLOW_CHECKS_EVERY: Duration = Duration::from_secs(5);
+/// The slow checks pause at least this many times as long as they took.
+const SLOW_CHECKS_PAUSE_FACTOR: u32 = 100;
+const FAILED_LOGINS: &str = "troupemq_login_failures_total{";
+
+/// The checks that run with each chart sample.
+#[derive(Default)]
+pub(super) struct QuickChecks {
+    drops: RecentIncrease,
+    /// The receivers that publishers waited for at the previous check.
+    waited_for: BTreeSet<String>,
+    scan: QueueScan,
+}
+
+impl QuickChecks {
+    pub(super) fn run(&mut self, recorder: &Recorder, cluster: &Cluster) {
+        let node = recorder.context.node();
+        let failing = recorder.context.client().connectors().into_iter().filter(|it| it.state == ConnectorState::Failing);
+        let describe = |ConnectorStatus { name, backlog, last_error, .. }| FailingConnector {
+            name,
+            backlog,
+            error: clip(&last_error.unwrap_or_default(), TEXT_BYTES_MAX).into_owned(),
+        };
+        let queues = node.memory().queues();
+        let full = queues.iter().filter(|it| it.percent >= NEARLY_FULL_PERCENT && !consumer::is_internal(&it.client));
+        let series = node.metrics.vitals.backpressure_waiting_publishers.collect();
+        let labels = series.iter().flat_map(|family| family.get_metric()).flat_map(|metric| metric.get_label());
+        let receivers = labels.filter(|label| label.name() == "receiver" && !label.value().is_empty());
+        let before = std::mem::replace(&mut self.waited_for, receivers.map(|label| label.value().to_owned()).collect());
+        let [dropped, ..] = recorder.losses.lock().totals;
+        {
+            let mut conditions = recorder.conditions.lock();
+            let own = conditions.entry(node.id()).or_default();
+            own.failing_connectors = failing.take(CONNECTORS_MAX).map(describe).collect();
+            own.full_memory_queues = full.map(|queue| &*queue.client).collect();
+            // A single short wait is normal flow control.
+            own.slow_receivers = self.waited_for.intersection(&before).collect();
+            own.recent_drops = self.drops.sample(dropped, clock::now().mono_ms);
+        }
+        // Only a node with a listener shows the result, and has the ordered index of sessions.
+        if recorder.is_listening
+            && let Some(full) = self.scan.step(cluster)
+        {
+            *recorder.full_stored_queues.lock() = full;
+        }
+    }
+}
+
+/// One pass over the stored queues of the local replicas, spread over as many steps as it needs.
+#[derive(Default)]
+struct QueueScan {
+    shard: u16,
+    after: Option<ByteString>,
+    full: Names,
+}
+
+impl QueueScan {
+    /// Returns the full queues when a pass has ended.
+    fn step(&mut self, cluster: &Cluster) -> Option<Names> {
+        for _ in 0..SESSIONS_PER_STEP / SESSIONS_PER_LOCK {
+            if self.shard >= cluster.shards() {
+                return Some(std::mem::take(self).full);
+            }
+            self.after = cluster.read(ShardId(self.shard), |state| self.read(state)).flatten();
+            self.shard += u16::from(self.after.is_none());
+        }
+        None
+    }
+
+    /// Checks the next sessions of a shard. Returns the last one's id if more may follow.
+    fn read(&mut self, state: &State) -> Option<ByteString> {
+        if state.queued_count() == 0 {
+            return None;
+        }
+        let nearly_bytes = state.limits().map_or(u64::MAX, |limits| limits.queue_bytes_max / 5 * 4);
+        let is_full = |queue: &Queue, head: &QueueHead| queue.is_nearly_full(head) || queue.bytes() >= nearly_bytes;
+        if self.after.is_none() {
+            let groups =
+                state.groups().filter(|(id, it)| !consumer::is_internal(&id.share) && is_full(&it.queue, &it.queue_head));
+            groups.for_each(|(id, _)| self.full.add(&id.full()));
+        }
+        let (mut sessions, mut last) = (state.sessions_after(self.after.as_deref()), None);
+        for session in sessions.by_ref().take(SESSIONS_PER_LOCK) {
+            last = Some(&session.client);
+            if !consumer::is_internal(&session.client) && is_full(&session.queue, &session.queue_head) {
+                self.full.add(&session.client);
+            }
+        }
+        sessions.next().and(last).cloned()
+    }
+}
+
+/// Runs the checks that block: those of the certificates' files, and of the failed logins.
+pub(super) async fn run_slow(recorder: &Arc<Recorder>) {
+    let certificate = |(user, settings): &(String, TlsSettings)| Certificate {
+        user: user.clone(),
+        settings: settings.clone(),
+        fingerprint: None,
+        ends_ms: None,
+    };
+    let mut state = (recorder.certificates.iter().map(certificate).collect::<Vec<_>>(), RecentIncrease::default());
+    loop {
+        let recorder = Arc::clone(recorder);
+        let checking = tokio::task::spawn_blocking(move || {
+            let ((certificates, logins), node) = (&mut state, recorder.context.node());
+            let ends = certificates.iter_mut().filter_map(Certificate::check).collect();
+            let began = Instant::now();
+            // The registry has no other access to this counter. Encoding takes longer with more open files.
+            let failed = logins.sample(failed_logins(&node.metrics.encode()), clock::now().mono_ms);
+            let mut conditions = recorder.conditions.lock();
+            let own = conditions.entry(node.id()).or_default();
+            (own.certificates, own.recent_failed_logins) = (ends, failed);
+            (state, began.elapsed())
+        });
+        let Ok((back, took)) = checking.await else { return };
+        state = back;
+        troupemq_server::reload::next_check(SLOW_CHECKS_EVERY.max(took * SLOW_CHECKS_PAUSE_FACTOR)).await;
+    }
+}
+
+fn failed_logins(metrics: &str) -> u64 {
+    metrics.lines().filter_map(|line| line.strip_prefix(FAILED_LOGINS)?.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+}
+
+struct Certificate {
+    user: String,
+    settings: TlsSettings,
+    fingerprint: Option<u128>,
+    ends_ms: Option<u64>,
+}
+
+impl Certificate {
+    /// Returns the user and the expiry. Like the listener, it keeps the previous certificate while the files are invalid.
+    fn check(&mut self) -> Option<(String, u64)> {
+        if let Ok(files) = Files::read(&self.settings)
+            && self.fingerprint.replace(files.fingerprint()) != self.fingerprint
+            && let Some(ends_s) = files.parse(&self.settings).ok().and_then(|material| material.own_end_s())
+        {
+            self.ends_ms = Some(u64::try_from(ends_s).unwrap_or(0).saturating_mul(1000));
+        }
+        Some((self.user.clone(), self.ends_ms?))
+    }
+}

@@ -1,0 +1,86 @@
+//! Restores the timeline and the loss counts when a node starts, and saves them while it runs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use troupemq_cluster::Cluster;
+use troupemq_server::actor::mailbox::clock;
+use troupemq_telemetry::{RateLimited, warn_limited};
+
+use super::Recorder;
+use super::history_file::{History, HistoryFile};
+use super::timeline::PreviousRun;
+use super::undelivered::Undelivered;
+
+const READY_POLL: Duration = Duration::from_millis(50);
+/// A changed timeline is saved within this time.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which changed counts are saved, or else the file is touched.
+const SAVE_EVERY: Duration = Duration::from_secs(5);
+
+static CANNOT_SAVE: RateLimited = RateLimited::new(Duration::from_secs(600));
+
+impl Recorder {
+    /// Loads the file. Returns how the node's previous run ended, if the file tells.
+    pub(super) fn restore(&self) -> Option<PreviousRun> {
+        let (history, ran_ms) = self.file.as_ref()?.load().filter(|(history, _)| history.node == self.context.node().id())?;
+        self.timeline.lock().restore(history.failovers);
+        let mut losses = self.losses.lock();
+        losses.local.restore(history.local_losses);
+        losses.replicated.restore(history.replicated_losses);
+        let ended_ms = ran_ms.min(self.started_ms);
+        Some(PreviousRun { incarnation: history.incarnation, has_stopped: history.has_stopped, ended_ms })
+    }
+
+    fn history(&self, cluster: &Cluster) -> History {
+        let own = cluster.members().into_iter().find(|member| member.id == cluster.node());
+        let failovers = self.timeline.lock().failovers().cloned().collect();
+        let losses = self.losses.lock();
+        let [local_losses, replicated_losses] = [&losses.local, &losses.replicated].map(Undelivered::counts);
+        let incarnation = own.map_or(0, |own| own.incarnation);
+        History { node: cluster.node(), incarnation, has_stopped: false, failovers, local_losses, replicated_losses }
+    }
+}
+
+/// Completes the history from the peers and from `previous`, and then keeps the file up to date.
+pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) {
+    let (Some(cluster), stopping) = (recorder.context.node().cluster(), recorder.context.stopping()) else { return };
+    let completing = async {
+        while !cluster.has_been_ready() {
+            tokio::time::sleep(READY_POLL).await;
+        }
+        let ready_ms = clock::wall_ms();
+        recorder.adopt_history().await;
+        if let Some(previous) = previous {
+            recorder.timeline.lock().add_own_outage(&cluster.status().node_name, previous, ready_ms);
+        }
+    };
+    // Until the node is ready, its outage goes on, and the file must keep the time when that began.
+    let (Some(()), Some(file)) = (stopping.run_until_cancelled(completing).await, &recorder.file) else { return };
+    let (mut saved, mut written_at) = (None::<History>, None::<Instant>);
+    let mut has_failed = false;
+    loop {
+        let history = History { has_stopped: stopping.is_cancelled(), ..recorder.history(cluster) };
+        let is_urgent = !has_failed && saved.as_ref().is_none_or(|saved| saved.failovers != history.failovers);
+        if history.has_stopped || is_urgent || written_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
+            let changed = (saved.as_ref() != Some(&history)).then(|| history.clone());
+            has_failed = !write(file.clone(), changed).await;
+            (saved, written_at) = ((!has_failed).then(|| history.clone()), Some(Instant::now()));
+        }
+        if history.has_stopped {
+            return;
+        }
+        stopping.run_until_cancelled(tokio::time::sleep(CHECK_EVERY)).await;
+    }
+}
+
+/// Saves a changed history, or else touches the file. Returns whether that succeeded.
+async fn write(file: HistoryFile, changed: Option<History>) -> bool {
+    let writing = tokio::task::spawn_blocking(move || {
+        let saved = changed.map_or(Ok(()), |history| file.save(history));
+        // Also after a failure, because the node ran until now.
+        saved.and(file.touch(clock::wall_ms()))
+    });
+    let Ok(written) = writing.await else { return false };
+    written.inspect_err(|error| warn_limited!(CANNOT_SAVE, %error, "cannot save the console's history; retrying")).is_ok()
+}
