@@ -51,7 +51,7 @@ pub enum Command {
     Storage(storage::StorageCommand),
     /// Inspect or manage the cluster through a local node
     Cluster(cluster::ClusterArgs),
-    /// List or remove client bans on the local node
+    /// List, add or remove client bans
     Ban(node::BanArgs),
     /// Show the fullest queues
     Queues(node::QueuesArgs),
@@ -74,8 +74,9 @@ pub struct StartArgs {
     /// Path of config.xml
     ///
     /// Without it, a single node starts on the loopback interface: MQTT on 127.0.0.1:1883,
-    /// WebSocket on 127.0.0.1:8000/mqtt, and metrics and health on 127.0.0.1:8080. All add-on
-    /// topics are enabled.
+    /// WebSocket on 127.0.0.1:8000/mqtt, metrics and health on 127.0.0.1:8080, and the web console
+    /// and REST API on 127.0.0.1:8888, or on a free port if that is taken. All add-on topics are
+    /// enabled.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 

@@ -59,5 +59,6 @@ fn the_list_names_a_node_whose_backups_it_lacks() {
     let backup = api::create(&trio.nodes[0]);
     trio.nodes[0].kill();
     assert_eq!(api::json(&trio.nodes[1], "GET", BACKUPS, b"", 200), json!({ "items": [], "missingNodes": ["node1"] }));
+    assert_eq!(api::command(&trio.nodes[1], &["list"]).finish(SOON).stdout, "no backups on the nodes that answered\n");
     api::json(&trio.nodes[1], "GET", &format!("{BACKUPS}/{}", api::id_of(&backup)), b"", 503);
 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::{OPERATOR_TOKEN, VIEWER_TOKEN, accounts, add_api, trio_with_api};
+use super::{OPERATOR_TOKEN, VIEWER_TOKEN, accounts, add_api, failing_webhook, trio_with_api};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -15,6 +15,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::{Finished, run};
 use crate::harness::{SOON, ports, program, wait};
 use crate::transports::pki::Pki;
+use crate::webhook::receiver::Receiver;
 
 /// The command line of an operator of one node.
 struct Cli(SocketAddr);
@@ -68,6 +69,7 @@ async fn clients_and_the_cluster_are_managed_through_any_node() {
     assert!(table.lines().count() == 3 && table.contains("hall/1 pump?%2F\\u{202e}é  connected  node3  plant"), "{table}");
     let found = cli.json(&["client", "list", "--topic", "plant/7"]);
     assert_eq!((found["items"].as_array().unwrap().len(), &found["items"][0]["id"]), (1, &json!(odd)));
+    assert!(cli.text(&["client", "list", "--json"]).contains("%2F\\u202eé"));
     cli.text(&["client", "disconnect", odd]);
     assert_eq!(pump.closed().await, Some(ReasonCode::AdministrativeAction));
     cli.text(&["pub", "plant/7", "21.5"]);
@@ -76,6 +78,8 @@ async fn clients_and_the_cluster_are_managed_through_any_node() {
         assert!(shown.contains(part), "{part}: {shown}");
     }
     assert_eq!(cli.json(&["queues"])["items"][0]["owner"], odd);
+    assert!(cli.text(&["client", "peek", odd]).contains("21.5"));
+    assert_eq!(cli.text(&["client", "purge", odd]), "removed 1 message\n");
     cli.text(&["client", "delete", odd]);
     cli.fails(&["client", "show", odd], 1, "has no session; its last connection ended");
     cli.fails(&["client", "delete", ".."], 2, "cannot be used in a URL");
@@ -90,15 +94,98 @@ async fn clients_and_the_cluster_are_managed_through_any_node() {
     wait::until("top shows a healthy cluster", SOON, || (cli.json(&["top", "--once"])["health"] == "HEALTHY").then_some(()));
     cli.fails(&["cluster", "forget", "node9"], 1, "node9");
     assert_eq!(cli.text(&["ban", "list"]), "no bans\n");
+
+    // The list of subscriptions has several pages, within one client and across the shards.
+    let (long, mut expected) = ("x".repeat(2_000), Vec::new());
+    for (id, count) in [("a", 1), ("a b", 0), ("b", 140), ("c", 3), (&long, 12), ("z", 2)] {
+        let mut client = Client::connect(trio.mqtt(0), &Options::v5(id).persistent()).await;
+        for filter in (0..count).map(|number| format!("s/{number:03}/+")) {
+            client.subscribe(&filter, QoS::AtMostOnce).await;
+            expected.push(json!([id, filter]));
+        }
+    }
+    let api = crate::rest::api::Api::of(&trio.nodes[1]).with_token(VIEWER_TOKEN);
+    let pairs = |items: &[Value]| items.iter().map(|it| json!([it["clientId"], it["topicFilter"]])).collect::<Vec<_>>();
+    assert_eq!(pairs(&api.all("mqtt/subscriptions?limit=7").await), expected);
+    assert_eq!(pairs(cli.json(&["subscriptions", "s/#"])["items"].as_array().unwrap()), expected);
+    assert_eq!(cli.text(&["subscriptions", "+/139/x"]), "CLIENT  STATE    QOS  FILTER\nb       offline  0    s/139/+\n");
+
+    for (query, count, ignored) in [("clientid=z", 1, None), ("clientId=z&user%0A=u&x", 1, Some("user%0A, x"))] {
+        let response = api.request(reqwest::Method::GET, &format!("mqtt/clients?{query}")).send().await.unwrap();
+        assert_eq!(response.headers().get("troupemq-ignored-parameters").map(|names| names.to_str().unwrap()), ignored);
+        assert_eq!(response.json::<Value>().await.unwrap()["items"].as_array().unwrap().len(), count);
+    }
 }
 
-#[tokio::test]
-async fn a_ban_is_removed_if_the_client_id_or_the_address_has_one() {
+#[tokio::test(flavor = "multi_thread")]
+async fn traces_queues_channels_and_diagnostics_are_managed() {
+    let (_permit, erp, folder) = (acquire(Weight::Node), Receiver::start(|_| (503, "")), tempfile::tempdir().unwrap());
+    let mut config = Config { more: failing_webhook(&erp), ..Config::default() };
+    let cli = Cli(add_api(&mut config, &accounts()));
+    let node = Node::ready(config);
+    let has = |arguments: &[&str], part: &str| {
+        let text = cli.text(arguments);
+        assert!(text.contains(part), "{arguments:?}: {text}");
+    };
+    let downloads_zip = |arguments: &[&str]| {
+        let path = folder.path().join(arguments[..2].join("-"));
+        has(&[arguments, &["--output", path.to_str().unwrap()]].concat(), "saved as");
+        assert!(std::fs::read(path).unwrap().starts_with(b"PK"));
+    };
+
+    has(&["trace", "start", "workers", "--client-id", "work.*", "--packet", "subscribe"], "in progress");
+    let mut worker = Client::connect(node.mqtt(), &Options::v5("worker").persistent()).await;
+    let shared = "$share/g/orders/#";
+    worker.subscribe(shared, QoS::AtLeastOnce).await;
+    worker.disconnect().await;
+    let lines = cli.text(&["trace", "show", "workers"]);
+    assert!(lines.lines().count() == 2 && lines.contains("node1  received SUBSCRIBE clientId=\"worker\""), "{lines}");
+    has(&["trace", "stop", "workers"], "stopped");
+    downloads_zip(&["trace", "download", "workers"]);
+    cli.text(&["trace", "delete", "workers"]);
+    has(&["trace", "list"], "no recordings");
+
+    wait::until("the connector has its queue", SOON, || cli.text(&["connector", "list"]).contains("running").then_some(()));
+    cli.text(&["pub", "orders/1", "first"]);
+    cli.text(&["pub", "orders/2", "second"]);
+    has(&["subscriptions", "$share/g/#"], "worker");
+    has(&["shared", "list"], "0 of 1");
+    has(&["shared", "show", shared], "worker  offline");
+    has(&["shared", "peek", shared, "--limit", "1"], "first");
+    has(&["shared", "purge", shared], "removed 2 messages");
+    let is_listed = |top: &str| top.contains("NEEDS ATTENTION: ") && top.contains("attention: Connector webhook-erp is failing");
+    wait::until("top names the connector", SOON, || is_listed(&cli.text(&["top", "--once"])).then_some(()));
+    has(&["connector", "peek", "webhook-erp"], "second");
+    cli.fails(&["connector", "peek", "none"], 1, "not found");
+    has(&["connector", "purge", "webhook-erp"], "removed 2 messages");
+    wait::until("the purge is counted", SOON, || cli.text(&["undelivered"]).contains("orders/2").then_some(()));
+
+    has(&["channel", "create", "queues", "jobs"], "jobs     queues");
+    has(&["channel", "list", "--type", "queues", "--search", "job"], "jobs");
+    has(&["channel", "peek", "queues", "jobs"], "no messages");
+    has(&["channel", "purge", "queues", "jobs"], "removed 0 messages");
+    cli.text(&["channel", "delete", "queues", "jobs"]);
+    cli.fails(&["channel", "show", "queues", "jobs"], 1, "not found");
+
+    cli.text(&["log-level", "warn"]);
+    assert_eq!(cli.text(&["log-level"]), "NODE   LEVEL\nnode1  warn\n");
+    downloads_zip(&["diagnostics", "create"]);
+    downloads_zip(&["diagnostics", "download", cli.json(&["diagnostics", "list"])["items"][0]["id"].as_str().unwrap()]);
+    has(&["ban", "add", "--client-id", "a\u{202e}b", "--duration", "60"], "banned a\\u{202e}b until 20");
+    has(&["audit", "--limit", "1"], "POST /api/v1/mqtt/bans");
+    assert!(std::fs::read_to_string(node.data().join("log/audit.log")).unwrap().contains("a\\u202eb"));
+}
+
+#[test]
+fn a_ban_is_removed_if_the_client_id_or_the_address_has_one() {
     let _permit = acquire(Weight::Node);
     let (node, cli) = node_with_api();
-    let api = crate::rest::api::Api::of(&node).with_token(OPERATOR_TOKEN);
-    let ban = api.request(reqwest::Method::POST, "mqtt/bans").json(&json!({ "address": "192.0.2.7" }));
-    assert!(ban.send().await.unwrap().status().is_success());
+    assert_eq!(
+        cli.text(&["ban", "add", "--address", "192.0.2.7"]),
+        "banned 192.0.2.7 until it is removed; closed connections: 0\n"
+    );
+    let local = run(Command::new(program()).args(["ban", "add", "--client-id", "c", "--data"]).arg(node.data()), SOON);
+    assert_failed(&local, 2, "replace --data with --url");
     let remove = ["ban", "remove", "--client-id", "other", "--address", "192.0.2.7"];
     assert_eq!(cli.text(&remove), "removed the ban on all nodes\n");
     assert_eq!(cli.text(&["ban", "list"]), "no bans\n");
@@ -146,6 +233,10 @@ fn messages_are_published_followed_retained_and_restored() {
     assert_eq!(new_cli.json(&["retained", "list", "plant/#"])["items"].as_array().unwrap().len(), 2);
     let id = cli.json(&["backup", "list"])["items"][0]["id"].take();
     assert!(cli.text(&["backup", "restore", id.as_str().unwrap()]).contains("retained 1"));
+    cli.text(&["backup", "download", id.as_str().unwrap(), "--output", &path("again")]);
+    assert_eq!(std::fs::read(path("again")).unwrap(), whole);
+    cli.text(&["backup", "delete", id.as_str().unwrap()]);
+    assert_eq!(cli.text(&["backup", "list"]), "no backups\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

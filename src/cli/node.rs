@@ -54,9 +54,10 @@ pub struct QueuesArgs {
 const BAN_EXAMPLES: &str = "\
 Examples:
   troupemq ban list --data /var/lib/troupemq
+  troupemq ban add --address 192.0.2.0/24 --duration 3600
   troupemq ban remove --client-id pump-7
 
-Bans are configured by security/unstable-clients/ban in config.xml. A ban ends when it expires or the node stops.
+Bans of unstable clients are configured by security/unstable-clients/ban in config.xml, and end when they expire or the node stops.
 
 Exit status: 0 success, 1 no such ban or no response from the node, 2 usage error.";
 

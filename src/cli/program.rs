@@ -69,6 +69,8 @@ pub fn parse() -> Invocation {
         PatternCommand::from_arg_matches(bench).map(|scene| Invocation::Added(AddedCommand::Bench(Box::new(scene))))
     } else if let Some(import) = import {
         ImportArgs::from_arg_matches(import).map(|arguments| Invocation::Added(AddedCommand::ConfigImport(arguments)))
+    } else if let Some(parsed) = super::remote::ban_add(&matches) {
+        parsed
     } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         AddedCommand::from_arg_matches(&matches).map(Invocation::Added)
     } else {

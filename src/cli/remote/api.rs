@@ -48,6 +48,25 @@ pub(super) struct ApiArgs {
     ca_file: Option<PathBuf>,
 }
 
+// The options of a command that prints text or JSON. No doc comment, as above.
+#[derive(Debug, Clone, Args)]
+#[group(skip)]
+pub(super) struct CommonArgs {
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(flatten)]
+    api: ApiArgs,
+}
+
+impl CommonArgs {
+    /// Returns the client, and whether to print JSON.
+    pub(super) fn connect(&self) -> Result<(Api, bool), Error> {
+        Ok((Api::connect(&self.api)?, self.json))
+    }
+}
+
 pub(super) struct Api {
     client: Client,
     /// Without credentials, `/api/v1` and a trailing slash.
@@ -124,21 +143,30 @@ impl Api {
         Err(Error::Refused { status: status.as_u16(), message: format!("{detail}{advice}") })
     }
 
-    /// Follows a list's pages until it has `limit` items. Warns if items are missing.
-    pub(super) fn list(&self, path: &str, query: &[(&str, String)], limit: Option<usize>) -> Result<Vec<Value>, Error> {
+    /// Follows a list's pages until it has `limit` items. Returns them in `items`, and in `missingNodes`
+    /// the nodes that did not answer, if there are any. It also warns of those.
+    pub(super) fn list(&self, path: &str, query: &[(&str, String)], limit: Option<usize>) -> Result<Value, Error> {
+        let mut missing: Vec<Value> = Vec::new();
         let (mut items, mut cursor, limit) = (Vec::new(), None::<String>, limit.unwrap_or(usize::MAX));
         loop {
             let mut page = self.json(self.request(Method::GET, path).query(query).query(&[("cursor", &cursor)]))?;
             items.append(page.get_mut("items").and_then(Value::as_array_mut).ok_or_else(|| self.not_the_api())?);
             for node in page["missingNodes"].as_array().into_iter().flatten() {
-                write_line(&mut io::stderr(), format_args!("troupemq: node {node} did not answer, so its items are missing"));
+                if !missing.contains(node) {
+                    write_line(&mut io::stderr(), format_args!("troupemq: node {node} did not answer, so its items are missing"));
+                    missing.push(node.clone());
+                }
             }
             // Only the cursor is taken from the link, so that a proxy's path prefix stays.
             let next = page["_links"]["next"].as_str().and_then(|next| Url::parse(DEFAULT_URL).ok()?.join(next).ok());
             cursor = next.and_then(|next| Some(next.query_pairs().find(|(name, _)| name == "cursor")?.1.into_owned()));
             if cursor.is_none() || items.len() >= limit {
                 items.truncate(limit);
-                return Ok(items);
+                let mut list = Value::from_iter([("items", items)]);
+                if !missing.is_empty() {
+                    list["missingNodes"] = missing.into();
+                }
+                return Ok(list);
             }
         }
     }
@@ -157,6 +185,11 @@ impl Api {
         let advice = "set --url to a listener of <rest-api>, on a node that is as new as this program";
         Error::Failed(format!("{} does not serve this part of the REST API; {advice}", self.base))
     }
+}
+
+/// The parameter `limit` for a list of which `wanted` items are read, or all.
+pub(super) fn page_size(wanted: Option<usize>) -> (&'static str, String) {
+    ("limit", wanted.unwrap_or(usize::MAX).clamp(1, 2500).to_string())
 }
 
 /// Reads a response, or a part of one.

@@ -1,13 +1,11 @@
 //! `troupemq backup`.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use reqwest::Method;
 use reqwest::blocking::Body;
 use reqwest::header::CONTENT_TYPE;
@@ -15,7 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Error;
-use super::api::{Api, ApiArgs, LONG, parse, segment};
+use super::api::{Api, CommonArgs, LONG, parse, segment};
+use super::download::{self, Download, progress_bar};
 use super::output::{self, or_dash, table};
 
 const POLL: Duration = Duration::from_millis(200);
@@ -23,12 +22,8 @@ const POLL: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct BackupArgs {
-    /// Print JSON instead of text
-    #[arg(long, global = true)]
-    json: bool,
-
     #[command(flatten)]
-    api: ApiArgs,
+    common: CommonArgs,
 
     #[command(subcommand)]
     command: BackupCommand,
@@ -52,6 +47,21 @@ enum BackupCommand {
         /// A backup file on this machine, or the id of a backup that a node holds
         #[arg(value_name = "FILE_OR_ID")]
         backup: PathBuf,
+    },
+    /// Download a backup that a node holds
+    Download {
+        /// The backup's id
+        #[arg(value_name = "ID")]
+        id: String,
+        /// The new file
+        #[arg(short, long, value_name = "FILE")]
+        output: PathBuf,
+    },
+    /// Delete a backup from its node
+    Delete {
+        /// The backup's id
+        #[arg(value_name = "ID")]
+        id: String,
     },
 }
 
@@ -121,12 +131,21 @@ impl std::fmt::Display for Contents {
 }
 
 pub(super) fn run(arguments: &BackupArgs) -> Result<(), Error> {
-    let (api, json) = (Api::connect(&arguments.api)?, arguments.json);
+    let (api, json) = arguments.common.connect()?;
     match &arguments.command {
         BackupCommand::Create { output } => create(&api, output.as_deref(), json),
         BackupCommand::List => list(&api, json),
         BackupCommand::Restore { backup } => restore(&api, backup, json),
+        BackupCommand::Download { id, output } => download::save(&api, &file_of(id)?, output, json),
+        BackupCommand::Delete { id } => {
+            api.send(api.request(Method::DELETE, &format!("management/backups/{}", segment(id)?)))?;
+            output::print(json, &json!({ "id": id, "deleted": true }), || Ok(format!("deleted backup {id}")))
+        }
     }
+}
+
+fn file_of(id: &str) -> Result<String, Error> {
+    Ok(format!("management/files/backups/{}", segment(id)?))
 }
 
 fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
@@ -137,7 +156,8 @@ fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
         return Err(Error::Failed(format!("backup {} failed: {}", backup.id, or_dash(backup.fail_reason))));
     }
     if let Some(download) = download {
-        download.run(api, &backup)?;
+        let kept = |error| Error::Failed(format!("{error}; backup {} is still on {}", backup.id, backup.node));
+        download.run(api, &file_of(&backup.id)?).map_err(kept)?;
     }
     output::print(json, &answer, || {
         let (size, contents) = (or_dash(backup.bytes.map(output::bytes)), or_dash(backup.contents));
@@ -147,7 +167,7 @@ fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
 }
 
 fn list(api: &Api, json: bool) -> Result<(), Error> {
-    let found = json!({ "items": api.list("management/backups", &[], None)? });
+    let found = api.list("management/backups", &[], None)?;
     output::print(json, &found, || {
         let row = |it: Backup| {
             let left_out = Some(it.left_out_count()).filter(|count| *count > 0).map(|count| format!("; left out {count}"));
@@ -157,7 +177,7 @@ fn list(api: &Api, json: bool) -> Result<(), Error> {
         Ok(table(
             ["BACKUP", "STATE", "NODE", ">SIZE", "CONTENTS"],
             parse::<Vec<_>>(&found["items"])?.into_iter().map(row),
-            "no backups",
+            if found["missingNodes"].is_null() { "no backups" } else { "no backups on the nodes that answered" },
         ))
     })
 }
@@ -235,60 +255,5 @@ fn finish(api: &Api, mut answer: Value) -> Result<(Value, Backup), Error> {
         }
         std::thread::sleep(POLL);
         answer = api.get(&format!("management/backups/{}", segment(&backup.id)?))?;
-    }
-}
-
-/// It is drawn only if standard error is a terminal.
-fn progress_bar(phase: &'static str, length: u64) -> ProgressBar {
-    let style =
-        ProgressStyle::with_template("{msg:12} {wide_bar} {percent:>3} %").unwrap_or_else(|_| ProgressStyle::default_bar());
-    ProgressBar::new(length).with_style(style).with_message(phase).with_finish(ProgressFinish::AndClear)
-}
-
-/// A file that gets its name only when it is complete and on disk.
-struct Download<'a> {
-    path: &'a Path,
-    partial: PathBuf,
-    file: File,
-}
-
-impl<'a> Download<'a> {
-    fn prepare(path: &'a Path) -> Result<Self, Error> {
-        if path.symlink_metadata().is_ok() {
-            return Err(Error::Usage(format!("{} exists; give --output the name of a new file", path.display())));
-        }
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(format!(".{}.partial", std::process::id()));
-        // A backup holds every payload, so only its owner may read it.
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial);
-        let file = file.map_err(|error| Error::Usage(format!("cannot create {}: {error}", path.display())))?;
-        Ok(Self { path, partial: partial.into(), file })
-    }
-
-    fn run(self, api: &Api, backup: &Backup) -> Result<(), Error> {
-        let response = api.send(api.request(Method::GET, &format!("management/files/backups/{}", segment(&backup.id)?)))?;
-        let mut reader = progress_bar("downloading", backup.bytes.unwrap_or(0)).wrap_read(response);
-        let saved = io::copy(&mut reader, &mut &self.file).and_then(|bytes| {
-            if backup.bytes.is_some_and(|expected| expected != bytes) {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            self.file.sync_all()?;
-            std::fs::rename(&self.partial, self.path)?;
-            File::open(Path::new(".").join(self.path.parent().unwrap_or(self.path)))?.sync_all()
-        });
-        saved.map_err(|error| {
-            Error::Failed(format!(
-                "cannot download to {}: {error}; backup {} is still on {}",
-                self.path.display(),
-                backup.id,
-                backup.node
-            ))
-        })
-    }
-}
-
-impl Drop for Download<'_> {
-    fn drop(&mut self) {
-        let _renamed = std::fs::remove_file(&self.partial);
     }
 }

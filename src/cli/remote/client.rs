@@ -5,8 +5,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::Error;
-use super::api::{Api, ApiArgs, parse, segment};
+use super::api::{Api, CommonArgs, parse, segment};
 use super::output::{self, or_dash, table, time, visible};
+use super::queue::{self, Peek};
 use crate::edge::console::model::{ClientEvent, ClientEventType};
 use crate::edge::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
 
@@ -16,12 +17,8 @@ const PEEKED: usize = 10;
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct ClientArgs {
-    /// Print JSON instead of text
-    #[arg(long, global = true)]
-    json: bool,
-
     #[command(flatten)]
-    api: ApiArgs,
+    common: CommonArgs,
 
     #[command(subcommand)]
     command: ClientCommand,
@@ -41,6 +38,20 @@ enum ClientCommand {
     Disconnect(Ending),
     /// Close a client's connection, and delete its session with all subscriptions and queued messages
     Delete(Ending),
+    /// Show a client's queued messages, which stay in the queue
+    Peek {
+        /// The client id
+        #[arg(value_name = "ID")]
+        id: String,
+        #[command(flatten)]
+        peek: Peek,
+    },
+    /// Delete a client's queued messages, except those in flight
+    Purge {
+        /// The client id
+        #[arg(value_name = "ID")]
+        id: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -91,13 +102,19 @@ Examples:
 Exit status: 0 success, 1 no such client, refused or no response, 2 usage error.";
 
 pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
-    let (api, json) = (Api::connect(&arguments.api)?, arguments.json);
+    let (api, json) = arguments.common.connect()?;
     match &arguments.command {
         ClientCommand::List(search) => list(&api, search, json),
         ClientCommand::Show { id } => show(&api, id, json),
         ClientCommand::Disconnect(ending) => end(&api, ending, "/connection", "disconnected", json),
         ClientCommand::Delete(ending) => end(&api, ending, "", "deleted", json),
+        ClientCommand::Peek { id, peek } => peek.run(&api, &queue_of(id)?, json).map_err(|error| no_session(error, id, None)),
+        ClientCommand::Purge { id } => queue::purge(&api, &queue_of(id)?, json).map_err(|error| no_session(error, id, None)),
     }
+}
+
+fn queue_of(id: &str) -> Result<String, Error> {
+    Ok(format!("mqtt/clients/{}/queue", segment(id)?))
 }
 
 fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
@@ -112,8 +129,7 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
         ("limit", Some(search.limit.unwrap_or(usize::MAX).clamp(50, 2500).to_string())),
     ];
     let query: Vec<_> = conditions.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let mut found = json!({});
-    found["items"] = Value::Array(api.list("mqtt/clients", &query, search.limit)?);
+    let found = api.list("mqtt/clients", &query, search.limit)?;
     output::print(json, &found, || {
         let row = |client: ClientItem| {
             [
@@ -134,12 +150,12 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
 
 fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
     let path = format!("mqtt/clients/{}", segment(id)?);
-    let events = api.list(&format!("{path}/events"), &[], None)?;
-    let found = api.get(&path).map_err(|error| no_session(error, id, events.first()))?;
+    let events = api.list(&format!("{path}/events"), &[], None)?["items"].take();
+    let found = api.get(&path).map_err(|error| no_session(error, id, events.get(0)))?;
     let all = json!({
         "client": found["client"],
-        "subscriptions": api.list(&format!("{path}/subscriptions"), &[], None)?,
-        "queue": api.list(&format!("{path}/queue"), &[("limit", PEEKED.to_string())], Some(PEEKED))?,
+        "subscriptions": api.list(&format!("{path}/subscriptions"), &[], None)?["items"],
+        "queue": api.list(&format!("{path}/queue"), &[("limit", PEEKED.to_string())], Some(PEEKED))?["items"],
         "events": events,
     });
     output::print(json, &all, || {
@@ -209,11 +225,11 @@ fn no_session(error: Error, id: &str, last_event: Option<&Value>) -> Error {
     Error::Failed(format!("client {id} has no session; {}", end.as_deref().unwrap_or("see `troupemq client list`")))
 }
 
-fn state(connected: bool) -> String {
+pub(super) fn state(connected: bool) -> String {
     if connected { "connected" } else { "offline" }.to_owned()
 }
 
-fn qos(name: QosName) -> String {
+pub(super) fn qos(name: QosName) -> String {
     match name {
         QosName::AtMostOnce => "0",
         QosName::AtLeastOnce => "1",

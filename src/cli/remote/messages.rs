@@ -16,7 +16,7 @@ use super::api::{Api, ApiArgs, parse};
 use super::output::{self, visible};
 use crate::cli::write_line;
 use crate::edge::console::model::{PAYLOAD_BYTES_MAX, decode_payload, encode_base64};
-use crate::edge::rest::model::{MessageView, PayloadEncoding};
+use crate::edge::rest::model::{MessageView, PayloadEncoding, escape_json};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = PUB_EXAMPLES, group = ArgGroup::new("where").required(true), group = ArgGroup::new("what").required(true))]
@@ -177,7 +177,11 @@ pub(super) fn subscribe(arguments: &SubArgs) -> Result<(), Error> {
                 return Err(Error::Failed(format!("the subscription ended: {}", data["reason"].as_str().unwrap_or_default())));
             }
             "message" => {
-                if arguments.json { output::line(text) } else { print_message(&parse(&data)?, arguments.payload_only) }?;
+                if arguments.json {
+                    output::line(&escape_json(text))
+                } else {
+                    print_message(&parse(&data)?, arguments.payload_only)
+                }?;
                 received += 1;
                 if arguments.count == Some(received) {
                     return Ok(());

@@ -2,12 +2,19 @@
 
 mod api;
 mod backup;
+mod channel;
 mod client;
+mod connector;
+mod download;
+mod management;
 mod messages;
 mod output;
+mod queue;
 mod released;
 mod retained;
+mod subscriptions;
 mod top;
+mod trace;
 
 use std::io;
 use std::process::ExitCode;
@@ -15,7 +22,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::{EXIT_CONFIG, write_line};
-pub(super) use released::{add_url_options, invocation};
+pub(super) use released::{add_url_options, ban_add, invocation};
 
 // No doc comment: clap would use it as the description of the program.
 #[derive(Debug, Subcommand)]
@@ -25,7 +32,7 @@ pub enum RemoteCommand {
     Client(client::ClientArgs),
     /// List or delete retained messages
     Retained(retained::RetainedArgs),
-    /// Create, list or restore backups of a running cluster
+    /// Create, list, restore, download or delete backups of a running cluster
     Backup(backup::BackupArgs),
     /// Publish a message through the REST API
     Pub(messages::PubArgs),
@@ -33,6 +40,24 @@ pub enum RemoteCommand {
     Sub(messages::SubArgs),
     /// Watch the cluster's nodes, rates and failovers
     Top(top::TopArgs),
+    /// List the subscriptions of all clients, or those that overlap a topic filter
+    Subscriptions(subscriptions::SubscriptionsArgs),
+    /// List shared subscriptions, and inspect or purge one
+    Shared(subscriptions::SharedArgs),
+    /// List connectors, and inspect or purge a backlog
+    Connector(connector::ConnectorArgs),
+    /// Manage KubeMQ channels
+    Channel(channel::ChannelArgs),
+    /// Record the MQTT packets of chosen clients and topics
+    Trace(trace::TraceArgs),
+    /// Count the dropped, expired and dead messages by reason
+    Undelivered(management::UndeliveredArgs),
+    /// Show the latest entries of the audit log
+    Audit(management::AuditArgs),
+    /// Show or change the log level of running nodes
+    LogLevel(management::LogLevelArgs),
+    /// Create, list or download diagnostic archives
+    Diagnostics(management::DiagnosticsArgs),
     /// `cluster`, `ban` or `queues` with `--url`.
     #[command(skip)]
     Released(released::WithUrl),
@@ -66,6 +91,15 @@ impl RemoteCommand {
             Self::Pub(arguments) => messages::publish(&arguments),
             Self::Sub(arguments) => messages::subscribe(&arguments),
             Self::Top(arguments) => top::run(&arguments),
+            Self::Subscriptions(arguments) => subscriptions::search(&arguments),
+            Self::Shared(arguments) => subscriptions::shared(&arguments),
+            Self::Connector(arguments) => connector::run(&arguments),
+            Self::Channel(arguments) => channel::run(&arguments),
+            Self::Trace(arguments) => trace::run(&arguments),
+            Self::Undelivered(arguments) => management::undelivered(&arguments),
+            Self::Audit(arguments) => management::audit(&arguments),
+            Self::LogLevel(arguments) => management::log_level(&arguments),
+            Self::Diagnostics(arguments) => management::diagnostics(&arguments),
             Self::Released(command) => return released::run(command),
         })
     }

@@ -1,15 +1,15 @@
 //! Tables for people and JSON for scripts.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 use serde_json::Value;
 
 use super::Error;
-use crate::edge::rest::model::{MessageView, PayloadEncoding, Timestamp};
+use crate::edge::rest::model::{MessageView, PayloadEncoding, Timestamp, escape_json, is_unsafe_to_show};
 
 /// A table shows this much of a payload.
 const PAYLOAD_CHARS_MAX: usize = 60;
-/// A longer cell does not widen its column.
+/// A longer cell does not widen its column, and a terminal shows only its two ends.
 const COLUMN_CHARS_MAX: usize = 80;
 
 pub(super) fn write(bytes: &[u8]) -> Result<(), Error> {
@@ -26,16 +26,25 @@ pub(super) fn line(text: &str) -> Result<(), Error> {
 
 /// Prints `value` if `json` is set, and otherwise the text.
 pub(super) fn print(json: bool, value: &Value, text: impl FnOnce() -> Result<String, Error>) -> Result<(), Error> {
-    line(&if json { format!("{value:#}") } else { text()? })
+    line(&if json { escape_json(&format!("{value:#}")) } else { text()? })
+}
+
+/// Prints a list as JSON, or its `items` as a [`table`].
+pub(super) fn print_list<T: serde::de::DeserializeOwned, const N: usize>(
+    json: bool,
+    list: &Value,
+    titles: [&str; N],
+    row: impl Fn(T) -> [String; N],
+    if_empty: &str,
+) -> Result<(), Error> {
+    print(json, list, || Ok(table(titles, super::api::parse::<Vec<T>>(&list["items"])?.into_iter().map(row), if_empty)))
 }
 
 /// Escapes control characters and marks that reorder text, so that text from a client can neither
 /// forge a line nor control the terminal.
 pub(super) fn visible(text: &str) -> String {
-    let is_unsafe =
-        |c: char| c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().fold(String::with_capacity(text.len()), |mut shown, c| {
-        if is_unsafe(c) {
+        if is_unsafe_to_show(c) {
             shown.extend(c.escape_default());
         } else {
             shown.push(c);
@@ -47,9 +56,23 @@ pub(super) fn visible(text: &str) -> String {
 /// Aligns rows in columns, or returns `if_empty`. A title that starts with `>` aligns its column to
 /// the right. All cells are escaped.
 pub(super) fn table<const N: usize>(titles: [&str; N], rows: impl IntoIterator<Item = [String; N]>, if_empty: &str) -> String {
+    layout(titles, rows, if_empty, io::stdout().is_terminal())
+}
+
+/// The last column is never shortened, because it moves no other.
+fn layout<const N: usize>(
+    titles: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+    if_empty: &str,
+    shortens: bool,
+) -> String {
+    let shown = |row: [String; N]| {
+        let mut cells = row.map(|cell| visible(&cell));
+        cells.iter_mut().take(if shortens { N - 1 } else { 0 }).for_each(shorten);
+        cells
+    };
     let head = titles.map(|title| title.trim_start_matches('>').to_owned());
-    let rows: Vec<[String; N]> =
-        std::iter::once(head).chain(rows.into_iter().map(|row| row.map(|cell| visible(&cell)))).collect();
+    let rows: Vec<[String; N]> = std::iter::once(head).chain(rows.into_iter().map(shown)).collect();
     if rows.len() == 1 {
         return if_empty.to_owned();
     }
@@ -64,6 +87,15 @@ pub(super) fn table<const N: usize>(titles: [&str; N], rows: impl IntoIterator<I
         (0..N).map(cell).collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+fn shorten(cell: &mut String) {
+    /// Short enough that the other columns still fit a terminal.
+    const END_CHARS: usize = 20;
+    let chars: Vec<char> = cell.chars().collect();
+    if chars.len() > COLUMN_CHARS_MAX {
+        *cell = chars[..END_CHARS].iter().chain(&['.'; 3]).chain(&chars[chars.len() - END_CHARS..]).collect();
+    }
 }
 
 pub(super) fn or_dash(value: Option<impl ToString>) -> String {
@@ -92,11 +124,16 @@ pub(super) fn bytes(count: u64) -> String {
 }
 
 pub(super) fn payload(message: &MessageView) -> String {
-    if message.payload_encoding == PayloadEncoding::Base64 {
+    excerpt(&message.payload, message.payload_encoding, message.payload_bytes)
+}
+
+/// The beginning of a payload that has `bytes` in all.
+pub(super) fn excerpt(payload: &str, encoding: PayloadEncoding, bytes: usize) -> String {
+    if encoding == PayloadEncoding::Base64 {
         return "(binary)".to_owned();
     }
-    let start: String = message.payload.chars().take(PAYLOAD_CHARS_MAX).collect();
-    if start.len() < message.payload_bytes { start + "..." } else { start }
+    let start: String = payload.chars().take(PAYLOAD_CHARS_MAX).collect();
+    if start.len() < bytes { start + "..." } else { start }
 }
 
 #[cfg(test)]
@@ -109,6 +146,14 @@ mod tests {
         let expected = "ID                      COUNT\né\\n\\u{1b}[2J\\u{202e}        7\nb                     1234567";
         assert_eq!(table(["ID", ">COUNT"], rows, ""), expected);
         assert_eq!(table(["ID"], [], "none"), "none");
+    }
+
+    #[test]
+    fn a_long_id_is_shortened_for_a_terminal_and_whole_in_a_pipe() {
+        let id = format!("a{}z", "é".repeat(300));
+        let row =
+            |shortens| layout(["ID", "STATE"], [[id.clone(), "up".to_owned()]], "", shortens).lines().last().unwrap().to_owned();
+        assert_eq!((row(true), row(false)), (format!("a{0}...{0}z  up", "é".repeat(19)), format!("{id}  up")));
     }
 
     #[test]

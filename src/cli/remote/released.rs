@@ -5,6 +5,8 @@
 
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
 use reqwest::Method;
 use serde_json::json;
@@ -18,7 +20,7 @@ use crate::cli::Command;
 use crate::cli::cluster::{self, ClusterCommand};
 use crate::cli::node::BanCommand;
 use crate::cli::program::{AddedCommand, Invocation};
-use crate::edge::rest::model::{Ban, BanCause, ClusterWithZones, CommandResponse, QueueItem};
+use crate::edge::rest::model::{Ban, BanCause, BanRequest, BanResponse, ClusterWithZones, CommandResponse, QueueItem};
 
 /// The ids of the added options that are not in [`ApiArgs`].
 const NODE: &str = "target_node";
@@ -36,13 +38,34 @@ enum Task {
     Cluster { command: ClusterCommand, node: Option<String> },
     Ban { command: BanCommand, json: bool },
     Queues { top: usize, json: bool },
+    AddBan { ban: NewBan, json: bool },
+}
+
+// `ban add`, which the released `BanCommand` lacks. No doc comment: clap would use it as the description.
+#[derive(Debug, Args)]
+#[group(skip)]
+#[command(group = clap::ArgGroup::new("target").args(["client_id", "address"]).required(true))]
+struct NewBan {
+    /// The client id to ban
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// The IP address or network to ban
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<String>,
+    /// Duration in seconds; without it, the ban lasts until it is removed
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    duration: Option<u32>,
+    /// A note for other operators
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
 }
 
 pub(in crate::cli) fn add_url_options(program: clap::Command) -> clap::Command {
     let node =
         Arg::new(NODE).long("node").value_name("NODE").help("With --url: the node to act on; defaults to the one that answers");
     let json = Arg::new(JSON).long("json").action(ArgAction::SetTrue).help("With --url: print JSON instead of text");
-    program.mut_subcommands(|command| {
+    let add = clap::Command::new("add").about("Ban a client id or an address on all nodes; this always uses the REST API");
+    program.mut_subcommand("ban", |ban| ban.subcommand(NewBan::augment_args(add))).mut_subcommands(|command| {
         let added = match command.get_name() {
             "cluster" => node.clone(),
             "ban" | "queues" => json.clone(),
@@ -53,6 +76,21 @@ pub(in crate::cli) fn add_url_options(program: clap::Command) -> clap::Command {
         command
             .mut_args(|argument| if argument.get_id() == "url" { argument.help(help).conflicts_with("data") } else { argument })
     })
+}
+
+/// Parses `ban add`, if that is the command.
+pub(in crate::cli) fn ban_add(matches: &ArgMatches) -> Option<Result<Invocation, clap::Error>> {
+    let matches = matches.subcommand_matches("ban")?.subcommand_matches("add")?;
+    if matches.value_source("data") == Some(ValueSource::CommandLine) {
+        return Some(Err(clap::Error::raw(
+            ErrorKind::ArgumentConflict,
+            "`ban add` uses the REST API; replace --data with --url",
+        )));
+    }
+    Some(NewBan::from_arg_matches(matches).and_then(|ban| {
+        let (api, task) = (ApiArgs::from_arg_matches(matches)?, Task::AddBan { ban, json: matches.get_flag(JSON) });
+        Ok(Invocation::Added(AddedCommand::Remote(Box::new(RemoteCommand::Released(WithUrl { api, task })))))
+    }))
 }
 
 /// Sends a released command to the REST API if it has `--url`. `TROUPEMQ_URL` does not do that, so
@@ -73,7 +111,7 @@ pub(in crate::cli) fn invocation(command: Command, matches: &ArgMatches) -> Invo
 }
 
 pub(super) fn run(WithUrl { api, task }: WithUrl) -> ExitCode {
-    if api.url.is_none() {
+    if api.url.is_none() && !matches!(task, Task::AddBan { .. }) {
         let option = if matches!(task, Task::Cluster { .. }) { "--node" } else { "--json" };
         return exit_code(Err(Error::Usage(format!(
             "{option} needs the REST API; add --url, such as --url http://127.0.0.1:8888"
@@ -86,6 +124,7 @@ pub(super) fn run(WithUrl { api, task }: WithUrl) -> ExitCode {
         }),
         Task::Ban { command, json } => exit_code(Api::connect(&api).and_then(|api| ban(&api, &command, json))),
         Task::Queues { top, json } => exit_code(Api::connect(&api).and_then(|api| queues(&api, top, json))),
+        Task::AddBan { ban, json } => exit_code(Api::connect(&api).and_then(|api| add_ban(&api, ban, json))),
     }
 }
 
@@ -117,6 +156,16 @@ fn call_cluster(
     Ok(Answer::Text(finished.message).into())
 }
 
+fn add_ban(api: &Api, NewBan { client_id, address, duration, reason }: NewBan, json: bool) -> Result<(), Error> {
+    let body = BanRequest { client_id, address, duration_seconds: duration, reason };
+    let answer = api.json(api.request(Method::POST, "mqtt/bans").json(&body).timeout(LONG))?;
+    output::print(json, &answer, || {
+        let BanResponse { ban, disconnected, .. } = parse(&answer)?;
+        let (target, end) = (output::visible(&or_dash(ban.client_id.or(ban.address))), ban.expires_at.map(time));
+        Ok(format!("banned {target} until {}; closed connections: {disconnected}", end.as_deref().unwrap_or("it is removed")))
+    })
+}
+
 fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
     if let BanCommand::Remove { client_id, address } = command {
         let targets = [("clientId", client_id), ("address", address)];
@@ -134,7 +183,7 @@ fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
         }
         return output::print(json, &json!({ "removed": true }), || Ok("removed the ban on all nodes".to_owned()));
     }
-    let found = json!({ "items": api.list("mqtt/bans", &[], None)? });
+    let found = api.list("mqtt/bans", &[], None)?;
     output::print(json, &found, || {
         let row = |ban: Ban| {
             let cause = match ban.cause {
@@ -160,7 +209,7 @@ fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
 
 fn queues(api: &Api, top: usize, json: bool) -> Result<(), Error> {
     let top = top.clamp(1, 1000);
-    let found = json!({ "items": api.list("mqtt/queues", &[("limit", top.to_string())], Some(top))? });
+    let found = api.list("mqtt/queues", &[("limit", top.to_string())], Some(top))?;
     output::print(json, &found, || {
         let row = |queue: QueueItem| {
             let place = queue.node.map_or_else(|| "stored".to_owned(), |node| format!("in memory on {node}"));

@@ -2,22 +2,17 @@
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use serde_json::{Value, json};
 
 use super::Error;
-use super::api::{Api, ApiArgs, LONG, parse};
+use super::api::{CommonArgs, LONG, page_size, parse};
 use super::output::{self, table, time};
 use crate::edge::rest::model::{MessageView, Removed};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct RetainedArgs {
-    /// Print JSON instead of text
-    #[arg(long, global = true)]
-    json: bool,
-
     #[command(flatten)]
-    api: ApiArgs,
+    common: CommonArgs,
 
     #[command(subcommand)]
     command: RetainedCommand,
@@ -50,13 +45,11 @@ Examples:
 Exit status: 0 success (also if nothing matches), 1 refused or no response, 2 usage error.";
 
 pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
-    let api = Api::connect(&arguments.api)?;
+    let (api, json) = arguments.common.connect()?;
     match &arguments.command {
         RetainedCommand::List { filter, limit } => {
-            let query = [("filter", filter.clone()), ("limit", limit.unwrap_or(usize::MAX).clamp(1, 2500).to_string())];
-            let mut found = json!({});
-            found["items"] = Value::Array(api.list("mqtt/retained", &query, *limit)?);
-            output::print(arguments.json, &found, || {
+            let found = api.list("mqtt/retained", &[("filter", filter.clone()), page_size(*limit)], *limit)?;
+            output::print(json, &found, || {
                 let row = |it: &MessageView| {
                     [
                         it.topic.clone(),
@@ -72,7 +65,7 @@ pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
         }
         RetainedCommand::Delete { filter } => {
             let answer = api.json(api.request(Method::DELETE, "mqtt/retained").query(&[("filter", filter)]).timeout(LONG))?;
-            output::print(arguments.json, &answer, || {
+            output::print(json, &answer, || {
                 let Removed { removed } = parse(&answer)?;
                 Ok(format!("deleted {removed} retained message{}", if removed == 1 { "" } else { "s" }))
             })

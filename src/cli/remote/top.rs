@@ -5,13 +5,37 @@ use std::time::Duration;
 
 use clap::Args;
 use rustix::termios;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::Error;
 use super::api::{Api, ApiArgs, parse};
 use super::output::{self, duration, or_dash, table, time, visible};
-use crate::edge::console::model::{Failover, FailoverCause, Health, Overview, OverviewNode, Reading};
-use crate::edge::rest::model::Timestamp;
+use crate::edge::console::model::{Failover, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading};
+use crate::edge::rest::model::{Timestamp, escape_json};
+
+/// The timeline's resolution.
+const RESOLUTION_MS: u64 = 50;
+const UNKNOWN: &str = "unknown";
+
+/// One update. Older releases send neither `attention` nor `missingNodes`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct State {
+    #[serde(flatten)]
+    overview: Overview,
+    failovers: Vec<Failover>,
+    #[serde(default)]
+    attention: Vec<Attention>,
+    #[serde(default)]
+    missing_nodes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Attention {
+    message: String,
+    names: Vec<String>,
+}
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
@@ -52,8 +76,8 @@ pub(super) fn run(arguments: &TopArgs) -> Result<(), Error> {
             std::thread::sleep(Duration::from_secs(arguments.interval.into()));
         }
         let text = match read(&api) {
-            Ok(state) if arguments.json => state.to_string(),
-            Ok(state) => frame(api.base(), &parse(&state)?, &parse::<Vec<_>>(&state["failovers"])?),
+            Ok(state) if arguments.json => escape_json(&state.to_string()),
+            Ok(state) => frame(api.base(), &parse(&state)?),
             Err(error @ (Error::Unreachable(_) | Error::Refused { status: 503, .. })) if update > 0 && count.is_none() => {
                 if arguments.json {
                     serde_json::json!({ "error": error.to_string() }).to_string()
@@ -102,15 +126,22 @@ fn fitted(text: &str, width: usize) -> Vec<String> {
     lines.iter().map(|line| line.trim_end()).chain(tables).map(|line| line.chars().take(width).collect()).collect()
 }
 
-fn frame(url: &str, overview: &Overview, failovers: &[Failover]) -> String {
+fn frame(url: &str, State { overview, failovers, attention, missing_nodes }: &State) -> String {
     let Overview { node, summary, totals, per_second, .. } = overview;
     let health = match overview.health {
+        Health::Healthy if !attention.is_empty() => "NEEDS ATTENTION",
         Health::Healthy => "HEALTHY",
         Health::Degraded => "DEGRADED",
         Health::Down => "DOWN",
     };
     let mut lines = vec![format!("{node} at {url}, {}", time(Timestamp::now())), format!("{health}: {summary}")];
     lines.extend(overview.warnings.iter().map(|warning| format!("warning: {warning}")));
+    for Attention { message, names } in attention {
+        lines.push(format!("attention: {message} {}", names.join(", ")).trim_end().to_owned());
+    }
+    if !missing_nodes.is_empty() {
+        lines.push(format!("no report from {}: the figures below are incomplete", missing_nodes.join(", ")));
+    }
     lines.extend([
         String::new(),
         format!(
@@ -131,11 +162,16 @@ fn frame(url: &str, overview: &Overview, failovers: &[Failover]) -> String {
 }
 
 fn node_row(node: &OverviewNode) -> [String; 9] {
-    let measured = |value: fn(&Reading) -> String| or_dash(node.reading.as_ref().map(value));
+    let measured = |value: fn(&Reading) -> String| node.reading.as_ref().map_or_else(|| UNKNOWN.to_owned(), value);
+    let leads = node.leads.iter().map(|group| if group == "meta" { group.clone() } else { format!("shard {group}") });
     [
         node.name.clone(),
         node.state.text().to_owned(),
-        node.connections.to_string(),
+        if matches!(node.state, NodeState::Unreachable | NodeState::Down) {
+            UNKNOWN.to_owned()
+        } else {
+            node.connections.to_string()
+        },
         measured(|it| format!("{:.0}", it.per_second.messages_in)),
         measured(|it| format!("{:.0}", it.per_second.messages_out)),
         measured(|it| output::bytes(it.memory_bytes)),
@@ -143,12 +179,15 @@ fn node_row(node: &OverviewNode) -> [String; 9] {
         measured(
             |it| if it.uptime_seconds < 10 { format!("{} s", it.uptime_seconds) } else { duration(it.uptime_seconds * 1000) },
         ),
-        node.leads.join(","),
+        leads.collect::<Vec<_>>().join(", "),
     ]
 }
 
 fn failover_row(failover: &Failover) -> [String; 6] {
-    let after = |at: Option<Timestamp>| at.map(|at| duration(at.0.saturating_sub(failover.started_at.0)));
+    let after = |at: Option<Timestamp>| {
+        let ms = at?.0.saturating_sub(failover.started_at.0);
+        Some(if ms < RESOLUTION_MS { format!("under {RESOLUTION_MS} ms") } else { duration(ms) })
+    };
     let cause = match failover.cause {
         FailoverCause::Lost => "lost",
         FailoverCause::Drained => "drained",
@@ -162,7 +201,11 @@ fn failover_row(failover: &Failover) -> [String; 6] {
         failover.node.clone(),
         cause.to_owned(),
         or_dash(after(elected.and_then(|times| times.into_iter().max()))),
-        format!("{} of {}{last}", clients.reconnected, clients.disconnected),
+        if failover.observer == failover.node {
+            UNKNOWN.to_owned()
+        } else {
+            format!("{} of {}{last}", clients.reconnected, clients.disconnected)
+        },
         after(failover.returned_at)
             .unwrap_or_else(|| if failover.removed_at.is_some() { "removed" } else { "not yet" }.to_owned()),
     ]
