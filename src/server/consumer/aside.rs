@@ -25,7 +25,7 @@ pub(super) enum Turn {
 #[derive(Default)]
 pub(super) struct Entry {
     pub(super) received_at_ms: u64,
-    /// When it was set aside.
+    /// Since when it fails.
     pub(super) since: Option<Instant>,
     /// The last pause before a retry.
     pub(super) pause: Duration,
@@ -55,7 +55,7 @@ impl Aside {
         self.entries.values().next().map(|(_, entry)| entry.received_at_ms)
     }
 
-    /// When the oldest message was set aside.
+    /// Since when the oldest message fails.
     pub(super) fn since(&self) -> Option<Instant> {
         self.entries.values().next()?.1.since
     }

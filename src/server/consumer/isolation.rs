@@ -137,6 +137,8 @@ pub(super) struct Isolation {
     search: Option<Search>,
     /// Repetitions since the last success outside a search.
     repeats: u32,
+    /// When the first of them was decided.
+    repeating_since: Option<Instant>,
     rounds: Rounds,
     /// The messages that have failed since the last new message, which passed.
     contrasted: Vec<u64>,
@@ -158,6 +160,7 @@ impl Isolation {
             evidence: Evidence::default(),
             search: None,
             repeats: 0,
+            repeating_since: None,
             rounds: Rounds::default(),
             contrasted: Vec::new(),
             refused_at: None,
@@ -359,8 +362,7 @@ impl Isolation {
             if self.answers_in_order() {
                 self.size.set(1);
             } else if repeats && cause != Cause::Refused {
-                self.repeats += 1;
-                return Decision::Pause;
+                return self.repeat(now);
             } else if !is_timeout {
                 self.size.set(unfinished.div_ceil(2));
             }
@@ -374,12 +376,12 @@ impl Isolation {
         self.evidence.failure();
         self.contrasted.clear();
         if repeats {
-            self.repeats += 1;
-            return Decision::Pause;
+            return self.repeat(now);
         }
         self.search = None;
         self.size.found();
-        self.aside.insert(tried.position, Turn::AfterSuccess, Entry { missed: attempt.missed(), ..tried.entry(now) });
+        let entry = tried.entry(self.repeating_since.unwrap_or(now));
+        self.aside.insert(tried.position, Turn::AfterSuccess, Entry { missed: attempt.missed(), ..entry });
         if is_probe {
             if attempt.is_abandoned {
                 self.deadline.missed_probe();
@@ -395,6 +397,12 @@ impl Isolation {
             self.begin_round(tried.position, now);
         }
         Decision::Continue
+    }
+
+    fn repeat(&mut self, now: Instant) -> Decision {
+        self.repeats += 1;
+        self.repeating_since.get_or_insert(now);
+        Decision::Pause
     }
 
     /// Records the result of a `Step::Retry`.
@@ -540,7 +548,7 @@ impl Isolation {
         }
         (self.pause, self.rounds) = (self.pause_range.0, Rounds::default());
         if self.search.is_none() {
-            self.repeats = 0;
+            (self.repeats, self.repeating_since) = (0, None);
         }
     }
 
@@ -576,7 +584,7 @@ impl Attempt {
 }
 
 impl Tried {
-    fn entry(&self, now: Instant) -> Entry {
-        Entry { received_at_ms: self.received_at_ms, since: Some(now), ..Entry::default() }
+    fn entry(&self, failing_since: Instant) -> Entry {
+        Entry { received_at_ms: self.received_at_ms, since: Some(failing_since), ..Entry::default() }
     }
 }

@@ -306,3 +306,12 @@ fn a_system_that_hangs_for_all_messages_and_then_is_slower_keeps_their_order() {
         assert!(run.passed.len() == 200 && overtaking <= 1, "{end_ms}, {later_ms}: {:?}", run.passed);
     }
 }
+
+#[test]
+fn a_message_that_is_set_aside_after_repeated_writes_has_been_failing_since_the_first() {
+    let mut isolation = Isolation::new(100, (Duration::from_millis(500), Duration::from_secs(10)), Writes::Concurrent);
+    let (start, attempt) = (Instant::now(), Run::default().attempt(&[1], (Some(Cause::Busy), 2), None));
+    let is_repeated = |second: &u64| isolation.written(&attempt, start + Duration::from_secs(*second)) == Decision::Pause;
+    assert!((1..100).contains(&(0..100).take_while(is_repeated).count()));
+    assert_eq!(isolation.aside().since(), Some(start));
+}

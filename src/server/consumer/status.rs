@@ -87,7 +87,7 @@ pub(super) struct Reported {
     trend: Trend,
     /// Since when the backlog keeps growing, in Unix ms.
     behind_since_ms: Option<u64>,
-    /// When the oldest message that is aside was put there.
+    /// Since when the oldest message that is aside fails.
     aside_since: Option<Instant>,
     /// Since when that is longer ago than `ASIDE_FAILING`, in Unix ms.
     stuck_since_ms: Option<u64>,
