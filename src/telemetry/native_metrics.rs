@@ -325,6 +325,12 @@ impl NativeMetrics {
         }
     }
 
+    /// The refused logins of all causes.
+    #[doc(hidden)]
+    pub fn login_failures(&self) -> u64 {
+        LoginFailure::ALL.iter().map(|failure| self.login_failures_total.with_label_values(&[failure.label()]).get()).sum()
+    }
+
     /// Counts a PUBLISH that the broker did not accept.
     pub fn publish_refused(&self, refusal: PublishRefusal) {
         self.publishes_refused_total.with_label_values(&[refusal.label()]).inc();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytestring::ByteString;
 use prometheus::core::Collector;
@@ -22,15 +22,13 @@ const CONNECTORS_MAX: usize = 20;
 /// The most sessions that are checked each second, and under one lock.
 const SESSIONS_PER_STEP: usize = 20_000;
 const SESSIONS_PER_LOCK: usize = 128;
-const SLOW_CHECKS_EVERY: Duration = Duration::from_secs(5);
-/// The slow checks pause at least this many times as long as they took.
-const SLOW_CHECKS_PAUSE_FACTOR: u32 = 100;
-const FAILED_LOGINS: &str = "troupemq_login_failures_total{";
+const CERTIFICATES_EVERY: Duration = Duration::from_secs(5);
 
 /// The checks that run with each chart sample.
 #[derive(Default)]
 pub(super) struct QuickChecks {
     drops: RecentIncrease,
+    failed_logins: RecentIncrease,
     /// The receivers that publishers waited for at the previous check.
     waited_for: BTreeSet<String>,
     scan: QueueScan,
@@ -60,6 +58,7 @@ impl QuickChecks {
             // A single short wait is normal flow control.
             own.slow_receivers = self.waited_for.intersection(&before).collect();
             own.recent_drops = self.drops.sample(dropped, clock::now().mono_ms);
+            own.recent_failed_logins = self.failed_logins.sample(node.metrics.own.login_failures(), clock::now().mono_ms);
         }
         // Only a node with a listener shows the result, and has the ordered index of sessions.
         if recorder.is_listening
@@ -114,36 +113,25 @@ impl QueueScan {
     }
 }
 
-/// Runs the checks that block: those of the certificates' files, and of the failed logins.
-pub(super) async fn run_slow(recorder: &Arc<Recorder>) {
+/// Checks the certificates' files, which blocks.
+pub(super) async fn watch_certificates(recorder: &Arc<Recorder>) {
     let certificate = |(user, settings): &(String, TlsSettings)| Certificate {
         user: user.clone(),
         settings: settings.clone(),
         fingerprint: None,
         ends_ms: None,
     };
-    let mut state = (recorder.certificates.iter().map(certificate).collect::<Vec<_>>(), RecentIncrease::default());
+    let mut certificates: Vec<_> = recorder.certificates.iter().map(certificate).collect();
     loop {
-        let recorder = Arc::clone(recorder);
         let checking = tokio::task::spawn_blocking(move || {
-            let ((certificates, logins), node) = (&mut state, recorder.context.node());
             let ends = certificates.iter_mut().filter_map(Certificate::check).collect();
-            let began = Instant::now();
-            // The registry has no other access to this counter. Encoding takes longer with more open files.
-            let failed = logins.sample(failed_logins(&node.metrics.encode()), clock::now().mono_ms);
-            let mut conditions = recorder.conditions.lock();
-            let own = conditions.entry(node.id()).or_default();
-            (own.certificates, own.recent_failed_logins) = (ends, failed);
-            (state, began.elapsed())
+            (certificates, ends)
         });
-        let Ok((back, took)) = checking.await else { return };
-        state = back;
-        troupemq_server::reload::next_check(SLOW_CHECKS_EVERY.max(took * SLOW_CHECKS_PAUSE_FACTOR)).await;
+        let Ok((checked, ends)) = checking.await else { return };
+        certificates = checked;
+        recorder.conditions.lock().entry(recorder.context.node().id()).or_default().certificates = ends;
+        troupemq_server::reload::next_check(CERTIFICATES_EVERY).await;
     }
-}
-
-fn failed_logins(metrics: &str) -> u64 {
-    metrics.lines().filter_map(|line| line.strip_prefix(FAILED_LOGINS)?.rsplit(' ').next()?.parse::<u64>().ok()).sum()
 }
 
 struct Certificate {

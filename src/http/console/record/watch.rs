@@ -22,7 +22,8 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 pub(super) async fn run(recorder: Arc<Recorder>) {
     let Some(cluster) = recorder.context.node().cluster() else { return };
     let stopping = recorder.context.stopping();
-    let tasks = async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster), checks::run_slow(&recorder)) };
+    let tasks =
+        async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster), checks::watch_certificates(&recorder)) };
     stopping.run_until_cancelled(tasks).await;
 }
 
