@@ -38,7 +38,7 @@ pub enum StorageError {
     Locked { path: PathBuf, lock: PathBuf, pid: String },
     #[error("{file} is damaged at {offset}: {what}{}", if .what.ends_with(LONE_ADVICE) { "" } else { DAMAGE_ADVICE })]
     Damaged { file: PathBuf, offset: String, what: String },
-    #[error("storage stopped after a failed write: {0}")]
+    #[error("storage stopped after a failed read or write: {0}")]
     Poisoned(String),
     #[error("storage: {0}")]
     Engine(String),
