@@ -3,12 +3,15 @@
 
 use std::sync::atomic::Ordering;
 
-use super::on_disk::fetch_entries;
+use super::on_disk::{READ_ENTRIES_MAX, fetch_entries};
 use super::queue::Queue;
 use super::slot::{QueueEntry, Slot};
 use crate::replica::message::{shift, shifted};
 use crate::replica::payloads::DiskReader;
 use crate::replica::records::{QueueOwner, ReadError};
+
+/// No budget covers entries that are read ahead, so larger ones are read when they are needed.
+const AHEAD_ENTRY_BYTES_MAX: u64 = 512;
 
 /// A snapshot of part of a queue.
 #[derive(Debug, Default)]
@@ -71,6 +74,21 @@ impl Fetch {
     pub fn may_exceed_budget(&self, now_ms: u64, interval_ms: u64) -> bool {
         let is_due = |last_ms: u64| (now_ms.saturating_sub(last_ms) >= interval_ms).then_some(now_ms);
         self.disk.exceeded_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
+    }
+}
+
+impl Fetch {
+    /// Reads the entries that directly follow `after`, as long as they are small and on disk.
+    pub(crate) fn ahead(queue: &Queue, after: u64, by_ms: i64, disk: &DiskReader, owner: QueueOwner) -> Option<Self> {
+        let is_small_stub = |slot: &&Slot| slot.is_stub() && slot.bytes() <= AHEAD_ENTRY_BYTES_MAX;
+        let mut seqs = queue.after(after, READ_ENTRIES_MAX).take_while(is_small_stub).map(Slot::seq);
+        let first = seqs.next()?;
+        Some(Self { disk: disk.clone(), owner, first, last: seqs.last().unwrap_or(first), by_ms })
+    }
+
+    #[doc(hidden)]
+    pub fn first(&self) -> u64 {
+        self.first
     }
 }
 

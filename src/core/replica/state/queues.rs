@@ -6,7 +6,7 @@ use super::State;
 use crate::mqtt::{GroupId, Message, QoS};
 use crate::replica::command::restore::Restore;
 use crate::replica::message::shift;
-use crate::replica::queues::{Queue, QueueEntry, QueueRead, RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries};
+use crate::replica::queues::{Fetch, Queue, QueueEntry, QueueRead, RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries};
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::Session;
 
@@ -108,6 +108,13 @@ impl State {
         QueueRead::of(&session.queue, (after, max), self.to_local_ms(), self.disk.as_ref(), || {
             QueueOwner::Session(session.client.clone())
         })
+    }
+
+    /// A read of the small entries on disk that follow `after` in a session's queue, if the queue still has this number.
+    #[doc(hidden)]
+    pub fn fetch_ahead(&self, client: &str, queue: u64, after: u64) -> Option<Fetch> {
+        let session = self.sessions.get(client).filter(|session| session.queue.id.number() == queue)?;
+        Fetch::ahead(&session.queue, after, self.to_local_ms(), self.disk.as_ref()?, QueueOwner::Session(session.client.clone()))
     }
 
     /// Like `read_queue`, for a shared subscription.

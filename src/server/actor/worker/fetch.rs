@@ -52,7 +52,12 @@ pub(crate) struct Fetched {
     /// The first entry of the read, and how many consecutive reads did not find it.
     first: u64,
     missed: u32,
+    /// The reads of this queue that succeeded.
+    reads: u8,
 }
+
+/// A queue reads ahead while it holds fewer entries than this.
+const HELD_MAX: usize = 64;
 
 /// About 10 s of retries, enough for a snapshot to finish replacing the state.
 const MISSED_MAX: u32 = 100;
@@ -75,6 +80,9 @@ impl Fetched {
         if (self.queue, self.first) != (queue, first) {
             self.missed = 0;
         }
+        if self.queue != queue {
+            (self.entries, self.reads) = (VecDeque::new(), 0);
+        }
         (self.queue, self.first, self.under_way) = (queue, first, true);
         true
     }
@@ -85,7 +93,9 @@ impl Fetched {
         match read {
             Ok(entries) => {
                 let is_there = entries.first().is_some_and(|entry| entry.seq == self.first);
-                self.entries = entries.into();
+                self.entries.retain(|held| held.seq < self.first);
+                self.entries.extend(entries);
+                self.reads = self.reads.saturating_add(is_there.into());
                 self.under_way = !is_there;
                 self.missed += u32::from(!is_there);
                 is_there
@@ -95,6 +105,18 @@ impl Fetched {
                 false
             }
         }
+    }
+
+    /// The queue and the entry after which to read ahead, for a queue that has delivered up to `cursor`. It takes
+    /// two reads to get there, so a client that acknowledges nothing holds no more than its window.
+    pub(crate) fn ahead_of(&self, cursor: u64) -> Option<(u64, u64)> {
+        let is_due = self.reads >= 2 && !self.under_way && self.entries.len() < HELD_MAX;
+        is_due.then(|| (self.queue, self.entries.back().map_or(cursor, |last| last.seq.max(cursor))))
+    }
+
+    /// Ends reading ahead, until the queue has needed two more reads.
+    pub(crate) fn rest(&mut self) {
+        self.reads = 0;
     }
 
     /// The entry that stays missing, which means that the disk lost acknowledged data.
@@ -139,6 +161,19 @@ mod tests {
         assert!(fetched.end(Ok(entries(&[3, 4, 6, 9]))));
         let found = [4, 5, 6, 8, 9, 10].map(|seq| fetched.take(1, seq).map(|entry| entry.seq));
         assert_eq!(found, [Some(4), None, Some(6), None, Some(9), None]);
+    }
+
+    #[test]
+    fn a_queue_reads_ahead_after_two_reads_and_keeps_what_it_holds() {
+        let mut fetched = Fetched::default();
+        assert!(fetched.begin(1, 1) && fetched.end(Ok(entries(&[1]))) && fetched.take(1, 1).is_some());
+        assert_eq!(fetched.ahead_of(1), None);
+        assert!(fetched.begin(1, 2) && fetched.end(Ok(entries(&[2, 3]))));
+        assert_eq!(fetched.ahead_of(1), Some((1, 3)));
+        assert!(fetched.begin(1, 4) && fetched.ahead_of(1).is_none());
+        assert!(fetched.end(Ok(entries(&(4..4 + HELD_MAX as u64).collect::<Vec<_>>()))));
+        assert_eq!(fetched.ahead_of(1), None, "it holds enough");
+        assert!((2..6).all(|seq| fetched.take(1, seq).is_some()));
     }
 
     #[test]

@@ -319,6 +319,9 @@ impl Queue {
                 break;
             }
         }
+        if batch.messages > 0 && self.may_have_entries {
+            self.read_ahead(ctx);
+        }
         let now_ms = clock::wall_ms();
         let is_held = self.holds_expired(self.waiting.queue().next_expiry_ms());
         while !batch.is_full() && !is_held {
@@ -390,6 +393,16 @@ impl Queue {
             self.cursor = entry.seq;
             self.own.fast_path.handed_out();
             self.client.post(self.item_of(entry));
+        }
+    }
+
+    /// Starts to read the next entries, so that the acknowledgements of this window do not wait for the disk.
+    fn read_ahead(&mut self, ctx: &mut Context<Self>) {
+        let (Some((queue, after)), Some(grant)) = (self.fetched.ahead_of(self.cursor), &self.grant) else { return };
+        let read = |state: &State| state.fetch_ahead(grant.client(), queue, after);
+        match self.local.node().cluster().and_then(|cluster| cluster.read(grant.shard, read)).flatten() {
+            Some(fetch) => self.fetch((queue, fetch.first()), fetch, ctx),
+            None => self.fetched.rest(),
         }
     }
 
