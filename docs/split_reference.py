@@ -41,7 +41,7 @@ PAGES = (
     Page(
         "authentication",
         "Client authentication",
-        ("Authentication", "Authentication by HTTP", "Mosquitto's password and ACL files"),
+        ("Authentication", "Built-in users", "Authentication by HTTP", "Mosquitto's password and ACL files"),
         "Choose how clients log in. [JWT](#jwt) and [File RBAC](#file-rbac-credentialsxml) have their own pages.",
     ),
     Page(

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use tokio::sync::oneshot;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::actor::ServerContext;
 use crate::actor::auth::{credentials_reload, jwt_reload};
@@ -119,6 +120,8 @@ pub struct Broker {
     overload: actix_rt::task::JoinHandle<()>,
     /// `None` if the broker was started from `Settings` alone.
     services: Option<ServiceContext>,
+    /// Stops the admin service of such a broker.
+    admin_service: Option<DropGuard>,
     /// Retires the consumers that are not configured any more.
     orphans: Option<actix_rt::task::JoinHandle<()>>,
 }
@@ -225,23 +228,28 @@ impl Broker {
             credentials: authentication.watch.map(|watch| actix_rt::spawn(credentials_reload::run(watch))),
             keys: authentication.keys.map(|keys| actix_rt::spawn(jwt_reload::run(keys))),
             services: None,
+            admin_service: None,
             orphans: None,
         };
         let admin = admin::NodeAdmin::new(Arc::clone(&broker.node), broker.cluster.clone(), Arc::clone(&health), left_sender);
         let admin = Arc::new(admin);
+        let parts = services::Parts {
+            admin: Arc::clone(&admin),
+            health: Arc::clone(&health),
+            sampler: Arc::clone(&sampler),
+            files,
+            console,
+        };
+        let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
         if let Some((config, file)) = config {
             let context = ServiceContext::new(client.clone(), Arc::clone(config), file.map(Path::to_owned), data.to_owned());
-            let parts = services::Parts {
-                admin: Arc::clone(&admin),
-                health: Arc::clone(&health),
-                sampler: Arc::clone(&sampler),
-                files,
-                console,
-            };
-            let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
             authentication.remotes.start(&context).map_err(failed)?;
             broker.api = services::start(&context, &parts).await.map_err(failed)?;
             broker.services = Some(context);
+        } else {
+            let stopping = CancellationToken::new();
+            services::start_admin(&client, (settings, None), data, &parts, stopping.clone()).map_err(failed)?;
+            broker.admin_service = Some(stopping.drop_guard());
         }
         broker.orphans = Some(actix_rt::spawn(client.finish_start()));
         for http in settings.http.iter().filter(|http| config.is_none() || http.kind != HttpListenerKind::RestApi) {

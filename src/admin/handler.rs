@@ -32,14 +32,30 @@ pub trait Handler: Send + Sync + 'static {
     fn forget(&self, node: String, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn transfer_leadership(&self, to: Option<String>, group: Option<String>, progress: Progress) -> BoxFuture<'_, Outcome>;
     fn accept_loss(&self) -> Outcome;
-    fn bans(&self) -> Outcome;
+    fn bans(&self) -> Outcome {
+        Err(NOT_SERVED.to_owned())
+    }
     /// Removes the ban of a client id, an address, or both.
-    fn pardon(&self, client_id: Option<String>, address: Option<String>) -> Outcome;
-    fn queues(&self, top: usize) -> Outcome;
+    fn pardon(&self, _client_id: Option<String>, _address: Option<String>) -> Outcome {
+        Err(NOT_SERVED.to_owned())
+    }
+    fn queues(&self, _top: usize) -> Outcome {
+        Err(NOT_SERVED.to_owned())
+    }
+    /// Runs a command in place of the three methods above, for a handler that must wait for other nodes.
+    #[doc(hidden)]
+    fn ask_cluster<'a>(&'a self, _command: &'a Command) -> BoxFuture<'a, Option<Outcome>> {
+        Box::pin(async { None })
+    }
 }
+
+const NOT_SERVED: &str = "the node is starting or stopping";
 
 /// Executes one command.
 pub async fn run(handler: &dyn Handler, command: Command, progress: Progress) -> Result<Answer, String> {
+    if let Some(outcome) = handler.ask_cluster(&command).await {
+        return outcome.map(Answer::Text);
+    }
     let outcome = match command {
         Command::Status => return Ok(Answer::Status(Box::new(handler.status()))),
         Command::Drain => handler.drain(progress).await,

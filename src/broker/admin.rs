@@ -1,9 +1,6 @@
 //! The node's implementation of the admin commands.
 
-mod queue_list;
-
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -17,23 +14,19 @@ use crate::actor::ServerContext;
 use crate::actor::control::drain::{self, Selection};
 use crate::actor::mailbox::clock::wall_ms;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
-use crate::admin::{Handler, Outcome, Progress};
-use crate::auth::bans::BanTarget;
-use crate::auth::unstable::Cause;
+use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
-use crate::edge::admin::{self as service, Admin};
-use crate::replica::ShardId;
+use crate::edge::admin::{Admin, BanTarget};
+use crate::edge::rest::model::Timestamp;
 
 use super::POLL;
 use super::health::NodeHealth;
-use queue_list::QueueList;
 
 /// Time allowed for disconnecting clients when the node leaves the cluster.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Maximum entries in a listing, which bounds the response size.
+/// This bounds the size of a response.
 const BANS_LISTED_MAX: usize = 1_000;
-const QUEUES_LISTED_MAX: usize = 1_000;
 
 pub(super) struct NodeAdmin {
     node: Arc<ServerContext>,
@@ -42,7 +35,7 @@ pub(super) struct NodeAdmin {
     /// Allows one `leave` at a time.
     leaving: tokio::sync::Mutex<()>,
     left: watch::Sender<bool>,
-    /// Holds the bans of operators.
+    /// Knows the bans and the queues.
     service: OnceLock<Weak<Admin>>,
 }
 
@@ -195,86 +188,46 @@ impl Handler for NodeAdmin {
         .boxed()
     }
 
-    fn bans(&self) -> Outcome {
-        let bans = self.node.guard.bans();
-        let of_operators = self.service().map(|service| service.operator_bans()).unwrap_or_default();
-        if bans.is_empty() && of_operators.is_empty() {
-            return Ok("no bans on this node".to_owned());
-        }
-        let now_ms = wall_ms();
-        let mut text = String::new();
-        for (target, ban) in bans.iter().take(BANS_LISTED_MAX) {
-            let (kind, name) = match target {
-                BanTarget::ClientId(id) => ("client id", id),
-                BanTarget::Address(address) => ("address", address),
-            };
-            let why = match ban.cause {
-                Cause::Flapping => "connected too often",
-                Cause::Fight => "was taken over too often",
-            };
-            let left_s = ban.until_ms.saturating_sub(now_ms).div_ceil(1000);
-            // Writing to a string cannot fail.
-            _ = writeln!(text, "{kind} {}  {why}, {left_s} s left", name.escape_debug());
-        }
-        for ban in of_operators.iter().take(BANS_LISTED_MAX.saturating_sub(bans.len())) {
-            let kind = if ban.client_id.is_some() { "client id" } else { "address" };
-            let name = ban.client_id.as_deref().or(ban.address.as_deref()).unwrap_or_default();
-            let left = ban.expires_at.map(|until| format!("{} s left", until.0.saturating_sub(now_ms).div_ceil(1000)));
-            _ = writeln!(text, "{kind} {}  banned by an operator, {}", name.escape_debug(), left.as_deref().unwrap_or("no end"));
-        }
-        if bans.len() + of_operators.len() > BANS_LISTED_MAX {
-            _ = writeln!(text, "and {} more", bans.len() + of_operators.len() - BANS_LISTED_MAX);
-        }
-        Ok(text.trim_end().to_owned())
-    }
-
-    fn pardon(&self, client_id: Option<String>, address: Option<String>) -> Outcome {
-        let targets = [service::BanTarget::new(client_id.clone(), None), service::BanTarget::new(None, address.as_deref())];
-        let remove = |service: Arc<Admin>| targets.iter().flatten().filter(|target| service.remove_operator_ban(target)).count();
-        let of_operators = self.service().map_or(0, remove);
-        let named =
-            [client_id.map(|id| BanTarget::ClientId(id.into())), address.map(|address| BanTarget::Address(address.into()))];
-        let mut found = false;
-        for target in named.iter().flatten() {
-            found |= self.node.guard.unban(target);
-        }
-        match found {
-            true => Ok("ban removed on this node; other nodes keep their own bans".to_owned()),
-            false if of_operators > 0 => Ok("ban removed; the other nodes follow within a second".to_owned()),
-            false => Err("this node has no such ban; run `troupemq ban list` to see its bans".to_owned()),
-        }
-    }
-
-    fn queues(&self, top: usize) -> Outcome {
-        let mut list = QueueList::new(top.clamp(1, QUEUES_LISTED_MAX));
-        for shard in (0..self.cluster.shards()).map(ShardId) {
-            self.cluster.read(shard, |state| {
-                let bytes_max = state.limits().map_or(u64::MAX, |limits| limits.queue_bytes_max);
-                for session in state.sessions_to_count().filter(|session| !session.queue.entries.is_empty()) {
-                    list.add_stored(
-                        &session.client,
-                        (session.queue.entries.len(), session.queue_head.limit),
-                        (session.queue.bytes(), bytes_max),
-                    );
+    fn ask_cluster<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Option<Outcome>> {
+        async move {
+            let service = self.service()?;
+            let text = match command {
+                Command::Bans => service.bans(None, BANS_LISTED_MAX).await.map(|bans| {
+                    let more = if bans.next.is_some() { "\nand more; --url lists all" } else { "" };
+                    listing::bans(&bans.items, Timestamp::now()) + more
+                }),
+                Command::Pardon { client_id, address } => {
+                    return Some(pardon(&service, client_id.clone(), address.as_deref()).await);
                 }
-                for (id, group) in state.groups().filter(|(_, group)| !group.queue.entries.is_empty()) {
-                    list.add_stored(
-                        &id.full(),
-                        (group.queue.entries.len(), group.queue_head.limit),
-                        (group.queue.bytes(), bytes_max),
-                    );
-                }
-            });
+                Command::Queues { top } => service
+                    .fullest_known_queues((*top).clamp(1, listing::QUEUES_MAX))
+                    .await
+                    .map(|page| listing::queues(&page.items)),
+                _ => return None,
+            };
+            Some(text.map_err(|error| error.to_string()))
         }
-        for queue in self.node.memory().queues() {
-            list.add_in_memory(&queue, self.node.settings.queue.max_queue_size);
-        }
-        Ok(list.into_text())
+        .boxed()
     }
 
     fn accept_loss(&self) -> Outcome {
         describe_loss(&self.cluster.accept_loss(), || self.cluster.reachability())
     }
+}
+
+/// It is enough that one of the two is banned.
+async fn pardon(service: &Admin, client_id: Option<String>, address: Option<&str>) -> Outcome {
+    let targets =
+        [client_id.map(|id| BanTarget::new(Some(id), None)), address.map(|address| BanTarget::new(None, Some(address)))];
+    let mut outcome = Err(listing::NO_SUCH_BAN.to_owned());
+    for target in targets.into_iter().flatten() {
+        match service.unban(target?).await {
+            Ok(()) => outcome = Ok(listing::BAN_REMOVED.to_owned()),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    outcome
 }
 
 /// Describes the result of `accept-loss`, with next steps if the cluster still cannot continue.

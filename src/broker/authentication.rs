@@ -3,12 +3,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::actor::auth::built_in::{AccessReplica, BuiltInSettings};
 use crate::actor::auth::credentials_reload::CredentialsReloader;
 use crate::actor::auth::jwt_reload::JwtKeyReloader;
 use crate::actor::auth::remote::RemoteAuthenticator;
 use crate::actor::auth::{AuthService, decoy_key};
+use crate::auth::built_in::{BuiltInAuthenticator, BuiltInUsers};
 use crate::auth::certificate::ClientCertificate;
 use crate::auth::{Authenticator, Chain, FileRbac, Jwt, Request};
+use crate::config::rbac::FileRbacSettings;
 use crate::config::{Config, Settings};
 use crate::connectors::http_auth::{HttpAuthSettings, HttpAuthenticator, JwksFetcher, JwksSettings};
 use crate::service::{ServiceContext, StartError};
@@ -38,7 +41,9 @@ impl Remotes {
         // These clients can connect while the service is down.
         let is_local = move |request: &Request| {
             let is_listed = |users: &FileRbac| request.user_name.as_ref().is_some_and(|name| users.roles_of(name).is_some());
+            let built_in = users.as_ref().and_then(FileRbac::built_in).zip(request.user_name.as_ref());
             jwt.as_ref().is_some_and(|jwt| jwt.has_token(request))
+                || built_in.is_some_and(|(users, name)| users.user(name).is_some())
                 || (has_certificates && request.certificate.is_some() && request.password.is_none())
                 || users.as_ref().is_some_and(|users| users.covers_listener(&request.listener) && is_listed(users))
         };
@@ -58,7 +63,7 @@ impl Remotes {
     }
 }
 
-/// Builds the chain in the order JWT, client certificate, File RBAC, Mosquitto's files. A token comes first because a
+/// Builds the chain in the order JWT, client certificate, built-in users, File RBAC, Mosquitto's files. A token comes first because a
 /// client that presents one intends to use it. An HTTP service decides on the clients that none of
 /// them knows.
 pub(super) fn build(
@@ -71,13 +76,18 @@ pub(super) fn build(
     let security = &all.security;
     let settings = &security.authentication;
     let policies = super::mosquitto::Policies::load(config.and_then(Config::section));
-    if settings.is_off() && policies.is_empty() && !config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled) {
+    let iterations = config.and_then(Config::section).and_then(BuiltInSettings::iterations);
+    let has_http = config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled);
+    if settings.is_off() && policies.is_empty() && !has_http && iterations.is_none() {
         return Ok(Authentication::default());
     }
     let decoy_key =
         || if all.cluster.enabled { decoy_key::of_cluster(&all.cluster.secret) } else { decoy_key::of_single_node(data) };
     let watch = settings.file_rbac.clone().map(|rbac| CredentialsReloader::start(rbac, &decoy_key()));
-    let rbac = watch.as_ref().map(|watch| watch.rbac().clone());
+    let files = watch.as_ref().map(|watch| watch.rbac().clone());
+    // Without files, it still is where the other authenticators look up users and roles.
+    let rbac = files.clone().or_else(|| iterations.map(|_| FileRbac::new(FileRbacSettings::detached(), None, &decoy_key())));
+    let replica = iterations.map(|_| Arc::new(AccessReplica::default()));
     let keys = settings.jwt.clone().map(|jwt| JwtKeyReloader::start(jwt, rbac.clone()));
     let mut links: Vec<Box<dyn Authenticator>> = Vec::new();
     if let Some(keys) = &keys {
@@ -86,8 +96,16 @@ pub(super) fn build(
     if let Some(name) = settings.client_certificate {
         links.push(Box::new(ClientCertificate::new(name, rbac.clone())));
     }
-    if let Some(rbac) = &rbac {
-        links.push(Box::new(rbac.clone()));
+    if let (Some(iterations), Some(replica), Some(rbac)) = (iterations, &replica, &rbac) {
+        let is_password_optional = keys.is_some() || settings.client_certificate.is_some();
+        let users = Arc::new(BuiltInUsers::new(Arc::<AccessReplica>::clone(replica), iterations, is_password_optional));
+        rbac.add_built_in(Arc::clone(&users));
+        let (of_files, has_policy) = (rbac.clone(), policies.cover());
+        let has_successor = move |listener: &str| of_files.covers_listener(listener) || has_policy(listener);
+        links.push(Box::new(BuiltInAuthenticator::new(users, rbac.clone(), has_successor, security.allow_anonymous)));
+    }
+    if let Some(files) = files {
+        links.push(Box::new(files));
     }
     links.extend(policies.authenticators());
     if let (None, Some(keys)) = (&rbac, &keys) {
@@ -96,13 +114,12 @@ pub(super) fn build(
     let chain = Chain::new(links, security.allow_anonymous);
     let remotes = config.map(|config| Remotes::new(config, keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref())).transpose();
     let remotes = remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))?.unwrap_or_default();
-    let has_others = keys.is_some() || settings.client_certificate.is_some() || remotes.http.is_some();
+    let has_others = keys.is_some() || settings.client_certificate.is_some() || has_http || replica.is_some();
     let acls =
         policies.session_acls(&all.listeners, |name| has_others || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name)));
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
-    let gate = Arc::new(
-        gate.with_remotes(remotes.in_order()).with_session_acls(acls).with_password_files(policies.has_password_files()),
-    );
+    let gate = gate.with_remotes(remotes.in_order()).with_access_replica(replica);
+    let gate = Arc::new(gate.with_session_acls(acls).with_password_files(policies.has_password_files()));
     policies.watch(Arc::downgrade(&gate))?;
     let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));
     Ok(Authentication { gate: Some(gate), watch, keys, remotes })

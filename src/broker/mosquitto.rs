@@ -32,6 +32,12 @@ impl Policies {
         self.0.iter().any(|watched| watched.policy.policy().password_file.is_some())
     }
 
+    /// Returns a function that tells whether a listener has a policy.
+    pub(super) fn cover(&self) -> impl Fn(&str) -> bool + Send + Sync + use<> {
+        let policies: Vec<Policy> = self.0.iter().map(|watched| watched.policy.policy().clone()).collect();
+        move |listener| policies.iter().any(|policy| policy.covers(listener))
+    }
+
     pub(super) fn authenticators(&self) -> impl Iterator<Item = Box<dyn Authenticator>> {
         self.0.iter().map(|watched| Box::new(watched.policy.clone()) as Box<dyn Authenticator>)
     }

@@ -22,12 +22,9 @@ pub struct BanArgs {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum BanCommand {
-    /// List the node's bans, with their cause and remaining time
+    /// List the cluster's bans, with their cause and remaining time
     List,
-    /// Remove a ban
-    ///
-    /// Each node keeps its own bans of unstable clients, so use --url to remove such a ban on all nodes. An operator's ban
-    /// is always removed on all nodes.
+    /// Remove a ban on all nodes
     #[command(group = clap::ArgGroup::new("target").args(["client_id", "address"]).required(true).multiple(true))]
     Remove {
         /// The banned client id
@@ -57,7 +54,7 @@ Examples:
   troupemq ban add --address 192.0.2.0/24 --duration 3600
   troupemq ban remove --client-id pump-7
 
-Bans of unstable clients are configured by security/unstable-clients/ban in config.xml, and end when they expire or the node stops.
+Bans of unstable clients are configured by security/unstable-clients/ban in config.xml.
 
 Exit status: 0 success, 1 no such ban or no response from the node, 2 usage error.";
 
@@ -65,7 +62,7 @@ const QUEUES_EXAMPLES: &str = "\
 Examples:
   troupemq queues --data /var/lib/troupemq --top 5
 
-Shows the length and limit of the stored queues in the whole cluster, and of the in-memory queues on this node. Sessions appear by \
+Shows the length and limit of the queues in the whole cluster. Sessions appear by \
 client id, shared subscriptions as $share/name/filter. The percentage refers to the limit that a queue is nearest to.
 
 Exit status: 0 success, 1 no response from the node, 2 usage error.";

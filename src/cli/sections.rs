@@ -1,5 +1,6 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
+use crate::actor::auth::built_in::BuiltInSettings;
 use crate::actor::flow::rate_limit::RateLimitSettings;
 use crate::config::mosquitto::MosquittoAccess;
 use crate::config::{ResourceSettings, Schema};
@@ -19,6 +20,7 @@ pub fn schema() -> Schema {
     Schema::new()
         .with::<ResourceSettings>()
         .with::<JwksSettings>()
+        .with::<BuiltInSettings>()
         .with::<HttpAuthSettings>()
         .with::<MosquittoAccess>()
         .with::<RateLimitSettings>()

@@ -1,6 +1,7 @@
 //! Callbacks from the cluster to the server, which implements them.
 
 use crate::protocol::peer_message::PeerMessage;
+use crate::replica::access::AccessChanges;
 use crate::replica::event::Event;
 use crate::replica::{NodeId, ShardId, State, StoredLimits};
 
@@ -12,6 +13,9 @@ pub trait Hooks: Send + Sync + 'static {
     /// true if this node leads the shard. Local submissions complete after this returns, so routing
     /// is up to date when a CONNACK or SUBACK is sent.
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool);
+    /// Applied entries have changed the access table. Peers learn that this node has applied them after this returns.
+    #[doc(hidden)]
+    fn access_changed(&self, _changes: &AccessChanges) {}
     /// This node gained or lost leadership of the shard.
     fn leadership(&self, shard: ShardId, leads: bool);
     /// A message from a peer. The cluster handles `Commands` itself.

@@ -22,7 +22,7 @@ use crate::actor::auth::AuthService;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::auth::principal::Refreshed;
-use crate::auth::{CertificateNames, Principal, Refusal, Request};
+use crate::auth::{CertificateNames, Principal, Refusal, Request, certificate};
 use crate::config::tls::names;
 use crate::mqtt::codec::has_discouraged;
 use crate::mqtt::{QoS, ReasonCode, SubscriptionFilter};
@@ -145,15 +145,21 @@ impl Callers {
         }
         let key = self.keys.each_ref().map(|key| key.hash_one(&credentials));
         let (now, reloads) = (clock::now(), *service.reloads().borrow());
+        // A stale node may have missed a revocation.
+        let is_stale = service.built_in().is_some() && self.node.is_stale();
         let is_current = |known: &&Remembered| {
-            known.reloads == reloads && now.mono_ms < known.until_mono_ms && !has_expired(&known.principal, now.wall_ms)
+            known.reloads == reloads
+                && !is_stale
+                && now.mono_ms < known.until_mono_ms
+                && !has_expired(&known.principal, now.wall_ms)
         };
         let known = self.accepted.lock().get(&key).filter(is_current).map(|known| Arc::clone(&known.principal));
         let principal = match known {
             Some(principal) => principal,
             None => {
+                let certificate = credentials.certificate.as_deref().map(certificate::fingerprint);
                 let request = credentials.into_request(service, Arc::clone(&self.listener), now.wall_ms);
-                let principal = service.verify(request, address).await?;
+                let principal = service.verify(request, address, certificate).await?;
                 let until_mono_ms = now.mono_ms + REMEMBERED_MS;
                 self.remember(key, Remembered { principal: Arc::clone(&principal), reloads, until_mono_ms });
                 principal
@@ -180,7 +186,7 @@ fn has_expired(principal: &Principal, wall_ms: u64) -> bool {
 pub enum Revocation {
     #[error("the credentials have expired")]
     Expired,
-    #[error("the user was removed")]
+    #[error("the user was removed, or its credentials were revoked")]
     UserRemoved,
     #[error("the permission was withdrawn")]
     Forbidden,
@@ -207,7 +213,7 @@ impl Caller {
 
     /// Whether the caller was accepted without credentials.
     pub fn is_anonymous(&self) -> bool {
-        *self.principal == Principal::anonymous()
+        self.principal.is_anonymous()
     }
 
     /// The caller's current permissions.

@@ -41,6 +41,8 @@ pub use interface::{auth_input as authenticate, effect};
 pub use limits::settings;
 
 pub use effect::{AckOutcome, Effect, End, Registered, Registration, Subscription, Ticket, TooLarge, WillRegistration};
+#[doc(hidden)]
+pub use interface::activity::{Activity, Denial};
 pub use interface::auth_input::{AuthInput, Stage};
 pub use lazy_box::LazyBox;
 pub use limits::alias_memory::AliasMemory;

@@ -9,9 +9,10 @@ use super::lazy_box::LazyBox;
 use crate::auth::{Principal, Refusal, Verdict};
 use crate::connection::authenticate::{Authentication, Exchanged};
 use crate::connection::closing::{Cause, Closing};
-use crate::connection::connected::{Connected, Next};
+use crate::connection::connected::{Connected, DENIALS_MAX, Next};
 use crate::connection::end;
 use crate::handshake::connect::{self, Negotiated};
+use crate::interface::activity::{Activity, Denial};
 use crate::interface::effect::{Effect, End, Registered, Ticket};
 use crate::kubemq::Grammar;
 use crate::limits::error::Violation;
@@ -42,6 +43,8 @@ pub struct Machine {
     state: State,
     /// Inputs that cannot be processed yet, in order.
     backlog: LazyBox<VecDeque<Input>>,
+    /// Kept outside `state`, because a denial may end the connection.
+    denials: LazyBox<VecDeque<Denial>>,
     acknowledges_before_close: bool,
     refusal: Option<PublishRefusal>,
     grammar: Option<Grammar>,
@@ -81,6 +84,7 @@ impl Machine {
             protocol: None,
             state: State::AwaitConnect { deadline_ms },
             backlog: LazyBox::default(),
+            denials: LazyBox::default(),
             acknowledges_before_close: false,
             refusal: None,
             grammar: None,
@@ -136,6 +140,19 @@ impl Machine {
     /// `handle_published` are not included.
     pub fn take_refusal(&mut self) -> Option<PublishRefusal> {
         self.refusal.take()
+    }
+
+    /// The operations that were denied since the last call, if there are any.
+    #[doc(hidden)]
+    pub fn take_denials(&mut self) -> Option<VecDeque<Denial>> {
+        self.denials.get().is_some().then(|| self.denials.take())
+    }
+
+    /// `None` unless connected.
+    #[doc(hidden)]
+    pub fn activity(&self) -> Option<Activity> {
+        let State::Connected(connected) = &self.state else { return None };
+        Some(connected.counters.activity(connected.outbound.window(), connected.outbound.send_quota()))
     }
 
     /// Replaces the permissions of a connected client, for the packets that follow.
@@ -410,7 +427,12 @@ impl Machine {
     #[must_use]
     pub fn deliver(&mut self, delivery: Delivery, now: Now, out: &mut Vec<Effect>) -> bool {
         match &mut self.state {
-            State::Connected(connected) => connected.outbound.deliver(delivery, &connected.peer, now, out),
+            State::Connected(connected) => {
+                let before = out.len();
+                let is_taken = connected.outbound.deliver(delivery, &connected.peer, now, out);
+                connected.counters.sent += u64::from(matches!(out.get(before), Some(Effect::Send(_))));
+                is_taken
+            }
             State::AwaitConnect { .. }
             | State::Authenticating(_)
             | State::AwaitRegistration(_)
@@ -427,7 +449,9 @@ impl Machine {
     #[must_use]
     pub fn encode_delivery(&mut self, delivery: &Delivery, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
         let State::Connected(connected) = &mut self.state else { return false };
-        connected.outbound.encode(delivery, &connected.peer, now, max_bytes, out)
+        let is_sent = connected.outbound.encode(delivery, &connected.peer, now, max_bytes, out);
+        connected.counters.sent += u64::from(is_sent);
+        is_sent
     }
 
     /// Resends PUBREL for a resumed queue entry whose PUBREC is stored [MQTT-4.4.0-1]. It counts
@@ -629,6 +653,11 @@ impl Machine {
             Input::Packet(packet, is_bridged) => {
                 let next = connected.handle(packet, is_bridged, now, out);
                 self.refusal = connected.inbound.refusal.take().or(self.refusal);
+                if connected.denials.get().is_some() {
+                    let denials = self.denials.get_mut();
+                    denials.extend(connected.denials.take());
+                    denials.truncate(DENIALS_MAX);
+                }
                 match next {
                     Ok(Next::Continue) => {}
                     Ok(Next::End(end)) => self.finish(end, out),

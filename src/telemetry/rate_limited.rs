@@ -23,7 +23,8 @@ impl RateLimited {
     }
 
     /// Admits up to `burst` events at once, and regains one of them per interval.
-    pub(crate) const fn with_burst(interval: Duration, burst: u32) -> Self {
+    #[doc(hidden)]
+    pub const fn with_burst(interval: Duration, burst: u32) -> Self {
         let early_max = burst.saturating_sub(1);
         Self { interval, early_max, origin: OnceLock::new(), due_ns: AtomicU64::new(0), suppressed: AtomicU64::new(0) }
     }

@@ -3,7 +3,8 @@
 use super::source::{self, Source};
 
 /// Lowest first. Modules in one layer may import each other.
-const ACTOR: &[&str] = &["mailbox", "flow", "auth", "context", "publish", "worker", "shared", "client", "control", "mod compat"];
+const ACTOR: &[&str] =
+    &["mailbox", "flow findings", "auth", "context", "publish", "worker", "shared", "client", "control", "mod compat"];
 const REPLICA: &[&str] = &[
     "ids message",
     "meta",
@@ -14,7 +15,7 @@ const REPLICA: &[&str] = &[
     "sessions",
     "retained",
     "outbox",
-    "channel",
+    "channel access",
     "command",
     "event",
     "large_payload",

@@ -6,14 +6,18 @@ mod control;
 mod reload;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
 
 use super::Parts;
 use crate::broker::reachable;
-use crate::config::Config;
 use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings, TlsSettings};
+use crate::config::{Config, Settings};
 use crate::edge::admin::{Admin, AdminSettings};
 use crate::edge::rest::{self, Access, ApiServer, Listener, Monitoring};
+use crate::internal_client::InternalClient;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::service::{ServiceContext, StartError};
 
@@ -21,22 +25,34 @@ use crate::service::{ServiceContext, StartError};
 const FOLDER: &str = "admin";
 const LOG_FOLDER: &str = "log";
 
-/// The admin service runs on every node, because other nodes ask it about its connections.
+/// The admin service runs on every node, because other nodes and the admin socket ask it.
+pub(in crate::broker) fn start_admin(
+    client: &InternalClient,
+    (node, config): (&Settings, Option<&Arc<Config>>),
+    data: &Path,
+    parts: &Parts,
+    stopping: CancellationToken,
+) -> Result<Arc<Admin>, StartError> {
+    let api = config.and_then(|config| config.section::<RestApiSettings>()).cloned().unwrap_or_default();
+    let settings = AdminSettings {
+        folder: data.join(FOLDER),
+        is_persistent: node.persistence == PersistenceMode::File,
+        is_clustered: node.cluster.enabled,
+        log_folder: node.event_log.folder.clone().unwrap_or_else(|| data.join(LOG_FOLDER)),
+        audit_log: api.audit_log,
+        trace_bytes_max: api.trace_max_bytes,
+    };
+    let control = Arc::new(control::Control::new(client.node(), config.cloned(), parts));
+    let admin = Admin::start(client.clone(), control, settings, stopping).map_err(StartError)?;
+    parts.admin.connect_service(&admin);
+    Ok(admin)
+}
+
 #[allow(clippy::unused_async, reason = "async prevents a call outside a runtime, which would panic")]
 pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Option<ApiServer>, StartError> {
     let node = &context.config().loaded.settings;
     let api = context.config().section::<RestApiSettings>().cloned().unwrap_or_default();
-    let admin_settings = AdminSettings {
-        folder: context.data().join(FOLDER),
-        is_persistent: node.persistence == PersistenceMode::File,
-        is_clustered: node.cluster.enabled,
-        log_folder: node.event_log.folder.clone().unwrap_or_else(|| context.data().join(LOG_FOLDER)),
-        audit_log: api.audit_log,
-        trace_bytes_max: api.trace_max_bytes,
-    };
-    let control = Arc::new(control::Control::new(context, parts));
-    let admin = Admin::start(context.client().clone(), control, admin_settings, context.stopping()).map_err(StartError)?;
-    parts.admin.connect_service(&admin);
+    let admin = start_admin(context.client(), (node, Some(context.config())), context.data(), parts, context.stopping())?;
 
     let plain = node.http.iter().filter(|http| http.kind == HttpListenerKind::RestApi);
     let plain = plain.map(|http| Listener { address: SocketAddr::new(http.bind_address, http.port), tls: None });

@@ -171,6 +171,13 @@ impl Api {
         }
     }
 
+    /// Call it before an upload. A node that refuses the caller closes the connection, which would look like a
+    /// network fault.
+    pub(super) fn check_operator(&self, task: &str) -> Result<(), Error> {
+        let is_operator = self.get("auth/session")?["role"] == "operator";
+        if is_operator { Ok(()) } else { Err(Error::Failed(format!("{task} needs the role operator; see --token and --user"))) }
+    }
+
     pub(super) fn unreachable(&self, error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string();
         let advice = if cause.contains("certificate") {
@@ -272,7 +279,14 @@ fn ask_password(user: &str) -> Result<String, Error> {
     if !io::stdin().is_terminal() {
         return Err(Error::Usage(format!("{user} needs a password; set TROUPEMQ_PASSWORD, or use a token")));
     }
-    _ = write!(io::stderr(), "Password for {user}: ");
+    read_secret(&format!("Password for {user}: "))
+}
+
+/// Reads a line from standard input. A terminal shows the prompt, and not what is typed.
+pub(super) fn read_secret(prompt: &str) -> Result<String, Error> {
+    if io::stdin().is_terminal() {
+        _ = write!(io::stderr(), "{prompt}");
+    }
     let (hidden, mut line) = (hide_typing(), String::new());
     let read = io::stdin().read_line(&mut line);
     if let Some(before) = hidden {

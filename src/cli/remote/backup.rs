@@ -120,13 +120,16 @@ struct Contents {
     channel_messages: u64,
     subscriptions: u64,
     wills: u64,
+    access_items: Option<u64>,
 }
 
 impl std::fmt::Display for Contents {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { sessions, queued_messages, retained_messages, channels, channel_messages, subscriptions, wills } = self;
+        let Self { sessions, queued_messages, retained_messages, channels, channel_messages, subscriptions, wills, access_items } =
+            self;
         write!(f, "sessions {sessions}, queued {queued_messages}, retained {retained_messages}, channels {channels}, ")?;
-        write!(f, "channel messages {channel_messages}, subscriptions {subscriptions}, wills {wills}")
+        write!(f, "channel messages {channel_messages}, subscriptions {subscriptions}, wills {wills}")?;
+        access_items.map_or(Ok(()), |count| write!(f, ", users, roles, revocations and bans {count}"))
     }
 }
 
@@ -230,10 +233,7 @@ fn upload(api: &Api, path: &Path) -> Result<String, Error> {
     if metadata.is_dir() {
         return Err(unreadable(io::ErrorKind::IsADirectory.into()));
     }
-    // A node that refuses the caller closes the connection, which would look like a network fault.
-    if api.get("auth/session")?["role"] != "operator" {
-        return Err(Error::Failed("a restore needs the role operator; see --token and --user".to_owned()));
-    }
+    api.check_operator("a restore")?;
     let reader = progress_bar("uploading", metadata.len()).wrap_read(file);
     let body = if metadata.is_file() { Body::sized(reader, metadata.len()) } else { Body::new(reader) };
     let request = api.request(Method::POST, "management/files/backups").header(CONTENT_TYPE, "application/octet-stream");

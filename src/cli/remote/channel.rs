@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
 
-use super::api::{CommonArgs, page_size, parse, segment};
+use super::api::{CommonArgs, LONG, page_size, parse, segment};
 use super::output::{self, table, time, visible};
 use super::{Error, queue};
 use crate::edge::rest::model::{Channel, ChannelMessage};
@@ -45,9 +45,17 @@ enum ChannelCommand {
     Peek {
         #[command(flatten)]
         channel: Name,
-        /// The number of messages, at most 2500
-        #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=2500))]
-        limit: u16,
+        /// Stop after this many messages
+        #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
+    /// Send the messages of a dead-letter queue back to the queues that they came from
+    Return {
+        #[command(flatten)]
+        channel: Name,
+        /// Send all of them to this queue instead
+        #[arg(long, value_name = "NAME")]
+        to: Option<String>,
     },
     /// Delete the messages of a queue
     Purge(Name),
@@ -73,6 +81,7 @@ const EXAMPLES: &str = "\
 Examples:
   troupemq channel list --type queues
   troupemq channel peek queues orders --limit 5
+  troupemq channel return queues orders.dead
   troupemq channel purge queues orders
 
 Exit status: 0 success, 1 refused or no response, 2 usage error.";
@@ -98,12 +107,17 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
             output::print(json, &deleted, || Ok(format!("deleted channel {}", visible(&channel.name))))
         }
         ChannelCommand::Peek { channel, limit } => {
-            let found = api.list(&channel.path("/messages")?, &[("limit", limit.to_string())], None)?;
+            let limit = usize::try_from(*limit).ok();
+            let found = api.list(&channel.path("/messages")?, &[page_size(limit)], limit)?;
             let row = |it: ChannelMessage| {
                 let payload = output::excerpt(&it.payload, it.payload_encoding, it.payload_bytes);
                 [it.sequence.to_string(), time(it.received_at), it.client_id, it.payload_bytes.to_string(), payload]
             };
             output::print_list(json, &found, [">SEQUENCE", "RECEIVED", "SENDER", ">BYTES", "PAYLOAD"], row, "no messages")
+        }
+        ChannelCommand::Return { channel, to } => {
+            let answer = api.json(api.request(Method::POST, &channel.path("/return")?).query(&[("to", to)]).timeout(LONG))?;
+            output::print(json, &answer, || Ok(format!("messages sent back: {}", answer["returned"])))
         }
         ChannelCommand::Purge(channel) => queue::purge(&api, &channel.path("/messages")?, json),
     }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::Error;
 use super::api::{Api, CommonArgs, parse, segment};
+use super::diagnosis::{self, Check};
 use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
 use crate::edge::console::model::{ClientEvent, ClientEventType};
@@ -34,6 +35,24 @@ enum ClientCommand {
         #[arg(value_name = "ID")]
         id: String,
     },
+    /// Show why a client gets no messages, also for an id that never got in
+    Why {
+        /// The client id
+        #[arg(value_name = "ID")]
+        id: String,
+    },
+    /// Show whether a client may use a topic, and which of its subscriptions match
+    Check(Check),
+    /// Add a subscription to a client's session
+    Subscribe {
+        #[command(flatten)]
+        subscription: Filter,
+        /// The subscription's QoS
+        #[arg(long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
+        qos: u8,
+    },
+    /// Remove a subscription from a client's session
+    Unsubscribe(Filter),
     /// Close a client's connection, and keep a persistent session
     Disconnect(Ending),
     /// Close a client's connection, and delete its session with all subscriptions and queued messages
@@ -83,6 +102,22 @@ struct Search {
 }
 
 #[derive(Debug, Args)]
+struct Filter {
+    /// The client id
+    #[arg(value_name = "ID")]
+    id: String,
+    /// The topic filter
+    #[arg(value_name = "FILTER")]
+    filter: String,
+}
+
+impl Filter {
+    fn path(&self) -> Result<String, Error> {
+        Ok(format!("mqtt/clients/{}/subscriptions", segment(&self.id)?))
+    }
+}
+
+#[derive(Debug, Args)]
 struct Ending {
     /// The client id
     #[arg(value_name = "ID")]
@@ -97,6 +132,8 @@ Examples:
   troupemq client list --url https://broker.example:8443 --user ann
   troupemq client list --topic plant/7/temperature --json | jq -r '.items[].id'
   troupemq client show pump-7
+  troupemq client why pump-7
+  troupemq client check pump-7 plant/7/command
   troupemq client disconnect pump-7
 
 Exit status: 0 success, 1 no such client, refused or no response, 2 usage error.";
@@ -106,6 +143,19 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
     match &arguments.command {
         ClientCommand::List(search) => list(&api, search, json),
         ClientCommand::Show { id } => show(&api, id, json),
+        ClientCommand::Why { id } => diagnosis::why(&api, id, json),
+        ClientCommand::Check(check) => check.run(&api, json),
+        ClientCommand::Subscribe { subscription: it, qos } => {
+            let request = api.request(Method::POST, &it.path()?).json(&json!({ "topicFilter": it.filter, "qos": qos }));
+            let answer = api.json(request).map_err(|error| no_session(error, &it.id, None))?;
+            output::print(json, &answer, || Ok(visible(&format!("subscribed {} to {}", it.id, it.filter))))
+        }
+        ClientCommand::Unsubscribe(it) => {
+            api.send(api.request(Method::DELETE, &it.path()?).query(&[("topicFilter", &it.filter)]))?;
+            output::print(json, &json!({ "removed": true }), || {
+                Ok(visible(&format!("unsubscribed {} from {}", it.id, it.filter)))
+            })
+        }
         ClientCommand::Disconnect(ending) => end(&api, ending, "/connection", "disconnected", json),
         ClientCommand::Delete(ending) => end(&api, ending, "", "deleted", json),
         ClientCommand::Peek { id, peek } => peek.run(&api, &queue_of(id)?, json).map_err(|error| no_session(error, id, None)),

@@ -5,6 +5,7 @@ mod backup;
 mod channel;
 mod client;
 mod connector;
+mod diagnosis;
 mod download;
 mod management;
 mod messages;
@@ -15,6 +16,7 @@ mod retained;
 mod subscriptions;
 mod top;
 mod trace;
+mod users;
 
 use std::io;
 use std::process::ExitCode;
@@ -28,8 +30,14 @@ pub(super) use released::{add_url_options, ban_add, invocation};
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum RemoteCommand {
-    /// List, inspect, disconnect or delete the clients of a cluster
+    /// List, diagnose, change or delete the clients of a cluster
     Client(client::ClientArgs),
+    /// Manage and import the built-in users
+    User(users::UserArgs),
+    /// Manage the roles of the built-in users
+    Role(users::RoleArgs),
+    /// Revoke client certificates
+    Certificate(users::CertificateArgs),
     /// List or delete retained messages
     Retained(retained::RetainedArgs),
     /// Create, list, restore, download or delete backups of a running cluster
@@ -86,6 +94,9 @@ impl RemoteCommand {
     pub fn run(self) -> ExitCode {
         exit_code(match self {
             Self::Client(arguments) => client::run(&arguments),
+            Self::User(arguments) => users::user(&arguments),
+            Self::Role(arguments) => users::role(&arguments),
+            Self::Certificate(arguments) => users::certificate(&arguments),
             Self::Retained(arguments) => retained::run(&arguments),
             Self::Backup(arguments) => backup::run(&arguments),
             Self::Pub(arguments) => messages::publish(&arguments),

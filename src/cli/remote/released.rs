@@ -12,15 +12,15 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::api::{Api, ApiArgs, LONG, parse};
-use super::output::{self, or_dash, table, time};
+use super::output::{self, or_dash, time};
 use super::{Error, RemoteCommand, exit_code};
 use crate::admin::protocol::WithZones;
-use crate::admin::{self, Answer};
+use crate::admin::{self, Answer, listing};
 use crate::cli::Command;
 use crate::cli::cluster::{self, ClusterCommand};
 use crate::cli::node::BanCommand;
 use crate::cli::program::{AddedCommand, Invocation};
-use crate::edge::rest::model::{Ban, BanCause, BanRequest, BanResponse, ClusterWithZones, CommandResponse, QueueItem};
+use crate::edge::rest::model::{BanRequest, BanResponse, ClusterWithZones, CommandResponse, Timestamp};
 
 /// The ids of the added options that are not in [`ApiArgs`].
 const NODE: &str = "target_node";
@@ -179,46 +179,18 @@ fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
             }
         }
         if !is_removed {
-            return Err(Error::Failed("the cluster has no such ban; see `troupemq ban list` with the same --url".to_owned()));
+            return Err(Error::Failed(listing::NO_SUCH_BAN.to_owned()));
         }
-        return output::print(json, &json!({ "removed": true }), || Ok("removed the ban on all nodes".to_owned()));
+        return output::print(json, &json!({ "removed": true }), || Ok(listing::BAN_REMOVED.to_owned()));
     }
     let found = api.list("mqtt/bans", &[], None)?;
-    output::print(json, &found, || {
-        let row = |ban: Ban| {
-            let cause = match ban.cause {
-                BanCause::Operator => format!("by {}", or_dash(ban.created_by)),
-                BanCause::Flapping => "flapping".to_owned(),
-                BanCause::Takeovers => "takeovers".to_owned(),
-            };
-            [
-                or_dash(ban.client_id),
-                or_dash(ban.address),
-                cause,
-                or_dash(ban.expires_at.map(time)),
-                ban.reason.unwrap_or_default(),
-            ]
-        };
-        Ok(table(
-            ["CLIENT", "ADDRESS", "CAUSE", "UNTIL", "NOTE"],
-            parse::<Vec<_>>(&found["items"])?.into_iter().map(row),
-            "no bans",
-        ))
-    })
+    output::print(json, &found, || Ok(listing::bans(&parse::<Vec<_>>(&found["items"])?, Timestamp::now())))
 }
 
 fn queues(api: &Api, top: usize, json: bool) -> Result<(), Error> {
-    let top = top.clamp(1, 1000);
+    let top = top.clamp(1, listing::QUEUES_MAX);
     let found = api.list("mqtt/queues", &[("limit", top.to_string())], Some(top))?;
-    output::print(json, &found, || {
-        let row = |queue: QueueItem| {
-            let place = queue.node.map_or_else(|| "stored".to_owned(), |node| format!("in memory on {node}"));
-            let messages = format!("{} of {}", queue.messages, queue.max_messages);
-            [format!("{} %", queue.percent), messages, output::bytes(queue.bytes), queue.owner, place]
-        };
-        let queues: Vec<QueueItem> = parse(&found["items"])?;
-        Ok(table([">FULL", ">MESSAGES", ">SIZE", "OWNER", "PLACE"], queues.into_iter().map(row), "all queues are empty"))
-    })
+    output::print(json, &found, || Ok(listing::queues(&parse::<Vec<_>>(&found["items"])?)))
 }
 
 #[cfg(test)]

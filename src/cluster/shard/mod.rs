@@ -19,7 +19,9 @@ use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::Applied;
 use crate::replica::time;
-use crate::replica::{Batch, Command, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten};
+use crate::replica::{
+    Batch, Command, ConnectionRef, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten,
+};
 use crate::storage::state::{Changes, Incoming, NewRecord, Reads};
 use crate::storage::{StateStore, StorageError};
 use crate::telemetry::Metrics;
@@ -204,7 +206,7 @@ impl Shard {
     }
 
     /// The last entry with a connect of this node. Up to it, or by their own SUBSCRIBE, this node's clients
-    /// got all their subscriptions. `None` if a restore or a snapshot may have added some since.
+    /// got all their subscriptions. `None` if a restore, an operator or a snapshot may have added some since.
     pub(crate) fn last_connect_index(&self) -> Option<u64> {
         Some(self.connect_index.load(Ordering::Acquire)).filter(|index| *index > 0)
     }
@@ -304,13 +306,16 @@ impl Machine for Shard {
     }
 
     fn publish(&self) -> io::Result<()> {
-        let (filling, channels) = {
+        let (filling, channels, access) = {
             let mut state = self.state.write();
             check_intact(&state)?;
             self.copy_byte_counts(&state);
-            (state.take_nearly_full(), state.take_changed_channels())
+            (state.take_nearly_full(), state.take_changed_channels(), state.take_access_changes())
         };
         self.channel_watchers.wake(&channels);
+        if let Some(changes) = access {
+            self.hooks.access_changed(&changes);
+        }
         // All nodes see this, but only the leader logs it.
         if let Some(owner) = filling.filter(|_| self.leads()) {
             warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped when it is full");
@@ -359,10 +364,11 @@ impl Machine for Shard {
     }
 }
 
+/// Whether the command may add subscriptions that no client has asked for.
 fn is_restore(command: &Command) -> bool {
     match command {
         Command::Whole { command, .. } | Command::Unheard(command) => is_restore(command),
-        command => matches!(command, Command::Restore(_)),
+        command => matches!(command, Command::Restore(_) | Command::Subscribe { connection: ConnectionRef::OPERATOR, .. }),
     }
 }
 

@@ -9,6 +9,8 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 pub use acl::{Access, Acl, AclRule};
+#[doc(hidden)]
+pub use passwords::hash as parse_hash;
 pub use passwords::{PasswordHash, Passwords};
 
 use crate::diagnostic::{ConfigErrors, Diagnostic, Report};

@@ -64,7 +64,8 @@ pub(super) fn parse(text: &str, report: &Report) -> Passwords {
     passwords
 }
 
-fn hash(text: &str) -> Option<PasswordHash> {
+/// Parses the part of a line after the colon.
+pub fn hash(text: &str) -> Option<PasswordHash> {
     let bytes = |text: &str| STANDARD.decode(text).ok().map(Vec::into_boxed_slice);
     let digest = |text: &str| bytes(text).filter(|hash| hash.len() == SHA512_LEN);
     match text.split('$').collect::<Vec<_>>()[..] {

@@ -238,34 +238,43 @@ fn hashed(password: &Node<'_>) -> Option<Password> {
         password.error("invalid hash; allowed: base64(salt):iterations:base64(hash), as printed by `troupemq password hash`");
         return None;
     }
-    let hash = match parts.as_slice() {
-        [salt, iterations, hash] => Some((STANDARD.decode(salt).ok(), read_iterations(iterations), STANDARD.decode(hash).ok())),
-        _ => None,
-    };
-    let Some((Some(salt), Some(iterations), Some(hash))) = hash else {
+    let Some(hash) = Hash::parse(password.text()) else {
         password.warning("no password can match this value: it is not base64(salt):iterations:base64(hash)");
         return Some(Password::Never);
     };
-    Some(Password::Hashed(Hash { salt: salt.into(), iterations, hash: hash.into() }))
+    Some(Password::Hashed(hash))
 }
 
 fn verifier(scram: &Node<'_>, key_len: usize) -> Option<ScramVerifier> {
-    let parts: Vec<&str> = scram.text().split(':').collect();
-    let key = |text: &str| STANDARD.decode(text).ok().filter(|key| key.len() == key_len).map(Vec::into_boxed_slice);
-    let found = match parts.as_slice() {
-        [iterations, salt, stored_key, server_key] => read_iterations(iterations)
-            .zip(STANDARD.decode(salt).ok().filter(|salt| !salt.is_empty()))
-            .zip(key(stored_key).zip(key(server_key))),
-        _ => None,
-    };
-    let Some(((iterations, salt), (stored_key, server_key))) = found else {
+    let found = ScramVerifier::parse(scram.text(), key_len);
+    if found.is_none() {
         scram.error(format!(
             "invalid verifier; allowed: iterations:base64(salt):base64(StoredKey):base64(ServerKey) with keys of {key_len} bytes, as printed by `troupemq \
              password hash`"
         ));
-        return None;
-    };
-    Some(ScramVerifier { iterations, salt: salt.into(), stored_key, server_key })
+    }
+    found
+}
+
+impl Hash {
+    /// Parses `base64(salt):iterations:base64(hash)`.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<Self> {
+        let [salt, iterations, hash] = text.split(':').collect::<Vec<_>>()[..] else { return None };
+        let (salt, hash) = (STANDARD.decode(salt).ok()?.into(), STANDARD.decode(hash).ok()?.into());
+        Some(Self { salt, iterations: read_iterations(iterations)?, hash })
+    }
+}
+
+impl ScramVerifier {
+    /// Parses `iterations:base64(salt):base64(StoredKey):base64(ServerKey)`.
+    #[doc(hidden)]
+    pub fn parse(text: &str, key_len: usize) -> Option<Self> {
+        let [iterations, salt, stored_key, server_key] = text.split(':').collect::<Vec<_>>()[..] else { return None };
+        let key = |text: &str| STANDARD.decode(text).ok().filter(|key| key.len() == key_len).map(Vec::into_boxed_slice);
+        let salt = STANDARD.decode(salt).ok().filter(|salt| !salt.is_empty())?.into();
+        Some(Self { iterations: read_iterations(iterations)?, salt, stored_key: key(stored_key)?, server_key: key(server_key)? })
+    }
 }
 
 fn read_iterations(text: &str) -> Option<u32> {
@@ -295,26 +304,9 @@ fn permission(permission: &Node<'_>) -> Option<Permission> {
     if !topic_filter::is_valid(&topic.sample()) {
         permission.error(format!("found topic {}; allowed: a topic filter", quote(text)));
     }
-    if let Some(name) = unknown.first() {
-        permission.warning(format!(
-            "found placeholder {}, which is treated as literal text; allowed: clientid and username",
-            quote(name)
-        ));
-    }
     let group = permission.child("shared-group").map_or(ANY_GROUP, |group| group.text());
-    let lower = text.to_ascii_lowercase();
-    if let Some(single) = ["${clientid}", "${username}"].into_iter().find(|single| lower.contains(single)) {
-        permission.warning(format!(
-            "found {single}, which is treated as literal text; a placeholder has two braces, as in ${{{{clientid}}}}"
-        ));
-    }
-    if text.starts_with("$share/") {
-        permission.warning(
-            "a topic that begins with $share/ never matches; remove the prefix, and put the share name in <shared-group>",
-        );
-    }
-    if group.contains('/') {
-        permission.warning(format!("found shared group {}, which never matches: a share name cannot contain /", quote(group)));
+    for mistake in likely_mistakes(text, &unknown, group, "<shared-group>") {
+        permission.warning(mistake);
     }
     Some(Permission {
         topic,
@@ -324,4 +316,28 @@ fn permission(permission: &Node<'_>) -> Option<Permission> {
         share: permission.word("shared-subscription", SHARE)?,
         group: (group != ANY_GROUP && !group.is_empty()).then(|| group.into()),
     })
+}
+
+/// The parts of a valid permission that have no effect, or another than they seem to have.
+pub(super) fn likely_mistakes(topic: &str, unknown_placeholders: &[String], group: &str, group_field: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    if let Some(name) = unknown_placeholders.first() {
+        found
+            .push(format!("found placeholder {}, which is treated as literal text; allowed: clientid and username", quote(name)));
+    }
+    let lower = topic.to_ascii_lowercase();
+    if let Some(single) = ["${clientid}", "${username}"].into_iter().find(|single| lower.contains(single)) {
+        found.push(format!(
+            "found {single}, which is treated as literal text; a placeholder has two braces, as in ${{{{clientid}}}}"
+        ));
+    }
+    if topic.starts_with("$share/") {
+        found.push(format!(
+            "a topic that begins with $share/ never matches; remove the prefix, and put the share name in {group_field}"
+        ));
+    }
+    if group.contains('/') {
+        found.push(format!("found shared group {}, which never matches: a share name cannot contain /", quote(group)));
+    }
+    found
 }

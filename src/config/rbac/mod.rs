@@ -6,6 +6,8 @@ pub mod claim;
 pub mod credentials;
 mod elements;
 mod extension;
+#[doc(hidden)]
+pub mod json;
 mod reader;
 mod template;
 
@@ -42,6 +44,22 @@ pub struct FileRbacSettings {
     pub next_instead_of_fail: bool,
     /// Whether a user may lack a password, because certificate authentication is enabled.
     pub passwords_optional: bool,
+}
+
+impl FileRbacSettings {
+    /// Settings for no folder and no listener.
+    #[doc(hidden)]
+    pub fn detached() -> Self {
+        Self {
+            folder: PathBuf::new(),
+            credentials: PathBuf::new(),
+            reload_interval_s: 1,
+            password_type: PasswordType::Hashed,
+            listener_names: Some(Vec::new()),
+            next_instead_of_fail: false,
+            passwords_optional: false,
+        }
+    }
 }
 
 /// A valid credentials file.
@@ -84,7 +102,16 @@ pub fn load(settings: &FileRbacSettings) -> Result<Loaded, Vec<Diagnostic>> {
     if raw.len() > CREDENTIALS_SIZE_MAX {
         return Err(vec![whole_file(&file, format!("larger than {CREDENTIALS_SIZE_MAX} bytes"))]);
     }
-    let report = Report::new(&file);
+    parse(raw, settings)
+}
+
+/// Like [`load`], for the contents of the file that `settings` name.
+///
+/// # Errors
+/// The mistakes in the file.
+#[doc(hidden)]
+pub fn parse(raw: Vec<u8>, settings: &FileRbacSettings) -> Result<Loaded, Vec<Diagnostic>> {
+    let report = Report::new(&settings.credentials.display().to_string());
     let credentials = credentials::parse(&raw, settings, &report);
     let (errors, warnings) = report.into_parts();
     match credentials {

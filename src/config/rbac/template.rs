@@ -119,6 +119,21 @@ impl Template {
         Some(Cow::Owned(text))
     }
 
+    /// The text that `parse` turns into this template.
+    pub(super) fn source(&self) -> String {
+        let escaped = |text: &str| text.replace(ESCAPE, "§§").replace(OPEN, "§${{");
+        match self {
+            Self::Fixed(text) => escaped(text),
+            Self::Pieces(pieces) => (pieces.iter())
+                .map(|piece| match piece {
+                    Piece::Text(text) => escaped(text),
+                    Piece::ClientId => "${{clientid}}".to_owned(),
+                    Piece::UserName => "${{username}}".to_owned(),
+                })
+                .collect(),
+        }
+    }
+
     /// Whether the template is exactly `${{username}}`.
     pub fn is_user_name(&self) -> bool {
         matches!(self, Self::Pieces(pieces) if matches!(pieces.as_slice(), [Piece::UserName]))

@@ -85,7 +85,7 @@ pub(super) fn section() -> Section {
             "authentication/client-certificate/enabled",
             true,
             "If `<client-certificate>` is present, authenticates a client as the user that its verified certificate names. The client gets that \
-             user's File RBAC permissions, or all permissions without File RBAC.",
+             user's permissions, or all permissions without built-in users and File RBAC.",
         ),
         Rule::choice(
             "authentication/client-certificate/user-name",
@@ -137,7 +137,7 @@ pub(super) fn read(authentication: &View<'_>, listeners: &[ListenerSettings]) ->
     });
     let element = authentication.at("file-rbac");
     let file_rbac = folder(&element).map(|folder| file_rbac(&element, &folder, client_certificate.is_some(), listeners));
-    let jwt = jwt::read(&authentication.at("jwt"), file_rbac.is_some());
+    let jwt = jwt::read(&authentication.at("jwt"), file_rbac.is_some() || is_enabled(authentication, "built-in"));
     AuthenticationSettings { file_rbac, client_certificate, jwt }
 }
 
@@ -148,10 +148,14 @@ pub(super) fn custom<'a>(parent: &View<'a>, relative: &str) -> Option<View<'a>> 
     Some(parent.at(relative)).filter(View::exists)
 }
 
+fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
+    custom(parent, relative).is_some_and(|section| section.flag("enabled"))
+}
+
 /// Names the authenticators that [`AuthenticationSettings`] cannot gain a field for.
 pub(crate) fn added(root: &View<'_>) -> Vec<&'static str> {
-    let http = custom(root, "security/authentication/http").filter(|http| http.flag("enabled")).map(|_| "http");
-    http.into_iter().chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access")).collect()
+    let enabled = ["built-in", "http"].into_iter().filter(|name| is_enabled(root, &format!("security/authentication/{name}")));
+    enabled.chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access")).collect()
 }
 
 /// Corrects the lines of `config check` that say that there is no authenticator.

@@ -44,6 +44,16 @@ pub struct ConnectionRef {
     pub connection: u64,
 }
 
+impl ConnectionRef {
+    /// Lets `Subscribe` and `Unsubscribe` change a session whatever its connection is. The value is part of
+    /// the data format.
+    #[doc(hidden)]
+    pub const OPERATOR: Self = Self { node: u64::MAX, incarnation: u64::MAX, connection: u64::MAX };
+    /// The cluster version that introduced `OPERATOR`.
+    #[doc(hidden)]
+    pub const OPERATOR_SINCE: u16 = 7;
+}
+
 #[cfg(test)]
 mod tests {
     use super::ShardId;

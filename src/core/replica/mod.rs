@@ -8,6 +8,8 @@
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
+#[doc(hidden)]
+pub mod access;
 mod apply;
 pub mod backup;
 pub mod channel;

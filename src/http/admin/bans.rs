@@ -3,16 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use bytestring::ByteString;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::State;
+use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::context::operator_bans::BanSet;
-use troupemq_session::auth::bans as detected;
-use troupemq_session::auth::unstable::Cause;
 
 use super::clients::{is_from, parse_network, sessions};
-use super::peers::Request;
+use super::peers::{Request, ask_own};
 use super::records::Record;
 use super::scan::Scan;
 use super::{Admin, Cursor, Listing};
@@ -52,7 +50,7 @@ impl BanTarget {
         }
     }
 
-    fn of(ban: &Ban) -> Self {
+    pub(super) fn of(ban: &Ban) -> Self {
         ban.address.clone().map_or_else(|| Self::ClientId(ban.client_id.clone().unwrap_or_default()), Self::Address)
     }
 
@@ -174,26 +172,29 @@ impl Admin {
         removed
     }
 
-    pub(super) fn detected_bans(&self) -> Vec<Ban> {
-        let view = |(target, ban): (detected::BanTarget, detected::Ban)| {
-            let (client_id, address) = match target {
-                detected::BanTarget::ClientId(id) => (Some(id.to_string()), None),
-                detected::BanTarget::Address(address) => (None, Some(address.to_string())),
-            };
-            let cause = match ban.cause {
-                Cause::Flapping => BanCause::Flapping,
-                Cause::Fight => BanCause::Takeovers,
-            };
-            let (created_at, expires_at) = (Timestamp(ban.since_ms), Some(Timestamp(ban.until_ms)));
-            Ban { client_id, address, cause, reason: None, created_by: None, created_at, expires_at }
-        };
-        self.node.guard.bans().into_iter().map(view).collect()
+    /// Adds the bans of a backup whose targets have none, and disconnects their clients. Returns their number.
+    pub(super) async fn restore_bans(&self, bans: Vec<Ban>) -> Result<usize, ApiError> {
+        let now_ms = Timestamp::now().0;
+        let (mut new, detected): (Vec<Ban>, Vec<Ban>) = bans.into_iter().partition(|ban| ban.cause == BanCause::Operator);
+        let counts = self.ask_all::<usize>(&Request::AddDetectedBans(detected)).await.answers;
+        new.retain(|ban| until_ms(ban) > now_ms && self.records.get(&BanTarget::of(ban).key()).is_none());
+        for ban in &new {
+            self.records.set(BanTarget::of(ban).key(), Record::Ban(ban.clone()), until_ms(ban));
+        }
+        self.commit_records().await?;
+        for ban in &new {
+            self.disconnect_banned(&BanTarget::of(ban)).await?;
+        }
+        Ok(new.len() + counts.into_iter().map(|(.., count)| count).max().unwrap_or(0))
     }
+}
 
-    pub(super) fn remove_detected_ban(&self, target: &BanTarget) -> bool {
-        self.node.guard.unban(&match target {
-            BanTarget::ClientId(id) => detected::BanTarget::ClientId(ByteString::from(id.as_str())),
-            BanTarget::Address(address) => detected::BanTarget::Address(address.as_str().into()),
-        })
-    }
+/// All bans of the cluster, for a backup.
+pub(crate) async fn export(node: &ServerContext) -> Result<Vec<Ban>, ApiError> {
+    ask_own(node, &Request::AllBans).await
+}
+
+/// Restores some bans of a backup. Returns how many were new.
+pub(crate) async fn restore(node: &ServerContext, bans: Vec<Ban>) -> Result<usize, ApiError> {
+    ask_own(node, &Request::RestoreBans(bans)).await
 }

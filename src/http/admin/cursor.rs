@@ -35,7 +35,7 @@ impl Cursor {
         Self { start: key.get(..key.floor_char_boundary(KEY_BYTES_MAX)).unwrap_or_default().to_owned(), digest: digest_of(key) }
     }
 
-    pub(super) fn after_number(number: u64) -> Self {
+    pub(crate) fn after_number(number: u64) -> Self {
         Self::after(&number.to_string())
     }
 
@@ -49,7 +49,7 @@ impl Cursor {
     }
 
     /// The number of a cursor from [`Self::after_number`], or 0 without a cursor.
-    pub(super) fn number(cursor: Option<&Self>) -> Result<u64, ApiError> {
+    pub(crate) fn number(cursor: Option<&Self>) -> Result<u64, ApiError> {
         cursor.map_or(Ok(0), |cursor| {
             cursor.start.parse().map_err(|_| ApiError::invalid_query("cursor", "it belongs to another list"))
         })

@@ -6,11 +6,13 @@
 //! recordings and logins are kept outside the shards, in `records`.
 
 mod audit;
-mod bans;
+pub(crate) mod bans;
 mod clients;
 mod connectors;
 mod control;
 mod cursor;
+mod detected_bans;
+mod diagnosis;
 mod diagnostics;
 pub(crate) mod files;
 mod peers;
@@ -22,6 +24,7 @@ mod scan;
 mod shared;
 mod subscriptions;
 mod traces;
+pub(crate) mod users;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,7 +48,7 @@ pub use queues::QueueOwner;
 pub use scan::Listing;
 
 use crate::rest::ApiError;
-use crate::rest::model::StatusReport;
+use crate::rest::model::{Ban, Import, StatusReport};
 use records::Records;
 use traces::Recordings;
 
@@ -85,6 +88,8 @@ pub struct Admin {
     audit: Mutex<Files>,
     /// Allows one zip file to be built at a time, because it is built in memory.
     zipping: tokio::sync::Mutex<()>,
+    /// The last import of users on this node.
+    import: Mutex<Option<Import>>,
 }
 
 impl Admin {
@@ -109,6 +114,7 @@ impl Admin {
             recordings: Recordings::default(),
             audit: Mutex::new(Files::named("audit", audit)),
             zipping: tokio::sync::Mutex::default(),
+            import: Mutex::default(),
             runtime: Handle::current(),
             client,
             node,
@@ -118,7 +124,7 @@ impl Admin {
         });
         admin.apply_records();
         admin.serve_peers();
-        tokio::spawn(Arc::clone(&admin).run(stopping));
+        tokio::spawn(Arc::clone(&admin).run(admin.load_detected_bans(), stopping));
         Ok(admin)
     }
 
@@ -139,12 +145,13 @@ impl Admin {
         self.control.status()
     }
 
-    async fn run(self: Arc<Self>, stopping: CancellationToken) {
+    async fn run(self: Arc<Self>, mut saved_bans: Vec<Ban>, stopping: CancellationToken) {
         let share = async {
             loop {
                 tokio::time::sleep(TICK).await;
                 // A failure is logged, and the next tick tries again.
                 let _ = self.save_records().await;
+                self.save_detected_bans(&mut saved_bans).await;
                 self.push_records().await;
             }
         };
@@ -154,7 +161,15 @@ impl Admin {
                 self.tick_traces().await;
             }
         };
-        stopping.run_until_cancelled(async { tokio::join!(share, trace) }).await;
+        let import = async {
+            loop {
+                tokio::time::sleep(TICK).await;
+                // The next tick tries again.
+                let _ = self.tick_import().await;
+            }
+        };
+        stopping.run_until_cancelled(async { tokio::join!(share, trace, import) }).await;
+        self.save_detected_bans(&mut saved_bans).await;
         self.node.tap.set(None);
         self.flush_traces().await;
     }

@@ -9,16 +9,19 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::{ConnectionRef, NodeId};
+use troupemq_mqtt::{QoS, SubscriptionFilter};
+use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::context::calls::CallError;
 
 use super::files::AdminFile;
 use super::records::Entry;
 use super::{Admin, BanTarget, ClusterCommand};
 use crate::rest::ApiError;
-use crate::rest::model::Page;
+use crate::rest::model::{Ban, CheckRequest, Page};
 
 const SERVICE: &str = "admin";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+const OWN_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
@@ -49,6 +52,24 @@ pub(super) enum Request {
         id: String,
         limit: usize,
     },
+    AddDetectedBans(Vec<Ban>),
+    AllBans,
+    RestoreBans(Vec<Ban>),
+    LastImport,
+    Diagnosis(String),
+    CheckPermission(ConnectionRef, CheckRequest),
+    PrepareSubscription {
+        connection: ConnectionRef,
+        filter: SubscriptionFilter,
+        qos: QoS,
+    },
+}
+
+/// Sends a request to this node's service, for a caller that does not have it.
+pub(super) async fn ask_own<T: DeserializeOwned>(node: &ServerContext, request: &Request) -> Result<T, ApiError> {
+    let body = serde_json::to_vec(request).map_err(ApiError::internal)?;
+    let response = node.call(node.id(), SERVICE, body.into(), OWN_TIMEOUT).await.map_err(ApiError::unavailable)?;
+    serde_json::from_slice(&response).map_err(ApiError::internal)?
 }
 
 /// The responses of all members, ordered by name.
@@ -103,6 +124,15 @@ impl Admin {
             Request::AuditLog(limit) => json(&self.local_audit_log(limit).await),
             Request::IsHoldingPublishers(client) => json(&Ok(self.node.is_holding_publishers(&client))),
             Request::TraceLines { id, limit } => json(&self.local_trace_lines(id, limit).await),
+            Request::AddDetectedBans(bans) => json(&Ok(self.add_detected_bans(&bans))),
+            Request::AllBans => json(&self.bans(None, usize::MAX).await.map(|all| all.items)),
+            Request::RestoreBans(bans) => json(&self.restore_bans(bans).await),
+            Request::LastImport => json(&Ok(self.import.lock().clone())),
+            Request::Diagnosis(id) => json(&Ok(self.local_diagnosis(&id).await)),
+            Request::CheckPermission(connection, request) => json(&self.check_local_permission(connection, &request).await),
+            Request::PrepareSubscription { connection, filter, qos } => {
+                json(&self.prepare_subscription(connection, filter, qos).await)
+            }
         }
     }
 

@@ -99,7 +99,7 @@ fn topic(field: &str, name: String) -> Result<ByteString, ApiError> {
 }
 
 /// Subscribers may close their connections on a string that MQTT discourages [MQTT 5 section 1.5.4].
-fn text(field: &str, text: String) -> Result<ByteString, ApiError> {
+pub(super) fn text(field: &str, text: String) -> Result<ByteString, ApiError> {
     let is_noncharacter = |c: char| ('\u{FDD0}'..='\u{FDEF}').contains(&c) || u32::from(c) & 0xFFFE == 0xFFFE;
     if text.len() > usize::from(u16::MAX) {
         Err(invalid(field, "it is longer than 65535 bytes"))

@@ -149,6 +149,12 @@ impl Admin {
     /// The queues that are nearest to a limit, fullest first.
     pub async fn fullest_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
         self.catch_up(self.shards()).await?;
+        self.fullest_known_queues(limit).await
+    }
+
+    /// Like [`Self::fullest_queues`], from replicas that may be behind. It needs no majority.
+    #[doc(hidden)]
+    pub async fn fullest_known_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
         let mut page = self.ask_all::<Vec<QueueItem>>(&Request::FullestQueues(limit)).await.into_page(|queues| queues);
         let read = |state: &State, after: Option<&str>| {
             sessions(state, after, |session| {
@@ -223,7 +229,7 @@ fn view(message: &Message, qos: QoS, retain: bool, payload_bytes_max: usize) -> 
 }
 
 /// `None` if the queue is empty.
-fn stored(state: &State, owner: &str, kind: QueueKind, queue: &Queue, head: &QueueHead) -> Option<QueueItem> {
+pub(super) fn stored(state: &State, owner: &str, kind: QueueKind, queue: &Queue, head: &QueueHead) -> Option<QueueItem> {
     let (messages, bytes, max_messages) = (queue.entries.len(), queue.bytes(), u64::from(head.limit));
     let percent = |used: u64, max: u64| used.saturating_mul(100) / max.max(1);
     let of_bytes = state.limits().map_or(0, |limits| percent(bytes, limits.queue_bytes_max));

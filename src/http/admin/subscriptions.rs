@@ -1,4 +1,4 @@
-//! Lists the subscriptions of all clients.
+//! Lists the subscriptions of all clients, and changes those of one.
 //!
 //! A subscription's key is its position in its session, a space and the client id. The position comes
 //! first, so that a cursor keeps it when it cuts a long id.
@@ -6,14 +6,18 @@
 use std::cmp::Ordering;
 
 use bytestring::ByteString;
-use troupemq_core::replica::State;
-use troupemq_mqtt::{SubscriptionFilter, topic_filter};
+use troupemq_core::replica::command::SubscriptionRecord;
+use troupemq_core::replica::{Command, ConnectionRef, Outcome, State};
+use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
+use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
+use troupemq_session::kubemq;
 
 use super::clients::is_internal;
+use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, Chunk, Scan};
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
-use crate::rest::model::{ClientSubscription, Subscription};
+use crate::rest::model::{ClientSubscription, NewSubscription, QosLevel, Subscription};
 
 impl Admin {
     /// A page of the subscriptions that share a topic with `search`, in the order of their clients.
@@ -36,6 +40,88 @@ impl Admin {
         };
         Scan::new(self, order, after, read).page(limit, sized).await
     }
+
+    /// Adds or replaces a subscription of a session. Retained messages are not sent for it.
+    pub(crate) async fn add_subscription(&self, id: &str, new: &NewSubscription) -> Result<Subscription, ApiError> {
+        let limits = &self.node.settings.session;
+        let filter = SubscriptionFilter::parse(&super::publish::text("topicFilter", new.topic_filter.clone())?).ok();
+        let filter = filter.ok_or_else(|| ApiError::invalid("The field 'topicFilter' is not a topic filter"))?;
+        if (filter.share.is_some() && !limits.shared_subscriptions)
+            || (filter.filter.contains(['+', '#']) && !limits.wildcard_subscriptions)
+        {
+            return Err(ApiError::invalid("The configuration disables this kind of subscription"));
+        }
+        let qos = QoS::from_bits(match new.qos.unwrap_or(QosLevel::Number(1)) {
+            QosLevel::Number(level) => level,
+            QosLevel::Name(name) => name as u8,
+        });
+        let qos = qos.ok_or_else(|| ApiError::invalid("The field 'qos' is invalid: allowed are 0 to 2"))?.min(limits.max_qos);
+        let (connection, user) = self.session_to_change(id).await?;
+        let is_allowed = match connection {
+            Some(connection) => {
+                self.ask(connection.node, &Request::PrepareSubscription { connection, filter: filter.clone(), qos }, TIMEOUT)
+                    .await?
+            }
+            // If the permissions are not known, the client's next connect checks them.
+            None => self.stored_principal(id, user.as_deref()).is_none_or(|it| it.may_subscribe_filtered(&filter, qos)),
+        };
+        if !is_allowed {
+            return Err(ApiError::conflict("The client has no permission for this subscription; add one to a role of its user"));
+        }
+        let options =
+            SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::DoNotSend };
+        let view = Subscription::of(&filter, options, None);
+        let subscriptions = vec![SubscriptionRecord { filter, options, identifier: None }];
+        let command = Command::Subscribe { client: id.into(), connection: ConnectionRef::OPERATOR, subscriptions };
+        match self.cluster.submit_everywhere(self.node.shard_of(id), command).await? {
+            Outcome::Subscribed(_) => Ok(view),
+            _ => Err(ApiError::not_found(id)),
+        }
+    }
+
+    /// Returns whether a connection of this node may have the subscription.
+    pub(super) async fn prepare_subscription(
+        &self,
+        connection: ConnectionRef,
+        filter: SubscriptionFilter,
+        qos: QoS,
+    ) -> Result<bool, ApiError> {
+        let Some(view) = self.inspect(connection, None).await else {
+            return Err(ApiError::unavailable("The client is reconnecting"));
+        };
+        if view.has_grammar {
+            return Err(has_grammar());
+        }
+        Ok(view.principal.may_subscribe_filtered(&filter, qos) && self.inspect(connection, Some(filter)).await.is_some())
+    }
+
+    /// The messages that are already queued stay.
+    pub(crate) async fn remove_subscription(&self, id: &str, filter: &str) -> Result<(), ApiError> {
+        let parsed = SubscriptionFilter::parse(&filter.into())
+            .map_err(|_| ApiError::invalid_query("topicFilter", "it is not a topic filter"))?;
+        self.session_to_change(id).await?;
+        let command = Command::Unsubscribe { client: id.into(), connection: ConnectionRef::OPERATOR, filters: vec![parsed] };
+        match self.cluster.submit_everywhere(self.node.shard_of(id), command).await? {
+            Outcome::Unsubscribed(existed) if existed == [true] => Ok(()),
+            _ => Err(ApiError::not_found(filter)),
+        }
+    }
+
+    /// The connection and the user of a session whose subscriptions an operator may change.
+    async fn session_to_change(&self, id: &str) -> Result<(Option<ConnectionRef>, Option<std::sync::Arc<str>>), ApiError> {
+        if self.cluster.cluster_version() < ConnectionRef::OPERATOR_SINCE {
+            return Err(ApiError::not_active());
+        }
+        self.read_session(id, |session| match session.subscriptions.keys().any(kubemq::is_marker) {
+            true => Err(has_grammar()),
+            false => Ok((session.connection, session.facts.username.clone())),
+        })
+        .await?
+    }
+}
+
+fn has_grammar() -> ApiError {
+    ApiError::conflict("The client uses KubeMQ's topic grammar, so only the client itself can change its subscriptions")
 }
 
 fn key(client: &str, position: usize) -> ByteString {

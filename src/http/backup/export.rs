@@ -16,7 +16,7 @@ use super::error::BackupError;
 use super::file::{Summary, Writer};
 use super::job::{Job, Retries};
 use super::model::BackupPhase;
-use super::positions;
+use super::{access, positions};
 
 /// Exports into `file`. `check_space` is called between chunks of records.
 pub(super) fn run(
@@ -49,6 +49,7 @@ pub(super) fn run(
         }
     }
     exporter.finish(&mut items);
+    items.extend(job.block_on(access::ban_items(job))??);
     write_all(&mut writer, &mut items)?;
     for position in readers.finish() {
         writer.write(&positions::to_item(&position)?)?;

@@ -140,6 +140,7 @@ fn is_idempotent(command: &Command) -> bool {
         Command::Restore(restore) => {
             !restore.steps.iter().any(|step| matches!(step, Step::Entry { .. } | Step::GroupEntry { .. } | Step::Will { .. }))
         }
-        command => matches!(command, Command::TrimOutbox { .. }),
+        // Of the latter, a restore submits only `AccessCommand::Insert`.
+        command => matches!(command, Command::TrimOutbox { .. } | Command::Consumer(_)),
     }
 }

@@ -3,6 +3,7 @@
 //! A backup is one file on the node that made or received it. Every node answers for all files, and
 //! passes a restore or download on to the node that has the file.
 
+mod access;
 mod channel_index;
 mod channels;
 mod error;

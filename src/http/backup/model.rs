@@ -67,6 +67,10 @@ pub enum ItemKind {
     RetainedDelivery,
     /// Where a group or a session continues in a KubeMQ store.
     StorePosition,
+    User,
+    Role,
+    RevokedCertificate,
+    Ban,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -132,12 +136,24 @@ pub struct BackupCounts {
     pub wills: u64,
     pub channels: u64,
     pub channel_messages: u64,
+    /// Built-in users, roles, revoked certificates and bans. Only a restore counts them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_items: Option<u64>,
 }
 
 impl From<Counts> for BackupCounts {
     fn from(counts: Counts) -> Self {
         let Counts { sessions, subscriptions, queued_messages, retained_messages, wills, channels, channel_messages } = counts;
-        Self { sessions, subscriptions, queued_messages, retained_messages, wills, channels, channel_messages }
+        Self {
+            sessions,
+            subscriptions,
+            queued_messages,
+            retained_messages,
+            wills,
+            channels,
+            channel_messages,
+            access_items: None,
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use troupemq_core::replica::backup::Counts;
 
-use super::model::{ItemKind, LeftOut, LeftOutReason};
+use super::model::{BackupCounts, ItemKind, LeftOut, LeftOutReason};
 
 /// The names that are kept for each kind and reason.
 const NAMES_MAX: usize = 20;
@@ -22,6 +22,8 @@ pub(super) enum Verdict {
 pub(super) struct Report {
     pub restored: Counts,
     pub skipped: Counts,
+    restored_access: u64,
+    skipped_access: u64,
     /// Only the kinds that a backup counts.
     left_out_counts: Counts,
     left_out: BTreeMap<(ItemKind, LeftOutReason), LeftOut>,
@@ -47,7 +49,17 @@ impl Report {
             ItemKind::Channel => counts.channels += 1,
             ItemKind::ChannelMessage => counts.channel_messages += 1,
             ItemKind::PacketIdentifier | ItemKind::RetainedDelivery | ItemKind::StorePosition => {}
+            ItemKind::User | ItemKind::Role | ItemKind::RevokedCertificate | ItemKind::Ban => {
+                self.restored_access += u64::from(verdict == Verdict::Restored);
+                self.skipped_access += u64::from(verdict == Verdict::Skipped);
+            }
         }
+    }
+
+    /// The restored and the skipped items.
+    pub(super) fn counts(&self) -> (BackupCounts, BackupCounts) {
+        let with = |counts: Counts, access: u64| BackupCounts { access_items: (access > 0).then_some(access), ..counts.into() };
+        (with(self.restored, self.restored_access), with(self.skipped, self.skipped_access))
     }
 
     fn name(&mut self, kind: ItemKind, reason: LeftOutReason, name: &str) {
@@ -87,9 +99,13 @@ fn detail(kind: ItemKind, reason: LeftOutReason) -> &'static str {
                 "the client has a later connection, and gets these retained messages if it subscribes again"
             }
             ItemKind::StorePosition => "the reader keeps its present position",
-            ItemKind::QueuedMessage | ItemKind::Channel | ItemKind::ChannelMessage => {
-                "the cluster has something newer in its place"
-            }
+            ItemKind::User => "the user keeps its present password, roles and state",
+            ItemKind::Role => "the role keeps its present permissions",
+            ItemKind::QueuedMessage
+            | ItemKind::Channel
+            | ItemKind::ChannelMessage
+            | ItemKind::RevokedCertificate
+            | ItemKind::Ban => "the cluster has something newer in its place",
         },
         LeftOutReason::NoSession => {
             "the client is connected without a persistent session, or has ended it; restore again while the client is offline"

@@ -20,6 +20,7 @@ use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{GroupId, Message, ReasonCode};
 use troupemq_session::kubemq;
 
+use super::access::AccessImport;
 use super::channels::ChannelImport;
 use super::error::BackupError;
 use super::job::Job;
@@ -59,6 +60,7 @@ pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> R
         expired: HashSet::new(),
         queue: None,
         channels: ChannelImport::default(),
+        access: AccessImport::default(),
         stores: Stores::default(),
         positions: Vec::new(),
         outdated: BTreeSet::new(),
@@ -87,6 +89,7 @@ struct Restorer<'a, S> {
     expired: HashSet<ByteString>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
+    access: AccessImport,
     stores: Stores,
     /// They wait for the events of their stores.
     positions: Vec<BackupPosition>,
@@ -136,6 +139,7 @@ impl<S: Source> Restorer<'_, S> {
             job.advance(BackupPhase::Restoring, done as f64 / source.total().max(1) as f64)?;
         }
         self.channels.flush(job).await?;
+        self.access.flush(job).await?;
         for shard in 0..job.cluster.shards() {
             self.flush(ShardId(shard)).await?;
         }
@@ -179,6 +183,9 @@ impl<S: Source> Restorer<'_, S> {
     async fn restore(&mut self, item: Item) -> Result<(), BackupError> {
         if let Some(position) = positions::from_item(&item)? {
             self.positions.push(position);
+            return Ok(());
+        }
+        if self.access.take(self.job, &item).await? {
             return Ok(());
         }
         self.stores.observe(&item);

@@ -300,7 +300,7 @@ impl Backups {
             Err(error) => Err(BackupError::NotBegun(Box::new(error))),
         };
         record.fail_reason = result.as_ref().err().map(BackupError::to_string);
-        (record.restored, record.skipped) = has_begun.then(|| (report.restored.into(), report.skipped.into())).unzip();
+        (record.restored, record.skipped) = has_begun.then(|| report.counts()).unzip();
         record.left_out = report.left_out();
         for group in &record.left_out {
             tracing::warn!(id, kind = ?group.kind, count = group.count, names = ?group.names, "left out of the restore: {}", group.detail);
@@ -440,7 +440,7 @@ impl Backups {
             backup.progress =
                 activity.state.is_running().then_some(BackupProgress { phase: status.phase, percent: status.percent() });
             if status.phase == BackupPhase::Restoring {
-                (backup.restored, backup.skipped) = (Some(status.report.restored.into()), Some(status.report.skipped.into()));
+                (backup.restored, backup.skipped) = Some(status.report.counts()).unzip();
                 backup.left_out = status.report.left_out();
             }
         }

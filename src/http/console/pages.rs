@@ -18,7 +18,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     trusted-types 'none'";
 
 /// The menu: each section with the names and titles of its pages. `main.js` maps names to modules.
-const NAVIGATION: [(&str, &[(&str, &str)]); 4] = [
+const NAVIGATION: [(&str, &[(&str, &str)]); 5] = [
     (
         "Cluster",
         &[
@@ -30,6 +30,7 @@ const NAVIGATION: [(&str, &[(&str, &str)]); 4] = [
         ],
     ),
     ("Clients", &[("clients", "Clients"), ("subscriptions", "Subscriptions"), ("bans", "Bans"), ("traces", "Traces")]),
+    ("Access", &[("users", "Users"), ("roles", "Roles"), ("certificates", "Revoked certificates")]),
     (
         "Messages",
         &[
@@ -47,11 +48,13 @@ macro_rules! assets {
 }
 
 const ASSETS: &[(&str, &str)] = assets![
+    "access.js",
     "actions.js",
     "api.js",
     "chart.js",
     "console.css",
     "csv.js",
+    "diagnosis.js",
     "dom.js",
     "format.js",
     "health.js",
@@ -62,6 +65,7 @@ const ASSETS: &[(&str, &str)] = assets![
     "pages/audit.js",
     "pages/backups.js",
     "pages/bans.js",
+    "pages/certificates.js",
     "pages/channels.js",
     "pages/client.js",
     "pages/clients.js",
@@ -72,10 +76,12 @@ const ASSETS: &[(&str, &str)] = assets![
     "pages/overview.js",
     "pages/publish.js",
     "pages/retained.js",
+    "pages/roles.js",
     "pages/shared.js",
     "pages/subscriptions.js",
     "pages/traces.js",
     "pages/undelivered.js",
+    "pages/users.js",
 ];
 
 /// The files by their path below `/console/`. They are compressed when the console is first opened.

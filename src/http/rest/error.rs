@@ -32,6 +32,11 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "Resource not found", format_args!("Resource with id '{id}' not found"))
     }
 
+    #[doc(hidden)]
+    pub fn is_not_found(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND.as_u16()
+    }
+
     pub fn missing_query(name: &str) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,

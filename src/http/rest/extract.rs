@@ -63,20 +63,11 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest for Body<T, MAX> {
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         let text = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-        let length = text(header::CONTENT_LENGTH).and_then(|length| length.parse::<usize>().ok());
         let media_type = text(header::CONTENT_TYPE).and_then(|value| value.split(';').next()).unwrap_or_default();
         let is_json = media_type.trim().eq_ignore_ascii_case("application/json");
-        let payload = payload.take();
+        let reading = read_body(request, payload.take(), MAX, BODY_TIMEOUT);
         Box::pin(async move {
-            if length.is_some_and(|length| length > MAX) {
-                return Err(too_large(MAX));
-            }
-            let bytes = tokio::time::timeout(BODY_TIMEOUT, read(payload, MAX)).await.map_err(|_| {
-                ApiError::new(StatusCode::REQUEST_TIMEOUT, "Request timeout", "The body did not arrive within 30 s")
-            })??;
-            if bytes.is_empty() {
-                return Err(ApiError::missing_body());
-            }
+            let bytes = reading.await?;
             if !is_json {
                 let detail = "Send the body with the header 'Content-Type: application/json'";
                 return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Unsupported media type", detail));
@@ -90,6 +81,26 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest for Body<T, MAX> {
                 .map(Self)
                 .map_err(|error| ApiError::invalid(format_args!("The body is invalid: {error}")))
         })
+    }
+}
+
+/// Reads a body that is not empty.
+pub(super) fn read_body(
+    request: &HttpRequest,
+    payload: Payload,
+    bytes_max: usize,
+    timeout: Duration,
+) -> impl Future<Output = Result<Vec<u8>, ApiError>> + use<> {
+    let length = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    async move {
+        if length.is_some_and(|length| length > bytes_max) {
+            return Err(too_large(bytes_max));
+        }
+        let bytes = tokio::time::timeout(timeout, read(payload, bytes_max)).await.map_err(|_| {
+            let detail = format!("The body did not arrive within {} s", timeout.as_secs());
+            ApiError::new(StatusCode::REQUEST_TIMEOUT, "Request timeout", detail)
+        })??;
+        if bytes.is_empty() { Err(ApiError::missing_body()) } else { Ok(bytes) }
     }
 }
 

@@ -129,8 +129,10 @@ fn complete(path: &str, operation: &mut Value) {
     let Some(responses) = operation.get_mut("responses").and_then(Value::as_object_mut) else { return };
     let not_found = path.contains('{').then_some(("404", "There is no such resource."));
     let gone = has_cursor.then_some(("410", "The cursor is not valid anymore."));
+    let is_off = (path.starts_with("/api/v1/access/") && !path.ends_with("/check"))
+        .then_some(("409", "Built-in users are off, another import runs, or the users would take too much memory."));
     let of_body = BODY_ERRORS.into_iter().filter(|_| has_body);
-    for (status, description) in COMMON_ERRORS.into_iter().chain(not_found).chain(gone).chain(of_body) {
+    for (status, description) in COMMON_ERRORS.into_iter().chain(not_found).chain(gone).chain(is_off).chain(of_body) {
         responses.entry(status).or_insert_with(|| json!({ "description": description }));
     }
     for (_, response) in responses.iter_mut().filter(|(status, _)| status.starts_with(['4', '5'])) {

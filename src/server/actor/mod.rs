@@ -3,7 +3,7 @@
 //! There is one arbiter per core. A connection stays on one arbiter, which runs its client actor
 //! and its queue actor. The arbiter's hub passes them messages from other arbiters and nodes.
 //!
-//! The folders are layers, and each imports only from earlier ones: `mailbox`, `flow`, `auth`,
+//! The folders are layers, and each imports only from earlier ones: `mailbox`, `flow`, `findings`, `auth`,
 //! `context`, `publish`, `worker`, `shared`, `client`, `control`.
 
 pub mod auth;
@@ -11,6 +11,8 @@ pub mod client;
 mod compat;
 pub mod context;
 pub mod control;
+#[doc(hidden)]
+pub mod findings;
 #[cfg(test)]
 mod fixture;
 pub mod flow;

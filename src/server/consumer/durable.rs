@@ -203,8 +203,11 @@ impl InternalClient {
                 task.control.stop.cancelled().await;
                 sleep(STOP_WAIT).await;
             };
+            let mut running = Box::pin(task.run(hold, make_sink));
+            // A span for each poll, because the log level may change while the connector runs.
+            let span = || tracing::debug_span!("connector", name = %task.spec.name);
             tokio::select! {
-                () = Box::pin(task.run(hold, make_sink)) => {}
+                () = std::future::poll_fn(move |cx| span().in_scope(|| running.as_mut().poll(cx))) => {}
                 () = grace => {}
             }
             task.client.registry.remove(&task.spec.name, &task.control);

@@ -103,6 +103,7 @@ impl Endpoint {
         mut details: TransportDetails,
         options: &ListenerOptions,
     ) -> io::Result<Opened> {
+        let mut sha256 = None;
         let socket = match &self.tls {
             None => Socket::Plain(stream),
             Some(tls) => {
@@ -110,6 +111,7 @@ impl Endpoint {
                     tls.accept(stream).await.map_err(|error| classify_tls_error(error, accepted.peer()))?;
                 accepted.secure = true;
                 details.tls = Some(super::described::tls(stream.get_ref().1));
+                sha256 = super::described::certificate_sha256(stream.get_ref().1);
                 // A certificate presented to the broker overrides the proxy's information.
                 if let Some(certificate) = certificate {
                     accepted.certificate = Some(Box::new(certificate));
@@ -130,7 +132,7 @@ impl Endpoint {
                 Box::new(WebSocketTransport::new(socket))
             }
         };
-        Ok(Opened { transport: super::described::wrap(transport, details), accepted })
+        Ok(Opened { transport: super::described::wrap(transport, details, sha256), accepted })
     }
 
     fn accepted(&self, stream: &TcpStream, peer: SocketAddr) -> Accepted {

@@ -1,6 +1,7 @@
 //! Carries the details of the PROXY header and the TLS handshake to the client actor.
 
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio_rustls::rustls::{ProtocolVersion, ServerConnection};
@@ -20,6 +21,10 @@ pub(super) fn tls(session: &ServerConnection) -> TlsDetails {
         cipher_suite: session.negotiated_cipher_suite().and_then(|suite| suite.suite().as_str()).unwrap_or_default(),
         certificate: session.peer_certificates().and_then(<[_]>::first).and_then(|leaf| certificate(leaf)).map(Box::new),
     }
+}
+
+pub(super) fn certificate_sha256(session: &ServerConnection) -> Option<Arc<str>> {
+    session.peer_certificates()?.first().map(|leaf| crate::auth::certificate::fingerprint(leaf))
 }
 
 fn certificate(der: &[u8]) -> Option<CertificateDetails> {
@@ -42,21 +47,26 @@ fn certificate(der: &[u8]) -> Option<CertificateDetails> {
 }
 
 /// Adds the details to a transport, if there are any.
-pub(super) fn wrap(inner: Box<dyn Transport>, details: TransportDetails) -> Box<dyn Transport> {
+pub(super) fn wrap(inner: Box<dyn Transport>, details: TransportDetails, sha256: Option<Arc<str>>) -> Box<dyn Transport> {
     if details.proxy.is_none() && details.tls.is_none() {
         return inner;
     }
-    Box::new(Described { inner, details: Some(Box::new(details)) })
+    Box::new(Described { inner, details: Some(Box::new(details)), sha256 })
 }
 
 struct Described {
     inner: Box<dyn Transport>,
     details: Option<Box<TransportDetails>>,
+    sha256: Option<Arc<str>>,
 }
 
 impl Transport for Described {
     fn take_details(&mut self) -> Option<Box<TransportDetails>> {
         self.details.take()
+    }
+
+    fn certificate_sha256(&self) -> Option<Arc<str>> {
+        self.sha256.clone()
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {

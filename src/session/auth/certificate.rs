@@ -1,9 +1,25 @@
 //! Authenticates a client as the user named in its verified TLS certificate.
 
+use std::fmt::Write;
+use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
+
 use super::file_rbac::{FileRbac, check_names};
 use super::{Answer, Authenticator, CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::config::settings::CertificateName;
 use crate::mqtt::ReasonCode;
+
+/// The SHA-256 of a certificate in DER, as 64 lowercase hexadecimal digits.
+#[doc(hidden)]
+pub fn fingerprint(der: &[u8]) -> Arc<str> {
+    let digits = digest(&SHA256, der).as_ref().iter().fold(String::with_capacity(64), |mut digits, byte| {
+        // Writing to a string cannot fail.
+        _ = write!(digits, "{byte:02x}");
+        digits
+    });
+    digits.into()
+}
 
 /// Accepts clients with a certificate. It passes on a client that has none, uses an Authentication
 /// Method, or sends a password that File RBAC can check.

@@ -1,11 +1,12 @@
 //! Password and SCRAM authentication against files in the format of HiveMQ's File RBAC extension.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytestring::ByteString;
 use parking_lot::RwLock;
 use ring::hmac;
 
+use super::built_in::{BuiltInUsers, UserRecord};
 use super::principal::Refreshed;
 use super::scram::{self, Directory, Mechanism};
 use super::{Answer, Authenticator, Exchange, Principal, Refusal, Request, Verdict, password};
@@ -13,6 +14,8 @@ use crate::config::rbac::{Credentials, FileRbacSettings, Password, Role, ScramVe
 use crate::mqtt::ReasonCode;
 
 /// The authenticator, with the currently loaded users. Clones share them.
+///
+/// Other authenticators look up users and roles here, and then find the built-in ones first.
 #[derive(Clone)]
 pub struct FileRbac(Arc<Inner>);
 
@@ -21,6 +24,7 @@ struct Inner {
     users: RwLock<Arc<Users>>,
     /// The key that derives decoy salts for unknown users.
     secret: hmac::Key,
+    built_in: OnceLock<Arc<BuiltInUsers>>,
 }
 
 /// The users, and the typical hash parameters to imitate for unknown ones.
@@ -61,12 +65,26 @@ impl FileRbac {
     /// file is invalid, there are no users until `replace` is called.
     pub fn new(settings: FileRbacSettings, credentials: Option<Credentials>, secret: &[u8; 32]) -> Self {
         let users = RwLock::new(Arc::new(Users::new(credentials.unwrap_or_default())));
-        Self(Arc::new(Inner { settings, users, secret: hmac::Key::new(hmac::HMAC_SHA512, secret) }))
+        Self(Arc::new(Inner { settings, users, secret: hmac::Key::new(hmac::HMAC_SHA512, secret), built_in: OnceLock::new() }))
+    }
+
+    /// Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn add_built_in(&self, users: Arc<BuiltInUsers>) {
+        self.0.built_in.get_or_init(|| users);
+    }
+
+    #[doc(hidden)]
+    pub fn built_in(&self) -> Option<&Arc<BuiltInUsers>> {
+        self.0.built_in.get()
     }
 
     /// Compares a client's permissions with the current users and roles.
     pub fn refresh(&self, principal: &Principal) -> Refreshed {
-        principal.refresh(&self.users().credentials)
+        if self.built_in().is_some_and(|users| users.revocation(principal).is_some()) {
+            return Refreshed::UserRemoved;
+        }
+        principal.refresh(|user| self.roles_of(user), |id| self.role(id))
     }
 
     /// Replaces the users. Call `refresh` for the connected clients afterwards.
@@ -94,12 +112,24 @@ impl FileRbac {
 
     /// The roles of a user.
     pub fn roles_of(&self, user: &ByteString) -> Option<Arc<[Arc<Role>]>> {
-        self.users().credentials.users.get(user).map(|user| Arc::clone(&user.roles))
+        match self.built_in().and_then(|users| Some((users, users.user(user)?))) {
+            Some((users, record)) => users.roles_of(&UserRecord::decode(&record)),
+            None => self.users().credentials.users.get(user).map(|user| Arc::clone(&user.roles)),
+        }
     }
 
     /// A role by its id.
     pub fn role(&self, id: &str) -> Option<Arc<Role>> {
-        self.users().credentials.roles.get(id).cloned()
+        self.built_in().and_then(|users| users.role(id)).or_else(|| self.users().credentials.roles.get(id).cloned())
+    }
+
+    /// The users of the file, for the SCRAM exchange of one client.
+    pub(super) fn scram_users(&self, client_id: ByteString) -> impl Directory + use<> {
+        ScramUsers { rbac: self.clone(), client_id }
+    }
+
+    pub(super) fn decoy(&self, mechanism: Mechanism, user: &str) -> ScramVerifier {
+        scram::decoy_verifier(mechanism, &self.0.secret, user, None)
     }
 
     fn admit(&self, user: &ByteString, client_id: &ByteString) -> Option<Principal> {
@@ -142,7 +172,7 @@ impl FileRbac {
 }
 
 /// The text matches HiveMQ's.
-const MISSING: Refusal =
+pub(super) const MISSING: Refusal =
     Refusal { code: ReasonCode::BadUserNameOrPassword, reason: "Authentication failed because username or password are missing" };
 
 /// Refuses names that would be wildcards in a permission.
@@ -162,8 +192,7 @@ impl Authenticator for FileRbac {
         }
         let Some(method) = &request.method else { return self.check_password(request) };
         let Some(mechanism) = Mechanism::named(method).filter(|_| self.serves(method)) else { return Answer::Pass };
-        let directory = ScramUsers { rbac: self.clone(), client_id: request.client_id.clone() };
-        Exchange::new(mechanism, Arc::new(directory), nonce()).step(request.data.as_ref())
+        Exchange::new(mechanism, Arc::new(self.scram_users(request.client_id.clone())), nonce()).step(request.data.as_ref())
     }
 
     fn serves(&self, method: &str) -> bool {

@@ -6,6 +6,8 @@
 //! A [`Chain`] tries several authenticators in order.
 
 pub mod bans;
+#[doc(hidden)]
+pub mod built_in;
 pub mod certificate;
 pub mod chain;
 pub mod failures;

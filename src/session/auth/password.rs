@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use argon2::{Argon2, PasswordVerifier};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{SHA512, SHA512_OUTPUT_LEN, digest};
+use ring::digest::{Digest, SHA512, SHA512_OUTPUT_LEN, digest};
 use ring::{hmac, pbkdf2};
 
 use super::scram::Mechanism;
@@ -67,15 +67,26 @@ pub fn hash(password: &[u8], salt: &str, iterations: NonZeroU32) -> String {
 
 /// Derives the server-side verifier of a SCRAM password (RFC 5802 section 3).
 pub fn scram_verifier(mechanism: Mechanism, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> ScramVerifier {
+    verifier_of_salted(mechanism, &salted(mechanism, password, salt, iterations), salt, iterations.get())
+}
+
+/// The `SaltedPassword` of RFC 5802.
+pub(super) fn salted(mechanism: Mechanism, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
     let mut salted = vec![0; mechanism.key_len()];
     pbkdf2::derive(mechanism.pbkdf2(), iterations, salt, password, &mut salted);
-    let key = hmac::Key::new(mechanism.hmac(), &salted);
-    let client_key = hmac::sign(&key, b"Client Key");
+    salted
+}
+
+pub(super) fn stored_key(mechanism: Mechanism, salted: &[u8]) -> Digest {
+    digest(mechanism.digest(), hmac::sign(&hmac::Key::new(mechanism.hmac(), salted), b"Client Key").as_ref())
+}
+
+pub(super) fn verifier_of_salted(mechanism: Mechanism, salted: &[u8], salt: &[u8], iterations: u32) -> ScramVerifier {
     ScramVerifier {
-        iterations: iterations.get(),
+        iterations,
         salt: salt.into(),
-        stored_key: digest(mechanism.digest(), client_key.as_ref()).as_ref().into(),
-        server_key: hmac::sign(&key, b"Server Key").as_ref().into(),
+        stored_key: stored_key(mechanism, salted).as_ref().into(),
+        server_key: hmac::sign(&hmac::Key::new(mechanism.hmac(), salted), b"Server Key").as_ref().into(),
     }
 }
 

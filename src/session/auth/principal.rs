@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::mosquitto::{AclGrant, PasswordLogin};
-use crate::config::rbac::{Activity, Credentials, Permission, Retain, Role, Share, Substitutes};
+use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
 
 /// An authenticated client. `FileRbac::refresh` gives its permissions after the file has changed.
@@ -24,7 +24,15 @@ pub struct Principal {
     hides_claimed_name: bool,
     /// The roles are those of the user in the credentials file, not a list from a token.
     follows_user: bool,
+    /// The record of the built-in user whose password the client has proved.
+    user_record: Option<Arc<str>>,
+    /// The fingerprint of the client's certificate, on a node that checks for revocations.
+    certificate: Option<Arc<str>>,
 }
+
+/// A permission, and the role that has it.
+#[doc(hidden)]
+pub type Rule<'a> = (&'a Role, &'a Permission);
 
 /// What a change of the credentials file means for a connected client.
 #[derive(Debug, PartialEq, Eq)]
@@ -67,6 +75,32 @@ impl Principal {
         Self { login: login.map(Box::new), ..self }
     }
 
+    #[must_use]
+    pub(super) fn with_user_record(self, record: Arc<str>) -> Self {
+        Self { user_record: Some(record), ..self }
+    }
+
+    pub(super) fn user_record(&self) -> Option<&Arc<str>> {
+        self.user_record.as_ref()
+    }
+
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_certificate(self, fingerprint: Arc<str>) -> Self {
+        Self { certificate: Some(fingerprint), ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn certificate(&self) -> Option<&str> {
+        self.certificate.as_deref()
+    }
+
+    /// Whether no authenticator has accepted the client.
+    #[doc(hidden)]
+    pub fn is_anonymous(&self) -> bool {
+        *self == Self { certificate: self.certificate.clone(), ..Self::anonymous() }
+    }
+
     /// Whether the client's entry in a Mosquitto password file was removed or changed since its login.
     #[doc(hidden)]
     pub fn is_password_revoked(&self) -> bool {
@@ -101,18 +135,19 @@ impl Principal {
         Self { follows_user: true, ..self }
     }
 
-    /// The same client with the roles that it has under `credentials`.
-    pub(super) fn refresh(&self, credentials: &Credentials) -> Refreshed {
+    /// The same client with the roles that the two lookups give now.
+    pub(super) fn refresh(
+        &self,
+        roles_of: impl Fn(&ByteString) -> Option<Arc<[Arc<Role>]>>,
+        role_by_id: impl Fn(&str) -> Option<Arc<Role>>,
+    ) -> Refreshed {
         let Some(before) = &self.roles else { return Refreshed::Unchanged };
         let roles: Arc<[Arc<Role>]> = if self.follows_user {
-            let Some(user) = self.user_name.as_ref().and_then(|name| credentials.users.get(name)) else {
-                return Refreshed::UserRemoved;
-            };
-            Arc::clone(&user.roles)
+            let Some(roles) = self.user_name.as_ref().and_then(roles_of) else { return Refreshed::UserRemoved };
+            roles
         } else {
             // The permissions that a token carries itself form a role without an id.
-            let current =
-                |role: &Arc<Role>| if role.id.is_empty() { Some(role) } else { credentials.roles.get(&role.id) }.cloned();
+            let current = |role: &Arc<Role>| if role.id.is_empty() { Some(Arc::clone(role)) } else { role_by_id(&role.id) };
             before.iter().filter_map(current).collect()
         };
         if roles == *before { Refreshed::Unchanged } else { Refreshed::Changed(Self { roles: Some(roles), ..self.clone() }) }
@@ -133,7 +168,13 @@ impl Principal {
         if let Some(acl) = &self.acl {
             return acl.may_write(topic);
         }
-        self.any_permission(|permission, filter| {
+        self.roles.is_none() || self.rule_to_publish(topic, qos, retain).is_some()
+    }
+
+    /// The first permission that allows the message.
+    #[doc(hidden)]
+    pub fn rule_to_publish(&self, topic: &str, qos: QoS, retain: bool) -> Option<Rule<'_>> {
+        self.find_rule(|permission, filter| {
             permission.activity != Activity::Subscribe
                 && permission.covers_qos(qos)
                 && match permission.retain {
@@ -153,7 +194,13 @@ impl Principal {
         if let Some(acl) = &self.acl {
             return acl.may_read_all(&asked.filter);
         }
-        self.any_permission(|permission, filter| {
+        self.roles.is_none() || self.rule_to_subscribe(asked, qos).is_some()
+    }
+
+    /// The first permission that allows the subscription.
+    #[doc(hidden)]
+    pub fn rule_to_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> Option<Rule<'_>> {
+        self.find_rule(|permission, filter| {
             permission.activity != Activity::Publish
                 && permission.covers_qos(qos)
                 && match (permission.share, &asked.share) {
@@ -186,15 +233,21 @@ impl Principal {
         self.has_acl() || topic_name::is_bridge_state(topic)
     }
 
-    pub(crate) fn has_acl(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_acl(&self) -> bool {
         self.acl.is_some()
     }
 
-    fn any_permission(&self, fits: impl Fn(&Permission, &str) -> bool) -> bool {
-        let Some(roles) = &self.roles else { return true };
+    /// The permissions of all roles.
+    #[doc(hidden)]
+    pub fn rules(&self) -> impl Iterator<Item = Rule<'_>> {
+        let roles = self.roles.as_deref().unwrap_or_default().iter();
+        roles.flat_map(|role| role.permissions.iter().map(move |permission| (&**role, permission)))
+    }
+
+    fn find_rule(&self, fits: impl Fn(&Permission, &str) -> bool) -> Option<Rule<'_>> {
         let names = Substitutes { client_id: &self.client_id, user_name: self.user_name.as_deref() };
-        let mut permissions = roles.iter().flat_map(|role| &role.permissions);
-        permissions.any(|permission| permission.topic.filter(names).is_some_and(|filter| fits(permission, &filter)))
+        self.rules().find(|(_, permission)| permission.topic.filter(names).is_some_and(|filter| fits(permission, &filter)))
     }
 }
 

@@ -192,7 +192,7 @@ fn last(mechanism: Mechanism, directory: &dyn Directory, held: &ClientFinal, mes
 }
 
 /// Compares in constant time, using `ring`'s HMAC verification.
-fn equal(a: &[u8], b: &[u8]) -> bool {
+pub(super) fn equal(a: &[u8], b: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, b"compare");
     hmac::verify(&key, a, hmac::sign(&key, b).as_ref()).is_ok()
 }

@@ -11,6 +11,7 @@ use super::subscribe::Answers;
 use super::topic_alias::TopicAliases;
 use crate::auth::Principal;
 use crate::handshake::connect::Negotiated;
+use crate::interface::activity::{Counters, Denial};
 use crate::interface::effect::{Effect, End, Ticket};
 use crate::interface::now::Now;
 use crate::lazy_box::LazyBox;
@@ -19,14 +20,16 @@ use crate::limits::keep_alive::KeepAlive;
 use crate::limits::lifetime::Lifetime;
 use crate::limits::peer::Peer;
 use crate::limits::settings::SessionSettings;
-use crate::mqtt::Packet;
 use crate::mqtt::packet::PacketId;
+use crate::mqtt::{Packet, QoS};
 use crate::outbound::Outbound;
 use crate::outbound::sent_alias::SentAliases;
 
 /// Reading stops at this many pending requests. It is enough to fill a replicated batch, and bounds
 /// the memory that one client can hold.
 const PENDING_REQUESTS_MAX: usize = 256;
+/// The most denials that wait for the caller.
+pub(crate) const DENIALS_MAX: usize = 64;
 
 /// A connection whose CONNACK said Success.
 #[derive(Debug)]
@@ -47,6 +50,9 @@ pub(crate) struct Connected {
     /// Pending requests other than publishes, oldest first.
     pub(crate) pending: LazyBox<VecDeque<(Ticket, PendingRequest)>>,
     last_ticket: u64,
+    pub(crate) counters: Counters,
+    /// Those of the last packet.
+    pub(crate) denials: LazyBox<VecDeque<Denial>>,
 }
 
 /// A request that awaits the caller's response.
@@ -88,6 +94,8 @@ impl Connected {
             ),
             pending: LazyBox::default(),
             last_ticket: 0,
+            counters: Counters::new(now.mono_ms),
+            denials: LazyBox::default(),
             settings,
         }
     }
@@ -120,8 +128,12 @@ impl Connected {
         now: Now,
         out: &mut Vec<Effect>,
     ) -> Result<Next, Violation> {
+        self.counters.packet(matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)), now.mono_ms);
         match packet {
-            Packet::Publish(publish) => self.published(*publish, is_bridged, now, out)?,
+            Packet::Publish(publish) => {
+                self.counters.received += 1;
+                self.published(*publish, is_bridged, now, out)?;
+            }
             Packet::Pubrel(ack) => self.pubrel(ack.packet_id, out),
             Packet::Puback(ack) => self.outbound.puback(&ack, out)?,
             Packet::Pubrec(ack) => self.outbound.pubrec(&ack, &self.peer, out)?,
@@ -139,6 +151,12 @@ impl Connected {
             }
         }
         Ok(Next::Continue)
+    }
+
+    pub(crate) fn note_denial(&mut self, is_publish: bool, topic: &ByteString, qos: QoS) {
+        if self.denials.len() < DENIALS_MAX {
+            self.denials.push_back(Denial { is_publish, topic: topic.clone(), qos });
+        }
     }
 
     pub(crate) fn next_ticket(&mut self) -> Ticket {
@@ -171,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_small() {
-        // 224 is an allocator size class; the next is 256.
-        assert!(size_of::<Connected>() <= 224, "{}", size_of::<Connected>());
+        // 256 is an allocator size class; the next is 320.
+        assert!(size_of::<Connected>() <= 256, "{}", size_of::<Connected>());
     }
 }

@@ -429,8 +429,13 @@ impl Connected {
         })
     }
 
-    fn may_publish(&self, message: &Message) -> bool {
-        self.peer.kubemq || self.principal.may_publish(&message.topic, message.qos, message.retain)
+    /// Notes a denial.
+    fn may_publish(&mut self, message: &Message) -> bool {
+        let is_allowed = self.peer.kubemq || self.principal.may_publish(&message.topic, message.qos, message.retain);
+        if !is_allowed {
+            self.note_denial(true, &message.topic, message.qos);
+        }
+        is_allowed
     }
 
     fn breaks_payload_format(&self, message: &Message) -> bool {

@@ -64,6 +64,7 @@ impl Connected {
             if !self.peer.kubemq && !self.principal.may_subscribe_filtered(&filter, request.options.qos) {
                 answers.push(Some(ReasonCode::NotAuthorized));
                 denied.add(request);
+                self.note_denial(false, &request.filter, request.options.qos);
                 continue;
             }
             subscriptions.push(Subscription { filter, options, identifier: subscribe.subscription_identifier });

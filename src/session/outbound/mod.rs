@@ -67,6 +67,10 @@ impl Outbound {
         Self { window, in_flight: InFlightMap::new(), last_assigned: u16::MAX, aliases }
     }
 
+    pub(crate) fn window(&self) -> usize {
+        self.window as usize
+    }
+
     /// Messages of QoS above 0 that may be sent now.
     pub(super) fn send_quota(&self) -> usize {
         (self.window as usize).saturating_sub(self.in_flight.len())

@@ -42,23 +42,42 @@ impl ChannelAdmin for KubeMq {
     }
 
     fn peek<'a>(&'a self, kind: ChannelType, name: &'a str, max: usize, bytes_max: usize) -> Pending<'a, Vec<ChannelMessage>> {
+        self.peek_from(kind, name, 0, (max, bytes_max))
+    }
+
+    fn peek_from<'a>(
+        &'a self,
+        kind: ChannelType,
+        name: &'a str,
+        first: u64,
+        (max, bytes_max): (usize, usize),
+    ) -> Pending<'a, Vec<ChannelMessage>> {
         Box::pin(async move {
             self.show(kind, name).await?;
             if kind == ChannelType::EventsStore {
-                let events = self.0.store().read(name, Start::First, max).await.map_err(failed(name))?;
+                let events = self
+                    .0
+                    .store()
+                    .read(name, if first == 0 { Start::First } else { Start::Sequence(first) }, max)
+                    .await
+                    .map_err(failed(name))?;
                 return Ok(events
                     .iter()
                     .map(|event| message(&event.content, event.sequence, event.stored_at_ms, bytes_max))
                     .collect());
             }
             let (queues, max) = (self.0.queues(), u32::try_from(max).unwrap_or(u32::MAX));
-            let queued = queues.peek(name, max, PEEK_BYTES_MAX, Duration::ZERO).await.map_err(failed(name))?;
+            let queued = queues.peek_from(name, first, (max, PEEK_BYTES_MAX), Duration::ZERO).await.map_err(failed(name))?;
             let views = queued.iter().map(|queued| ChannelMessage {
                 receive_count: Some(queued.receive_count),
                 ..message(&queued.content, queued.sequence, queued.sent_at_ms, bytes_max)
             });
             Ok(views.collect())
         })
+    }
+
+    fn send_back<'a>(&'a self, name: &'a str, to: Option<&'a str>) -> Pending<'a, usize> {
+        Box::pin(async move { self.0.queues().send_back(name, to).await.map_err(failed(name)) })
     }
 
     fn purge<'a>(&'a self, name: &'a str) -> Pending<'a, usize> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
+use crate::actor::ServerContext;
 use crate::admin::report::StatusReport;
 use crate::admin::{Answer, Command, Handler, handler};
 use crate::broker::admin::NodeAdmin;
@@ -12,7 +13,6 @@ use crate::broker::services::Parts;
 use crate::config::Config;
 use crate::edge::admin::{ClusterCommand, NodeControl};
 use crate::edge::rest::model::{ClusterWithZones, CommandResponse};
-use crate::service::ServiceContext;
 use crate::telemetry::Metrics;
 
 /// Files about the process and its machine. None holds arguments or environment variables.
@@ -22,17 +22,13 @@ pub(super) struct Control {
     admin: Arc<NodeAdmin>,
     sampler: Arc<Sampler>,
     metrics: Arc<Metrics>,
-    config: Arc<Config>,
+    /// `None` if the broker was started from `Settings` alone.
+    config: Option<Arc<Config>>,
 }
 
 impl Control {
-    pub(super) fn new(context: &ServiceContext, parts: &Parts) -> Self {
-        Self {
-            admin: Arc::clone(&parts.admin),
-            sampler: Arc::clone(&parts.sampler),
-            metrics: Arc::clone(&context.node().metrics),
-            config: Arc::clone(context.config()),
-        }
+    pub(super) fn new(node: &ServerContext, config: Option<Arc<Config>>, parts: &Parts) -> Self {
+        Self { admin: Arc::clone(&parts.admin), sampler: Arc::clone(&parts.sampler), metrics: Arc::clone(&node.metrics), config }
     }
 }
 
@@ -64,12 +60,16 @@ impl NodeControl for Control {
 
     fn diagnostics(&self) -> Vec<(String, String)> {
         let status = serde_json::to_string_pretty(&ClusterWithZones::new(self.status(), self.admin.zones())).unwrap_or_default();
-        let warnings: Vec<String> = self.config.loaded.warnings.iter().map(ToString::to_string).collect();
+        let warnings: Vec<String> =
+            self.config.iter().flat_map(|config| &config.loaded.warnings).map(ToString::to_string).collect();
         let system = SYSTEM_FILES.map(|path| format!("# {path}\n{}", std::fs::read_to_string(path).unwrap_or_default()));
         let files = [
             ("status.json", status),
             ("metrics.txt", self.metrics.scrape(self.sampler.as_ref())),
-            ("settings.txt", format!("{}\n{}", self.config.render(), warnings.join("\n"))),
+            (
+                "settings.txt",
+                format!("{}\n{}", self.config.as_deref().map(Config::render).unwrap_or_default(), warnings.join("\n")),
+            ),
             ("system.txt", system.join("\n")),
         ];
         files.map(|(name, text)| (name.to_owned(), text)).into()

@@ -9,6 +9,7 @@ use super::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter};
+use crate::replica::access::AccessCommand;
 use crate::replica::command::Target;
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
@@ -89,6 +90,10 @@ impl State {
     }
 
     pub(super) fn apply_consumer(&mut self, scope: &mut Scope, command: &ConsumerCommand) -> Outcome {
+        if AccessCommand::is_carried_by(command) {
+            let is_done = AccessCommand::of(command).is_some_and(|it| self.access.apply(&it, scope.now_ms, &mut self.dirty));
+            return if is_done { Outcome::Done } else { Outcome::Stale };
+        }
         if let Some((name, next)) = Checkpoint::of(command) {
             let is_saved = self.sessions.save_checkpoint(name, next, &mut self.due, &mut self.dirty);
             return if is_saved { Outcome::Done } else { Outcome::Stale };

@@ -1,6 +1,6 @@
 //! Turns the stored records of all shards into the items of a backup, one record at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -8,13 +8,14 @@ use bytestring::ByteString;
 use super::cut::Cut;
 use super::item::{EntryItem, Held, Item, Owner, SessionItem, Shared, WillItem, shift_header};
 use crate::mqtt::Message;
+use crate::replica::access::{self, Import};
 use crate::replica::channel;
 use crate::replica::command::Target;
 use crate::replica::ids::ShardId;
 use crate::replica::message::{shift, shifted};
 use crate::replica::queues::{QueueEntry, QueueHead, decode_entry};
 use crate::replica::records::{
-    PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode, decode_part, decode_with_reference,
+    AccessRecord, PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode, decode_part, decode_with_reference,
 };
 use crate::replica::sessions::{Session, decode_session, is_internal};
 
@@ -43,6 +44,8 @@ struct ShardExport {
     sessions: BTreeMap<ByteString, Exported>,
     /// The queue whose entries are being read.
     queue: Option<Owner>,
+    /// The keys of a committed import that is not merged yet. Its records replace the others.
+    imported: Option<BTreeSet<Arc<str>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -125,6 +128,7 @@ impl<'a> Exporter<'a> {
                 }
                 Some(channel::Exported::Accepted(_)) | None => {}
             },
+            RecordKey::Access(record) => self.access(record, key, value, out)?,
             // These describe the cluster, its configuration or a connection. `Cut` covers the outbox.
             RecordKey::Head
             | RecordKey::ClockSkew(_)
@@ -145,6 +149,23 @@ impl<'a> Exporter<'a> {
         out.extend(self.arriving.into_values().flatten().map(Item::Entry));
         let retained = self.to_retain.into_values().filter(|message| !message.payload.is_empty());
         out.extend(retained.map(|message| Item::Retained(Held::whole(message))));
+    }
+
+    fn access(&mut self, record: AccessRecord, key: &[u8], value: &[u8], out: &mut Vec<Item>) -> Result<(), RecordError> {
+        let imported = &mut self.shard.imported;
+        let in_effect = match record {
+            AccessRecord::Import => {
+                *imported = decode::<Import>(key, value)?.is_committed().then(BTreeSet::new);
+                None
+            }
+            AccessRecord::Staged(name) => imported.as_mut().is_some_and(|keys| keys.insert(Arc::clone(&name))).then_some(name),
+            AccessRecord::Merged(name) => imported.as_ref().is_none_or(|keys| !keys.contains(&name)).then_some(name),
+        };
+        if let Some(name) = in_effect {
+            let filter = format!("{name}\0{}", decode::<String>(key, value)?).into();
+            out.push(Item::AwaitsRetained { client: ByteString::from_static(access::BACKUP_CLIENT), filter });
+        }
+        Ok(())
     }
 
     /// Collects a payload's parts. An unfinished upload is never completed, so it is left out.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use self::restore::Restore;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds, UserProperties};
+use crate::replica::access::AccessCommand;
 use crate::replica::channel::ChannelCommand;
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::replica::queues::{IN_FLIGHT_MAX, StoredLimits};
@@ -205,7 +206,10 @@ impl Command {
         match self {
             Self::Whole { command, .. } => command.since(),
             Self::QueueRetained(_) => RetainedPage::SINCE,
+            Self::Consumer(command) if AccessCommand::is_carried_by(command) => AccessCommand::SINCE,
             Self::Consumer(command) => command.since(),
+            Self::Subscribe { connection: ConnectionRef::OPERATOR, .. }
+            | Self::Unsubscribe { connection: ConnectionRef::OPERATOR, .. } => ConnectionRef::OPERATOR_SINCE,
             Self::Channel(command) => command.since(),
             Self::Restore(_) => Restore::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
@@ -322,6 +326,12 @@ impl Command {
             | Self::Channel(_)
             | Self::Kick { .. } => false,
         }
+    }
+}
+
+impl From<AccessCommand> for Command {
+    fn from(command: AccessCommand) -> Self {
+        Self::Consumer(Box::new(command.into_carrier()))
     }
 }
 

@@ -4,6 +4,8 @@
 //! big-endian, so key order matches queue and outbox order. A name followed by another name has a
 //! length prefix. A name followed by a number needs none, because the number has a fixed size.
 
+use std::sync::Arc;
+
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +38,15 @@ pub(crate) enum ConsumerRecord {
     Checkpoint(ByteString),
 }
 
+/// A record of the access table, after the byte `ACCESS`. These exist since cluster version 7.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum AccessRecord {
+    Import,
+    /// A record of that import.
+    Staged(Arc<str>),
+    Merged(Arc<str>),
+}
+
 /// The key of a record.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum RecordKey {
@@ -63,6 +74,7 @@ pub(crate) enum RecordKey {
     Retained(ByteString),
     Outbox(Position),
     Channel(ChannelRecord),
+    Access(AccessRecord),
 }
 
 const HEAD: u8 = 0x01;
@@ -85,6 +97,11 @@ const DECLARED: u8 = 0x22;
 const RETAINED: u8 = 0x30;
 const OUTBOX: u8 = 0x40;
 const CHANNEL: u8 = 0x50;
+const ACCESS: u8 = 0x60;
+
+const ACCESS_IMPORT: u8 = 1;
+const ACCESS_STAGED: u8 = 2;
+const ACCESS_MERGED: u8 = 3;
 
 /// Whether a key belongs to a queue entry.
 pub fn is_queue_entry(key: &[u8]) -> bool {
@@ -146,6 +163,9 @@ impl RecordKey {
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Channel(record) => record.encode(CHANNEL),
+            Self::Access(AccessRecord::Import) => vec![ACCESS, ACCESS_IMPORT],
+            Self::Access(AccessRecord::Staged(key)) => joined(ACCESS, &[&[ACCESS_STAGED], key.as_bytes()]),
+            Self::Access(AccessRecord::Merged(key)) => joined(ACCESS, &[&[ACCESS_MERGED], key.as_bytes()]),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::Outbox(Position { index, ordinal }) => joined(OUTBOX, &[&index.to_be_bytes(), &ordinal.to_be_bytes()]),
         }
@@ -198,6 +218,12 @@ impl RecordKey {
                 Self::Entry(QueueOwner::Group(group(id)?), u64::from_be_bytes(*seq))
             }
             CHANNEL => Self::Channel(ChannelRecord::decode(rest).ok_or("the key of a channel's record is malformed")?),
+            ACCESS => Self::Access(match rest {
+                [ACCESS_IMPORT] => AccessRecord::Import,
+                [ACCESS_STAGED, key @ ..] => AccessRecord::Staged(Arc::from(&*name(key)?)),
+                [ACCESS_MERGED, key @ ..] => AccessRecord::Merged(Arc::from(&*name(key)?)),
+                _ => return Err("the key of an access record is malformed"),
+            }),
             RETAINED => Self::Retained(name(rest)?),
             OUTBOX => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;

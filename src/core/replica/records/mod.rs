@@ -19,7 +19,7 @@ pub(super) use codec::{
     encode_referring,
 };
 pub(super) use dirty::DirtyRecords;
-pub(super) use key::{ChannelRecord, ConsumerRecord, QueueOwner, RecordKey};
+pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, QueueOwner, RecordKey};
 pub(super) use new::SUMMARY;
 pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};
 pub(super) use stored::missing;

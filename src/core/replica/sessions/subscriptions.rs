@@ -33,7 +33,7 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) -> Option<Vec<bool>> {
-        let Stored { session, layout } = self.table.current_stored_mut(client, connection)?;
+        let Stored { session, layout } = self.table.subscriber_mut(client, connection)?;
         let mut existed = Vec::with_capacity(subscriptions.len());
         for subscription in subscriptions {
             let former = session.subscriptions.insert(subscription.filter.clone(), subscription.clone());
@@ -58,7 +58,7 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) -> Option<Vec<bool>> {
-        let Stored { session, layout } = self.table.current_stored_mut(client, connection)?;
+        let Stored { session, layout } = self.table.subscriber_mut(client, connection)?;
         let mut existed = Vec::with_capacity(filters.len());
         for filter in filters {
             let found = session.subscriptions.remove(filter).is_some();

@@ -78,12 +78,13 @@ impl SessionTable {
 
     /// The client's session, if `connection` is its current one.
     pub(crate) fn current_mut(&mut self, client: &str, connection: ConnectionRef) -> Option<&mut Session> {
-        self.current_stored_mut(client, connection).map(|stored| &mut stored.session)
+        self.stored_mut(client).map(|stored| &mut stored.session).filter(|session| session.connection == Some(connection))
     }
 
-    /// Like `current_mut`, with the session's layout.
-    pub(super) fn current_stored_mut(&mut self, client: &str, connection: ConnectionRef) -> Option<&mut Stored> {
-        self.stored_mut(client).filter(|stored| stored.session.connection == Some(connection))
+    /// A session with its layout, if `connection` may change its subscriptions.
+    pub(super) fn subscriber_mut(&mut self, client: &str, connection: ConnectionRef) -> Option<&mut Stored> {
+        self.stored_mut(client)
+            .filter(|stored| stored.session.connection == Some(connection) || connection == ConnectionRef::OPERATOR)
     }
 
     /// Inserts a session, replacing any with the same client id.

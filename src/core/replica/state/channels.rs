@@ -64,8 +64,20 @@ impl State {
     /// The first waiting messages of a queue that have not expired at `now_ms`, in shard time. The
     /// first of them may exceed `bytes_max`.
     pub fn peek_queue(&self, key: &ChannelKey, messages_max: usize, bytes_max: u64, now_ms: u64) -> Option<MessageRead> {
+        self.peek_queue_from(key, 0, (messages_max, bytes_max), now_ms)
+    }
+
+    /// Like `peek_queue`, from the sequence `first` on.
+    #[doc(hidden)]
+    pub fn peek_queue_from(
+        &self,
+        key: &ChannelKey,
+        first: u64,
+        (messages_max, bytes_max): (usize, u64),
+        now_ms: u64,
+    ) -> Option<MessageRead> {
         let (id, channel) = self.channels.find(key)?;
-        let scanned = channel.queue.waiting.values().take(messages_max.saturating_add(SKIPPED_MAX));
+        let scanned = channel.queue.waiting.range(first..).map(|(_, entry)| entry).take(messages_max.saturating_add(SKIPPED_MAX));
         let mut bytes = 0;
         let fits = |(at, entry): &(usize, &Entry)| {
             bytes += u64::from(entry.bytes);

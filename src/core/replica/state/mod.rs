@@ -28,6 +28,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message};
+use crate::replica::access::{AccessChanges, AccessTable};
 use crate::replica::channel::{ChannelTable, ChannelUpdate};
 use crate::replica::due::DueTimes;
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
@@ -55,6 +56,7 @@ pub struct State {
     pub(super) groups: Groups,
     pub(super) queues: Queues,
     pub(super) channels: ChannelTable,
+    pub(super) access: AccessTable,
     pub(super) retained: RetainedStore,
     pub(super) outbox: Outbox,
     /// Payloads that are stored apart from the messages above.
@@ -123,6 +125,7 @@ impl State {
             groups: Groups::default(),
             queues: Queues::default(),
             channels: ChannelTable::default(),
+            access: AccessTable::default(),
             retained: RetainedStore::default(),
             outbox: Outbox::default(),
             payloads: PayloadStore::default(),
@@ -147,6 +150,18 @@ impl State {
     pub(super) fn update_channels(&mut self) -> ChannelUpdate<'_> {
         let Self { channels, sessions, due, dirty, head, .. } = self;
         ChannelUpdate { channels, sessions, due, dirty, now_ms: head.last_at_ms }
+    }
+
+    /// The access table. It is empty except in `access::SHARD`.
+    #[doc(hidden)]
+    pub fn access(&self) -> &AccessTable {
+        &self.access
+    }
+
+    /// The changes of the access table since the last call, if there are any.
+    #[doc(hidden)]
+    pub fn take_access_changes(&mut self) -> Option<AccessChanges> {
+        self.access.take_changes()
     }
 
     /// The session of a client.

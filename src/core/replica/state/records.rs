@@ -90,7 +90,8 @@ impl State {
                 .chain(declared)
                 .chain(retained)
                 .chain(outbox)
-                .chain(self.channels.records(|key| self.stored_value(key))),
+                .chain(self.channels.records(|key| self.stored_value(key)))
+                .chain(self.access.records()),
         )
     }
 
@@ -108,6 +109,7 @@ impl State {
                 self.clock_skews.insert(node, decode(key, value)?);
             }
             RecordKey::Channel(record) => self.channels.load(record, key, value, self.disk.is_some())?,
+            RecordKey::Access(record) => self.access.load(&record, key, value)?,
             RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
             RecordKey::Session(client) => {
                 let (session, layout) = decode_session(key, value)?;
@@ -241,6 +243,7 @@ impl State {
             }
             RecordKey::ClockSkew(node) => self.clock_skews.get(node).map(encode),
             RecordKey::Channel(record) => self.channels.changed_value(record),
+            RecordKey::Access(record) => self.access.value(record),
             RecordKey::Limits => self.queues.limits.as_ref().map(encode),
             RecordKey::Session(client) => {
                 self.sessions.table.stored(client).and_then(|stored| stored.layout.encode(&stored.session))

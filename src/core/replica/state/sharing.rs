@@ -126,6 +126,7 @@ impl State {
                 | RecordKey::ClockSkew(_)
                 | RecordKey::Limits
                 | RecordKey::Channel(_)
+                | RecordKey::Access(_)
                 | RecordKey::Session(_)
                 | RecordKey::QueueHead(_)
                 | RecordKey::Subscription(..)

@@ -75,6 +75,25 @@ export function traceAction(context, then, clientId = "") {
 }
 
 /**
+ * @param {Context} context
+ * @param {() => unknown} then
+ * @param {string} [sha256]
+ */
+export function revokeAction(context, then, sha256 = "") {
+  return action(context, {
+    label: "Revoke certificate",
+    title: "Revoke a client certificate",
+    body: () => [
+      h("p", {}, "The connections that presented it are closed, and all nodes refuse it."),
+      field("SHA-256 fingerprint", "sha256", { value: sha256, required: true }),
+      field("Note for other operators (optional)", "note", { maxlength: 200 }),
+    ],
+    run: ({ sha256, note }) => api.send("PUT", api.path`access/revoked-certificates/${sha256.trim()}`, { query: { note } }).then(() => "Revoked the certificate."),
+    then,
+  });
+}
+
+/**
  * The page of a queue that the address asks for. Resolves with `null` if there is no such queue.
  * @param {Context} context
  * @param {string} path

@@ -84,7 +84,7 @@
  * @typedef {{name: string, startAt: string, endAt: string, state: string, clientIdFilters?: {regex: string}[],
  *   topicFilters?: {regex: string}[]}} Trace
  */
-/** @typedef {Record<"sessions" | "queuedMessages" | "retainedMessages" | "channels" | "channelMessages", number>} Contents */
+/** @typedef {Record<"sessions" | "queuedMessages" | "retainedMessages" | "channels" | "channelMessages", number> & {accessItems?: number}} Contents */
 /** @typedef {{kind: string, reason: string, detail: string, count: number, names: string[]}} LeftOut */
 /**
  * @typedef {{id: string, createdAt: string, state: string, node: string, bytes?: number, failReason?: string,
@@ -107,5 +107,16 @@
  */
 /** @typedef {{node: string, level: string}} LogLevel */
 /** @typedef {{id: string, createdAt: string, bytes: number, node: string}} Archive */
+/** @typedef {{name: string, roles: string[], enabled: boolean, mechanisms: string[]}} User */
+/** @typedef {Record<"topic" | "activity" | "qos" | "retain" | "sharedSubscription" | "sharedGroup", string>} Permission */
+/** @typedef {{id: string, permissions: Permission[]}} Role */
+/** @typedef {{sha256: string, revokedAt: string, revokedBy: string, note?: string}} RevokedCertificate */
+/** @typedef {{state: string, startedAt: string, users: number, done: number, warnings?: string[], failReason?: string}} Import */
+/**
+ * @typedef {{findings: {kind: string, count: number, lastAt: string, detail: string, remedy: string}[],
+ *   counters: {received: number, sent: number, inFlight: number, maxInFlight: number, lastPacketAt: string | null},
+ *   permissions: {detail: string, rules: (Permission & {role: string})[]}, certificateSha256?: string, evictedClients: number,
+ *   missingNodes?: string[]}} Diagnosis
+ */
 
 export {};

@@ -27,6 +27,7 @@ use troupemq_core::replica::{ConnectionRef, Event, NodeId, ShardId, consumer};
 use troupemq_core::signal::{ConnectionFacts, Initiator, Signal};
 use troupemq_mqtt::ReasonCode;
 use troupemq_server::actor::context::observers::Observer;
+use troupemq_server::actor::findings::{Incident, Kind};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::ServiceContext;
 
@@ -152,6 +153,7 @@ impl Observer for Recorder {
             match event {
                 Event::Outbox { event, .. } => {
                     if let Some(loss) = Loss::of_event(event).filter(|loss| loss.at_ms >= self.started_ms) {
+                        loss.note_in(&self.context.node().findings, true);
                         let mut losses = self.losses.lock();
                         losses.replicated.record(&loss);
                         if leads {
@@ -165,6 +167,10 @@ impl Observer for Recorder {
                     let end = End { initiator, reason_code: Some(reason_code.byte()) };
                     self.connections.lock().ended(client, *connection, Some(end), clock::wall_ms());
                 }
+                Event::Connected { client, took_over: true, facts, at_ms, .. } if *at_ms >= self.started_ms => {
+                    let incident = Incident::new(Kind::TakenOver, "", facts.client_ip.as_deref().unwrap_or_default(), *at_ms);
+                    self.context.node().findings.record(client, incident.replicated(true));
+                }
                 _ => {}
             }
         }
@@ -172,6 +178,7 @@ impl Observer for Recorder {
 
     fn local_signal(&self, signal: &Signal) {
         if let Some(loss) = Loss::of_signal(signal) {
+            loss.note_in(&self.context.node().findings, false);
             let mut losses = self.losses.lock();
             losses.local.record(&loss);
             loss.count_in(&mut losses.totals);

@@ -10,6 +10,7 @@ use crate::rest::model::PayloadEncoding;
 use troupemq_core::replica::OutboxEvent;
 use troupemq_core::signal::{Dropped, Expired, Receiver, Signal};
 use troupemq_mqtt::{Message, Origin};
+use troupemq_server::actor::findings::{Findings, Incident, Kind};
 
 pub const EXAMPLES_MAX: usize = 20;
 /// An example keeps this much of its payload, and of each name.
@@ -119,6 +120,15 @@ impl<'a> Loss<'a> {
     fn expired(Expired { message, receiver, at_ms, .. }: &'a Expired, is_whole: bool) -> Self {
         let (kind, reason) = (UndeliveredKind::Expired, expiry_reason(receiver));
         Self { kind, reason, message, is_whole, receiver: Some(receiver), at_ms: *at_ms }
+    }
+
+    /// Adds the loss to the findings of the client that missed the message, if it was a client.
+    pub fn note_in(&self, findings: &Findings, is_replicated: bool) {
+        if let Some(Receiver::Client(client) | Receiver::SharedSubscriptionMember { client, .. }) = self.receiver {
+            let (kind, cause) =
+                if self.kind == UndeliveredKind::Dropped { (Kind::Dropped, self.reason) } else { (Kind::Expired, "") };
+            findings.record(client, Incident::new(kind, cause, &self.message.topic, self.at_ms).replicated(is_replicated));
+        }
     }
 
     /// Adds the loss to the numbers of dropped, expired and dead messages. An add-on event without

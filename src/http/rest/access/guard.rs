@@ -10,6 +10,7 @@ use actix_web::http::header::{self, HeaderValue};
 use actix_web::middleware::Next;
 use actix_web::web::Data;
 use actix_web::{Error, HttpMessage, HttpRequest, ResponseError};
+use tracing::Instrument;
 use troupemq_config::settings::ApiAccess;
 use troupemq_server::listener::websocket::forwarded;
 
@@ -20,6 +21,8 @@ use crate::rest::model::{AuditEntry, Timestamp};
 
 pub(in crate::rest) const COOKIE: &str = "troupemq_login";
 const LOGIN: &str = "/api/v1/auth/login";
+/// The one POST that changes nothing.
+const CHECK: &str = "/api/v1/access/check";
 const LOGOUT: &str = "/api/v1/auth/logout";
 /// Longer paths and details are cut in the audit log.
 const AUDIT_TEXT_BYTES_MAX: usize = 1024;
@@ -34,11 +37,12 @@ pub(in crate::rest) async fn guard(
     if is_monitoring(&path) {
         return next.call(request).await;
     }
-    let mut audit = None;
-    let mut response = match admit(&access, &request, &path, &mut audit).await {
-        Ok(()) => next.call(request).await?,
+    let (mut audit, span) = (None, tracing::debug_span!("request", method = %request.method(), path = cut(&path)));
+    let mut response = match admit(&access, &request, &path, &mut audit).instrument(span.clone()).await {
+        Ok(()) => next.call(request).instrument(span.clone()).await?,
         Err(error) => request.into_response(error.error_response()),
     };
+    span.in_scope(|| tracing::debug!(status = response.status().as_u16(), "answered a REST request"));
     if let Some(mut audit) = audit {
         audit.entry.status = Some(response.status().as_u16());
     }
@@ -73,7 +77,7 @@ async fn admit(access: &Arc<Access>, request: &ServiceRequest, path: &str, audit
     *audit = Some(Audit { access: Arc::clone(access), entry, caller: caller.clone() });
     if path == LOGOUT {
         caller.note("");
-    } else if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+    } else if path != CHECK && ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
         caller.require_operator()?;
     }
     request.extensions_mut().insert(caller);

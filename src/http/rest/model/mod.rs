@@ -4,11 +4,13 @@ mod access;
 mod channel;
 mod client;
 mod cluster;
+mod diagnosis;
 mod escape;
 mod management;
 mod message;
 mod timestamp;
 mod trace;
+mod users;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,11 +19,13 @@ pub use access::*;
 pub use channel::*;
 pub use client::*;
 pub use cluster::*;
+pub(crate) use diagnosis::*;
 pub use escape::*;
 pub use management::*;
 pub use message::*;
 pub use timestamp::Timestamp;
 pub use trace::*;
+pub(crate) use users::*;
 
 /// One page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::paging::{After, Limit, Preview, page};
-use super::queues::removed;
+use super::queues::{PeekQuery, removed};
 use super::{Answer, module, no_content};
 use crate::admin::{Cursor, Listing};
-use crate::rest::model::{Channel, ChannelMessage, ChannelResponse, ChannelType, NewChannel, Page, Removed};
+use crate::rest::model::{Channel, ChannelMessage, ChannelResponse, ChannelType, NewChannel, Page, Removed, Returned};
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 
 /// The result of a channel operation.
@@ -34,6 +34,22 @@ pub trait ChannelAdmin: Send + Sync + 'static {
         max: usize,
         payload_bytes_max: usize,
     ) -> Pending<'a, Vec<ChannelMessage>>;
+    /// Like `peek`, from the sequence `first` on.
+    #[doc(hidden)]
+    fn peek_from<'a>(
+        &'a self,
+        kind: ChannelType,
+        name: &'a str,
+        first: u64,
+        (max, payload_bytes_max): (usize, usize),
+    ) -> Pending<'a, Vec<ChannelMessage>> {
+        if first == 0 { self.peek(kind, name, max, payload_bytes_max) } else { Box::pin(async { Ok(Vec::new()) }) }
+    }
+    /// Moves a queue's messages to the queue `to`, or else each to the one that it came from. Returns their number.
+    #[doc(hidden)]
+    fn send_back<'a>(&'a self, _name: &'a str, _to: Option<&'a str>) -> Pending<'a, usize> {
+        Box::pin(async { Err(ApiError::not_active()) })
+    }
     /// Empties a queue, and returns the number of messages.
     fn purge<'a>(&'a self, name: &'a str) -> Pending<'a, usize>;
 }
@@ -42,7 +58,7 @@ type Channels = Data<dyn ChannelAdmin>;
 
 pub fn routes(channels: Arc<dyn ChannelAdmin>) -> Module {
     let Module { openapi, routes } =
-        module!(list_channels, create_channel, get_channel, delete_channel, peek_channel, purge_channel);
+        module!(list_channels, create_channel, get_channel, delete_channel, peek_channel, purge_channel, return_messages);
     Module { openapi, routes: Arc::new(move |config| routes(config.app_data(Data::from(Arc::clone(&channels))))) }
 }
 
@@ -136,23 +152,30 @@ async fn delete_channel(channels: Channels, path: Path<ChannelPath>) -> Result<H
     channels.delete(path.kind, &path.name).await.map(|()| no_content())
 }
 
-/// Show the oldest messages of a queue or a store
+/// Show the messages of a queue or a store
 #[utoipa::path(
     tag = "KubeMQ channels",
-    params(ChannelPath, Limit, Preview),
+    params(ChannelPath, Limit, After, Preview),
     responses((status = 200, description = "Oldest first. They stay in the channel.", body = Page<ChannelMessage>))
 )]
 #[get("/api/v1/kubemq/channels/{type}/{name}/messages")]
 async fn peek_channel(
+    request: HttpRequest,
     channels: Channels,
     path: Path<ChannelPath>,
-    limit: Params<Limit>,
-    preview: Params<Preview>,
+    query: PeekQuery,
 ) -> Answer<Page<ChannelMessage>> {
     if !matches!(path.kind, ChannelType::Queues | ChannelType::EventsStore) {
         return Err(ApiError::invalid_path("type", "only queues and events_store hold messages"));
     }
-    Ok(Json(Page::of(channels.peek(path.kind, &path.name, limit.get()?, preview.get()?).await?)))
+    let (limit, first) = (query.0.get()?, Cursor::number(query.1.get()?.as_ref())?);
+    let items = channels.peek_from(path.kind, &path.name, first, (limit, query.2.get()?)).await?;
+    // A page may also end at a limit in bytes, so only a look beyond it tells whether more follow.
+    let next = match items.last().map(|last| last.sequence + 1) {
+        Some(next) => channels.peek_from(path.kind, &path.name, next, (1, 0)).await?.first().map(|_| Cursor::after_number(next)),
+        None => None,
+    };
+    Ok(page(&request, limit, Listing { items, next }))
 }
 
 /// Purge a queue
@@ -167,4 +190,35 @@ async fn purge_channel(channels: Channels, caller: Caller, path: Path<ChannelPat
         return Err(ApiError::invalid_path("type", "only queues can be purged; delete a store instead"));
     }
     Ok(removed(&caller, channels.purge(&path.name).await?))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ReturnQuery {
+    /// The queue that gets all messages.
+    to: Option<String>,
+}
+
+/// Send a dead-letter queue's messages back
+///
+/// Each waiting message moves to the queue that it came from. One that came from none stays. A message that is
+/// sent back has no limit on its deliveries, so it does not become a dead letter again.
+#[utoipa::path(
+    tag = "KubeMQ channels",
+    params(ChannelPath, ReturnQuery),
+    responses((status = 200, description = "The number of messages.", body = Returned))
+)]
+#[post("/api/v1/kubemq/channels/{type}/{name}/return")]
+async fn return_messages(
+    channels: Channels,
+    caller: Caller,
+    path: Path<ChannelPath>,
+    query: Params<ReturnQuery>,
+) -> Answer<Returned> {
+    if path.kind != ChannelType::Queues {
+        return Err(ApiError::invalid_path("type", "only the messages of a queue can be sent back"));
+    }
+    let returned = channels.send_back(&path.name, query.to.as_deref().filter(|to| !to.is_empty())).await?;
+    caller.note(format!("sent {returned} messages back"));
+    Ok(Json(Returned { returned }))
 }

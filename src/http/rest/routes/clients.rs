@@ -1,7 +1,7 @@
 //! Clients, their connections and their subscriptions. The routes below `mqtt/clients` are HiveMQ's.
 
 use actix_web::web::{Data, Json, Path};
-use actix_web::{HttpRequest, HttpResponse, delete, get};
+use actix_web::{HttpRequest, HttpResponse, delete, get, post};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -9,16 +9,28 @@ use super::paging::{After, LIMIT_MAX, Limit, page, within};
 use super::{Answer, module, no_content};
 use crate::admin::{Admin, ClientSearch, Listing, parse_network};
 use crate::rest::model::{
-    ClientItem, ClientStatus, ClientStatusResponse, ClientSubscription, ConnectionResponse, ConnectionState, Links, Page,
-    Subscription,
+    CheckRequest, CheckResponse, ClientItem, ClientStatus, ClientStatusResponse, ClientSubscription, ConnectionResponse,
+    ConnectionState, Diagnosis, Links, NewSubscription, Page, Subscription,
 };
-use crate::rest::{ApiError, Module, Params};
+use crate::rest::{ApiError, Body, Caller, Module, Params};
 
 const LIMIT_MIN: usize = 50;
 const LIMIT_DEFAULT: usize = 500;
 
 pub(super) fn routes() -> Module {
-    module!(list_clients, get_client, delete_client, get_connection, disconnect_client, list_subscriptions, search_subscriptions)
+    module!(
+        list_clients,
+        get_client,
+        delete_client,
+        get_connection,
+        disconnect_client,
+        list_subscriptions,
+        add_subscription,
+        remove_subscription,
+        search_subscriptions,
+        diagnose_client,
+        check_permission
+    )
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -59,6 +71,14 @@ struct SubscriptionQuery {
     /// A topic or a filter. It selects the subscriptions that match at least one of its topics.
     /// `$share/<name>/#` selects the members of shared subscriptions.
     filter: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+struct FilterQuery {
+    /// The filter as the client's list of subscriptions shows it.
+    topic_filter: String,
 }
 
 /// List and search clients
@@ -138,6 +158,62 @@ async fn list_subscriptions(
     let Listing { items, next } = admin.subscriptions(&id, after.get()?.as_ref()).await?;
     let links = next.map(|cursor| Links { next: format!("{}?cursor={cursor}", request.path()) });
     Ok(Json(Page { links, ..Page::of(items) }))
+}
+
+/// Subscribe a client
+///
+/// It needs the permission. A subscription to the same filter is replaced. No retained messages are sent.
+#[utoipa::path(
+    tag = "Clients",
+    request_body = NewSubscription,
+    responses(
+        (status = 201, description = "The subscription holds on all serving nodes.", body = Subscription),
+        (status = 409, description = "The client lacks the permission, or uses KubeMQ's topic grammar.")
+    )
+)]
+#[post("/api/v1/mqtt/clients/{clientId}/subscriptions")]
+async fn add_subscription(
+    admin: Data<Admin>,
+    caller: Caller,
+    id: Path<String>,
+    new: Body<NewSubscription>,
+) -> Result<HttpResponse, ApiError> {
+    caller.note(new.topic_filter.clone());
+    Ok(HttpResponse::Created().json(admin.add_subscription(&id, &new).await?))
+}
+
+/// Unsubscribe a client
+///
+/// The messages that are already queued stay.
+#[utoipa::path(
+    tag = "Clients",
+    params(FilterQuery),
+    responses(
+        (status = 204, description = "The subscription is removed."),
+        (status = 409, description = "The client uses KubeMQ's topic grammar.")
+    )
+)]
+#[delete("/api/v1/mqtt/clients/{clientId}/subscriptions")]
+async fn remove_subscription(admin: Data<Admin>, id: Path<String>, query: Params<FilterQuery>) -> Result<HttpResponse, ApiError> {
+    admin.remove_subscription(&id, &query.topic_filter).await.map(|()| no_content())
+}
+
+/// Show why a client gets no messages
+///
+/// It answers also for an id that has no session, and without a majority. A node forgets its findings when it stops.
+#[utoipa::path(tag = "Clients", responses((status = 200, description = "Findings, counters and permissions.", body = Diagnosis)))]
+#[get("/api/v1/mqtt/clients/{clientId}/diagnosis")]
+async fn diagnose_client(admin: Data<Admin>, id: Path<String>) -> Json<Diagnosis> {
+    Json(admin.diagnosis(&id).await)
+}
+
+/// Check whether a client may use a topic
+///
+/// It changes nothing, so a viewer may call it.
+#[utoipa::path(tag = "Clients", request_body = CheckRequest, responses((status = 200, description = "The result.", body = CheckResponse)))]
+#[post("/api/v1/access/check")]
+async fn check_permission(admin: Data<Admin>, request: Body<CheckRequest>) -> Answer<CheckResponse> {
+    admin.check_permission(&request).await.map(Json)
 }
 
 /// List and search the subscriptions of all clients

@@ -14,6 +14,7 @@ mod paging;
 mod queues;
 mod retained;
 mod traces;
+mod users;
 
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentDisposition;
@@ -43,6 +44,7 @@ pub(super) fn modules() -> Vec<Module> {
         clients::routes(),
         queues::routes(),
         retained::routes(),
+        users::routes(),
         bans::routes(),
         connectors::routes(),
         cluster::routes(),

@@ -6,6 +6,7 @@
 mod gate;
 mod message;
 mod receive;
+mod send_back;
 mod transaction;
 mod transfer;
 
@@ -83,6 +84,18 @@ impl Queues {
     /// Returns the first waiting messages without changing the queue. If there are none, it waits up
     /// to `wait` for one. The first message may exceed `bytes_max`.
     pub async fn peek(&self, channel: &str, messages_max: u32, bytes_max: usize, wait: Duration) -> Result<Vec<QueueMessage>> {
+        self.peek_from(channel, 0, (messages_max, bytes_max), wait).await
+    }
+
+    /// Like `peek`, from the sequence `first` on.
+    #[doc(hidden)]
+    pub async fn peek_from(
+        &self,
+        channel: &str,
+        first: u64,
+        (messages_max, bytes_max): (u32, usize),
+        wait: Duration,
+    ) -> Result<Vec<QueueMessage>> {
         let (key, deadline) = (name::key(Pattern::Queues, channel)?, self.deadline(wait)?);
         let (channels, _waiting) = (&self.channels, self.channels.admit_waiting()?);
         let (shard, mut watch) = (channels.shard_of(&key)?, channels.watch(&key)?);
@@ -90,7 +103,7 @@ impl Queues {
         channels.sync(shard).await?;
         loop {
             let now_ms = wall_ms().saturating_add_signed(channels.skew_ms(shard));
-            let read = channels.read(shard, |state| state.peek_queue(&key, messages_max, bytes_max, now_ms))?;
+            let read = channels.read(shard, |state| state.peek_queue_from(&key, first, (messages_max, bytes_max), now_ms))?;
             let messages = match read {
                 Some(read) => channels.fetch(read).await?,
                 None => Vec::new(),

@@ -3,13 +3,18 @@
 //! `AuthService` limits concurrent authentications, hashes passwords off the arbiter threads, and
 //! slows down clients that fail repeatedly.
 
+#[doc(hidden)]
+pub mod built_in;
 pub mod credentials_reload;
 pub mod decoy_key;
+#[doc(hidden)]
+pub mod explain;
 pub mod jwt_reload;
 mod pool;
 #[doc(hidden)]
 pub mod queue;
 pub mod remote;
+mod watchers;
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -18,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ahash::{AHashMap, RandomState};
+use ahash::RandomState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -26,21 +31,27 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::actor::findings::{Findings, Incident, Kind};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
+use crate::auth::built_in::BuiltInUsers;
 use crate::auth::failures::Failures;
 use crate::auth::jwt::is_token;
 use crate::auth::mosquitto::SessionAcls;
 use crate::auth::principal::Refreshed;
 use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
+use crate::mqtt::ReasonCode;
+use crate::replica::access::AccessChanges;
 use crate::telemetry::RateLimited;
 use crate::telemetry::event_log::{ClientInfo, Event, EventLog};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::native_metrics::LoginFailure;
 
+use built_in::AccessReplica;
 use pool::Pool;
 use queue::network;
 use remote::{RemoteAnswer, RemoteAuthenticator};
+use watchers::Watchers;
 
 /// Concurrent authentications. Further ones are refused with 0x89.
 const IN_PROGRESS_MAX: usize = 10_000;
@@ -104,6 +115,10 @@ struct Subject {
     address_key: u64,
     /// Set if the client presents credentials that could be guessed by repeated attempts.
     user_key: Option<u64>,
+    /// The password is a token.
+    has_token: bool,
+    /// The fingerprint of the certificate.
+    certificate: Option<Arc<str>>,
 }
 
 /// Authenticates clients. A node has one if it has authenticators.
@@ -122,7 +137,9 @@ pub struct AuthService {
     session_acls: Option<SessionAcls>,
     has_password_files: bool,
     /// The connections to notify after a reload of `rbac` or of a password file.
-    watchers: Mutex<AHashMap<u64, ClientMailbox>>,
+    watchers: Mutex<Watchers>,
+    pub(crate) access_replica: Option<Arc<AccessReplica>>,
+    pub(crate) findings: Arc<Findings>,
     /// The number of reloads of credentials and ACL files, for callers that are not MQTT connections.
     reloads: watch::Sender<u64>,
 }
@@ -142,6 +159,8 @@ impl AuthService {
             session_acls: None,
             has_password_files: false,
             watchers: Mutex::default(),
+            access_replica: None,
+            findings: Arc::default(),
             reloads: watch::Sender::new(0),
         })
     }
@@ -175,6 +194,26 @@ impl AuthService {
         self
     }
 
+    /// Makes logins wait until the replica of the built-in users is current. Call it after `with_remotes`.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_access_replica(mut self, replica: Option<Arc<AccessReplica>>) -> Self {
+        self.remotes.splice(..0, replica.clone().map(|replica| replica as Arc<dyn RemoteAuthenticator>));
+        self.access_replica = replica;
+        self
+    }
+
+    /// The source of users and roles: the built-in ones, then those of File RBAC.
+    #[doc(hidden)]
+    pub fn rbac(&self) -> Option<&FileRbac> {
+        self.rbac.as_ref()
+    }
+
+    #[doc(hidden)]
+    pub fn built_in(&self) -> Option<&Arc<BuiltInUsers>> {
+        self.rbac.as_ref()?.built_in()
+    }
+
     /// Sets the ACLs that are checked before a message is queued for a persistent session.
     #[must_use]
     pub fn with_session_acls(mut self, acls: Option<SessionAcls>) -> Self {
@@ -197,8 +236,13 @@ impl AuthService {
     }
 
     /// Authenticates credentials that need only one step.
-    pub(crate) async fn verify(self: &Arc<Self>, request: Request, address: Option<IpAddr>) -> Result<Arc<Principal>, Refusal> {
-        let mut login = self.open(&request, address).ok_or(Refusal::BUSY)?;
+    pub(crate) async fn verify(
+        self: &Arc<Self>,
+        request: Request,
+        address: Option<IpAddr>,
+        certificate: Option<Arc<str>>,
+    ) -> Result<Arc<Principal>, Refusal> {
+        let mut login = self.open(&request, address).ok_or(Refusal::BUSY)?.with_certificate(certificate);
         // Callers with tokens share a client id, and behind a proxy also an address. One's expired
         // token must not block the others. The delay for the address still applies.
         if login.subject.user_name.is_none() {
@@ -212,15 +256,15 @@ impl AuthService {
     }
 
     /// Notifies a connection after each reload of the credentials, until `unwatch`.
-    pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox) {
+    pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox, principal: &Principal) {
         if self.rbac.is_some() || self.has_password_files {
-            self.watchers.lock().insert(connection, mailbox);
+            self.watchers.lock().insert(connection, mailbox, self.built_in().and(Some(principal)));
         }
     }
 
     pub(crate) fn unwatch(&self, connection: u64) {
         if self.rbac.is_some() || self.has_password_files {
-            self.watchers.lock().remove(&connection);
+            self.watchers.lock().remove(connection);
         }
     }
 
@@ -233,8 +277,39 @@ impl AuthService {
     #[doc(hidden)]
     pub fn notify_watchers(&self) {
         self.notify_callers();
-        let mailboxes: Vec<ClientMailbox> = self.watchers.lock().values().cloned().collect();
+        let mailboxes = self.watchers.lock().all();
         mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
+    }
+
+    /// Like `notify_watchers`, for the connections that a change of the access table may concern.
+    pub(crate) fn access_changed(&self, changes: &AccessChanges) {
+        if changes.is_everything {
+            return self.notify_watchers();
+        }
+        self.notify_callers();
+        let mailboxes = self.watchers.lock().of_records(&changes.keys);
+        mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
+    }
+
+    /// Why `refresh` has found that a client may not stay.
+    pub(crate) fn revocation(&self, principal: &Principal) -> &'static str {
+        let otherwise = match self.built_in() {
+            _ if principal.is_password_revoked() => "the user was removed or its password changed",
+            Some(_) => "the user was removed or disabled",
+            None => "the user was removed",
+        };
+        self.built_in().and_then(|users| users.revocation(principal)).unwrap_or(otherwise)
+    }
+
+    /// Refuses a revoked certificate, and a user that has changed while its password was checked.
+    fn check_revocation(&self, subject: &Subject, verdict: Verdict) -> Verdict {
+        let (Some(users), Verdict::Accept { principal, data }) = (self.built_in(), &verdict) else { return verdict };
+        let certified = subject.certificate.clone().map(|sha256| Arc::new(Principal::clone(principal).with_certificate(sha256)));
+        match (users.revocation(certified.as_ref().unwrap_or(principal)), certified) {
+            (Some(reason), _) => Verdict::Refuse(Refusal { code: ReasonCode::NotAuthorized, reason }),
+            (None, Some(principal)) => Verdict::Accept { principal, data: data.clone() },
+            (None, None) => verdict,
+        }
     }
 
     /// Compares a client's permissions with the current credentials.
@@ -267,6 +342,12 @@ impl AuthService {
             user_name: user_name.cloned(),
             address_key: self.keys.hash_one(network),
             user_key,
+            has_token: request
+                .password
+                .as_deref()
+                .and_then(|password| str::from_utf8(password).ok())
+                .is_some_and(looks_like_token),
+            certificate: None,
         };
         Some(Login { service: Arc::clone(self), exchange: None, subject, grace: None })
     }
@@ -284,9 +365,15 @@ impl AuthService {
         }
     }
 
+    fn note_refusal(&self, subject: &Subject, cause: &str) {
+        let user = subject.user_name.as_deref().unwrap_or_default();
+        self.findings.record(&subject.client_id, Incident::new(Kind::RefusedConnect, cause, user, clock::wall_ms()));
+    }
+
     /// Records a refusal, and returns how long to delay the response.
     fn refused(&self, subject: &Subject, refusal: Refusal) -> Duration {
         self.metrics.own.login_failed(LoginFailure::of(refusal.code));
+        self.note_refusal(subject, self.explain(subject, refusal));
         // Neither is the client's fault.
         if refusal == Refusal::BUSY || refusal == Refusal::UNAVAILABLE {
             return Duration::ZERO;
@@ -300,6 +387,12 @@ impl AuthService {
 }
 
 impl Login {
+    /// Sets the fingerprint of the client's certificate, which may be revoked.
+    pub(crate) fn with_certificate(mut self, sha256: Option<Arc<str>>) -> Self {
+        self.subject.certificate = sha256;
+        self
+    }
+
     /// Starts to authenticate a CONNECT or a re-authentication.
     pub fn begin(&mut self, request: Request) -> Reply {
         self.first_step(request).into_reply()
@@ -339,7 +432,9 @@ impl Login {
             return self.service.metrics.own.login_failed(LoginFailure::Busy);
         }
         self.service.metrics.own.login_failed(LoginFailure::Timeout);
-        self.service.record(&self.subject, "authentication took too long");
+        let reason = "authentication took too long";
+        self.service.record(&self.subject, reason);
+        self.service.note_refusal(&self.subject, reason);
     }
 
     pub fn client_id(&self) -> &bytestring::ByteString {
@@ -408,7 +503,7 @@ async fn delay(wait: Duration) {
 /// Converts a computed answer into an outcome, and returns how long to delay the response.
 fn conclude(service: &AuthService, subject: &Subject, answer: Answer) -> (Outcome, Duration) {
     let (verdict, exchange) = match answer {
-        Answer::Decided(verdict) => (verdict, None),
+        Answer::Decided(verdict) => (service.check_revocation(subject, verdict), None),
         Answer::Challenge { data, exchange } => (Verdict::Continue { data }, Some(exchange)),
         // Not expected here: the chain always decides, and a computation does not return another.
         Answer::Pass | Answer::Compute(_) => (Verdict::Refuse(Refusal::CREDENTIALS), None),
@@ -432,10 +527,18 @@ impl Drop for Login {
 
 /// Logs a refusal without credentials, at most once in five seconds.
 pub fn log_refusal(address: Option<&str>, client_id: &str, user_name: Option<&str>, reason: &str) {
-    // A client may send its token as the client id by mistake.
-    let client_id = if is_token(client_id) { "(a token, not shown)" } else { short(client_id) };
-    let user_name = user_name.map(short);
+    let (client_id, user_name) = (loggable_id(client_id), user_name.map(short));
     crate::warn_limited!(FAILED, address, ?client_id, user_name, reason, "a client is refused");
+}
+
+/// A client may send its token as the client id by mistake.
+pub(crate) fn loggable_id(client_id: &str) -> &str {
+    if is_token(client_id) { "(a token, not shown)" } else { short(client_id) }
+}
+
+/// Cheaper than `is_token`: the header of a JWT is a JSON object in base64.
+fn looks_like_token(text: &str) -> bool {
+    text.starts_with("eyJ") && text.contains('.')
 }
 
 /// Truncates a name for the log.

@@ -52,6 +52,9 @@ impl Client {
             if let Some(refusal) = self.machine.take_refusal() {
                 self.count_refusal(refusal);
             }
+            if let Some(denials) = self.machine.take_denials() {
+                denials.iter().for_each(|denial| self.note_denial(denial.is_publish, &denial.topic, denial.qos));
+            }
             while !self.effects.is_empty() {
                 // Most packets have one effect, which needs no second list.
                 if self.effects.len() == 1
@@ -145,17 +148,12 @@ impl Client {
     pub(super) fn register(&mut self, mut registration: Registration) {
         let node = Arc::clone(self.local.node());
         if let Some(code) = self.refuse_at_limit().or_else(|| self.admit_with_grammar(&mut registration).err()) {
-            self.machine.handle_registered(Err(code), self.now, &mut self.effects);
-            return;
+            return self.refuse_registration(&registration.client_id, code);
         }
-        let Some(cluster) = node.cluster().filter(|_| node.accepts_clients()) else {
-            self.machine.handle_registered(Err(ReasonCode::ServerUnavailable), self.now, &mut self.effects);
-            return;
-        };
         // The node's incarnation may have changed since the connection was accepted.
-        if self.connection.incarnation != cluster.incarnation() {
-            self.machine.handle_registered(Err(ReasonCode::ServerUnavailable), self.now, &mut self.effects);
-            return;
+        let is_serving = |cluster: &&Cluster| node.accepts_clients() && self.connection.incarnation == cluster.incarnation();
+        if node.cluster().filter(is_serving).is_none() {
+            return self.refuse_registration(&registration.client_id, ReasonCode::ServerUnavailable);
         }
         let identity = self.identity_of(&registration);
         let window = registration.send_window;
@@ -202,6 +200,11 @@ impl Client {
             client.follow_credentials();
             client.run_effects(ctx);
         });
+    }
+
+    fn refuse_registration(&mut self, client_id: &str, code: ReasonCode) {
+        self.machine.handle_registered(Err(code), self.now, &mut self.effects);
+        self.note_if_refused(client_id);
     }
 
     /// Enforces `restrictions/max-connections`: refuses with 0x97 above the limit, and warns from
@@ -268,7 +271,7 @@ impl Client {
         let resumed = outcome.as_ref().is_ok_and(|registered| registered.session_present);
         match outcome {
             Ok(registered) => self.machine.handle_registered(Ok(registered), self.now, &mut self.effects),
-            Err(NotRegistered::Refused(code)) => self.machine.handle_registered(Err(code), self.now, &mut self.effects),
+            Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
             Err(NotRegistered::Unknown) => self.machine.registration_unknown(&mut self.effects),
         }
         self.run_effects(ctx);

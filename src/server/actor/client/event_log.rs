@@ -92,7 +92,11 @@ impl Client {
         }
     }
 
-    fn info(&self) -> ClientInfo<'_> {
+    pub(super) fn logged_id(&self) -> Option<&str> {
+        self.info().client_id.map(crate::actor::auth::loggable_id)
+    }
+
+    pub(super) fn info(&self) -> ClientInfo<'_> {
         let (client_id, ip) = match (&self.identity, &self.login) {
             (Some(identity), _) => (Some(&*identity.facts.client_id), identity.facts.client_ip.as_deref()),
             (None, Some(login)) => (Some(&**login.client_id()), login.ip()),

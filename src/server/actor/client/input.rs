@@ -164,10 +164,17 @@ impl Client {
         self.spend(&packet);
         self.charge_rate(&packet, size_bytes);
         let details = self.refusal_details(&packet);
+        let connecting = match &packet {
+            Packet::Connect(connect) if self.machine.protocol().is_none() => Some(connect.client_id.clone()),
+            _ => None,
+        };
         let assigned = || effects::assigned_client_id(self.connection);
         let is_bridged = self.local.node().bridged_topics.contains_topic_of(&packet);
         self.machine.handle_classified_packet(packet, is_bridged, &assigned, self.now, &mut self.effects);
         self.skip_answered_ping();
+        if let Some(client_id) = connecting {
+            self.note_if_refused(&client_id);
+        }
         if let Some(details) = details {
             self.record_early_refusal(details);
         }

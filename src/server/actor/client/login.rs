@@ -7,6 +7,7 @@ use actix::Context;
 use bytestring::ByteString;
 
 use crate::actor::auth::{Outcome, Reply, log_refusal};
+use crate::actor::findings::Kind;
 use crate::actor::mailbox::transport::PeerCertificate;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::mqtt::{Packet, ReasonCode, topic_name};
@@ -18,6 +19,8 @@ use super::Client;
 
 /// The principal of all clients on a node without authenticators.
 static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
+
+const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
 
 pub(super) fn unrestricted() -> Arc<Principal> {
     Arc::clone(&UNRESTRICTED)
@@ -39,6 +42,7 @@ impl Client {
         if input.stage == Stage::Connect
             && let Some(code) = self.refuse_at_limit()
         {
+            self.note_finding(&input.client_id, Kind::RefusedConnect, AT_LIMIT, "");
             return self.apply_verdict(Verdict::Refuse(Refusal { code, reason: code.name() }));
         }
         if input.stage == Stage::Connect && self.refuse_if_banned(&input.client_id) {
@@ -50,6 +54,9 @@ impl Client {
                 Some(_) => Verdict::Refuse(Refusal::METHOD),
                 None => Verdict::Accept { principal: Arc::clone(&UNRESTRICTED), data: None },
             };
+            if let Verdict::Refuse(refusal) = verdict {
+                self.note_finding(&input.client_id, Kind::RefusedConnect, refusal.reason, "");
+            }
             return self.apply_verdict(verdict);
         };
         let reply = match (input.stage, &mut self.login) {
@@ -57,7 +64,9 @@ impl Client {
             (Stage::Further, None) => return self.apply_verdict(Verdict::Refuse(Refusal::CREDENTIALS)),
             (Stage::Connect | Stage::Again, _) => {
                 let request = self.request(input);
-                let Some(mut login) = gate.open(&request, self.accepted.peer_ip) else {
+                let login = gate.open(&request, self.accepted.peer_ip);
+                let Some(mut login) = login.map(|login| login.with_certificate(self.transport.certificate_sha256())) else {
+                    self.note_finding(&request.client_id, Kind::RefusedConnect, Refusal::BUSY.reason, "");
                     return self.apply_verdict(Verdict::Refuse(Refusal::BUSY));
                 };
                 let reply = login.begin(request);
@@ -101,6 +110,7 @@ impl Client {
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
         let Some(reason) = node.guard.ban_reason(client_id, address.as_deref()) else { return false };
         node.metrics.own.login_failed(LoginFailure::Banned);
+        self.note_finding(client_id, Kind::Banned, "", address.as_deref().unwrap_or_default());
         self.machine.disconnect(ReasonCode::Banned, &reason, true, self.now, &mut self.effects);
         true
     }
@@ -144,6 +154,7 @@ impl Client {
                 Some(_) => (LoginFailure::AnotherUser, "authentication as another user"),
             };
             self.record_refusal(login.client_id(), login.ip(), login.user_name().map(|name| &**name), cause, reason);
+            self.note_finding(login.client_id(), Kind::RefusedConnect, reason, login.user_name().map_or("", |name| name));
         }
     }
 

@@ -13,6 +13,7 @@ mod buffers;
 mod deferred;
 mod deliver;
 pub mod deregister;
+mod diagnosis;
 mod effects;
 mod event_log;
 mod grammar;
@@ -130,6 +131,8 @@ struct ClientExtras {
     logging_in: Option<Box<str>>,
     /// The last entry of the replicated queue that was skipped as expired, until its removal is applied.
     expired_seq: Option<u64>,
+    /// Subscriptions removed for lack of permission.
+    withdrawn: Option<Box<Withdrawn>>,
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
@@ -148,8 +151,6 @@ pub struct Client {
     identity: Option<Identity>,
     /// The authenticated user and its permissions.
     principal: Arc<Principal>,
-    /// Subscriptions removed for lack of permission. Usually `None`.
-    withdrawn: Option<Box<Withdrawn>>,
     inbox: Arc<Inbox<ClientItem>>,
     effects: Vec<Effect>,
     /// Bytes of an incomplete packet.
@@ -236,7 +237,6 @@ impl Client {
             login: None,
             identity: None,
             principal: login::unrestricted(),
-            withdrawn: None,
             inbox: Arc::default(),
             effects: Vec::new(),
             partial: PartialPacket::new(Arc::clone(&node.incomplete)),
@@ -329,9 +329,10 @@ impl Client {
             }),
             ClientItem::Settle { done } => self.extras.get_mut().takeover_flushes.push(done),
             ClientItem::Timeout => {
-                // A reload of the credentials also sends this item.
+                // A change of the credentials and the admin service also send this item.
                 self.refresh_permissions();
                 self.recheck_grammar_permissions();
+                self.serve_inspections();
                 if self.is_store_backlogged() {
                     // The broker is not reading, so the silence does not count against Keep Alive.
                     self.machine.restart_keep_alive(now);

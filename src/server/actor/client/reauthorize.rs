@@ -1,8 +1,8 @@
 //! Removes subscriptions that a client is no longer permitted to have, and the messages they
 //! queued.
 //!
-//! Permissions are checked on connect, on re-authentication and after the credentials file is
-//! reloaded. Forbidden subscriptions are removed before anything else is delivered. Queued messages
+//! Permissions are checked on connect, on re-authentication and after a change of the users or
+//! roles. Forbidden subscriptions are removed before anything else is delivered. Queued messages
 //! that match no remaining subscription are dropped, with the reason that HiveMQ gives when an
 //! extension prevents a message.
 
@@ -13,6 +13,8 @@ use actix::Context;
 use bytestring::ByteString;
 
 use crate::actor::context::ServerContext;
+use crate::actor::findings::{Incident, Kind};
+use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::Mailbox;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::shared;
@@ -67,6 +69,9 @@ pub(super) async fn withdraw(
     submitted.await?;
     node.metrics.own.subscriptions_withdrawn_total.inc_by(u64::try_from(filters.len()).unwrap_or(u64::MAX));
     let names: Vec<String> = filters.iter().take(LOGGED_FILTERS_MAX).map(|filter| filter.full().to_string()).collect();
+    for name in &names {
+        node.findings.record(identity.client(), Incident::new(Kind::DeniedSubscribe, WITHDRAWN_CAUSE, name, clock::wall_ms()));
+    }
     let who = ClientInfo { client_id: Some(identity.client()), ip: identity.facts.client_ip.as_deref() };
     node.events.record(&Event::SubscriptionsWithdrawn { who, filters: &names, more: filters.len() - names.len() });
     crate::warn_limited!(
@@ -76,6 +81,8 @@ pub(super) async fn withdraw(
     );
     Ok(filters)
 }
+
+const WITHDRAWN_CAUSE: &str = "the permission was withdrawn";
 
 /// The most filters named in one line of the event log.
 const LOGGED_FILTERS_MAX: usize = 20;
@@ -100,12 +107,16 @@ impl Withdrawn {
 }
 
 impl Client {
+    fn withdrawn(&self) -> Option<&Withdrawn> {
+        self.extras.get()?.withdrawn.as_deref()
+    }
+
     /// Stops deliveries for these subscriptions, including deliveries that are already waiting.
     pub(super) fn revoke(&mut self, filters: Vec<SubscriptionFilter>) {
         if filters.is_empty() {
             return;
         }
-        self.withdrawn.get_or_insert_default().add(filters);
+        self.extras.get_mut().withdrawn.get_or_insert_default().add(filters);
         for delivery in self.delayed.take() {
             let allowed = self.allowed(delivery);
             self.delayed.get_mut().extend(allowed);
@@ -114,18 +125,17 @@ impl Client {
 
     /// Allows deliveries again for filters that the client is subscribing to again.
     pub(super) fn restore<'a>(&mut self, filters: impl Iterator<Item = &'a SubscriptionFilter>) {
-        let Some(withdrawn) = &mut self.withdrawn else { return };
+        let Some(extras) = self.extras.existing() else { return };
+        let Some(withdrawn) = &mut extras.withdrawn else { return };
         filters.for_each(|filter| withdrawn.0.retain(|gone| gone != filter));
-        if withdrawn.0.is_empty() {
-            self.withdrawn = None;
-        }
+        extras.withdrawn.take_if(|withdrawn| withdrawn.0.is_empty());
     }
 
     /// Subscribes an accepted client to reloads of the credentials, and applies any that happened
     /// during its login.
     pub(super) fn follow_credentials(&mut self) {
         if let Some(service) = self.local.node().auth_service().filter(|_| self.admission.is_accepted()) {
-            service.watch(self.connection.connection, Mailbox::new(Arc::clone(&self.inbox)));
+            service.watch(self.connection.connection, Mailbox::new(Arc::clone(&self.inbox)), &self.principal);
             self.refresh_permissions();
         }
     }
@@ -146,8 +156,7 @@ impl Client {
                 return self.machine.set_principal(Arc::clone(&self.principal));
             }
             Refreshed::Changed(_) => "the will may not be published any more",
-            Refreshed::UserRemoved if self.principal.is_password_revoked() => "the user was removed or its password changed",
-            Refreshed::UserRemoved => "the user was removed",
+            Refreshed::UserRemoved => service.revocation(&self.principal),
         };
         self.flags.will_revoked = true;
         self.machine.disconnect(ReasonCode::NotAuthorized, reason, true, self.now, &mut self.effects);
@@ -175,7 +184,7 @@ impl Client {
         if filters.is_empty() {
             return;
         }
-        if self.withdrawn.as_ref().is_some_and(|withdrawn| withdrawn.0.len() > WITHDRAWN_MAX) {
+        if self.withdrawn().is_some_and(|withdrawn| withdrawn.0.len() > WITHDRAWN_MAX) {
             let reason = "too many subscriptions were revoked";
             self.machine.disconnect(ReasonCode::QuotaExceeded, reason, true, self.now, &mut self.effects);
             return self.run_effects(ctx);
@@ -199,7 +208,7 @@ impl Client {
         if !self.principal.may_receive(&delivery.message.topic) {
             return self.prevent(&delivery);
         }
-        let (Some(withdrawn), Some(identity)) = (&self.withdrawn, &self.identity) else { return Some(delivery) };
+        let (Some(withdrawn), Some(identity)) = (self.withdrawn(), &self.identity) else { return Some(delivery) };
         if let Source::Share { group, seq } = &delivery.source {
             if !withdrawn.has_group(group) {
                 return Some(delivery);
@@ -249,7 +258,7 @@ impl Client {
     /// Disconnects the client if it has unsent messages assigned by a shared subscription that was
     /// withdrawn. Only the end of the connection returns those messages to the group.
     pub(super) fn disconnect_if_assigned(&mut self) -> bool {
-        let (Some(withdrawn), Some(identity)) = (&self.withdrawn, &self.identity) else { return false };
+        let (Some(withdrawn), Some(identity)) = (self.withdrawn(), &self.identity) else { return false };
         let unsent =
             |state: &State| state.assigned_after(identity.client(), self.sent_seq).any(|group| withdrawn.has_group(group));
         let parts = self.local.node().cluster().and_then(|cluster| cluster.read(identity.shard, unsent)).unwrap_or_default();

@@ -108,6 +108,17 @@ impl FlappingDetector {
         self.0.as_ref().map_or_else(Vec::new, |detector| detector.state.lock().bans.list(clock::wall_ms()))
     }
 
+    /// Adds bans that were detected before a restart, or that a backup has. Returns those that are new.
+    #[doc(hidden)]
+    pub fn restore(&self, bans: impl IntoIterator<Item = (BanTarget, Ban)>) -> usize {
+        let Some(detector) = self.0.as_ref().filter(|detector| detector.settings.ban_ms.is_some()) else { return 0 };
+        let (mut state, now_ms) = (detector.state.lock(), clock::wall_ms());
+        let before = state.bans.len(now_ms);
+        bans.into_iter().filter(|(_, ban)| ban.until_ms > now_ms).for_each(|(target, ban)| state.bans.add(target, ban));
+        detector.has_bans.fetch_or(!state.bans.is_empty(), Ordering::Relaxed);
+        state.bans.len(now_ms).saturating_sub(before)
+    }
+
     pub fn bans_len(&self) -> usize {
         self.0.as_ref().map_or(0, |detector| detector.state.lock().bans.len(clock::wall_ms())) + self.1.active()
     }

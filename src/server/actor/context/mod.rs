@@ -28,6 +28,7 @@ use actix_rt::ArbiterHandle;
 use parking_lot::{Mutex, RwLock};
 
 use crate::actor::auth::AuthService;
+use crate::actor::findings::Findings;
 use crate::actor::flow::congestion::{Congestion, Transit};
 use crate::actor::flow::disk_budget::DiskBudget;
 use crate::actor::flow::load::Load;
@@ -90,6 +91,8 @@ pub struct ServerContext {
     pub events: EventLog,
     pub tap: PacketTap,
     pub guard: FlappingDetector,
+    #[doc(hidden)]
+    pub findings: Arc<Findings>,
     pub signals: SignalBus,
     pub renderer: Arc<dyn Renderer>,
     pub groups: Groups,
@@ -169,6 +172,7 @@ impl ServerContext {
             events: EventLog::default(),
             tap: PacketTap::default(),
             guard: FlappingDetector::default(),
+            findings: Arc::default(),
             renderer,
             groups: Groups::default(),
             congestion: Arc::default(),
@@ -198,6 +202,9 @@ impl ServerContext {
     /// Sets the service that authenticates clients.
     #[must_use]
     pub fn with_auth_service(mut self, auth_service: Option<Arc<AuthService>>) -> Self {
+        if let Some(service) = &auth_service {
+            self.findings = Arc::clone(&service.findings);
+        }
         self.auth_service = auth_service;
         self
     }
@@ -260,6 +267,9 @@ impl ServerContext {
     }
 
     pub fn connect_cluster(&self, cluster: Cluster) {
+        if let Some(replica) = self.auth_service.as_ref().and_then(|service| service.access_replica.as_ref()) {
+            replica.connect(&cluster);
+        }
         let _ = self.cluster.set(cluster);
     }
 

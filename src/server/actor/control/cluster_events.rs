@@ -13,6 +13,7 @@ use crate::actor::publish::{backpressure, forward, probe, routed_sessions};
 use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, ReasonCode, Source};
+use crate::replica::access::{self, AccessChanges};
 use crate::replica::{ConnectionRef, Event, NodeId, ShardId, State, StoredLimits, consumer};
 use crate::routing::RouteState;
 use crate::signal::Lifecycle;
@@ -60,6 +61,9 @@ impl Hooks for NodeHooks {
             hub.post(HubItem::Reconcile { shard });
         }
         self.0.groups.notify_all();
+        if let Some(service) = self.0.auth_service().filter(|service| shard == access::SHARD && service.built_in().is_some()) {
+            service.notify_watchers();
+        }
         self.0.observers.each(|observer| observer.shard_loaded(shard, state));
     }
 
@@ -83,6 +87,12 @@ impl Hooks for NodeHooks {
             for consumer in self.0.outbox_consumers() {
                 consumer.post(ConsumerItem::Look);
             }
+        }
+    }
+
+    fn access_changed(&self, changes: &AccessChanges) {
+        if let Some(service) = self.0.auth_service() {
+            service.access_changed(changes);
         }
     }
 

@@ -27,6 +27,11 @@ pub trait Transport {
     fn take_details(&mut self) -> Option<Box<TransportDetails>> {
         None
     }
+    /// The SHA-256 of the certificate that the client has presented to the broker, in hexadecimal.
+    #[doc(hidden)]
+    fn certificate_sha256(&self) -> Option<std::sync::Arc<str>> {
+        None
+    }
     /// Writes some of `bytes`.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
     /// Whether the peer sees no difference between several writes and one. False for WebSocket,

@@ -9,10 +9,13 @@ use ahash::AHashMap;
 use tokio::sync::oneshot;
 
 use crate::actor::context::ServerContext;
+use crate::actor::mailbox::messages::ClientItem;
 use crate::actor::mailbox::transport::{ListenerName, TransportDetails};
+use crate::auth::Principal;
 use crate::cluster::random;
-use crate::mqtt::Delivery;
 use crate::mqtt::packet::Connect;
+use crate::mqtt::{Delivery, SubscriptionFilter};
+use crate::session::Activity;
 
 use super::hub::Local;
 use super::queue::QueueItem;
@@ -57,6 +60,40 @@ pub(crate) struct QueueRequest {
     pub(crate) reply: oneshot::Sender<QueueView>,
 }
 
+/// What only the client actor knows.
+#[derive(Debug)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct ClientView {
+    pub activity: Activity,
+    pub principal: Arc<Principal>,
+    pub certificate_sha256: Option<Arc<str>>,
+    /// The listener has KubeMQ's topic grammar.
+    pub has_grammar: bool,
+}
+
+/// A request to a client actor. `ClientItem` cannot carry it, so the actor takes it at its next `Timeout`.
+#[derive(Debug)]
+pub(crate) struct ClientRequest {
+    pub(crate) added: Option<SubscriptionFilter>,
+    pub(crate) reply: oneshot::Sender<Option<ClientView>>,
+}
+
+/// `None` unless the client is connected. `added` is a subscription that an operator adds, which the
+/// client may have lost the permission for earlier.
+#[doc(hidden)]
+pub async fn client(node: &ServerContext, connection: u64, added: Option<SubscriptionFilter>) -> Option<ClientView> {
+    let (reply, view) = oneshot::channel();
+    let post = move |local: &Rc<Local>| {
+        if let Some(mailbox) = local.mailbox(connection) {
+            local.negotiated.borrow_mut().requests.push((connection, ClientRequest { added, reply }));
+            mailbox.post(ClientItem::Timeout);
+        }
+    };
+    on_arbiter(node, connection, post).await;
+    view.await.ok()?
+}
+
 /// `None` if the connection has ended.
 pub async fn connection(node: &ServerContext, connection: u64) -> Option<ConnectionView> {
     let view = on_arbiter(node, connection, move |local| local.negotiated.borrow().view(connection)).await??;
@@ -99,6 +136,7 @@ pub(crate) struct Negotiated {
     /// Only for connections with TLS or a PROXY header.
     transports: AHashMap<u64, Box<TransportDetails>>,
     listeners: Vec<Arc<ListenerName>>,
+    requests: Vec<(u64, ClientRequest)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -120,6 +158,7 @@ impl Default for Negotiated {
             connections: AHashMap::with_hasher(random::hasher()),
             transports: AHashMap::with_hasher(random::hasher()),
             listeners: Vec::new(),
+            requests: Vec::new(),
         }
     }
 }
@@ -153,7 +192,12 @@ impl Negotiated {
         }
     }
 
+    pub(crate) fn take_requests(&mut self, connection: u64) -> Vec<ClientRequest> {
+        self.requests.extract_if(.., |(to, _)| *to == connection).map(|(_, request)| request).collect()
+    }
+
     pub(super) fn remove(&mut self, connection: u64) {
+        self.requests.retain(|(to, _)| *to != connection);
         self.connections.remove(&connection);
         self.transports.remove(&connection);
         if self.connections.capacity() > self.connections.len() * 8 + SPARE_SLOTS {

@@ -34,7 +34,7 @@ export default function backups(context) {
     const restore = action(context, {
       label: "Restore",
       title: `Restore ${id}?`,
-      body: () => h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. The Wills of clients that were connected are published. Clients may get messages again that they received after the backup."),
+      body: () => h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. Users that were deleted since come back. The Wills of clients that were connected are published. Clients may get messages again that they received after the backup."),
       run: () => api.send("POST", path).then(() => `Restoring ${id}.`),
       then,
     });
@@ -59,7 +59,7 @@ export default function backups(context) {
       context.operator && ["Actions", actions, "actions"],
     ], missingNodes?.length ? "The nodes that answered have no backups." : "There are no backups. An operator can create one here, or with troupemq backup create.")),
   ]);
-  return [heading("Backups", "Sessions, subscriptions, queues, retained messages, wills and channels.", upload, create), region.element];
+  return [heading("Backups", "Sessions, subscriptions, queues, retained messages, wills, channels, users and bans.", upload, create), region.element];
 }
 
 /** @param {Backup} backup */
@@ -71,9 +71,10 @@ function state({ state, progress, leftOut }) {
 
 /** @param {Backup} backup */
 function describe({ failReason, contents, restored, skipped, leftOut = [] }) {
-  const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels, channelMessages }) =>
+  const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels, channelMessages, accessItems }) =>
     `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained` +
-    (channels + channelMessages > 0 ? `, ${format.count(channels, "channel")}, ${format.count(channelMessages, "channel message")}` : "");
+    (channels + channelMessages > 0 ? `, ${format.count(channels, "channel")}, ${format.count(channelMessages, "channel message")}` : "") +
+    (accessItems ? `; users, roles, revocations and bans: ${format.number(accessItems)}` : "");
   return [
     contents ? list(contents) : !failReason && dim("–"),
     restored && h("div", {}, dim(`Restored: ${list(restored)}`)),

@@ -1,18 +1,17 @@
-// KubeMQ channels, and the oldest messages of one.
+// KubeMQ channels, and the messages of one.
 
 import { PEEK } from "../actions.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, card, code, dim, heading, href, live, notice, pager, payload, size, time } from "../widgets.js";
+import { action, card, code, dim, field, heading, href, live, notice, pager, payload, size, time } from "../widgets.js";
 
 /** @import { Channel, ChannelMessage, List } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
 /** The other types hold no messages. */
 const STORING = ["queues", "events_store"];
-const LENGTHS = [PEEK, 250, 2500];
 
 /** @param {Context} context */
 export default function channels(context) {
@@ -66,22 +65,31 @@ function one(context, type, name) {
     run: async () => `Removed ${format.count((await api.send("DELETE", path)).removed, "message")}.`,
     then,
   });
-  // A channel cannot be read from a position, so a longer list is loaded whole and only once.
-  const limit = LENGTHS.find((length) => String(length) === context.query.get("limit")) ?? PEEK;
-  const longer = LENGTHS.find((length) => length > limit);
-  const more = () => longer && h("a", { class: "button", href: href("channels", { type, name, limit: String(longer) }) }, `Show up to ${format.number(longer)}`);
-  const region = live(context, () => api.find(path, { limit }), (/** @type {List<ChannelMessage> | null} */ list) =>
+  const sendBack = () => action(context, {
+    label: "Send back",
+    title: ["Send the messages of ", code(name), " back?"],
+    harmless: true,
+    body: () => [
+      h("p", {}, "Each dead letter moves to the queue that it came from. There it has no limit on its deliveries. Other messages stay."),
+      field("Or move all messages to this queue (optional)", "to"),
+    ],
+    run: async ({ to }) => `Sent ${format.count((await api.send("POST", api.path`kubemq/channels/${type}/${name}/return`, { query: { to } })).returned, "message")} back.`,
+    then,
+  });
+  const messageTable = (/** @type {ChannelMessage[]} */ items) =>
+    table(items, (message) => message.sequence, [
+      ["Sequence", (message) => message.sequence],
+      ["Received", (message) => time(message.receivedAt)],
+      ["Sender", (message) => code(message.clientId || null)],
+      ["Metadata", (message) => code(message.metadata.slice(0, 200) || null)],
+      ["Payload", payload, "wide"],
+      ["Size", (message) => size(message.payloadBytes), "number"],
+    ], context.query.has("cursor") ? "The channel holds no further messages." : "The channel holds no messages.", { name: "messages", path });
+  const load = () => api.find(path, { limit: PEEK, cursor: context.query.get("cursor") });
+  const region = live(context, load, (/** @type {List<ChannelMessage> | null} */ list) =>
     list === null
       ? notice("plain", "This channel does not exist.")
-      : card("Oldest messages", table(list.items, (message) => message.sequence, [
-        ["Sequence", (message) => message.sequence],
-        ["Received", (message) => time(message.receivedAt)],
-        ["Sender", (message) => code(message.clientId || null)],
-        ["Metadata", (message) => code(message.metadata.slice(0, 200) || null)],
-        ["Payload", payload, "wide"],
-        ["Size", (message) => size(message.payloadBytes), "number"],
-      ], "The channel holds no messages.", { name: "messages" }), list.items.length === limit && more(), type === "queues" && list.items.length > 0 && purge()),
-  limit === PEEK ? 2000 : 0,
+      : card("Messages", [messageTable(list.items), pager("channels", context.query, api.nextCursor(list))], type === "queues" && list.items.length > 0 && [sendBack(), purge()]),
   );
   return [heading(code(name), [`${format.words(type)}. `, h("a", { href: href("channels") }, "All channels")]), region.element];
 }

@@ -1,13 +1,14 @@
-// One client: its connection, subscriptions, queue and recent events.
+// One client: its findings, connection, permissions, subscriptions, queue and recent events.
 
-import { banAction, loadQueue, queueCard, sharedLink, traceAction } from "../actions.js";
+import { banAction, loadQueue, queueCard, revokeAction, sharedLink, traceAction } from "../actions.js";
 import * as api from "../api.js";
+import { checkCard, counterTiles, findingsCard, permissionsCard } from "../diagnosis.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, badge, card, code, dim, facts, field, heading, href, live, missing, notice, time } from "../widgets.js";
+import { action, badge, card, choice, code, dim, facts, field, heading, href, live, notice, time } from "../widgets.js";
 
-/** @import { Client, ClientEvent, List, Message, Subscription } from "../model.js" */
+/** @import { Client, ClientEvent, Diagnosis, List, Message, Subscription } from "../model.js" */
 
 const NEVER_EXPIRES = 0xffff_ffff;
 const SUBSCRIPTIONS_SHOWN = 200;
@@ -20,9 +21,9 @@ export default function client(context) {
   /** @returns {unknown} */
   const then = () => region.refresh();
 
-  /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>]>} */
+  /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>, Diagnosis]>} */
   const load = () =>
-    Promise.all([api.find(path), api.find(`${path}/subscriptions`), loadQueue(context, `${path}/queue`), api.get(`${path}/events`)]);
+    Promise.all([api.find(path), api.find(`${path}/subscriptions`), loadQueue(context, `${path}/queue`), api.get(`${path}/events`), api.get(`${path}/diagnosis`)]);
 
   const will = () => field("Do not publish its will", "prevent", { type: "checkbox" });
   const disconnect = () => action(context, {
@@ -46,22 +47,46 @@ export default function client(context) {
     then,
   });
 
-  const region = live(context, load, ([found, subscriptions, queue, events]) => {
+  const subscribe = () => action(context, {
+    label: "Subscribe",
+    title: ["Add a subscription to ", code(id)],
+    harmless: true,
+    body: () => [
+      h("p", {}, "The client gets the messages that are published from now on. It needs the permission for the filter."),
+      field("Topic filter", "topicFilter", { required: true }),
+      choice("QoS", "qos", [["0", "0"], ["1", "1"], ["2", "2"]], "1"),
+    ],
+    run: ({ topicFilter, qos }) => api.send("POST", `${path}/subscriptions`, { body: { topicFilter, qos: Number(qos) } }).then(() => `Subscribed to ${topicFilter}.`),
+    then,
+  });
+  const unsubscribe = (/** @type {Subscription} */ { topicFilter }) => action(context, {
+    label: "Unsubscribe",
+    title: ["Remove the subscription to ", code(topicFilter), "?"],
+    body: () => h("p", {}, "The client is not told. The messages that are already queued stay."),
+    run: () => api.send("DELETE", `${path}/subscriptions`, { query: { topicFilter } }).then(() => `Unsubscribed from ${topicFilter}.`),
+    then,
+  });
+
+  const region = live(context, load, ([found, subscriptions, queue, events, diagnosis]) => {
     const client = found?.client;
-    patch(buttons, traceAction(context, () => (location.hash = href("traces")), id), banAction(context, then, id), client && remove(), client?.connected && disconnect());
+    const revoke = diagnosis.certificateSha256 && revokeAction(context, then, diagnosis.certificateSha256);
+    patch(buttons, traceAction(context, () => (location.hash = href("traces")), id), banAction(context, then, id), revoke, client && remove(), client?.connected && disconnect());
     const history = card("Recent events", eventTable(events.items));
-    if (!client) return [notice("plain", "This client id has no session. It never connected, or its session has ended."), missing(events.missingNodes), history];
+    if (!client) return [findingsCard(diagnosis), notice("plain", "This client id has no session. It was never accepted, or its session has ended."), history];
     const ifEmpty = client.messageQueueSize > 0 ? "The queued messages are in memory and cannot be shown." : "No messages are waiting for this client.";
     const all = subscriptions?.items ?? [];
+    const part = all.length > SUBSCRIPTIONS_SHOWN && dim(`The first ${SUBSCRIPTIONS_SHOWN} of ${format.number(all.length)}`);
     return [
+      findingsCard(diagnosis),
+      counterTiles(diagnosis),
       card("Session", details(client), client.connected ? badge("good", "Connected") : badge("plain", "Offline")),
-      missing(events.missingNodes),
-      card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN)), all.length > SUBSCRIPTIONS_SHOWN && dim(`The first ${SUBSCRIPTIONS_SHOWN} of ${format.number(all.length)}`)),
+      card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN), context.operator && unsubscribe), part, subscribe()),
+      permissionsCard(diagnosis),
       history,
       queueCard(context, { page: "client", path: `${path}/queue`, owner: id, length: client.messageQueueSize, list: queue, ifEmpty, then }),
     ];
   });
-  return [heading(code(id), h("a", { href: href("clients") }, "All clients"), buttons), region.element];
+  return [heading(code(id), h("a", { href: href("clients") }, "All clients"), buttons), checkCard(id), region.element];
 }
 
 /** @param {Client} client */
@@ -89,8 +114,11 @@ function details({ connection, connectedAt, sessionExpiryInterval, messageQueueS
   ]);
 }
 
-/** @param {Subscription[]} subscriptions */
-function subscriptionTable(subscriptions) {
+/**
+ * @param {Subscription[]} subscriptions
+ * @param {false | ((subscription: Subscription) => import("../dom.js").Child)} actions
+ */
+function subscriptionTable(subscriptions, actions) {
   const options = (/** @type {Subscription} */ { noLocal, retainAsPublished, retainHandling, subscriptionIdentifier }) =>
     [
       noLocal && "No Local",
@@ -102,6 +130,7 @@ function subscriptionTable(subscriptions) {
     ["Topic filter", ({ topicFilter }) => (topicFilter.startsWith("$share/") ? sharedLink(topicFilter) : code(topicFilter))],
     ["QoS", (subscription) => format.qos(subscription.qos)],
     ["Options", (subscription) => options(subscription) || dim("–")],
+    actions && ["Actions", actions, "actions"],
   ], "The client has no subscriptions.");
 }
 

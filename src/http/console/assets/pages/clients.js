@@ -32,7 +32,7 @@ export default function clients(context) {
   );
   const id = query.get("clientId");
   const none = isSearch
-    ? ["No session matches. Remove a condition", id ? [", or see the ", h("a", { href: href("client", { id }) }, "recent events of this client id")] : "", "."].flat()
+    ? ["No session matches. Remove a condition", id ? [", or see ", h("a", { href: href("client", { id }) }, "why this client id has none")] : "", "."].flat()
     : "There are no sessions. Connect an MQTT client, and it appears here.";
   const load = () => api.page("mqtt/clients", { ...search, details: true, limit: 50, cursor: query.get("cursor") });
   // A search may read all sessions, so it is repeated less often.

@@ -5,12 +5,13 @@ import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { badge, card, clientLink, code, dim, empty, heading, live, missing, payload, tiles, time } from "../widgets.js";
+import { action, badge, card, clientLink, code, dim, empty, heading, live, missing, payload, tiles, time } from "../widgets.js";
 
 /** @import { List, Undelivered } from "../model.js" */
 
 const UNHEARD = "Broker Event Without Subscriber";
 const FIRST_EXAMPLES = 5;
+const EXCERPT_BYTES = 256;
 /** @type {Record<string, string>} */
 const ADVICE = {
   "Client Message Queue Full": "The receiver is offline or too slow. Bring it back, or raise mqtt/queued-messages/max-queue-size.",
@@ -37,22 +38,25 @@ export default function undelivered(context) {
         ["Dead", total("DEAD"), "No subscription matched"],
       ]),
       lost.length === 0 && card("Reasons", empty("No message was dropped, expired or dead so far.")),
-      [...lost, ...items.filter((item) => item.reason === UNHEARD)].map(reason),
+      [...lost, ...items.filter((item) => item.reason === UNHEARD)].map((item) => reason(context, item)),
     ];
   });
   return [heading("Undelivered messages", "Counted across restarts. The examples are the latest since the nodes started."), region.element];
 }
 
-/** @param {Undelivered} item */
-function reason({ kind, reason, count, lastAt, examples }) {
+/**
+ * @param {import("../widgets.js").Context} context
+ * @param {Undelivered} item
+ */
+function reason(context, { kind, reason, count, lastAt, examples }) {
   const shown = reason === UNHEARD ? 0 : FIRST_EXAMPLES;
   const rest = examples.slice(shown);
   return card(
     reason,
     [
       h("p", { class: "dim" }, ADVICE[reason] ?? (kind === "EXPIRED" && EXPIRED)),
-      shown > 0 && examples.length > 0 && exampleTable(kind, examples.slice(0, shown)),
-      rest.length > 0 && h("details", {}, h("summary", {}, shown > 0 ? `${rest.length} more` : format.count(rest.length, "example")), exampleTable(kind, rest)),
+      shown > 0 && examples.length > 0 && exampleTable(context, kind, examples.slice(0, shown)),
+      rest.length > 0 && h("details", {}, h("summary", {}, shown > 0 ? `${rest.length} more` : format.count(rest.length, "example")), exampleTable(context, kind, rest)),
     ],
     dim("Last at ", time(lastAt)),
     badge(kind === "DROPPED" ? "bad" : kind === "EXPIRED" ? "warn" : "plain", `${format.number(count)} ${kind.toLowerCase()}`),
@@ -60,10 +64,11 @@ function reason({ kind, reason, count, lastAt, examples }) {
 }
 
 /**
+ * @param {import("../widgets.js").Context} context
  * @param {Undelivered["kind"]} kind
  * @param {Undelivered["examples"]} examples
  */
-function exampleTable(kind, examples) {
+function exampleTable(context, kind, examples) {
   const receiver = (/** @type {Undelivered["examples"][0]} */ { receiver = "", receiverIsClient }) =>
     receiverIsClient ? clientLink(receiver) : receiver.startsWith("$share/") ? sharedLink(receiver) : code(receiver);
   return table(examples, (_, index) => index, [
@@ -73,5 +78,25 @@ function exampleTable(kind, examples) {
     kind !== "DEAD" && ["Receiver", receiver],
     ["QoS", (example) => example.qos],
     ["Payload", (example) => (example.payloadBytes === undefined ? dim("Not read") : payload(example)), "wide"],
+    context.operator && ["Actions", (example) => isWhole(example) && publishAgain(context, example), "actions"],
   ]);
+}
+
+/** @param {Undelivered["examples"][0]} example An example keeps only the start of a long topic or payload. */
+function isWhole({ topic, payloadBytes }) {
+  return payloadBytes <= EXCERPT_BYTES && !topic.endsWith("…") && !topic.startsWith("$");
+}
+
+/**
+ * @param {import("../widgets.js").Context} context
+ * @param {Undelivered["examples"][0]} example
+ */
+function publishAgain(context, { topic, payload, payloadEncoding, qos }) {
+  return action(context, {
+    label: "Publish again",
+    title: ["Publish to ", code(topic), " again?"],
+    harmless: true,
+    body: () => h("p", {}, "Every subscriber of the topic gets the payload, also one that has had it. The message's properties are not kept."),
+    run: async () => `Published to ${topic}.${(await api.send("POST", "mqtt/publish", { body: { topic, payload, payloadEncoding, qos } })).matched ? "" : " No subscription matched."}`,
+  });
 }

@@ -173,6 +173,9 @@ impl Client {
 
     fn refuse_publish(&mut self, ticket: Ticket, message: &Message, refusal: Refusal) {
         self.note(Note::PublishRefused { topic: &message.topic, refusal });
+        if refusal == Refusal::NotAuthorized {
+            self.note_denial(true, &message.topic, message.qos);
+        }
         let code = refusal.publish_code();
         self.count_refusal(match refusal {
             Refusal::Retain => PublishRefusal::RetainNotSupported,

@@ -78,6 +78,7 @@ impl Client {
             subscribed.options.qos = subscribed.options.qos.min(self.store_qos_max());
         }
         if !subscribed.is_allowed(&self.principal) {
+            self.note_denial(false, &request.filter.filter, request.options.qos);
             return Err(Refusal::NotAuthorized);
         }
         let max = self.patterns().map_or(usize::MAX, |patterns| patterns.subscriptions_max());

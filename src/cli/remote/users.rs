@@ -1,0 +1,376 @@
+//! `troupemq user`, `role` and `certificate`.
+
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+
+use super::Error;
+use super::api::{Api, CommonArgs, LONG, page_size, parse, read_secret, segment};
+use super::output::{self, or_dash, table, time, visible};
+use crate::auth::certificate::fingerprint;
+use crate::cli::write_line;
+use crate::edge::rest::model::Timestamp;
+
+const USERS: &str = "access/users";
+const ROLES: &str = "access/roles";
+const REVOKED: &str = "access/revoked-certificates";
+const IMPORT: &str = "access/import";
+const USER_TITLES: [&str; 4] = ["USER", "STATE", "LOGIN", "ROLES"];
+pub(super) const RULE_TITLES: [&str; 6] = ["ROLE", "ACTIVITY", "QOS", "RETAIN", "SHARED", "TOPIC"];
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The limit of the API, so that a wrong file is not read and sent.
+const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+#[derive(Debug, Args)]
+#[command(after_long_help = USER_EXAMPLES)]
+pub struct UserArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// List the users, sorted by name
+    List {
+        /// Only names that contain this text
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
+        /// Stop after this many users
+        #[arg(long, value_name = "NUMBER")]
+        limit: Option<usize>,
+    },
+    /// Show a user
+    Show(Name),
+    /// Add a user, with a password from the terminal or from standard input
+    Add {
+        #[command(flatten)]
+        user: Name,
+        /// A role of the user; repeat it for several
+        #[arg(long = "role", value_name = "ID")]
+        roles: Vec<String>,
+        /// Set no password, for a user that logs in with a certificate or a token
+        #[arg(long)]
+        no_password: bool,
+    },
+    /// Set a user's password from the terminal or from standard input, and close its connections
+    SetPassword(Name),
+    /// Replace a user's roles
+    SetRoles {
+        #[command(flatten)]
+        user: Name,
+        /// The roles
+        #[arg(value_name = "ID")]
+        roles: Vec<String>,
+    },
+    /// Let a disabled user log in again
+    Enable(Name),
+    /// Refuse a user's logins, and close its connections
+    Disable(Name),
+    /// Delete a user, and close its connections
+    Delete(Name),
+    /// Add or update many users at once; a file with a mistake changes nothing
+    Import {
+        /// CSV with a header, File RBAC's credentials.xml, or a Mosquitto password file
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// The role of the users for which the file names none
+        #[arg(long, value_name = "ID")]
+        role: Option<String>,
+        /// What a credentials.xml holds as passwords: HASHED or PLAIN; without it, that is detected
+        #[arg(long, value_name = "TYPE")]
+        password_type: Option<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Name {
+    /// The MQTT user name
+    #[arg(value_name = "NAME")]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_long_help = ROLE_EXAMPLES)]
+pub struct RoleArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+
+    #[command(subcommand)]
+    command: RoleCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RoleCommand {
+    /// List the roles with their permissions
+    List,
+    /// Show a role; with --json, in the form that `set --file` reads
+    Show(Id),
+    /// Add a role, or replace all of its permissions
+    #[command(alias = "add", group = clap::ArgGroup::new("permissions").required(true).multiple(true))]
+    Set {
+        #[command(flatten)]
+        role: Id,
+        /// Allow publishing and subscribing within this filter; repeat it for several
+        #[arg(long, value_name = "FILTER", group = "permissions")]
+        topic: Vec<String>,
+        /// Allow only publishing
+        #[arg(long, value_name = "FILTER", group = "permissions")]
+        publish: Vec<String>,
+        /// Allow only subscribing
+        #[arg(long, value_name = "FILTER", group = "permissions")]
+        subscribe: Vec<String>,
+        /// The role as JSON, for conditions on QoS, Retain and shared subscriptions
+        #[arg(long, value_name = "FILE", group = "permissions", conflicts_with_all = ["topic", "publish", "subscribe"])]
+        file: Option<PathBuf>,
+    },
+    /// Delete a role; its users lose its permissions
+    Delete(Id),
+}
+
+#[derive(Debug, Args)]
+struct Id {
+    /// The role's id
+    #[arg(value_name = "ID")]
+    id: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_long_help = CERTIFICATE_EXAMPLES)]
+pub struct CertificateArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+
+    #[command(subcommand)]
+    command: CertificateCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum CertificateCommand {
+    /// List the revoked certificates
+    List,
+    /// Refuse a client certificate, and close the connections that presented it
+    Revoke {
+        #[command(flatten)]
+        certificate: Certificate,
+        /// A note for other operators
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
+    },
+    /// Accept a revoked certificate again
+    Accept(Certificate),
+}
+
+#[derive(Debug, Args)]
+struct Certificate {
+    /// The certificate's PEM file, or its SHA-256 fingerprint
+    #[arg(value_name = "FILE_OR_SHA256")]
+    given: String,
+}
+
+const USER_EXAMPLES: &str = "\
+Examples:
+  troupemq user add car-7 --role device
+  echo \"$PASSWORD\" | troupemq user set-password car-7
+  troupemq user import devices.csv --role device
+
+--user and --password are the operator's login to the REST API.
+
+Exit status: 0 success, 1 refused or no response, 2 usage error.";
+
+const ROLE_EXAMPLES: &str = "\
+Examples:
+  troupemq role set device --topic 'devices/${{username}}/#' --subscribe 'firmware/#'
+
+Exit status: 0 success, 1 refused or no response, 2 usage error.";
+
+const CERTIFICATE_EXAMPLES: &str = "\
+Examples:
+  troupemq certificate revoke car-7.pem --note stolen
+
+Exit status: 0 success, 1 refused or no response, 2 usage error.";
+
+#[derive(Deserialize)]
+struct User {
+    name: String,
+    roles: Vec<String>,
+    enabled: bool,
+    mechanisms: Vec<String>,
+}
+
+fn user_row(User { name, roles, enabled, mechanisms }: User) -> [String; 4] {
+    let list = |items: Vec<String>| or_dash(Some(items.join(", ")).filter(|list| !list.is_empty()));
+    [name, if enabled { "enabled" } else { "disabled" }.to_owned(), list(mechanisms), list(roles)]
+}
+
+pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
+    let (api, json) = arguments.common.connect()?;
+    let path = |user: &Name| segment(&user.name).map(|name| format!("{USERS}/{name}"));
+    let print = |user: Value| output::print(json, &user, || Ok(table(USER_TITLES, [user_row(parse(&user)?)], "")));
+    let put = |user: &Name, body: Value| print(api.json(api.request(Method::PUT, &path(user)?).json(&body))?);
+    // A misspelled name must not create a user.
+    let find = |user: &Name| api.get(&path(user)?);
+    let password = |user: &Name| read_secret(&format!("New password for {}: ", visible(&user.name)));
+    match &arguments.command {
+        UserCommand::List { search, limit } => {
+            let found = api.list(USERS, &[("search", search.clone().unwrap_or_default()), page_size(*limit)], *limit)?;
+            output::print_list(json, &found, USER_TITLES, user_row, "no users")
+        }
+        UserCommand::Show(user) => print(find(user)?),
+        UserCommand::Add { user, roles, no_password } => match find(user) {
+            Ok(_) => {
+                Err(Error::Failed(format!("the user {} exists; see `troupemq user set-password` and `set-roles`", user.name)))
+            }
+            Err(Error::Refused { status: 404, .. }) => {
+                put(user, json!({ "roles": roles, "password": (!no_password).then(|| password(user)).transpose()? }))
+            }
+            Err(error) => Err(error),
+        },
+        UserCommand::SetPassword(user) => find(user).and_then(|_| put(user, json!({ "password": password(user)? }))),
+        UserCommand::SetRoles { user, roles } => find(user).and_then(|_| put(user, json!({ "roles": roles }))),
+        UserCommand::Enable(user) => find(user).and_then(|_| put(user, json!({ "enabled": true }))),
+        UserCommand::Disable(user) => find(user).and_then(|_| put(user, json!({ "enabled": false }))),
+        UserCommand::Delete(user) => delete(&api, &path(user)?, &format!("deleted user {}", user.name), json),
+        UserCommand::Import { file, role, password_type } => {
+            import(&api, file, &[("role", role), ("passwordType", password_type)], json)
+        }
+    }
+}
+
+fn delete(api: &Api, path: &str, done: &str, json: bool) -> Result<(), Error> {
+    api.send(api.request(Method::DELETE, path))?;
+    output::print(json, &json!({ "deleted": true }), || Ok(visible(done)))
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes));
+    match read {
+        Ok(0) => Err(Error::Usage(format!("{} is empty", path.display()))),
+        Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(bytes),
+        Ok(_) => Err(Error::Usage(format!("{} is larger than 64 MiB; split it", path.display()))),
+        Err(error) => Err(Error::Usage(format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
+fn import(api: &Api, file: &Path, query: &[(&str, &Option<String>)], json: bool) -> Result<(), Error> {
+    let request = api.request(Method::POST, IMPORT).query(query).body(read_file(file)?).timeout(LONG);
+    api.check_operator("an import")?;
+    let (running, ended) = channel::<()>();
+    let answer = std::thread::scope(|scope| {
+        scope.spawn(move || {
+            // A log gets a line every 30 s.
+            let interval = if io::stderr().is_terminal() { PROGRESS_INTERVAL } else { PROGRESS_INTERVAL * 15 };
+            while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                if let Some(it) = api.get(IMPORT).ok().filter(|it| it["state"] == "IN_PROGRESS" && it["users"] != 0) {
+                    write_line(&mut io::stderr(), format_args!("prepared {} of {} users", it["done"], it["users"]));
+                }
+            }
+        });
+        let answer = api.json(request);
+        drop(running);
+        answer
+    })?;
+    warn(&answer);
+    output::print(json, &answer, || {
+        Ok(format!("imported users: {} ({} existed); roles: {}", answer["users"], answer["updated"], answer["roles"]))
+    })
+}
+
+fn warn(answer: &Value) {
+    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        write_line(&mut io::stderr(), format_args!("troupemq: warning: {}", visible(warning)));
+    }
+}
+
+/// A row below [`RULE_TITLES`].
+pub(super) fn rule_row(role: &Value, permission: &Value) -> [String; 6] {
+    let text = |field: &str| permission[field].as_str().unwrap_or_default().to_lowercase();
+    let group = permission["sharedGroup"].as_str().filter(|group| *group != "#").map(|group| format!(" in {group}"));
+    let shared = text("sharedSubscription") + &group.unwrap_or_default();
+    [or_dash(role.as_str()), text("activity"), text("qos"), text("retain"), shared, or_dash(permission["topic"].as_str())]
+}
+
+fn role_table(roles: &[Value]) -> String {
+    let rows = |role: &Value| match role["permissions"].as_array().map(Vec::as_slice) {
+        Some([]) | None => vec![rule_row(&role["id"], &Value::Null)],
+        Some(permissions) => permissions.iter().map(|permission| rule_row(&role["id"], permission)).collect(),
+    };
+    table(RULE_TITLES, roles.iter().flat_map(rows), "no roles")
+}
+
+pub(super) fn role(arguments: &RoleArgs) -> Result<(), Error> {
+    let (api, json) = arguments.common.connect()?;
+    let path = |role: &Id| segment(&role.id).map(|id| format!("{ROLES}/{id}"));
+    let print = |role: Value| output::print(json, &role, || Ok(role_table(std::slice::from_ref(&role))));
+    match &arguments.command {
+        RoleCommand::List => {
+            let found = api.list(ROLES, &[page_size(None)], None)?;
+            output::print(json, &found, || Ok(role_table(found["items"].as_array().map_or(&[], Vec::as_slice))))
+        }
+        RoleCommand::Show(role) => print(api.get(&path(role)?)?),
+        RoleCommand::Set { role, topic, publish, subscribe, file } => {
+            let given = [("ALL", topic), ("PUBLISH", publish), ("SUBSCRIBE", subscribe)].into_iter();
+            let given = given
+                .flat_map(|(activity, topics)| topics.iter().map(move |topic| json!({ "topic": topic, "activity": activity })));
+            let body = match file {
+                Some(file) => crate::config::text::decode_lossy(&read_file(file)?).into_owned(),
+                None => json!({ "permissions": given.collect::<Value>() }).to_string(),
+            };
+            let answer =
+                api.json(api.request(Method::PUT, &path(role)?).header("content-type", "application/json").body(body))?;
+            warn(&answer);
+            print(answer)
+        }
+        RoleCommand::Delete(role) => delete(&api, &path(role)?, &format!("deleted role {}", role.id), json),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Revoked {
+    sha256: String,
+    revoked_at: Timestamp,
+    revoked_by: String,
+    note: Option<String>,
+}
+
+impl Certificate {
+    fn path(&self) -> Result<String, Error> {
+        let file = Path::new(&self.given);
+        if !file.exists() && !self.given.contains(['/', '.']) {
+            return Ok(format!("{REVOKED}/{}", segment(&self.given)?));
+        }
+        // A chain begins with the client's own certificate.
+        let first = CertificateDer::from_pem_slice(crate::config::text::decode_lossy(&read_file(file)?).as_bytes());
+        let first = first.map_err(|_| Error::Usage(format!("{} has no -----BEGIN CERTIFICATE----- block", file.display())))?;
+        Ok(format!("{REVOKED}/{}", fingerprint(&first)))
+    }
+}
+
+pub(super) fn certificate(arguments: &CertificateArgs) -> Result<(), Error> {
+    let (api, json) = arguments.common.connect()?;
+    match &arguments.command {
+        CertificateCommand::List => {
+            let row = |it: Revoked| [it.sha256, time(it.revoked_at), it.revoked_by, it.note.unwrap_or_default()];
+            let found = api.list(REVOKED, &[page_size(None)], None)?;
+            output::print_list(json, &found, ["SHA-256", "REVOKED", "BY", "NOTE"], row, "no revoked certificates")
+        }
+        CertificateCommand::Revoke { certificate, note } => {
+            let answer = api.json(api.request(Method::PUT, &certificate.path()?).query(&[("note", note)]))?;
+            output::print(json, &answer, || Ok(format!("revoked {}", parse::<Revoked>(&answer)?.sha256)))
+        }
+        CertificateCommand::Accept(certificate) => delete(&api, &certificate.path()?, "the certificate is accepted again", json),
+    }
+}

@@ -1,0 +1,153 @@
+//! Answers why a client gets no messages, from the findings of all nodes and the state of its session.
+//!
+//! It needs no majority, because it is used most while the cluster is in trouble.
+
+mod permissions;
+mod text;
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use troupemq_core::replica::{ConnectionRef, State};
+use troupemq_mqtt::SubscriptionFilter;
+use troupemq_server::actor::findings::{self, Finding, Kind};
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::actor::worker::inspection::{self, ClientView};
+
+use super::Admin;
+use super::clients::is_internal;
+use super::peers::Request;
+use super::queues::stored;
+use crate::rest::model::{ClientCounters, ClientFinding, ClientPermissions, Diagnosis, FindingKind, QueueKind, Timestamp};
+
+/// How long a message must stay in flight, with no acknowledgement at all, for a finding.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// What one node knows about a client id.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NodeDiagnosis {
+    findings: Vec<Finding>,
+    evicted: u64,
+    is_holding_publishers: bool,
+    /// Set by the node that has the connection.
+    connection: Option<LiveClient>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct LiveClient {
+    counters: ClientCounters,
+    is_silent: bool,
+    /// Deliveries in the in-memory queue.
+    queued: usize,
+    permissions: ClientPermissions,
+    certificate_sha256: Option<String>,
+}
+
+impl Admin {
+    pub(crate) async fn diagnosis(&self, id: &str) -> Diagnosis {
+        let shard = self.node.shard_of(id);
+        // Without a majority, the last known state is used.
+        let _ = self.catch_up([shard]).await;
+        let all = self.ask_all::<NodeDiagnosis>(&Request::Diagnosis(id.to_owned())).await;
+        let mut nodes: Vec<NodeDiagnosis> = all.answers.into_iter().map(|(_, _, node)| node).collect();
+        let live = nodes.iter_mut().find_map(|node| node.connection.take());
+        let mut past = findings::merge(nodes.iter_mut().flat_map(|node| std::mem::take(&mut node.findings)).collect());
+        let read = |state: &State| {
+            let session = state.session(id).filter(|_| !is_internal(id))?;
+            let queue = stored(state, id, QueueKind::Session, &session.queue, &session.queue_head);
+            Some((session.facts.clone(), session.connection.is_some(), queue))
+        };
+        let (facts, connected, queue) = self
+            .cluster
+            .read(shard, read)
+            .flatten()
+            .map_or((None, false, None), |(facts, is_on, queue)| (Some(facts), is_on, queue));
+
+        let mut found = Vec::new();
+        let mut present = |kind, count: usize, (detail, remedy)| {
+            found.push(ClientFinding { kind, count: count as u64, last_at: Timestamp::now(), detail, remedy });
+        };
+        let refusals = past.iter().position(|finding| finding.kind == Kind::Banned);
+        let refused_from = refusals.map(|at| past[at].subjects.clone()).unwrap_or_default();
+        let own = facts.as_ref().and_then(|facts| facts.client_ip.as_deref());
+        let mut addresses = refused_from.iter().map(|address| Some(address.as_str())).chain([own]);
+        if let Some(reason) = addresses.find_map(|address| self.node.guard.ban_reason(id, address)) {
+            let refused = refusals.map_or(0, |at| past.remove(at).count);
+            present(FindingKind::Banned, usize::try_from(refused.max(1)).unwrap_or(usize::MAX), text::banned(&reason, refused));
+        }
+        if let Some(LiveClient { counters, is_silent: true, .. }) = &live {
+            present(FindingKind::NotAcknowledging, counters.in_flight, text::not_acknowledging(counters));
+        }
+        let limit = u64::from(self.node.settings.queue.max_queue_size);
+        let in_memory = live.as_ref().map(|live| (live.queued, limit)).filter(|(queued, _)| *queued as u64 >= limit);
+        let waiting = queue.as_ref().map_or(0, |queue| queue.messages) + live.as_ref().map_or(0, |live| live.queued);
+        if let Some((messages, limit)) =
+            queue.filter(|queue| queue.percent >= 100).map(|it| (it.messages, it.max_messages)).or(in_memory)
+        {
+            present(FindingKind::QueueFull, messages, text::queue_full(messages, limit, connected));
+        }
+        if nodes.iter().any(|node| node.is_holding_publishers) {
+            present(FindingKind::HoldingPublishers, waiting.max(1), text::holding_publishers());
+        }
+        found.extend(past.iter().filter_map(text::of_past));
+
+        let user = facts.as_ref().and_then(|facts| facts.username.as_deref());
+        let (counters, permissions, certificate_sha256) = match live {
+            Some(live) => (live.counters, live.permissions, live.certificate_sha256),
+            None => (ClientCounters::default(), permissions::view(self.stored_principal(id, user).as_ref()), None),
+        };
+        let evicted_clients = nodes.iter().map(|node| node.evicted).sum();
+        Diagnosis {
+            findings: found,
+            connected,
+            counters,
+            permissions,
+            certificate_sha256,
+            evicted_clients,
+            missing_nodes: all.missing,
+        }
+    }
+
+    pub(super) async fn local_diagnosis(&self, id: &str) -> NodeDiagnosis {
+        let connection = self.cluster.read(self.node.shard_of(id), |state| state.session(id)?.connection).flatten();
+        let connection = match connection {
+            Some(connection) => self.live_client(connection).await,
+            None => None,
+        };
+        let (findings, evicted) = (self.node.findings.of(id), self.node.findings.evicted());
+        NodeDiagnosis { findings, evicted, is_holding_publishers: self.node.is_holding_publishers(id), connection }
+    }
+
+    async fn live_client(&self, connection: ConnectionRef) -> Option<LiveClient> {
+        let mut view = self.inspect(connection, None).await?;
+        let first = view.activity;
+        let is_recent = |at_ms: u64| u128::from(clock::now().mono_ms.saturating_sub(at_ms)) < SILENCE.as_millis();
+        // The times of sending are not kept, so only a second look shows that a message stays in flight.
+        let mut is_silent = first.in_flight > 0 && !first.last_acknowledgement_ms.is_some_and(is_recent);
+        if is_silent {
+            tokio::time::sleep(SILENCE).await;
+            view = self.inspect(connection, None).await?;
+            is_silent = view.activity.in_flight > 0 && view.activity.last_acknowledgement_ms == first.last_acknowledgement_ms;
+        }
+        let (activity, now) = (view.activity, clock::now());
+        let counters = ClientCounters {
+            received: activity.received,
+            sent: activity.sent,
+            in_flight: activity.in_flight,
+            max_in_flight: activity.window,
+            last_packet_at: Some(Timestamp(now.wall_ms.saturating_sub(now.mono_ms.saturating_sub(activity.last_packet_ms)))),
+        };
+        Some(LiveClient {
+            counters,
+            is_silent,
+            queued: inspection::queue(&self.node, connection.connection, 0, false).await.len,
+            permissions: permissions::view(Some(&view.principal)),
+            certificate_sha256: view.certificate_sha256.as_deref().map(str::to_owned),
+        })
+    }
+
+    /// `None` unless the connection is on this node.
+    pub(super) async fn inspect(&self, connection: ConnectionRef, added: Option<SubscriptionFilter>) -> Option<ClientView> {
+        if self.is_local(connection) { inspection::client(&self.node, connection.connection, added).await } else { None }
+    }
+}

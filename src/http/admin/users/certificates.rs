@@ -1,0 +1,73 @@
+//! Revoked client certificates.
+
+use troupemq_session::auth::built_in::REVOKED_CERTIFICATE;
+
+use crate::admin::{Admin, Cursor, Listing};
+use crate::rest::ApiError;
+use crate::rest::model::{RevokedCertificate, Timestamp};
+
+const NOTE_CHARS_MAX: usize = 200;
+
+/// Takes a fingerprint as `openssl x509 -fingerprint -sha256` and browsers show it.
+fn normalized(given: &str) -> Result<String, ApiError> {
+    let digits = given.rsplit('=').next().unwrap_or_default().replace([':', ' '], "").to_ascii_lowercase();
+    if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Ok(digits);
+    }
+    let why = "expected 64 hexadecimal digits, as `openssl x509 -noout -fingerprint -sha256 -in client.pem` prints them";
+    Err(ApiError::invalid_path("sha256", why))
+}
+
+fn view(sha256: &str, text: &str) -> RevokedCertificate {
+    let unknown =
+        || RevokedCertificate { sha256: sha256.to_owned(), revoked_at: Timestamp(0), revoked_by: String::new(), note: None };
+    serde_json::from_str(text).unwrap_or_else(|_| unknown())
+}
+
+impl Admin {
+    pub(crate) async fn revoked_certificates(
+        &self,
+        cursor: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<Listing<RevokedCertificate>, ApiError> {
+        self.access_records((REVOKED_CERTIFICATE, ""), cursor, limit, view).await
+    }
+
+    /// A certificate that is already revoked keeps its entry.
+    pub(crate) async fn revoke_certificate(
+        &self,
+        sha256: &str,
+        note: Option<String>,
+        operator: &str,
+    ) -> Result<RevokedCertificate, ApiError> {
+        if note.as_ref().is_some_and(|note| note.chars().count() > NOTE_CHARS_MAX) {
+            return Err(ApiError::invalid_query("note", "it is longer than 200 characters"));
+        }
+        let entry = RevokedCertificate {
+            sha256: normalized(sha256)?,
+            revoked_at: Timestamp::now(),
+            revoked_by: operator.to_owned(),
+            note,
+        };
+        let text = serde_json::to_string(&entry).map_err(ApiError::internal)?;
+        self.catch_up_access().await?;
+        let keep = |present: Option<&str>| Ok(Some(present.unwrap_or(&text).to_owned()));
+        Ok(view(&entry.sha256, &self.change_access_record(REVOKED_CERTIFICATE, &entry.sha256, keep).await?.unwrap_or_default()))
+    }
+
+    pub(crate) async fn accept_certificate(&self, sha256: &str) -> Result<(), ApiError> {
+        self.remove_access_record(REVOKED_CERTIFICATE, &normalized(sha256)?).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fingerprint_is_taken_as_tools_print_it() {
+        let openssl = format!("sha256 Fingerprint={}", ["0A"; 32].join(":"));
+        assert_eq!(normalized(&openssl), Ok("0a".repeat(32)));
+        assert!(normalized(&["0A"; 20].join(":")).is_err(), "SHA-1");
+    }
+}

@@ -1,0 +1,127 @@
+//! Manages the built-in users, roles and revoked certificates, which are records of the access table.
+
+mod certificates;
+mod import;
+mod roles;
+mod user;
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
+use troupemq_core::replica::{Outcome, State};
+use troupemq_session::auth::built_in::BuiltInUsers;
+
+pub(crate) use import::{FILE_BYTES_MAX, ImportOptions};
+pub(super) use roles::permission_view;
+
+use super::scan::{CHUNK_MAX, Chunk, Scan};
+use super::{Admin, Cursor, Listing};
+use crate::rest::ApiError;
+
+const NAME_BYTES_MAX: usize = 1024;
+/// How often a change is tried while others change the same record.
+const ATTEMPTS_MAX: usize = 16;
+
+/// Why a text cannot be the name of a user or a role.
+fn check_name(name: &str) -> Result<(), &'static str> {
+    match name {
+        "" => Err("is empty"),
+        _ if name.len() > NAME_BYTES_MAX => Err("is longer than 1024 bytes"),
+        _ if name.contains(char::is_control) => Err("contains a line break or another control character"),
+        _ => Ok(()),
+    }
+}
+
+impl Admin {
+    fn built_in(&self) -> Result<&Arc<BuiltInUsers>, ApiError> {
+        self.node.auth_service().and_then(|service| service.built_in()).ok_or_else(|| {
+            ApiError::conflict(
+                "Built-in users are off; add <built-in/> to <security><authentication> in config.xml, and restart the nodes",
+            )
+        })
+    }
+
+    /// Waits until the local replica of the access table is current.
+    async fn catch_up_access(&self) -> Result<&Arc<BuiltInUsers>, ApiError> {
+        let users = self.built_in()?;
+        self.catch_up([SHARD]).await?;
+        if self.cluster.cluster_version() < AccessCommand::SINCE { Err(ApiError::not_active()) } else { Ok(users) }
+    }
+
+    fn access_record(&self, kind: &str, name: &str) -> Result<Option<Arc<str>>, ApiError> {
+        self.read(SHARD, |state| state.access().get(&[kind, name].concat()).cloned())
+    }
+
+    async fn find_access_record(&self, kind: &str, name: &str) -> Result<Arc<str>, ApiError> {
+        self.catch_up_access().await?;
+        self.access_record(kind, name)?.ok_or_else(|| ApiError::not_found(name))
+    }
+
+    /// A page of the records of one kind whose names contain `search`. `view` gets a name and a text.
+    async fn access_records<T>(
+        &self,
+        (kind, search): (&str, &str),
+        cursor: Option<&Cursor>,
+        limit: usize,
+        view: impl Fn(&str, &str) -> T,
+    ) -> Result<Listing<T>, ApiError> {
+        self.catch_up_access().await?;
+        let read = |state: &State, after: Option<&str>| {
+            let all =
+                state.access().after(after.unwrap_or(kind)).map_while(|(key, text)| Some((key, key.strip_prefix(kind)?, text)));
+            let chunk: Vec<_> = all.take(CHUNK_MAX).collect();
+            let wanted = chunk.iter().filter(|(_, name, _)| name.contains(search));
+            Chunk {
+                found: wanted.map(|&(key, name, text)| (ByteString::from(&**key), (name.to_owned(), Arc::clone(text)))).collect(),
+                through: chunk.get(CHUNK_MAX - 1).map(|&(key, ..)| ByteString::from(&**key)),
+            }
+        };
+        let after = cursor.map(|cursor| cursor.key(|_| Vec::new())).transpose()?;
+        let sized = |(name, text): (String, Arc<str>)| (view(&name, &text), name.len() + text.len());
+        Scan::new(self, str::cmp, after, read).page(limit, sized).await
+    }
+
+    /// Replaces a record with what `change` makes of it, and returns the new text. It resolves when all serving
+    /// nodes have applied that. `None` stands for no record.
+    async fn change_access_record(
+        &self,
+        kind: &str,
+        name: &str,
+        change: impl Fn(Option<&str>) -> Result<Option<String>, ApiError>,
+    ) -> Result<Option<String>, ApiError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let present = self.access_record(kind, name)?;
+            let text = change(present.as_deref())?;
+            if let (None, Some(text)) = (&present, &text) {
+                self.check_access_room(AccessTable::bytes_of_record(name.len() + text.len()))?;
+            }
+            let (expected, key) = (present.as_deref().map(ByteString::from), [kind, name].concat().into());
+            let command = AccessCommand::Replace { key, expected, text: text.as_deref().map(ByteString::from) };
+            if self.cluster.submit_everywhere(SHARD, command.into()).await? == Outcome::Done {
+                return Ok(text);
+            }
+        }
+        Err(ApiError::conflict(format_args!("Other requests keep changing '{name}'; try again")))
+    }
+
+    async fn remove_access_record(&self, kind: &str, name: &str) -> Result<(), ApiError> {
+        self.catch_up_access().await?;
+        let remove = |present: Option<&str>| present.map(|_| None).ok_or_else(|| ApiError::not_found(name));
+        self.change_access_record(kind, name, remove).await.map(drop)
+    }
+
+    /// Every node keeps the table in memory.
+    fn check_access_room(&self, added_bytes: usize) -> Result<(), ApiError> {
+        let (bytes, bytes_max) =
+            (self.read(SHARD, |state| state.access().bytes())? + added_bytes, self.node.resources().budget_share(2));
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        Err(ApiError::conflict(format_args!(
+            "The users would take {} MiB, which is more than half of <resources><memory-budget> ({} MiB); give the nodes more memory",
+            bytes >> 20,
+            bytes_max >> 19
+        )))
+    }
+}

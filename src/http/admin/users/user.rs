@@ -1,0 +1,143 @@
+//! Users.
+
+use std::num::NonZeroU32;
+
+use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes};
+use troupemq_session::auth::password::PASSWORD_LEN_MAX;
+use troupemq_session::auth::scram::Mechanism;
+
+use super::check_name;
+use crate::admin::{Admin, Cursor, Listing, blocking};
+use crate::rest::ApiError;
+use crate::rest::model::{User, UserRequest};
+
+const ROLES_MAX: usize = 64;
+
+/// A password as it was given. It has no `Debug`.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Secret {
+    Password(Box<[u8]>),
+    /// In the form of `UserRecord::hashes`.
+    Hashes(String),
+}
+
+impl Secret {
+    pub(super) fn new(password: Option<&str>, hash: Option<&str>) -> Result<Option<Self>, String> {
+        match (password, hash) {
+            (None, None) => Ok(None),
+            (Some(_), Some(_)) => Err("there is both a password and a password hash; give one of them".to_owned()),
+            (Some(password), None) => Self::of_password(password.as_bytes()).map(Some),
+            (None, Some(hash)) => hashes::of_text(hash).map(|hashes| Some(Self::Hashes(hashes))).ok_or_else(|| {
+                "the password hash is invalid; allowed: the output of `troupemq password hash` or of mosquitto_passwd".to_owned()
+            }),
+        }
+    }
+
+    pub(super) fn of_password(password: &[u8]) -> Result<Self, String> {
+        if (1..=PASSWORD_LEN_MAX).contains(&password.len()) {
+            return Ok(Self::Password(password.into()));
+        }
+        Err(format!("the password must have 1 to {PASSWORD_LEN_MAX} bytes"))
+    }
+
+    /// Computes for milliseconds. A password that the user already has keeps its hashes, so that its clients stay
+    /// connected.
+    pub(super) fn into_hashes(self, present: Option<&str>, iterations: NonZeroU32) -> String {
+        let password = match self {
+            Self::Hashes(hashes) => return hashes,
+            Self::Password(password) => password,
+        };
+        let has_scram =
+            |hashes: &&str| hashes::verifier(hashes, Mechanism::Sha256).is_some_and(|it| it.iterations == iterations.get());
+        let kept =
+            present.map(|text| UserRecord::decode(text).hashes).filter(has_scram).filter(|kept| hashes::verify(kept, &password));
+        kept.map_or_else(|| hashes::of_password(&password, &rand::random(), iterations), str::to_owned)
+    }
+}
+
+/// The new values of a user. `None` keeps the present one.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Change {
+    pub(super) secret: Option<Secret>,
+    pub(super) roles: Option<Vec<String>>,
+    pub(super) is_enabled: Option<bool>,
+}
+
+impl Change {
+    /// `has_password` tells whether the user can do without a new one.
+    pub(super) fn check(&self, name: &str, has_password: bool, is_role: impl Fn(&str) -> bool) -> Result<(), String> {
+        check_name(name).map_err(|why| format!("the user name {why}"))?;
+        if name.contains(['#', '+']) {
+            return Err("the user name contains # or +, which would be a wildcard in a permission".to_owned());
+        }
+        let roles = self.roles.as_deref().unwrap_or_default();
+        if roles.len() > ROLES_MAX {
+            return Err(format!("a user can have at most {ROLES_MAX} roles"));
+        }
+        if let Some(unknown) = roles.iter().find(|id| !is_role(id)) {
+            return Err(format!("there is no role {:?}; create it first", &unknown[..unknown.floor_char_boundary(64)]));
+        }
+        if self.secret.is_none() && !has_password { Err("the password is missing".to_owned()) } else { Ok(()) }
+    }
+
+    /// The text of the user's record. `hashes` are those of `secret`.
+    pub(super) fn apply(&self, present: Option<&str>, hashes: Option<&str>) -> String {
+        let mut record = present.map(UserRecord::decode).unwrap_or_default();
+        record.is_enabled = self.is_enabled.unwrap_or(record.is_enabled);
+        record.hashes = hashes.unwrap_or(record.hashes);
+        if let Some(roles) = &self.roles {
+            record.roles =
+                roles.iter().enumerate().filter(|(at, id)| !roles[..*at].contains(id)).map(|(_, id)| id.as_str()).collect();
+        }
+        record.encode()
+    }
+}
+
+fn view(name: &str, text: &str) -> User {
+    let UserRecord { is_enabled, hashes, roles, .. } = UserRecord::decode(text);
+    let scram = [(Mechanism::Sha256, "SCRAM-SHA-256"), (Mechanism::Sha512, "SCRAM-SHA-512")].into_iter();
+    let scram = scram.filter(|(mechanism, _)| hashes::verifier(hashes, *mechanism).is_some()).map(|(_, name)| name);
+    User {
+        name: name.to_owned(),
+        roles: roles.into_iter().map(str::to_owned).collect(),
+        enabled: is_enabled,
+        mechanisms: (!hashes.is_empty()).then_some("PLAIN").into_iter().chain(scram).collect(),
+    }
+}
+
+impl Admin {
+    pub(crate) async fn users(&self, search: &str, cursor: Option<&Cursor>, limit: usize) -> Result<Listing<User>, ApiError> {
+        self.access_records((USER, search), cursor, limit, view).await
+    }
+
+    pub(crate) async fn user(&self, name: &str) -> Result<User, ApiError> {
+        Ok(view(name, &self.find_access_record(USER, name).await?))
+    }
+
+    pub(crate) async fn put_user(&self, name: &str, request: UserRequest) -> Result<User, ApiError> {
+        let invalid = |why: String| ApiError::invalid(format_args!("The user is invalid: {why}"));
+        let users = self.catch_up_access().await?;
+        let secret = Secret::new(request.password.as_deref(), request.password_hash.as_deref()).map_err(invalid)?;
+        let change = Change { secret, roles: request.roles, is_enabled: request.enabled };
+        let check = |present: Option<&str>| {
+            // A role that was deleted does not keep its users from being changed.
+            let has_role = |id: &str| present.is_some_and(|text| UserRecord::decode(text).roles.contains(&id));
+            change
+                .check(name, present.is_some() || users.is_password_optional, |id| has_role(id) || self.is_role(id))
+                .map_err(invalid)
+        };
+        let (present, secret, iterations) = (users.user(name), change.secret.clone(), users.iterations);
+        check(present.as_deref())?;
+        let hashes = blocking(move || secret.map(|secret| secret.into_hashes(present.as_deref(), iterations))).await?;
+        let apply = |present: Option<&str>| check(present).map(|()| Some(change.apply(present, hashes.as_deref())));
+        Ok(view(name, &self.change_access_record(USER, name, apply).await?.unwrap_or_default()))
+    }
+
+    pub(crate) async fn delete_user(&self, name: &str) -> Result<(), ApiError> {
+        self.remove_access_record(USER, name).await
+    }
+
+    pub(super) fn is_role(&self, id: &str) -> bool {
+        self.access_record(ROLE, id).is_ok_and(|text| text.is_some())
+    }
+}

@@ -1,0 +1,159 @@
+// The built-in users: adding, changing and importing them.
+
+import { accessIsOff, loadAccess } from "../access.js";
+import * as api from "../api.js";
+import { h, patch } from "../dom.js";
+import * as format from "../format.js";
+import { table } from "../table.js";
+import { action, badge, card, choice, code, dim, field, form, heading, href, live, notice, pager } from "../widgets.js";
+
+/** @import { Import, Role, User } from "../model.js" */
+/** @import { Context } from "../widgets.js" */
+
+/** A dialog offers this many roles. */
+const ROLES_OFFERED = 200;
+const PROGRESS_EVERY_MS = 1000;
+
+/** @param {Context} context */
+export default function users(context) {
+  const search = context.query.get("search");
+  const buttons = h("div", { class: "actions" });
+  /** @returns {unknown} */
+  const then = () => region.refresh();
+  /** @returns {Promise<[{items: User[], next: string | null} | null, {items: Role[]} | null]>} */
+  const load = () => Promise.all([loadAccess("users", { search, limit: 50, cursor: context.query.get("cursor") }), loadAccess("roles", { limit: ROLES_OFFERED })]);
+  const region = live(context, load, ([list, roles]) => {
+    if (!list) return accessIsOff();
+    const ids = (roles?.items ?? []).map((role) => role.id);
+    patch(buttons, importAction(context, ids, then), editAction(context, null, ids, then));
+    const none = search ? "No user name contains this text." : ["There are no users. ", h("a", { href: href("roles") }, "Add a role"), " first, then add or import users."];
+    return card("Users", [
+      table(list.items, (user) => user.name, [
+        ["User name", (user) => h("a", { href: href("clients", { username: user.name }), title: "Its clients" }, code(user.name))],
+        ["State", (user) => (user.enabled ? badge("good", "Enabled") : badge("warn", "Disabled"))],
+        ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–"))],
+        ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ") || "Certificate or token"],
+        context.operator && ["Actions", (user) => [editAction(context, user, ids, then), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
+      ], none, { name: "users", path: "access/users", query: { search } }),
+      pager("users", context.query, list.next),
+    ]);
+  }, 5000);
+  const controls = form(
+    { class: "card fields", role: "search" },
+    (values) => (location.hash = href("users", values)),
+    field("User name contains", "search", { value: search, autofocus: Boolean(search) }),
+    h("button", { class: "primary" }, "Search"),
+    search && h("a", { class: "button", href: href("users") }, "Clear"),
+  );
+  const lastImport = live(context, findImport, importNotice, 2 * PROGRESS_EVERY_MS);
+  return [heading("Users", "The logins of devices and applications. A change holds on all nodes at once.", buttons), controls, lastImport.element, region.element];
+}
+
+/** @returns {Promise<Import | null>} */
+function findImport() {
+  return api.find("access/import");
+}
+
+/** @param {Import | null} last */
+function importNotice(last) {
+  if (last?.state === "FAILED") return notice("bad", `The import of ${format.moment(last.startedAt)} failed. ${format.visible(last.failReason ?? "")}`);
+  if (last?.state === "COMPLETED") {
+    return last.warnings && notice("warn", `The import of ${format.moment(last.startedAt)} has warnings: ${format.visible(last.warnings.join("; "))}.`);
+  }
+  const text = last?.users ? `Importing: ${format.number(last.done)} of ${format.count(last.users, "user")} prepared. All take effect at the end.` : "Importing: checking the file.";
+  return last && notice("plain", h("span", { role: "status" }, text), h("progress", { value: last.done, max: last.users || 1, "aria-label": "Import" }));
+}
+
+/**
+ * @param {Context} context
+ * @param {User | null} user `null` adds one.
+ * @param {string[]} ids
+ * @param {() => unknown} then
+ */
+function editAction(context, user, ids, then) {
+  const offered = [...new Set([...ids, ...(user?.roles ?? [])])];
+  const box = (/** @type {string} */ id) => field(format.visible(id), "role", { type: "checkbox", value: id, checked: user ? user.roles.includes(id) : ids.length === 1 });
+  return action(context, {
+    label: user ? "Change" : "Add user",
+    title: user ? ["Change ", code(user.name)] : "Add a user",
+    harmless: true,
+    body: () => [
+      !user && field("User name", "name", { required: true }),
+      field(user ? "New password (optional; closes its connections)" : "Password", "password", { type: "password", autocomplete: "new-password" }),
+      h("fieldset", {}, h("legend", {}, "Roles"), offered.map(box), offered.length === 0 && dim("There are none yet. Without a role, a user can connect, but not publish or subscribe.")),
+    ],
+    run: async ({ name = user?.name ?? "", password }, data) => {
+      const path = api.path`access/users/${name}`;
+      if (!user && (await api.find(path))) throw new Error("This user exists. Change it in the list.");
+      await api.send("PUT", path, { body: { password: password || undefined, roles: data.getAll("role") } });
+      return `${user ? "Changed" : "Added"} ${name}.`;
+    },
+    then,
+  });
+}
+
+/**
+ * @param {Context} context
+ * @param {User} user
+ * @param {() => unknown} then
+ */
+function stateAction(context, { name, enabled }, then) {
+  const label = enabled ? "Disable" : "Enable";
+  return action(context, {
+    label,
+    title: [`${label} `, code(name), "?"],
+    harmless: !enabled,
+    body: () => h("p", {}, enabled ? "Its connections are closed, and its logins are refused. Its sessions stay." : "The user can log in again."),
+    run: () => api.send("PUT", api.path`access/users/${name}`, { body: { enabled: !enabled } }).then(() => `${label}d ${name}.`),
+    then,
+  });
+}
+
+/**
+ * @param {Context} context
+ * @param {User} user
+ * @param {() => unknown} then
+ */
+function deleteAction(context, { name }, then) {
+  return action(context, {
+    label: "Delete",
+    title: ["Delete ", code(name), "?"],
+    body: () => h("p", {}, "Its connections are closed. Its sessions stay until they expire."),
+    run: () => api.send("DELETE", api.path`access/users/${name}`).then(() => `Deleted ${name}.`),
+    then,
+  });
+}
+
+/**
+ * @param {Context} context
+ * @param {string[]} ids
+ * @param {() => unknown} then
+ */
+function importAction(context, ids, then) {
+  const progress = h("div", { class: "problem" });
+  return action(context, {
+    label: "Import",
+    title: "Import users",
+    harmless: true,
+    body: () => [
+      h("p", {}, "CSV with the columns username, password and roles, File RBAC's credentials.xml, or a Mosquitto password file. Existing users are updated. A file with a mistake changes nothing."),
+      field("File", "file", { type: "file", required: true }),
+      choice("Role for users without one", "role", [["", "None"], ...ids.map((id) => /** @type {[string, string]} */ ([id, format.visible(id)]))]),
+      progress,
+    ],
+    run: async ({ role }, data) => {
+      let isRunning = true;
+      const show = (/** @type {Import | null} */ last) => patch(progress, isRunning && last?.state === "IN_PROGRESS" && importNotice(last));
+      const timer = setInterval(() => findImport().then(show, () => {}), PROGRESS_EVERY_MS);
+      try {
+        const { users, updated } = await api.send("POST", "access/import", { query: { role }, body: /** @type {File} */ (data.get("file")) });
+        return `Imported ${format.count(users, "user")}${updated > 0 ? `, of which ${format.number(updated)} existed` : ""}.`;
+      } finally {
+        isRunning = false;
+        clearInterval(timer);
+        patch(progress);
+      }
+    },
+    then,
+  });
+}

@@ -1,0 +1,141 @@
+//! Why a client gets no messages, and what it may do.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{QosName, RolePermission, Timestamp};
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Diagnosis {
+    /// Present conditions first, then past events, latest first. Empty for a healthy client.
+    pub(crate) findings: Vec<ClientFinding>,
+    pub(crate) connected: bool,
+    pub(crate) counters: ClientCounters,
+    pub(crate) permissions: ClientPermissions,
+    /// Of the certificate of the current connection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) certificate_sha256: Option<String>,
+    /// The client ids whose findings were discarded to make room. If it is not 0, findings may be missing.
+    pub(crate) evicted_clients: u64,
+    /// Nodes that did not answer. Their findings are missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_nodes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClientFinding {
+    pub(crate) kind: FindingKind,
+    /// How often it happened. For a present condition, the messages that it concerns.
+    pub(crate) count: u64,
+    pub(crate) last_at: Timestamp,
+    pub(crate) detail: String,
+    pub(crate) remedy: &'static str,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum FindingKind {
+    RefusedConnect,
+    Banned,
+    DeniedSubscribe,
+    DeniedPublish,
+    Dropped,
+    Expired,
+    QueueFull,
+    NotAcknowledging,
+    HoldingPublishers,
+    TakenOver,
+}
+
+/// Of the current connection. They are 0 without one.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClientCounters {
+    /// Messages from the client.
+    pub(crate) received: u64,
+    /// Messages to the client.
+    pub(crate) sent: u64,
+    /// Sent messages that it has not acknowledged.
+    pub(crate) in_flight: usize,
+    /// The limit of those: its Receive Maximum, or the broker's.
+    pub(crate) max_in_flight: usize,
+    pub(crate) last_packet_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct ClientPermissions {
+    /// Where they come from, in a sentence.
+    pub(crate) detail: String,
+    /// The first 200 permissions of its roles.
+    pub(crate) rules: Vec<PermissionRule>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct PermissionRule {
+    /// Empty for a permission of a token or of the HTTP service.
+    pub(crate) role: String,
+    #[serde(flatten)]
+    pub(crate) permission: RolePermission,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct CheckRequest {
+    #[serde(default)]
+    pub(crate) client_id: String,
+    /// Without it, the user of the client's session.
+    pub(crate) username: Option<String>,
+    /// A topic. For `SUBSCRIBE` it may be a filter.
+    pub(crate) topic: String,
+    pub(crate) activity: CheckedActivity,
+    /// Without it, it is enough that one QoS is allowed.
+    #[schema(maximum = 2)]
+    pub(crate) qos: Option<u8>,
+    #[serde(default)]
+    pub(crate) retain: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum CheckedActivity {
+    #[serde(alias = "publish")]
+    Publish,
+    #[serde(alias = "subscribe")]
+    Subscribe,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CheckResponse {
+    /// False also if the permissions are not known.
+    pub(crate) allowed: bool,
+    /// The permission that allows it.
+    pub(crate) rule: Option<PermissionRule>,
+    pub(crate) detail: String,
+    /// The first 100 filters of the client's session that match the topic.
+    pub(crate) matching_subscriptions: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct NewSubscription {
+    pub(crate) topic_filter: String,
+    /// The default is 1.
+    pub(crate) qos: Option<QosLevel>,
+}
+
+/// 0, 1 or 2, or the name.
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(untagged, expecting = "'qos' must be 0, 1 or 2")]
+pub(crate) enum QosLevel {
+    Number(u8),
+    Name(QosName),
+}
+
+/// The result of sending a queue's messages back.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Returned {
+    pub(crate) returned: usize,
+}

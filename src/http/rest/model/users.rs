@@ -1,0 +1,113 @@
+//! Built-in users, roles and revoked certificates.
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Timestamp;
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    pub(crate) roles: Vec<String>,
+    pub(crate) enabled: bool,
+    /// How it can prove its password: `PLAIN`, `SCRAM-SHA-256` and `SCRAM-SHA-512`. Empty without a password.
+    pub(crate) mechanisms: Vec<&'static str>,
+}
+
+/// A field that is absent keeps its value. A new user is enabled, and has no roles.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct UserRequest {
+    pub(crate) password: Option<String>,
+    /// Instead of `password`: a hash of File RBAC, or of a Mosquitto password file.
+    pub(crate) password_hash: Option<String>,
+    pub(crate) roles: Option<Vec<String>>,
+    pub(crate) enabled: Option<bool>,
+    /// Ignored, so that a response can be sent back.
+    #[serde(rename = "name")]
+    #[schema(value_type = Option<String>)]
+    pub(crate) _name: Option<IgnoredAny>,
+    /// Ignored too.
+    #[serde(rename = "mechanisms")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub(crate) _mechanisms: Option<IgnoredAny>,
+}
+
+/// As `<permission>` of File RBAC. A field that is absent allows everything.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct RolePermission {
+    /// A topic filter. It may contain `${{username}}` and `${{clientid}}`.
+    pub(crate) topic: String,
+    /// `ALL`, `PUBLISH` or `SUBSCRIBE`.
+    pub(crate) activity: Option<String>,
+    /// `ALL`, `ZERO`, `ONE`, `TWO`, `ZERO_ONE`, `ZERO_TWO` or `ONE_TWO`.
+    pub(crate) qos: Option<String>,
+    /// `ALL`, `RETAINED` or `NOT_RETAINED`.
+    pub(crate) retain: Option<String>,
+    /// `ALL`, `SHARED` or `NOT_SHARED`.
+    pub(crate) shared_subscription: Option<String>,
+    /// A share name, or `#` for any.
+    pub(crate) shared_group: Option<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct UserRole {
+    pub(crate) id: String,
+    pub(crate) permissions: Vec<RolePermission>,
+    /// After a change: the permissions that probably do not do what was meant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RoleRequest {
+    pub(crate) permissions: Vec<RolePermission>,
+    /// Ignored, so that a response can be sent back.
+    #[serde(rename = "id")]
+    #[schema(value_type = Option<String>)]
+    _id: Option<IgnoredAny>,
+}
+
+/// Its JSON is also the text of its record, and so a data format.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RevokedCertificate {
+    /// The SHA-256 of the certificate in DER, as 64 hexadecimal digits.
+    pub(crate) sha256: String,
+    pub(crate) revoked_at: Timestamp,
+    pub(crate) revoked_by: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) note: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Import {
+    pub(crate) state: ImportState,
+    /// The node that runs it.
+    pub(crate) node: String,
+    pub(crate) started_at: Timestamp,
+    /// The users in the file, once it is read.
+    pub(crate) users: usize,
+    /// The users that are prepared. All take effect together, at the end.
+    pub(crate) done: usize,
+    /// Those of them that existed before.
+    pub(crate) updated: usize,
+    pub(crate) roles: usize,
+    /// For example, the columns that were ignored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fail_reason: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum ImportState {
+    InProgress,
+    Completed,
+    Failed,
+}

@@ -1,0 +1,45 @@
+//! Sends dead letters back to the queues that they came from.
+
+use bytestring::ByteString;
+use troupemq_core::replica::channel::{Pattern, Settlement};
+
+use super::{Queues, Receive, Received};
+use crate::patterns::channels::Result;
+
+/// The most leases that hold messages which stay. The work ends there.
+const HELD_MAX: usize = 1024;
+
+impl Queues {
+    /// Moves the messages that wait now to the queue `to`, or else each to the queue that it came from, and returns
+    /// their number. A message is in one of the two queues at all times, also if this fails.
+    #[doc(hidden)]
+    pub async fn send_back(&self, channel: &str, to: Option<&str>) -> Result<usize> {
+        // Later messages stay, so that this ends although more arrive.
+        let last = self.channels.info(Pattern::Queues, channel).await?.last_sequence;
+        let (mut moved, mut held, mut is_over) = (0, Vec::new(), false);
+        while !is_over && held.len() < HELD_MAX {
+            let Received { messages, transaction, .. } =
+                self.receive(channel, Receive { messages_max: 0, ..Receive::default() }).await?;
+            let Some(transaction) = transaction else { break };
+            is_over = messages.iter().any(|message| message.sequence >= last);
+            let target = |from: &Option<ByteString>| to.map(ByteString::from).or_else(|| from.clone());
+            let mut stays = false;
+            for run in messages
+                .chunk_by(|one, next| one.rerouted_from == next.rerouted_from && (one.sequence > last) == (next.sequence > last))
+            {
+                match run.first().filter(|first| first.sequence <= last).and_then(|first| target(&first.rerouted_from)) {
+                    Some(target) => {
+                        transaction.settle(Some(run.iter().map(|it| it.sequence).collect()), Settlement::Requeue(target)).await?;
+                        moved += run.len();
+                    }
+                    None => stays = true,
+                }
+            }
+            held.extend(stays.then_some(transaction));
+        }
+        for transaction in held {
+            transaction.settle(None, Settlement::Release).await?;
+        }
+        Ok(moved)
+    }
+}

@@ -1,0 +1,90 @@
+//! The settings of the built-in users, and this node's replica of them.
+
+use std::num::NonZeroU32;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::remote::{RemoteAnswer, RemoteAuthenticator};
+use crate::auth::built_in::AccessRecords;
+use crate::auth::{Refusal, Request, Verdict};
+use crate::cluster::Cluster;
+use crate::config::{CustomSection, Rule, Section, View};
+use crate::replica::access::SHARD;
+
+/// How long a login waits for the replica, as long as a CONNECT waits for a starting node.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// `<security><authentication><built-in>`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BuiltInSettings {
+    /// `None` if the users are off.
+    iterations: Option<NonZeroU32>,
+}
+
+impl BuiltInSettings {
+    /// The iterations for new passwords, unless the users are off.
+    pub fn iterations(&self) -> Option<NonZeroU32> {
+        self.iterations
+    }
+}
+
+impl CustomSection for BuiltInSettings {
+    fn section() -> Section {
+        let rules = [
+            Rule::flag("enabled", true, "Checks logins against the cluster's own users, if `<built-in>` is present."),
+            Rule::number(
+                "password-iterations",
+                1..=1_000_000,
+                "The PBKDF2 iterations for a password that is set from now on. A login takes time in proportion.",
+            )
+            .default(4096),
+        ];
+        let intro = "Users, roles and revoked certificates that are managed at run time. See [users.md](users.md).";
+        Section::new("security/authentication/built-in", "Built-in users", intro).rules(rules).examples(
+            "<security>\n  <authentication>\n    <built-in>\n      <enabled>true</enabled>\n    </built-in>\n  </authentication>\n</security>",
+            &[],
+        )
+    }
+
+    fn read(built_in: &View<'_>) -> Self {
+        Self { iterations: built_in.flag("enabled").then(|| built_in.get("password-iterations")).and_then(NonZeroU32::new) }
+    }
+}
+
+/// Reads the access table. As an authenticator, it holds logins back while the replica may lack a revocation.
+#[derive(Default)]
+pub struct AccessReplica(OnceLock<Cluster>);
+
+impl AccessReplica {
+    pub(crate) fn connect(&self, cluster: &Cluster) {
+        cluster.raise_version_early();
+        self.0.get_or_init(|| cluster.clone());
+    }
+}
+
+impl AccessRecords for AccessReplica {
+    fn get(&self, key: &str) -> Option<Arc<str>> {
+        self.0.get()?.read(SHARD, |state| state.access().get(key).cloned())?
+    }
+}
+
+impl RemoteAuthenticator for AccessReplica {
+    fn begin(&self, _: &Request, _: Option<&str>) -> RemoteAnswer {
+        const UNAVAILABLE: Option<Verdict> = Some(Verdict::Refuse(Refusal::UNAVAILABLE));
+        let is_current = |cluster: &Cluster| cluster.has_been_ready() && !cluster.is_stale();
+        let cluster = match self.0.get() {
+            Some(cluster) if is_current(cluster) => return RemoteAnswer::Now(None),
+            Some(cluster) if !cluster.has_been_ready() || cluster.reaches_majority() => cluster.clone(),
+            Some(_) | None => return RemoteAnswer::Now(UNAVAILABLE),
+        };
+        RemoteAnswer::Later(Box::pin(async move {
+            let current = async {
+                while !is_current(&cluster) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            };
+            tokio::time::timeout(WAIT_MAX, current).await.map_or(UNAVAILABLE, |()| None)
+        }))
+    }
+}

@@ -1,0 +1,27 @@
+//! Tells operators why a login failed. The client learns less, so that it cannot probe for user names.
+
+use super::{AuthService, Subject};
+use crate::auth::Refusal;
+use crate::auth::built_in::UserRecord;
+
+/// The causes that name a user. The diagnosis of a client has a remedy for each.
+pub const WRONG_PASSWORD: &str = "wrong password";
+pub const UNKNOWN_USER: &str = "unknown user";
+pub const DISABLED_USER: &str = "disabled user";
+pub const WRONG_PASSWORD_OR_USER: &str = "wrong password or unknown user";
+
+impl AuthService {
+    pub(super) fn explain(&self, subject: &Subject, refusal: Refusal) -> &'static str {
+        let Some(name) = subject.user_name.as_ref().filter(|_| refusal == Refusal::CREDENTIALS && !subject.has_token) else {
+            return refusal.reason;
+        };
+        let has_other_users = self.has_password_files || self.remotes.len() > usize::from(self.access_replica.is_some());
+        match self.built_in().and_then(|users| users.user(name)) {
+            Some(record) if !UserRecord::decode(&record).is_enabled => DISABLED_USER,
+            Some(_) => WRONG_PASSWORD,
+            None if self.rbac.as_ref().is_some_and(|rbac| rbac.roles_of(name).is_some()) => WRONG_PASSWORD,
+            None if has_other_users => WRONG_PASSWORD_OR_USER,
+            None => UNKNOWN_USER,
+        }
+    }
+}

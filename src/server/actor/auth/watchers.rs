@@ -1,0 +1,71 @@
+//! The connections that follow changes of the credentials.
+
+use std::collections::BTreeSet;
+
+use ahash::{AHashMap, RandomState};
+
+use crate::actor::mailbox::messages::ClientMailbox;
+use crate::auth::Principal;
+use crate::auth::built_in::{REVOKED_CERTIFICATE, USER};
+
+#[derive(Default)]
+pub(super) struct Watchers {
+    /// With the hashes of the access records that concern the connection alone.
+    connections: AHashMap<u64, (ClientMailbox, [Option<u64>; 2])>,
+    /// (hash, connection), so that a change of one user does not wake all connections.
+    by_record: BTreeSet<(u64, u64)>,
+    keys: RandomState,
+}
+
+impl Watchers {
+    /// `principal` is given if the node has an access table.
+    pub(super) fn insert(&mut self, connection: u64, mailbox: ClientMailbox, principal: Option<&Principal>) {
+        let user = principal.and_then(Principal::user_name).map(|name| self.keys.hash_one((USER, &**name)));
+        let certificate =
+            principal.and_then(Principal::certificate).map(|sha256| self.keys.hash_one((REVOKED_CERTIFICATE, sha256)));
+        self.by_record.extend([user, certificate].into_iter().flatten().map(|hash| (hash, connection)));
+        self.connections.insert(connection, (mailbox, [user, certificate]));
+    }
+
+    pub(super) fn remove(&mut self, connection: u64) {
+        for hash in self.connections.remove(&connection).into_iter().flat_map(|(_, hashes)| hashes).flatten() {
+            self.by_record.remove(&(hash, connection));
+        }
+    }
+
+    pub(super) fn all(&self) -> Vec<ClientMailbox> {
+        self.connections.values().map(|(mailbox, _)| mailbox.clone()).collect()
+    }
+
+    /// The connections that a change of these access records may concern.
+    pub(super) fn of_records(&self, keys: &[std::sync::Arc<str>]) -> Vec<ClientMailbox> {
+        let hash = |key: &str| {
+            [USER, REVOKED_CERTIFICATE].into_iter().find_map(|kind| Some(self.keys.hash_one((kind, key.strip_prefix(kind)?))))
+        };
+        // Any connection may have a role.
+        let Some(hashes) = keys.iter().map(|key| hash(key)).collect::<Option<Vec<u64>>>() else { return self.all() };
+        let connections = hashes.into_iter().flat_map(|hash| self.by_record.range((hash, 0)..=(hash, u64::MAX)));
+        connections.filter_map(|(_, connection)| Some(self.connections.get(connection)?.0.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::actor::mailbox::inbox::Mailbox;
+
+    #[test]
+    fn a_user_or_a_certificate_concerns_only_its_connections_and_a_role_all() {
+        let mut watchers = Watchers::default();
+        for (connection, user) in (1..).zip(["ann", "ann", "bob"]) {
+            let principal = Principal::unlimited(user.into()).with_certificate(connection.to_string().into());
+            watchers.insert(connection, Mailbox::new(Arc::default()), Some(&principal));
+        }
+        let count = |watchers: &Watchers, key: &str| watchers.of_records(&[key.into()]).len();
+        assert_eq!(["user/ann", "user/eve", "certificate/3", "role/r"].map(|key| count(&watchers, key)), [2, 0, 1, 3]);
+        (1..=3).for_each(|connection| watchers.remove(connection));
+        assert!(watchers.by_record.is_empty() && watchers.all().is_empty());
+    }
+}

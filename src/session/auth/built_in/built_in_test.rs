@@ -1,0 +1,148 @@
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use super::*;
+use crate::auth::principal::Refreshed;
+use crate::auth::scram::Mechanism;
+use crate::auth::{Answer, Authenticator, FileRbac, Refusal, Request, Verdict, password};
+use crate::config::rbac::FileRbacSettings;
+use crate::mqtt::QoS;
+
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(3).unwrap();
+
+/// Counts its reads.
+#[derive(Default)]
+struct Table(Mutex<(BTreeMap<String, Arc<str>>, usize)>);
+
+impl AccessRecords for Table {
+    fn get(&self, key: &str) -> Option<Arc<str>> {
+        let mut table = self.0.lock();
+        table.1 += 1;
+        table.0.get(key).cloned()
+    }
+}
+
+struct Node {
+    table: Arc<Table>,
+    directory: FileRbac,
+    authenticator: BuiltInAuthenticator,
+}
+
+impl Node {
+    fn new(has_successor: bool, allows_anonymous: bool) -> Self {
+        let table = Arc::new(Table::default());
+        let users = Arc::new(BuiltInUsers::new(table.clone(), ITERATIONS, false));
+        let directory = FileRbac::new(FileRbacSettings::detached(), None, &[1; 32]);
+        directory.add_built_in(Arc::clone(&users));
+        let authenticator = BuiltInAuthenticator::new(users, directory.clone(), move |_| has_successor, allows_anonymous);
+        let node = Self { table, directory, authenticator };
+        node.set("role/device", r#"[{"topic":"d/${{username}}/#"}]"#);
+        node.set_user("pw", true);
+        node
+    }
+
+    fn set(&self, key: &str, text: &str) {
+        self.table.0.lock().0.insert(key.to_owned(), text.into());
+    }
+
+    fn set_user(&self, password: &str, is_enabled: bool) {
+        let hashes = hashes::of_password(password.as_bytes(), &[7; 16], ITERATIONS);
+        self.set("user/car", &UserRecord { is_enabled, hashes: &hashes, roles: vec!["device", "deleted"] }.encode());
+    }
+
+    /// `None` if the next authenticator decides.
+    fn login(&self, name: Option<&str>, password: &'static str) -> Option<Result<Arc<Principal>, Refusal>> {
+        let request = Request { user_name: name.map(Into::into), password: Some(password.into()), ..Request::default() };
+        let answer = match self.authenticator.begin(&request, &String::new) {
+            Answer::Compute(computation) => computation(),
+            answer => answer,
+        };
+        match answer {
+            Answer::Decided(Verdict::Accept { principal, .. }) => Some(Ok(principal)),
+            Answer::Decided(Verdict::Refuse(refusal)) => Some(Err(refusal)),
+            Answer::Pass => None,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn only_an_unknown_user_is_passed_on_and_never_as_an_anonymous_client() {
+    let outcomes = |node: Node| {
+        let logins = [(Some("car"), "pw"), (Some("car"), "wrong"), (Some("other"), "pw"), (None, "")];
+        logins.map(|(name, password)| node.login(name, password).map(|decided| decided.is_ok()))
+    };
+    assert_eq!(outcomes(Node::new(false, false)), [Some(true), Some(false), Some(false), Some(false)]);
+    assert_eq!(outcomes(Node::new(false, true)), [Some(true), Some(false), Some(false), None]);
+    assert_eq!(outcomes(Node::new(true, false)), [Some(true), Some(false), None, None]);
+    let node = Node::new(true, true);
+    node.set_user("pw", false);
+    assert_eq!(node.login(Some("car"), "pw"), Some(Err(Refusal::CREDENTIALS)));
+}
+
+#[test]
+fn a_login_reads_one_record_for_the_user_and_one_for_each_role() {
+    let node = Node::new(false, false);
+    (0..1000).for_each(|number| node.set(&format!("user/{number}"), "1\0"));
+    node.login(Some("car"), "pw").unwrap().unwrap();
+    assert_eq!(node.table.0.lock().1, 3);
+}
+
+#[test]
+fn a_connected_client_follows_its_user_its_roles_and_its_certificate() {
+    let node = Node::new(false, false);
+    let principal = Arc::unwrap_or_clone(node.login(Some("car"), "pw").unwrap().unwrap()).with_certificate("ab".into());
+    assert!(
+        principal.may_publish("d/car/x", QoS::AtLeastOnce, false) && !principal.may_publish("d/bus/x", QoS::AtLeastOnce, false)
+    );
+    node.set_user("pw", true);
+    assert_eq!(node.directory.refresh(&principal), Refreshed::Unchanged);
+    node.set("role/device", r#"[{"topic":"d/${{username}}/y"}]"#);
+    let Refreshed::Changed(narrowed) = node.directory.refresh(&principal) else { panic!("the role has changed") };
+    assert!(!narrowed.may_publish("d/car/x", QoS::AtLeastOnce, false));
+    let revoked = |reason: &str| {
+        assert_eq!(node.directory.built_in().unwrap().revocation(&narrowed), Some(reason));
+        assert_eq!(node.directory.refresh(&narrowed), Refreshed::UserRemoved);
+    };
+    node.set_user("new", true);
+    revoked("the password was changed");
+    node.set_user("pw", false);
+    revoked("the user was disabled");
+    node.table.0.lock().0.remove("user/car");
+    revoked("the user was removed");
+    node.set("certificate/ab", "{}");
+    revoked("the client certificate is revoked");
+}
+
+#[test]
+fn an_imported_hash_checks_passwords_and_scram_proofs_without_being_stored() {
+    let given = password::hash(b"pw", "salt", ITERATIONS);
+    let digest = given.rsplit(':').next().unwrap();
+    let stored = hashes::of_text(&given).unwrap();
+    assert!(hashes::verify(&stored, b"pw") && !hashes::verify(&stored, b"pW") && !stored.contains(digest));
+    assert_eq!(
+        hashes::verifier(&stored, Mechanism::Sha512),
+        Some(password::scram_verifier(Mechanism::Sha512, b"pw", b"salt", ITERATIONS))
+    );
+    assert_eq!(hashes::verifier(&stored, Mechanism::Sha256), None);
+    assert_eq!(hashes::of_text(&format!("$7$3$c2FsdA==${digest}")), Some(stored));
+    assert!(["", "pw", "c2FsdA==:3:c2hvcnQ=", "$6$a b$c"].iter().all(|text| hashes::of_text(text).is_none()));
+    assert!(!hashes::verify("", b""));
+}
+
+#[test]
+fn the_formats_never_change() {
+    let hashes = hashes::of_password(b"pw", &[0; 16], NonZeroU32::MIN);
+    let text = UserRecord { is_enabled: true, hashes: &hashes, roles: vec!["a", "b"] }.encode();
+    // The keys are from Python's hashlib and hmac.
+    assert_eq!(
+        text,
+        "1\x00256$1:AAAAAAAAAAAAAAAAAAAAAA==:RGIj2OU8yzjHKdRpUysFTLuLlVeUcfA0bC9rGDlu5LM=:ID9QXxvkF+1diTgy3MD9s7sD/ln2wZXXTUm2VrwGhCU= \
+         512$1:AAAAAAAAAAAAAAAAAAAAAA==:/Qptey4dOYG02Sh3WcUrpnHCbEUuYDDu4OFrRE52jEb0Ymaaae+4WD55k2bVgUlyrhk1mAUwCKTqKCkuTDQYfQ==:\
+         +uY4yRbz4S6KPwheIIWQuSo7iFdASvT+u8YdJjHl/+RxT+ZbuS7AVtjbg/TPQArgpjuxHwjs1+f+8I1nIw8LQg==\0a\0b"
+    );
+    let role = r##"[{"activity":"PUBLISH","qos":"ALL","retain":"ALL","sharedGroup":"#","sharedSubscription":"ALL","topic":"a/${{clientid}}"}]"##;
+    let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    assert_eq!(json(&encode_permissions(&decode_permissions(role))), json(role));
+}

@@ -1,0 +1,69 @@
+//! The stored forms of a user's password, separated by spaces. The first checks a plain password.
+//!
+//! A form is `256$` or `512$` and a SCRAM verifier, or a `$6$` or `$argon2id$` hash of Mosquitto. A
+//! verifier also checks a plain password, so no other hash is kept. A PBKDF2-HMAC-SHA512 hash is the
+//! `SaltedPassword` of SCRAM-SHA-512, so it is stored as that verifier: whoever read the hash could log in.
+
+use std::num::NonZeroU32;
+
+use crate::auth::password::{self, PASSWORD_LEN_MAX};
+use crate::auth::scram::{self, Mechanism};
+use crate::config::mosquitto::{self, PasswordHash};
+use crate::config::rbac::{Hash, ScramVerifier};
+
+/// SHA-256 is first, because it is faster.
+const FORMS: [(Mechanism, &str); 2] = [(Mechanism::Sha256, "256$"), (Mechanism::Sha512, "512$")];
+/// Bytes in a hash that is given as text.
+const GIVEN_BYTES_MAX: usize = 512;
+
+pub fn of_password(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> String {
+    FORMS.map(|(mechanism, _)| of_verifier(mechanism, &password::scram_verifier(mechanism, password, salt, iterations))).join(" ")
+}
+
+pub fn of_verifier(mechanism: Mechanism, verifier: &ScramVerifier) -> String {
+    FORMS.iter().filter(|(known, _)| *known == mechanism).map(|(_, prefix)| *prefix).collect::<String>()
+        + &password::scram_text(verifier)
+}
+
+/// `None` if no password can match the hash.
+pub fn of_hash(Hash { salt, iterations, hash }: &Hash) -> Option<String> {
+    let mechanism = Mechanism::Sha512;
+    let is_whole = hash.len() == mechanism.key_len() && !salt.is_empty();
+    is_whole.then(|| of_verifier(mechanism, &password::verifier_of_salted(mechanism, hash, salt, *iterations)))
+}
+
+/// Takes a hash in the format of File RBAC or of Mosquitto.
+pub fn of_text(text: &str) -> Option<String> {
+    if text.len() > GIVEN_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return None;
+    }
+    match mosquitto::parse_hash(text) {
+        Some(PasswordHash::Pbkdf2(hash)) => of_hash(&hash),
+        Some(PasswordHash::Sha512 { .. } | PasswordHash::Argon2id(_)) => Some(text.to_owned()),
+        None => of_hash(&Hash::parse(text)?),
+    }
+}
+
+pub fn verifier(hashes: &str, mechanism: Mechanism) -> Option<ScramVerifier> {
+    let (_, prefix) = FORMS.iter().find(|(known, _)| *known == mechanism)?;
+    ScramVerifier::parse(hashes.rsplit(' ').find_map(|form| form.strip_prefix(prefix))?, mechanism.key_len())
+}
+
+/// Whether the password matches. The time taken does not depend on the result.
+pub fn verify(hashes: &str, given: &[u8]) -> bool {
+    let first = hashes.split(' ').next().unwrap_or_default();
+    let Some((mechanism, kept)) = FORMS.iter().find_map(|(mechanism, _)| Some((*mechanism, verifier(first, *mechanism)?))) else {
+        return mosquitto::parse_hash(first).is_some_and(|hash| password::verify_mosquitto(&hash, given));
+    };
+    NonZeroU32::new(kept.iterations).filter(|_| given.len() <= PASSWORD_LEN_MAX).is_some_and(|iterations| {
+        let salted = password::salted(mechanism, given, &kept.salt, iterations);
+        scram::equal(password::stored_key(mechanism, &salted).as_ref(), &kept.stored_key)
+    })
+}
+
+/// Spends the time of a failed `verify`, to hide that a user does not exist.
+pub(super) fn dummy_verify(given: &[u8], iterations: NonZeroU32) {
+    if given.len() <= PASSWORD_LEN_MAX {
+        std::hint::black_box(password::salted(FORMS[0].0, given, &[0; 16], iterations));
+    }
+}

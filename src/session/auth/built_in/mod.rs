@@ -1,0 +1,98 @@
+//! The users, roles and revoked certificates that the cluster stores itself.
+//!
+//! They are records of the access table. The key of a record is one of the prefixes below and a name. The
+//! keys and the texts are data formats.
+
+mod authenticator;
+#[cfg(test)]
+mod built_in_test;
+pub mod hashes;
+mod records;
+
+use std::collections::HashMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+pub use authenticator::BuiltInAuthenticator;
+pub use records::{UserRecord, decode_permissions, encode_permissions};
+
+use super::Principal;
+use crate::config::rbac::Role;
+
+/// Its text is a [`UserRecord`].
+pub const USER: &str = "user/";
+/// Its text is that of [`encode_permissions`].
+pub const ROLE: &str = "role/";
+/// The name is a certificate's `fingerprint`. Only the presence of the record matters here.
+pub const REVOKED_CERTIFICATE: &str = "certificate/";
+
+/// The cache of decoded roles is emptied at this size, so that it does not keep deleted ones.
+const DECODED_ROLES_MAX: usize = 65_536;
+
+/// Reads this node's replica of the access table.
+pub trait AccessRecords: Send + Sync {
+    fn get(&self, key: &str) -> Option<Arc<str>>;
+}
+
+/// A role, and the text that it was decoded from.
+type DecodedRole = (Arc<str>, Arc<Role>);
+
+#[non_exhaustive]
+pub struct BuiltInUsers {
+    /// For new passwords.
+    pub iterations: NonZeroU32,
+    /// Whether a user can log in without a password, with a certificate or a token.
+    pub is_password_optional: bool,
+    records: Arc<dyn AccessRecords>,
+    roles: RwLock<HashMap<String, DecodedRole>>,
+}
+
+impl BuiltInUsers {
+    pub fn new(records: Arc<dyn AccessRecords>, iterations: NonZeroU32, is_password_optional: bool) -> Self {
+        Self { iterations, is_password_optional, records, roles: RwLock::default() }
+    }
+
+    /// The text of a user's record.
+    pub fn user(&self, name: &str) -> Option<Arc<str>> {
+        self.records.get(&[USER, name].concat())
+    }
+
+    /// All connections share one copy of a role.
+    pub(super) fn role(&self, id: &str) -> Option<Arc<Role>> {
+        let text = self.records.get(&[ROLE, id].concat())?;
+        if let Some((_, role)) = self.roles.read().get(id).filter(|(decoded, _)| Arc::ptr_eq(decoded, &text)) {
+            return Some(Arc::clone(role));
+        }
+        let role = Arc::new(Role { id: id.into(), permissions: decode_permissions(&text) });
+        let mut roles = self.roles.write();
+        if roles.len() >= DECODED_ROLES_MAX {
+            roles.clear();
+        }
+        roles.insert(id.to_owned(), (text, Arc::clone(&role)));
+        Some(role)
+    }
+
+    /// `None` if the user is disabled. A role that was deleted is left out.
+    pub(super) fn roles_of(&self, user: &UserRecord<'_>) -> Option<Arc<[Arc<Role>]>> {
+        user.is_enabled.then(|| user.roles.iter().filter_map(|id| self.role(id)).collect())
+    }
+
+    /// Why the certificate or the password that a client logged in with is no longer valid.
+    pub fn revocation(&self, principal: &Principal) -> Option<&'static str> {
+        if principal.certificate().is_some_and(|sha256| self.records.get(&[REVOKED_CERTIFICATE, sha256].concat()).is_some()) {
+            return Some("the client certificate is revoked");
+        }
+        let (name, at_login) = principal.user_name().zip(principal.user_record())?;
+        let Some(current) = self.user(name) else { return Some("the user was removed") };
+        if current == *at_login {
+            return None;
+        }
+        let current = UserRecord::decode(&current);
+        if !current.is_enabled {
+            return Some("the user was disabled");
+        }
+        (current.hashes != UserRecord::decode(at_login).hashes).then_some("the password was changed")
+    }
+}

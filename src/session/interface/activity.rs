@@ -1,0 +1,72 @@
+//! What a connection has done, and what it was denied, for the diagnosis of a client.
+
+use bytestring::ByteString;
+
+use crate::mqtt::QoS;
+
+/// The counters of a connection. Times are in monotonic ms, to a tenth of a second.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Activity {
+    /// PUBLISH packets from the client.
+    pub received: u64,
+    /// PUBLISH packets to the client.
+    pub sent: u64,
+    /// Sent messages that the client has not acknowledged.
+    pub in_flight: usize,
+    /// The limit of those.
+    pub window: usize,
+    pub last_packet_ms: u64,
+    pub last_acknowledgement_ms: Option<u64>,
+}
+
+/// An operation that no permission allows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Denial {
+    pub is_publish: bool,
+    /// The topic, or the filter as the client wrote it.
+    pub topic: ByteString,
+    pub qos: QoS,
+}
+
+/// The part of [`Activity`] that a connection stores. Times are in tenths of a second, to keep it small.
+#[derive(Debug)]
+pub(crate) struct Counters {
+    pub(crate) received: u64,
+    pub(crate) sent: u64,
+    last_packet: u32,
+    /// `NEVER` before the first.
+    last_acknowledgement: u32,
+}
+
+const NEVER: u32 = u32::MAX;
+const TICK_MS: u64 = 100;
+
+fn ticks(mono_ms: u64) -> u32 {
+    u32::try_from(mono_ms / TICK_MS).unwrap_or(NEVER)
+}
+
+impl Counters {
+    pub(crate) fn new(mono_ms: u64) -> Self {
+        Self { received: 0, sent: 0, last_packet: ticks(mono_ms), last_acknowledgement: NEVER }
+    }
+
+    pub(crate) fn packet(&mut self, is_acknowledgement: bool, mono_ms: u64) {
+        self.last_packet = ticks(mono_ms);
+        if is_acknowledgement {
+            self.last_acknowledgement = self.last_packet;
+        }
+    }
+
+    pub(crate) fn activity(&self, window: usize, send_quota: usize) -> Activity {
+        Activity {
+            received: self.received,
+            sent: self.sent,
+            in_flight: window.saturating_sub(send_quota),
+            window,
+            last_packet_ms: u64::from(self.last_packet) * TICK_MS,
+            last_acknowledgement_ms: (self.last_acknowledgement != NEVER).then(|| u64::from(self.last_acknowledgement) * TICK_MS),
+        }
+    }
+}
