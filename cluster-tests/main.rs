@@ -45,4 +45,5 @@ mod rest;
 mod sse;
 mod stories;
 mod transports;
+mod users;
 mod webhook;

@@ -1,6 +1,6 @@
 //! Backup and restore through the REST API.
 
-mod api;
+pub mod api;
 mod channels;
 mod contents;
 mod files;

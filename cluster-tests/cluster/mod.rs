@@ -26,7 +26,7 @@ mod shared;
 mod shared_acl;
 mod storm;
 mod takeover;
-mod upgrade;
+pub mod upgrade;
 mod upgrade_records;
 mod upgrade_services;
 mod visible;

@@ -37,7 +37,7 @@ const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 const BACKUP: &str = "cluster.backup";
 
-pub(super) fn fixture(name: &str) -> PathBuf {
+pub fn fixture(name: &str) -> PathBuf {
     repository().join("cluster-tests/fixtures").join(name)
 }
 
@@ -286,7 +286,7 @@ pub(super) fn start_from(name: &str, trio: &mut Trio) {
     trio.start_all();
 }
 
-fn unpack(name: &str, node: &Node) {
+pub fn unpack(name: &str, node: &Node) {
     let archive = fixture(name).join(format!("{}.tar.gz", node.name));
     fs::create_dir_all(node.data()).unwrap();
     tool(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(node.data()));
@@ -352,7 +352,7 @@ async fn make_the_fixture() {
 }
 
 /// Archives the data directory of a node that has ended.
-fn pack(node: &Node, folder: &Path) {
+pub fn pack(node: &Node, folder: &Path) {
     for file in ["lock", "ballast"] {
         let path = node.data().join(file);
         if path.exists() {

@@ -1,13 +1,17 @@
-//! Drives the console in headless Chromium. `browser/console_checks.mjs` makes the assertions, and
-//! asks this test to kill and to start a node.
+//! Drives the console in headless Chromium. The scripts in `browser/` make the assertions, and
+//! ask the test to kill and to start a node.
 
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
-use super::{accounts, failing_webhook, trio_with_api};
+use super::{accounts, add_api, failing_webhook, trio_with_api};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
 use crate::harness::repository;
 use crate::harness::script::interop_skipped;
 use crate::interop::javascript::modules;
@@ -26,18 +30,34 @@ async fn an_operator_manages_clients_and_watches_a_failover_in_chromium() {
         config.mqtt = "<queued-messages><max-queue-size>50</max-queue-size></queued-messages>".to_owned();
         config.more += &failing_webhook(&erp);
     });
+    passes("console_checks.mjs", apis[0], &mut trio.nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_adds_the_first_device_and_diagnoses_it_in_chromium() {
+    if interop_skipped("the console in Chromium") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut config =
+        Config { more: "<security><authentication><built-in/></authentication></security>".to_owned(), ..Config::default() };
+    let api = add_api(&mut config, &accounts());
+    passes("access_checks.mjs", api, &mut [Node::ready(config)]).await;
+}
+
+async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
     let mut command = Command::new("node");
-    command.env("NODE_PATH", modules()).arg(repository().join("cluster-tests/console/browser/console_checks.mjs"));
-    command.arg(format!("http://{}", apis[0])).args(trio.all_mqtt().iter().map(|address| format!("mqtt://{address}")));
+    command.env("NODE_PATH", modules()).arg(repository().join("cluster-tests/console/browser").join(script));
+    command.arg(format!("http://{api}")).args(nodes.iter().map(|node| format!("mqtt://{}", node.mqtt())));
     let mut script =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let (mut input, mut lines) = (script.stdin.take().unwrap(), BufReader::new(script.stdout.take().unwrap()).lines());
     let mut said = Vec::new();
     while let Some(line) = tokio::time::timeout(STEP, lines.next_line()).await.unwrap_or_else(|_| panic!("{said:#?}")).unwrap() {
         match line.as_str() {
-            "kill node3" => trio.nodes[2].kill(),
-            "start node3" => trio.nodes[2].start(),
-            "kill node1" => trio.nodes[0].kill(),
+            "kill node3" => nodes[2].kill(),
+            "start node3" => nodes[2].start(),
+            "kill node1" => nodes[0].kill(),
             _ => {
                 said.push(line);
                 continue;

@@ -57,6 +57,47 @@ fn node_with_api() -> (Node, Cli) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn users_roles_and_certificates_are_managed() {
+    let _permit = acquire(Weight::Node);
+    let mut config =
+        Config { more: "<security><authentication><built-in/></authentication></security>".to_owned(), ..Config::default() };
+    let cli = Cli(add_api(&mut config, &accounts()));
+    let (node, pki) = (Node::ready(config), Pki::new());
+    let has = |arguments: &[&str], text: &str| assert!(cli.text(arguments).contains(text), "{arguments:?} lacks {text}");
+    has(&["role", "set", "device", "--topic", "own/${{username}}/#", "--subscribe", "news/#"], "news/#");
+    let file = pki.path().join("input");
+    std::fs::write(&file, "pw\n").unwrap();
+    let added =
+        cli.command(&["user", "add", "car", "--role", "device"]).stdin(std::fs::File::open(&file).unwrap()).output().unwrap();
+    assert!(added.status.success(), "{added:?}");
+    let mut car = Client::connect(node.mqtt(), &Options::v5("c").username("car").password("pw")).await;
+    has(&["client", "subscribe", "c", "news/#"], "subscribed c");
+    has(
+        &["client", "check", "c", "news/a"],
+        "allowed: The permission news/# of the role device allows it.\nMATCHING SUBSCRIPTION\nnews/#",
+    );
+    has(&["client", "check", "c", "news/a", "--publish"], "not allowed");
+    has(&["client", "unsubscribe", "c", "news/#"], "unsubscribed c");
+    has(&["client", "why", "c"], "No problem is known");
+    cli.fails(&["user", "disable", "cra"], 1, "not found");
+    has(&["user", "disable", "car"], "disabled");
+    assert_eq!(car.closed().await, Some(ReasonCode::NotAuthorized));
+    std::fs::write(&file, "name,password\nbus,pw\n").unwrap();
+    has(&["user", "import", file.to_str().unwrap(), "--role", "device"], "imported users: 1");
+    has(&["user", "delete", "car"], "deleted user car");
+    assert_eq!(cli.json(&["user", "list"])["items"][0]["roles"], json!(["device"]));
+    let certificate = pki.client_files("car").0;
+    has(&["certificate", "revoke", certificate.to_str().unwrap(), "--note", "stolen"], "revoked ");
+    has(&["certificate", "list"], "stolen");
+    let viewer = crate::rest::api::Api::of(&node).with_token(VIEWER_TOKEN);
+    assert_eq!(
+        viewer.post("access/check", &json!({"username": "bus", "topic": "own/bus/a", "activity": "PUBLISH"})).await.1["allowed"],
+        true
+    );
+    assert_eq!(viewer.delete("access/users/bus").await.0, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clients_and_the_cluster_are_managed_through_any_node() {
     let (trio, apis) = trio_with_api(3, &accounts(), |_| {});
     let cli = Cli(apis[0]);

@@ -214,7 +214,7 @@ fn further(method: &str, data: &str) -> Packet {
 }
 
 /// Logs in, and checks that the server knows the password too.
-async fn log_in(node: &Node, client_id: &str, method: &str) -> Client {
+pub async fn log_in(node: &Node, client_id: &str, method: &str) -> Client {
     let scram = Scram::new(method, "carol", "pencil");
     let (mut client, data) = begin(node, client_id, &scram, method).await;
     let (message, signature) = scram.last(&data);

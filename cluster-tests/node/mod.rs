@@ -2,7 +2,7 @@
 
 mod access;
 mod addons;
-mod authentication;
+pub mod authentication;
 pub mod carried;
 mod command_line;
 mod connack;

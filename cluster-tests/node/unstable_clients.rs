@@ -48,7 +48,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
 async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { more: BANS.to_owned(), ..Config::default() });
-    assert_eq!(operator(&node, &["ban", "list"]), ("no bans on this node\n".to_owned(), Some(0)));
+    assert_eq!(operator(&node, &["ban", "list"]), ("no bans\n".to_owned(), Some(0)));
     for version in [ProtocolVersion::V3_1, ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
         let id = format!("restless {version:?}");
         let options = Options::of(version, &id);

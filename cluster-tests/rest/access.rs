@@ -31,7 +31,8 @@ async fn every_route_needs_a_login_and_every_change_an_operator() {
             let path = template.replace(['{', '}'], "");
             refused(answer(api.request(method.clone(), &path)).await, 401, "Log in");
             let is_private = path.contains("/files/") || path.ends_with("/audit-log") || path.ends_with("/lines");
-            if (method != Method::GET && !path.ends_with("/logout")) || is_private {
+            let is_change = method != Method::GET && !path.ends_with("/logout") && !path.ends_with("/access/check");
+            if is_change || is_private {
                 refused(answer(viewer.request(method, &path)).await, 403, "needs the role operator");
             }
             checked += 1;

@@ -95,6 +95,13 @@ impl Api {
         answer(self.request(Method::POST, path).json(body)).await
     }
 
+    /// The body of a PUT that must succeed.
+    pub async fn put(&self, path: &str, body: &Value) -> Value {
+        let (status, body) = answer(self.request(Method::PUT, path).json(body)).await;
+        assert_eq!(status, 200, "{path}: {body}");
+        body
+    }
+
     /// The items of all pages.
     pub async fn all(&self, path: &str) -> Vec<Value> {
         let (mut items, mut path) = (Vec::new(), path.to_owned());

@@ -173,8 +173,8 @@ async fn channels_are_created_read_purged_and_deleted() {
     let mut sender = Client::connect(([127, 0, 0, 1], port).into(), &Options::v5("sender")).await;
     publish_numbers(&mut sender, "queues/jobs", 3, QoS::AtLeastOnce).await;
     publish_numbers(&mut sender, "store/log", 2, QoS::AtLeastOnce).await;
-    assert_eq!(api.texts("kubemq/channels/queues/jobs/messages", "payload").await, numbers(0..3));
-    assert_eq!(api.texts("kubemq/channels/events_store/log/messages", "payload").await, numbers(0..2));
+    assert_eq!(api.texts("kubemq/channels/queues/jobs/messages?limit=2", "payload").await, numbers(0..3));
+    assert_eq!(api.texts("kubemq/channels/events_store/log/messages?limit=1", "payload").await, numbers(0..2));
     assert_eq!(api.delete("kubemq/channels/queues/jobs/messages").await, (200, json!({"removed": 3})));
     assert_eq!(api.delete("kubemq/channels/queues/jobs").await.0, 204);
     refused(api.get("kubemq/channels/queues/jobs").await, 404, "jobs");

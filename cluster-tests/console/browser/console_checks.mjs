@@ -1,90 +1,11 @@
-// node console_checks.mjs API_URL MQTT_URL MQTT_URL MQTT_URL: uses the console of a three-node cluster as an operator would.
-//
-// It prints "kill NODE" or "start NODE" to have that done, and waits for a line on standard input.
-// TROUPEMQ_SCREENSHOTS names a folder for pictures of every page in light, dark and at phone width.
-// TROUPEMQ_CONSOLE_ASSETS names a folder to serve the console's files from, for changing them without a rebuild.
+// Uses the console of a three-node cluster as an operator would.
 
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
-import { createRequire } from "node:module";
-import path from "node:path";
-import readline from "node:readline";
 
+import { ask, brokers, button, confirm, exported, inspect, logIn, main, open, origin, page, region, run, sees } from "./page.mjs";
 import { FORMULA, MACHINES, MARKUP, startPlant } from "./plant.mjs";
 
-const { chromium } = createRequire(import.meta.url)("playwright-core");
-
-const [origin, ...brokers] = process.argv.slice(2);
-const { TROUPEMQ_CHROMIUM = "/usr/bin/chromium", TROUPEMQ_SCREENSHOTS, TROUPEMQ_CONSOLE_ASSETS } = process.env;
-const DESKTOP = { width: 1280, height: 800 };
-const PHONE = { width: 375, height: 740 };
 const FIRST_LOAD_BYTES_MAX = 300_000;
-
-const answers = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-const browser = await chromium.launch({
-  executablePath: TROUPEMQ_CHROMIUM,
-  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
-});
-const page = await browser.newPage({ viewport: DESKTOP });
-page.setDefaultTimeout(30_000);
-const problems = [];
-page.on("pageerror", (error) => problems.push(error.stack));
-page.on("console", (message) => message.type() === "error" && !message.text().startsWith("Failed to load") && problems.push(message.text()));
-page.on("request", (request) => request.url().startsWith(`${origin}/`) || problems.push(`loaded ${request.url()}`));
-if (TROUPEMQ_CONSOLE_ASSETS) {
-  await page.route("**/console/assets/**", (route) => route.fulfill({ path: path.join(TROUPEMQ_CONSOLE_ASSETS, route.request().url().split("/assets/")[1]) }));
-}
-
-const main = page.getByRole("main");
-const sees = (text, within = main) => within.getByText(text).first().waitFor();
-const button = (name, within = main) => within.getByRole("button", { name, exact: true });
-const region = (name) => main.getByRole("region", { name, exact: true });
-const open = (name) => page.getByRole("navigation", { name: "Console" }).getByRole("link", { name, exact: true }).click();
-
-async function ask(request) {
-  console.log(request);
-  await answers.next();
-}
-
-/** Presses a button, and confirms its dialog. */
-async function confirm(name, within = main) {
-  await button(name, within).click();
-  await button(name, page.getByRole("dialog")).click();
-  await page.getByRole("dialog").waitFor({ state: "detached" });
-}
-
-/** The lines of a table's CSV export. */
-async function exported(within) {
-  const [download] = await Promise.all([page.waitForEvent("download"), button("Export CSV", within).click()]);
-  return (await readFile(await download.path(), "utf8")).trim().split("\r\n");
-}
-
-/** Checks that the current page fits a phone and ran no client's text, and takes its pictures. */
-async function inspect(name) {
-  const picture = (variant) => TROUPEMQ_SCREENSHOTS && page.screenshot({ path: path.join(TROUPEMQ_SCREENSHOTS, `${name}-${variant}.png`), fullPage: true });
-  await picture("light");
-  await page.emulateMedia({ colorScheme: "dark" });
-  await picture("dark");
-  await page.emulateMedia({ colorScheme: "light" });
-  await page.setViewportSize(PHONE);
-  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-  await picture("phone");
-  await page.setViewportSize(DESKTOP);
-  assert.ok(overflow <= 0, `${name} is ${overflow} px too wide for a phone`);
-  assert.equal(await main.locator("img").count(), 0, `${name} took text for markup`);
-  assert.doesNotMatch(await main.innerText(), /\bundefined\b|\bNaN\b|(?<!":)\bnull\b|\[object /, name);
-  assert.deepEqual(problems, [], name);
-  console.log(`ok ${name}`);
-}
-
-/** Uses only the keyboard. */
-async function logIn(user, password) {
-  await page.getByLabel("User name").fill("");
-  await page.keyboard.type(user);
-  await page.keyboard.press("Tab");
-  await page.keyboard.type(password);
-  await page.keyboard.press("Enter");
-}
 
 async function firstLoad() {
   const sizes = [];
@@ -109,6 +30,7 @@ async function emptyPages() {
     ["Clients", "Connect an MQTT client"],
     ["Subscriptions", "No client has a subscription"],
     ["Bans", "Nothing is banned"],
+    ["Users", "<built-in/>"],
     ["Traces", "There are no recordings"],
     ["Undelivered", "No message was dropped"],
     ["Retained", "There are no retained messages"],
@@ -240,6 +162,8 @@ async function messages() {
   await sees("alarms/oven-02/overheat", region("Expired In Client Queue"));
   await sees("plnat/broadcast/shift", region("No Matching Subscription"));
   await inspect("undelivered");
+  await confirm("Publish again", region("No Matching Subscription").getByRole("row", { name: "plnat/broadcast/shift" }));
+  await sees("Published to plnat/broadcast/shift.", page.locator("#toast"));
 
   await open("Retained");
   await button("notice").click();
@@ -334,7 +258,7 @@ async function viewer() {
   await sees("node3 was lost");
   await page.goto(`${origin}/console/#/client?id=robot-03`);
   await sees("Connected", region("Session"));
-  assert.equal(await main.locator("button:not(.sort, .export)").count(), 0, "a viewer is offered no changes");
+  assert.equal(await main.locator("button:not(.sort, .export, .check-topic)").count(), 0, "a viewer is offered no changes");
 
   await ask("kill node1");
   await sees("open the console on another node");
@@ -342,11 +266,10 @@ async function viewer() {
   await inspect("no-answer");
 }
 
-let plant;
-try {
+await run(async () => {
   await firstLoad();
   await emptyPages();
-  plant = await startPlant(brokers);
+  const plant = await startPlant(brokers);
   await attention();
   await sortAndExport();
   await findAndDisconnect(plant);
@@ -355,12 +278,5 @@ try {
   await failover();
   await forget();
   await viewer();
-  console.log("all checks passed");
-} catch (error) {
-  console.error(error, problems, (await page.locator("body").innerText()).slice(0, 4000));
-  process.exitCode = 1;
-} finally {
-  plant?.stop();
-  await browser.close();
-  process.exit();
-}
+  plant.stop();
+});

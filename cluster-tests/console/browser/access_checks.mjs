@@ -1,0 +1,75 @@
+// Adds the first device to a node with built-in users, and finds out why it gets no messages.
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+
+import { brokers, button, confirm, inspect, logIn, main, open, origin, page, region, run, sees } from "./page.mjs";
+import { MARKUP } from "./plant.mjs";
+
+const mqtt = createRequire(import.meta.url)("mqtt");
+const dialog = page.getByRole("dialog");
+const connect = (password) => mqtt.connectAsync(brokers[0], { protocolVersion: 5, clientId: "car-7", username: "car-7", password, reconnectPeriod: 0 });
+
+/** Opens a dialog, fills its fields by their labels, and confirms it. */
+async function submit(name, values, within = main) {
+  await button(name, within).click();
+  for (const [label, value] of Object.entries(values)) await dialog.getByLabel(label).last().fill(value);
+  await inspect(`dialog-${name.toLowerCase().replace(" ", "-")}`);
+  await button(name, dialog).click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+async function importFile(text) {
+  await dialog.getByLabel("File").setInputFiles({ name: "devices.csv", mimeType: "text/csv", buffer: Buffer.from(text) });
+  await button("Import", dialog).click();
+}
+
+async function firstDevice() {
+  await page.goto(`${origin}/console/#/users`);
+  await logIn("ann", "ann's password");
+  await main.getByRole("link", { name: "Add a role" }).click();
+  await submit("Add role", { Id: "device", "Topic filter": "devices/${{username}}/#" });
+  await sees("devices/${{username}}/#", region("Roles"));
+  await inspect("roles");
+  await open("Users");
+  await submit("Add user", { "User name": "car-7", Password: "secret" });
+  await button("Import").click();
+  await importFile("username;password;roles\nbus-1;pw;driver\n");
+  await sees('On line 2: there is no role "driver"', dialog);
+  await importFile(`username;password;roles\nbus-1;pw;device\n${MARKUP};pw;\n`);
+  await sees("Imported 2 users.", page.locator("#toast"));
+  await sees(MARKUP, region("Users"));
+  await inspect("users");
+}
+
+async function diagnose() {
+  await assert.rejects(connect("typo"), { code: 0x87 });
+  await page.goto(`${origin}/console/#/client?id=car-7`);
+  await sees("wrong password for user car-7", region("Findings"));
+  await inspect("refused-client");
+  const car = await connect("secret");
+  await assert.rejects(car.subscribeAsync(MARKUP));
+  await sees(MARKUP, region("Findings"));
+  await sees("devices/${{username}}/#", region("Permissions"));
+  await submit("Subscribe", { "Topic filter": "devices/car-7/command" });
+  await main.getByLabel("Topic", { exact: true }).fill("devices/car-7/command");
+  await button("Check").click();
+  await sees("Matching subscriptions: devices/car-7/command", region("Check a topic"));
+  await inspect("diagnosis");
+  await confirm("Unsubscribe");
+  await sees("The client has no subscriptions.");
+
+  const closed = new Promise((resolve) => car.once("disconnect", (packet) => resolve(packet.reasonCode)));
+  await open("Users");
+  await confirm("Disable", main.getByRole("row", { name: "car-7" }));
+  assert.equal(await closed, 0x87);
+  await open("Revoked certificates");
+  await submit("Revoke certificate", { "SHA-256 fingerprint": Array(32).fill("AB").join(":"), Note: "stolen" });
+  await sees("ab".repeat(32), region("Certificates"));
+  await inspect("certificates");
+}
+
+await run(async () => {
+  await firstDevice();
+  await diagnose();
+});

@@ -1,0 +1,105 @@
+//! Users, roles, revocations and bans survive a restart of all nodes, and are in backups.
+
+use std::fs;
+
+use serde_json::json;
+use troupemq_mqtt::QoS::AtLeastOnce;
+use troupemq_mqtt::ReasonCode::{Banned, NotAuthorized, Success};
+
+use super::{connack, enable, login, node, put_role, put_user};
+use crate::backup::api as backups;
+use crate::cluster::upgrade::{fixture, pack, unpack};
+use crate::harness::client::Client;
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
+use crate::rest::api::Api;
+
+const FIXTURE: &str = "access-1";
+const BACKUP: &str = "cluster.backup";
+
+async fn fill(api: &Api) {
+    put_role(api, "device", &["own/${{username}}/#"]).await;
+    for name in ["car", "off", "banned"] {
+        put_user(api, name, "device").await;
+    }
+    api.put("access/users/off", &json!({"enabled": false})).await;
+    api.put(&format!("access/revoked-certificates/{}?note=stolen", "ab".repeat(32)), &json!({})).await;
+    assert_eq!(api.post("mqtt/bans", &json!({"clientId": "banned"})).await.0, 201);
+}
+
+async fn check(node: &Node) {
+    let mut car = Client::connect(node.mqtt(), &login("car")).await;
+    assert!(!car.subscribe("own/car/#", AtLeastOnce).await.is_error());
+    assert_eq!(car.subscribe("own/#", AtLeastOnce).await, NotAuthorized);
+    assert_eq!(
+        [connack(node.mqtt(), &login("off")).await, connack(node.mqtt(), &login("banned")).await],
+        [NotAuthorized, Banned]
+    );
+    assert_eq!(Api::of(node).texts("access/revoked-certificates", "note").await, ["stolen"]);
+}
+
+fn with_bans(config: &mut Config) {
+    let bans = "<security><unstable-clients><connects>4</connects><ban><enabled>true</enabled></ban></unstable-clients>";
+    config.more = config.more.replace("<security>", bans);
+}
+
+#[tokio::test]
+async fn all_of_them_survive_a_kill_of_all_nodes_and_a_restore_into_another_cluster() {
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| {
+        enable(config);
+        with_bans(config);
+    });
+    fill(&Api::of(&trio.nodes[0])).await;
+    let restless = login("car").named("restless");
+    for _ in 0..3 {
+        assert_eq!(connack(trio.mqtt(0), &restless).await, Success);
+    }
+    Client::connect(trio.mqtt(0), &restless).await.closed().await;
+    let is_saved = |node: &Node| node.data().join("admin/detected-bans.json").exists();
+    wait::until("the nodes have stored the ban", SOON, || trio.nodes.iter().all(is_saved).then_some(()));
+    trio.nodes.iter_mut().for_each(Node::kill);
+    trio.start_all();
+    check(&trio.nodes[2]).await;
+    assert_eq!(connack(trio.mqtt(1), &restless).await, Banned);
+
+    let file = backups::download(&trio.nodes[1], &backups::create(&trio.nodes[1]));
+    let (empty, api) = node(with_bans);
+    let uploaded = backups::upload(&empty, &file);
+    assert_eq!(backups::restore(&empty, &uploaded)["restored"]["accessItems"], 7);
+    check(&empty).await;
+    assert_eq!(connack(empty.mqtt(), &restless).await, Banned);
+    api.put("access/users/car", &json!({"password": "newer"})).await;
+    let again = backups::try_restore(&empty, &uploaded);
+    assert_eq!((&again["skipped"]["accessItems"], &again["leftOut"][0]["names"]), (&json!(6), &json!(["car"])), "{again}");
+    assert_eq!(connack(empty.mqtt(), &login("car").password("newer")).await, Success);
+}
+
+#[tokio::test]
+async fn the_directory_and_the_backup_of_the_first_format_are_served() {
+    let _permit = acquire(Weight::Node);
+    let (empty, _) = node(|_| {});
+    backups::restore(&empty, &backups::upload(&empty, &fs::read(fixture(FIXTURE).join(BACKUP)).unwrap()));
+    check(&empty).await;
+    let mut config = Config::default();
+    enable(&mut config);
+    let mut old = Node::new(config);
+    unpack(FIXTURE, &old);
+    old.start();
+    check(&old).await;
+}
+
+#[tokio::test]
+#[ignore = "makes cluster-tests/fixtures"]
+async fn make_the_fixture() {
+    let folder = fixture(FIXTURE);
+    fs::create_dir(&folder).expect("fixtures are never regenerated");
+    let (mut node, api) = node(|_| {});
+    fill(&api).await;
+    fs::write(folder.join(BACKUP), backups::download(&node, &backups::create(&node))).unwrap();
+    assert!(node.stop().success());
+    fs::remove_dir_all(node.data().join("backup")).unwrap();
+    pack(&node, &folder);
+}
