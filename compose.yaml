@@ -8,10 +8,15 @@
 #   docker compose down --volumes      # removes the containers and their data
 #
 # Ports on 127.0.0.1: MQTT 1883, 1884 and 1885; status page and metrics 8080, 8081 and 8082.
+#
+# To require logins, start only the nodes, and add the first device at http://127.0.0.1:8888/console/ as admin:
+#
+#   TROUPEMQ_CONFIG=secure TROUPEMQ_CONSOLE_PASSWORD=... docker compose up --build node1 node2 node3
 
 x-node: &node
   image: troupemq
   build: .
+  command: ["start", "--config", "/opt/hivemq/conf/${TROUPEMQ_CONFIG:-config}.xml", "--data", "/opt/hivemq/data"]
   restart: unless-stopped
   # Longer than shutdown/timeout in config.xml (25 s).
   stop_grace_period: 30s
@@ -30,6 +35,7 @@ x-node: &node
     # The default secret is public. Set your own if others can reach the network.
     TROUPEMQ_CLUSTER_SECRET: ${TROUPEMQ_CLUSTER_SECRET:-compose-try-out-only-not-a-secret}
     HIVEMQ_DNS_DISCOVERY_ADDRESS: troupemq
+    TROUPEMQ_CONSOLE_PASSWORD: ${TROUPEMQ_CONSOLE_PASSWORD:-}
 
 services:
   # The host name is the node name. It identifies the node and its data when its address changes.
@@ -37,17 +43,17 @@ services:
     <<: *node
     hostname: node1
     volumes: ["node1:/opt/hivemq/data"]
-    ports: ["127.0.0.1:1883:1883", "127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:1883:1883", "127.0.0.1:8080:8080", "127.0.0.1:8888:8888"]
   node2:
     <<: *node
     hostname: node2
     volumes: ["node2:/opt/hivemq/data"]
-    ports: ["127.0.0.1:1884:1883", "127.0.0.1:8081:8080"]
+    ports: ["127.0.0.1:1884:1883", "127.0.0.1:8081:8080", "127.0.0.1:8898:8888"]
   node3:
     <<: *node
     hostname: node3
     volumes: ["node3:/opt/hivemq/data"]
-    ports: ["127.0.0.1:1885:1883", "127.0.0.1:8082:8080"]
+    ports: ["127.0.0.1:1885:1883", "127.0.0.1:8082:8080", "127.0.0.1:8899:8888"]
 
   # Load generator. Its clients use all three nodes and fail over between them. Exits with status 1
   # if an acknowledged message is lost.

@@ -46,8 +46,8 @@ listeners:
     # -- Delays new connections that exceed the rate.
     enabled: true
     # -- Connections per second, per listener and pod. Null follows the CPU in `resources`, and is
-    # at least 500; see "Connect rate" in docs/kubernetes.md. With authentication.existingSecret or
-    # authentication.extraConfig, null means 500.
+    # at least 500; see "Connect rate" in docs/kubernetes.md. With authentication.existingSecret,
+    # authentication.builtIn or authentication.extraConfig, null means 500.
     perSecond: null
     # -- Connections allowed in a burst.
     burst: 1000
@@ -152,6 +152,10 @@ authentication:
   existingSecret: ""
   # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
+  builtIn:
+    # -- Users and roles that you manage in the console; see docs/users.md. It needs restApi.enabled.
+    # No user is generated then, so no client can connect until you add one.
+    enabled: false
   clientCertificate:
     # -- Accepts clients with a certificate signed by ca.crt in the TLS Secret.
     enabled: false

@@ -19,7 +19,7 @@ with your own users or authenticators, so those get the minimum.
 {{- $minimum := 500 -}}
 {{- if $root.Values.listeners.connectRate.perSecond -}}
 {{- $root.Values.listeners.connectRate.perSecond | int -}}
-{{- else if or $root.Values.authentication.existingSecret $root.Values.authentication.extraConfig -}}
+{{- else if or $root.Values.authentication.existingSecret $root.Values.authentication.extraConfig ($root.Values.authentication.builtIn).enabled -}}
 {{- $minimum -}}
 {{- else -}}
 {{- $perCore := ternary 500 1000 (index . 1) -}}
@@ -143,6 +143,11 @@ with your own users or authenticators, so those get the minimum.
         </allow-anonymous>
         {{- else }}
         <authentication>
+            {{- if (.Values.authentication.builtIn).enabled }}
+            <built-in>
+                <enabled>true</enabled>
+            </built-in>
+            {{- end }}
             {{- if include "troupemq.hasUsers" . }}
             <!-- A mounted Secret with credentials.xml and an optional config.xml. -->
             <file-rbac>

@@ -56,10 +56,10 @@ labels:
 {{- default (printf "%s-peers-tls" (include "troupemq.fullname" .)) .Values.cluster.tls.secretName -}}
 {{- end -}}
 
-{{/* Whether File RBAC is used: not with anonymous access, nor with client certificates alone. */}}
+{{/* Whether File RBAC is used: not with anonymous access, nor with built-in users or client certificates alone. */}}
 {{- define "troupemq.hasUsers" -}}
 {{- if not .Values.authentication.anonymous -}}
-{{- if or .Values.authentication.existingSecret (not .Values.authentication.clientCertificate.enabled) -}}true{{- end -}}
+{{- if or .Values.authentication.existingSecret (not (or .Values.authentication.clientCertificate.enabled (.Values.authentication.builtIn).enabled)) -}}true{{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -179,6 +179,14 @@ all
 {{- end -}}
 {{- if and .Values.authentication.anonymous .Values.authentication.clientCertificate.enabled -}}
 {{- fail "authentication.anonymous and authentication.clientCertificate.enabled are mutually exclusive: enable only one" -}}
+{{- end -}}
+{{- if (.Values.authentication.builtIn).enabled -}}
+{{- if .Values.authentication.anonymous -}}
+{{- fail "authentication.anonymous and authentication.builtIn.enabled are mutually exclusive: enable only one" -}}
+{{- end -}}
+{{- if not (include "troupemq.apiPort" .) -}}
+{{- fail "authentication.builtIn.enabled needs restApi.enabled: users are added in the console or through the REST API" -}}
+{{- end -}}
 {{- end -}}
 {{- if and .Values.authentication.anonymous .Values.authentication.extraConfig -}}
 {{- fail "authentication.anonymous and authentication.extraConfig are mutually exclusive: set only one" -}}

@@ -38,6 +38,8 @@ spec:
       resources:
         {{- include "troupemq.hookResources" $ | nindent 8 }}
   {{- end }}
+{{- /* With built-in users alone, the chart knows no login. */}}
+{{- if or $login $settings.certificateSecret (not (.Values.authentication.builtIn).enabled) }}
 ---
 # Each publisher and its subscriber connect to different pods. A lost message fails the test.
 apiVersion: v1
@@ -111,3 +113,4 @@ spec:
         secretName: {{ . }}
         defaultMode: 0440
       {{- end }}
+{{- end }}
