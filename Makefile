@@ -190,7 +190,7 @@ bench-kafka: bench-program $(VENV_DONE) ## Measure the Kafka bridge against paho
 bench-mongodb: bench-program $(VENV_DONE) test-peers ## Measure the MongoDB sink against paho with pymongo
 	$(BENCH) mongodb
 
-bench-sse: bench-program ## Measure memory per SSE stream, and logins with HTTP authentication
+bench-sse: bench-program ## Measure memory per SSE stream, and logins with HTTP authentication and built-in users
 	$(BENCH) sse
 
 bench-kubemq: TEST_COMMANDS += nats-server:nats-server

@@ -23,28 +23,21 @@ const ROUNDS: usize = 5;
 const THREADS: usize = 4;
 /// Logins that each thread has in progress.
 const BATCH: usize = 25;
+pub const PASSWORD: &str = "secret";
 const ANSWER: &str = r#"{"result":"allow","permissions":[{"topic":"dev/${{clientid}}/#"}]}"#;
 
 pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
-    let folder = rbac_folder(count)?;
+    let (folder, users) = (rbac_folder(count, PASSWORD, "PLAIN")?, (0..count).collect::<Vec<_>>());
     let start =
         |inside: String| crate::start(program, &format!("<security><authentication>{inside}</authentication></security>"));
     let rbac = start(format!("<file-rbac><folder>{}</folder></file-rbac>", folder.path().display()))?;
     let http = start(format!("<http><url>http://{}/</url><cache-ttl>3600</cache-ttl></http>", start_service()?))?;
     let (rbac_address, http_address) = (rbac.nodes[0].mqtt, http.nodes[0].mqtt);
-    rate(rbac_address, count)?;
-    let cold = rate(http_address, count)?;
-    let (mut by_file, mut by_http) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        by_file.push(rate(rbac_address, count)?);
-        by_http.push(rate(http_address, count)?);
-    }
+    rate(rbac_address, &users)?;
+    let cold = rate(http_address, &users)?;
+    let [by_file, by_http] = medians([&|| rate(rbac_address, &users), &|| rate(http_address, &users)])?;
     let cached = http.nodes[0].samples()["troupemq_http_auth_logins_total{result=\"cached\"}"];
     assert_eq!(cached, (ROUNDS * count) as f64, "every login after the first round comes from the cache");
-    let [by_file, by_http] = [by_file, by_http].map(|mut rates| {
-        rates.sort_by(f64::total_cmp);
-        rates[ROUNDS / 2]
-    });
     report.add("Connects per second, File RBAC", program.name, format!("{by_file:.0}"), None);
     report.add("Connects per second, HTTP with an empty cache", program.name, format!("{cold:.0}"), None);
     let value = format!("{by_http:.0} ({:.0} % of File RBAC)", 100.0 * by_http / by_file);
@@ -53,16 +46,31 @@ pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), F
     Ok(())
 }
 
-fn rbac_folder(users: usize) -> Result<tempfile::TempDir, Failure> {
+/// Alternates between two measurements, and returns the median of each.
+pub fn medians(measures: [&dyn Fn() -> Result<f64, Failure>; 2]) -> Result<[f64; 2], Failure> {
+    let mut values = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        for (values, measure) in values.iter_mut().zip(measures) {
+            values.push(measure()?);
+        }
+    }
+    Ok(values.map(|mut values| {
+        values.sort_by(f64::total_cmp);
+        values[ROUNDS / 2]
+    }))
+}
+
+/// `kind` is the `password-type` of `secret`.
+pub fn rbac_folder(users: usize, secret: &str, kind: &str) -> Result<tempfile::TempDir, Failure> {
     let folder = tempfile::tempdir()?;
     let mut xml = String::from("<file-rbac><users>");
     for number in 0..users {
-        write!(xml, "<user><name>u{number}</name><password>secret</password><roles><id>r</id></roles></user>")?;
+        write!(xml, "<user><name>u{number}</name><password>{secret}</password><roles><id>r</id></roles></user>")?;
     }
     xml += "</users><roles><role><id>r</id><permissions><permission><topic>dev/${{clientid}}/#</topic></permission></permissions>\
             </role></roles></file-rbac>";
     fs::write(folder.path().join("credentials.xml"), xml)?;
-    let settings = "<extension-configuration><password-type>PLAIN</password-type></extension-configuration>";
+    let settings = format!("<extension-configuration><password-type>{kind}</password-type></extension-configuration>");
     fs::write(folder.path().join("extension-config.xml"), settings)?;
     Ok(folder)
 }
@@ -85,9 +93,9 @@ fn serve(stream: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Connects and disconnects every user once.
-fn rate(server: SocketAddr, count: usize) -> Result<f64, Failure> {
-    let (began, users) = (Instant::now(), (0..count).collect::<Vec<_>>());
+/// Connects and disconnects each of the users.
+pub fn rate(server: SocketAddr, users: &[usize]) -> Result<f64, Failure> {
+    let (began, count) = (Instant::now(), users.len());
     thread::scope(|scope| {
         let parts = users.chunks(count.div_ceil(THREADS));
         let threads: Vec<_> =
@@ -107,7 +115,7 @@ fn log_in(server: SocketAddr, users: &[usize]) -> Result<(), Failure> {
             client_id: format!("c{number}").into(),
             will: None,
             username: Some(format!("u{number}").into()),
-            password: Some("secret".into()),
+            password: Some(PASSWORD.into()),
             properties: ConnectProperties::default(),
         };
         let mut stream = TcpStream::connect(server)?;

@@ -1,6 +1,6 @@
-//! Memory per SSE stream, and the connect rate with HTTP authentication.
+//! Memory per SSE stream, and the connect rate with HTTP authentication and built-in users.
 //!
-//! `common/environment.rs` lists the environment variables. The scenes are `streams` and `logins`.
+//! `common/environment.rs` lists the environment variables. The scenes are `streams`, `logins` and `users`.
 
 // Like a test, a benchmark prints and may panic on a broken assumption.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -14,6 +14,7 @@ mod client;
 mod common;
 mod logins;
 mod streams;
+mod users;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -38,6 +39,9 @@ fn run() -> Result<bool, Failure> {
     }
     if wanted.wants("logins") {
         logins::run(&program, count, &mut report)?;
+    }
+    if wanted.wants("users") {
+        users::run(&program, count, &mut report)?;
     }
     Ok(report.finish(began.elapsed()))
 }
