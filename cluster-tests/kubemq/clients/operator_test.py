@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import threading
 import urllib.request
 
 import grpc
@@ -40,6 +41,29 @@ class Operator(Case):
             next(call)
         self.assertEqual(ended.exception.code(), grpc.StatusCode.UNAUTHENTICATED)
         self.fails(grpc.StatusCode.UNAUTHENTICATED, "", stub.SendEvent, pb.Event(ClientID="c", Channel="a", Body=b"x"), **login)
+
+    def test_idle_streams_end_with_their_user_and_return_their_messages(self):
+        stub, login, other, done = self.stub(), add_user("holder"), add_user("successor"), threading.Event()
+        self.addCleanup(done.set)
+
+        def then_idle(request):
+            yield request
+            done.wait()
+
+        message = pb.QueueMessage(ClientID="c", Channel="held", Body=b"job")
+        get = pb.QueuesDownstreamRequest(ClientID="c", Channel="held", RequestTypeData=1, MaxItems=1, WaitTimeout=10_000)
+        calls = [
+            stub.SendEventsStream(then_idle(pb.Event(ClientID="c", Channel="a", Body=b"x", Store=True)), **login),
+            stub.QueuesUpstream(then_idle(pb.QueuesUpstreamRequest(Messages=[message])), **login),
+            stub.QueuesDownstream(then_idle(get), **login),
+        ]
+        self.assertEqual(len([next(call) for call in calls][-1].Messages), 1)
+        api("DELETE", "access/users/holder")
+        for call in calls:
+            with self.assertRaises(grpc.RpcError) as ended:
+                next(call)
+            self.assertEqual(ended.exception.code(), grpc.StatusCode.UNAUTHENTICATED)
+        self.assertEqual(next(stub.QueuesDownstream(iter([get]), **other)).Messages[0].Body, b"job")
 
     def test_dead_letters_go_back_to_their_queues(self):
         stub, login = self.stub(), add_user("worker")

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter};
 use troupemq_server::caller::{Caller, Credentials, Revocation};
 use troupemq_session::auth::{Principal, Refusal};
 use troupemq_session::kubemq::{Pattern, channel};
 
 use super::checks::Failure;
-use super::service::Service;
+use super::service::{Service, next};
 use super::subscribing::Subscribing;
 use super::transport::Peer;
 
@@ -73,6 +73,22 @@ impl Access {
             }
         };
         self.caller.insert(caller).principal().map(Permissions).map_err(revoked)
+    }
+
+    /// Fails if the credentials of the last login are no longer valid.
+    pub(super) fn check(&self) -> Result<(), Status> {
+        self.caller.as_ref().map_or(Ok(()), |caller| caller.principal().map(drop).map_err(revoked))
+    }
+
+    /// Like [`next`], but fails as soon as the credentials of the last login are no longer valid. An idle
+    /// stream then ends, and its open messages return to their queues.
+    pub(super) async fn next<T>(&self, requests: &mut Streaming<T>) -> Result<Option<T>, Status> {
+        let Some(caller) = &self.caller else { return next(requests).await };
+        tokio::select! {
+            biased;
+            request = next(requests) => request,
+            revocation = caller.revoked(|_| true) => Err(revoked(revocation)),
+        }
     }
 
     /// Resolves when the caller of the last login may no longer receive from a channel.

@@ -23,7 +23,6 @@ use super::proto::{
     QueuesDownstreamRequest as Request, QueuesDownstreamRequestType as Kind, QueuesDownstreamResponse as Response,
 };
 use super::queues::{RESPONSE_BYTES_MAX, check_reader};
-use super::service::next;
 use crate::patterns::channels::ChannelError;
 use crate::patterns::queue::{Receive, Received, Settlement, Transaction, TransactionId};
 
@@ -69,7 +68,7 @@ pub(super) async fn run(
             biased;
             Some(outcome) = stream.settling.next() => outcome,
             Some(outcome) = stream.gets.next() => outcome,
-            request = next(&mut requests), if is_open && stream.settling.len() < SETTLING_MAX => {
+            request = stream.access.next(&mut requests), if is_open && stream.settling.len() < SETTLING_MAX => {
                 match request? {
                     Some(request) => {
                         is_closing = request.request_type_data() == Kind::CloseByClient;
@@ -88,6 +87,10 @@ pub(super) async fn run(
         };
         stream.keep(opened);
         if let Some(reply) = reply {
+            // A `Get` that waited while its user was removed ends the stream with that status.
+            if reply.is_error {
+                stream.access.check()?;
+            }
             _ = replies.send(Ok(reply)).await;
         }
     }

@@ -103,6 +103,10 @@ impl Submit for Sender {
     type Request = proto::Event;
     type Reply = proto::Result;
 
+    fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// An event that is not stored gets a reply only if it fails.
     async fn submit(&mut self, event: proto::Event) -> Result<BoxFuture<'static, Option<proto::Result>>, Status> {
         let is_stored = event.store;

@@ -12,7 +12,6 @@ use super::checks::{self, Failure, require};
 use super::proto::{
     self, StreamQueueMessagesRequest as Request, StreamQueueMessagesResponse as Response, StreamRequestType as Kind,
 };
-use super::service::next;
 use super::{convert, queues};
 use crate::patterns::Operations;
 use crate::patterns::queue::{Receive, Settlement, Transaction};
@@ -38,7 +37,7 @@ pub(super) async fn run(
     loop {
         let deadline = held.as_ref().map(|held| held.deadline);
         let request = tokio::select! {
-            request = next(&mut requests) => request?,
+            request = access.next(&mut requests) => request?,
             () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                 let request_id = held.take().map(|held| held.request_id).unwrap_or_default();
                 let failure = Failure::Invalid(129, "current visibility timer expired");

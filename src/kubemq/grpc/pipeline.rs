@@ -6,7 +6,7 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::service::next;
+use super::access::Access;
 
 /// Reading pauses while this many requests, or this many bytes of them, have no result.
 const PENDING_MAX: usize = 1024;
@@ -16,6 +16,8 @@ const PENDING_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(super) trait Submit: Send {
     type Request: prost::Message;
     type Reply: Send + 'static;
+
+    fn access(&self) -> &Access;
 
     /// Submits a request. The returned future gives its reply, if it has one. An error ends the stream.
     fn submit(
@@ -40,7 +42,7 @@ pub(super) async fn run<S: Submit>(
                     _ = replies.send(Ok(reply)).await;
                 }
             }
-            request = next(&mut requests), if end.is_none() && pending.len() < PENDING_MAX && pending_bytes < PENDING_BYTES_MAX => {
+            request = sender.access().next(&mut requests), if end.is_none() && pending.len() < PENDING_MAX && pending_bytes < PENDING_BYTES_MAX => {
                 let request = match request {
                     Ok(Some(request)) => request,
                     other => {

@@ -139,6 +139,10 @@ impl Submit for Upstream {
     type Request = proto::QueuesUpstreamRequest;
     type Reply = proto::QueuesUpstreamResponse;
 
+    fn access(&self) -> &Access {
+        &self.0
+    }
+
     async fn submit(&mut self, request: Self::Request) -> Result<BoxFuture<'static, Option<Self::Reply>>, Status> {
         let reply = |results: Vec<proto::SendQueueMessageResult>| {
             let failed = results.iter().find(|one| one.is_error).map(|one| one.error.clone());
