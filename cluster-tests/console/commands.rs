@@ -263,6 +263,8 @@ fn messages_are_published_followed_retained_and_restored() {
     cli.fails(&["backup", "create", "--output", &path("first")], 2, "exists");
     assert_eq!(cli.text(&["retained", "delete", "plant/+/key"]), "deleted 1 retained message\n");
     let table = cli.text(&["retained", "list"]);
+    let topic = cli.json(&["retained", "list"])["items"][0]["topic"].as_str().unwrap().to_owned();
+    assert!(cli.text(&["retained", "show", &topic]).contains(&format!("topic: {topic}\n")));
     assert!(table.lines().count() == 2 && table.contains("-3.5"), "{table}");
 
     let whole = std::fs::read(path("first")).unwrap();

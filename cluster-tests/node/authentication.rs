@@ -226,6 +226,14 @@ pub async fn log_in(node: &Node, client_id: &str, method: &str) -> Client {
     client
 }
 
+/// Like `log_in`, for a login that may be refused.
+pub async fn try_log_in(node: &Node, client_id: &str, method: &str) -> ReasonCode {
+    let scram = Scram::new(method, "carol", "pencil");
+    let (mut client, data) = begin(node, client_id, &scram, method).await;
+    client.send(&further(method, &scram.last(&data).0)).await.expect("sent");
+    connack(&mut client).await.reason_code
+}
+
 #[tokio::test]
 async fn scram_lets_in_who_proves_the_password_and_nobody_else() {
     let _permit = acquire(Weight::Node);
@@ -340,7 +348,7 @@ async fn what_is_refused_without_a_verdict_is_counted_and_written_as_well() {
             VERSIONS.len(),
         ),
         ("ID: ann-1, IP: 127.0.0.1, Username: ann failed to authenticate. reason: will topic starts with '$'.", VERSIONS.len()),
-        ("ID: c, IP: 127.0.0.1, Username: UNKNOWN failed to authenticate. reason: authentication as another user.", 1),
+        ("ID: c, IP: 127.0.0.1, Username: dora failed to authenticate. reason: authentication as another user.", 1),
         (
             "ID: c, IP: 127.0.0.1, Username: carol failed to authenticate. reason: authentication method is not the one of CONNECT.",
             1,

@@ -14,7 +14,7 @@ use crate::harness::rbac::{Rbac, User};
 use crate::harness::script::interop_skipped;
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, wait};
-use crate::node::authentication::log_in;
+use crate::node::authentication::{log_in, try_log_in};
 use crate::rest::api::{self, Api, answer, refused};
 use crate::sse::{self, Reader};
 use crate::transports::pki::Pki;
@@ -50,6 +50,8 @@ async fn a_change_holds_on_every_node_when_it_returns() {
         }
         assert_eq!(client.closed().await, Some(NotAuthorized), "{name}");
         stream.ends().await;
+        let findings = api.json(&format!("mqtt/clients/{name}/diagnosis")).await["findings"].to_string();
+        assert!(findings.contains(&format!("closed the connection of user {name}, because the")), "{findings}");
     }
     assert_eq!(connack(trio.mqtt(2), &login("changed").password("new")).await, Success);
 
@@ -82,6 +84,31 @@ async fn a_change_holds_on_every_node_when_it_returns() {
 }
 
 #[tokio::test]
+async fn a_narrowed_role_applies_to_an_offline_session() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    put_role(&api, "device", &["a/#", "b/#"]).await;
+    put_user(&api, "car", "device").await;
+    let options = login("car").persistent();
+    let mut car = Client::connect(node.mqtt(), &options).await;
+    for filter in ["a/q", "b/q", "$share/g/b/q"] {
+        assert!(!car.subscribe(filter, AtLeastOnce).await.is_error());
+    }
+    car.disconnect().await;
+    let is_offline = async || (api.json("mqtt/clients/car").await["client"]["connected"] == false).then_some(());
+    wait::until_async("the client is offline", SOON, is_offline).await;
+    assert_eq!(api.texts("mqtt/clients?topic=b/%23", "id").await, ["car"]);
+    let publish = async |topic: &str| api.post("mqtt/publish", &json!({"topic": topic, "payload": topic, "qos": 1})).await.0;
+    assert_eq!(publish("b/q").await, 200);
+    put_role(&api, "device", &["a/#"]).await;
+    assert_eq!(api.texts("mqtt/clients/car/subscriptions", "topicFilter").await, ["a/q"]);
+    assert_eq!([publish("b/q").await, publish("a/q").await], [200; 2]);
+    assert_eq!(api.json("mqtt/clients/car").await["client"]["messageQueueSize"], 2);
+    // The message from before the change is not delivered either.
+    assert_eq!(Client::connect(node.mqtt(), &options).await.text().await, "a/q");
+}
+
+#[tokio::test]
 async fn a_password_works_for_scram_and_is_never_shown() {
     let _permit = acquire(Weight::Node);
     let (node, api) = node(|_| {});
@@ -95,6 +122,10 @@ async fn a_password_works_for_scram_and_is_never_shown() {
     for method in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         log_in(&node, "c", method).await.ping().await;
     }
+    api.put("access/users/carol", &json!({"password": "other"})).await;
+    assert_eq!(try_log_in(&node, "c", "SCRAM-SHA-256").await, NotAuthorized);
+    let detail = &api.json("mqtt/clients/c/diagnosis").await["findings"][0]["detail"];
+    assert_eq!(detail, "1 connect was refused: wrong password for user carol.");
     let put = async |path: &str, body| answer(api.request(Method::PUT, &format!("access/{path}")).json(&body)).await;
     refused(put("users/a", json!({"password": "x", "roles": ["missing"]})).await, 400, "no role \"missing\"");
     refused(put("users/a", json!({"roles": ["r"]})).await, 400, "password is missing");

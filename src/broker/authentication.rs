@@ -98,7 +98,9 @@ pub(super) fn build(
     }
     if let (Some(iterations), Some(replica), Some(rbac)) = (iterations, &replica, &rbac) {
         let is_password_optional = keys.is_some() || settings.client_certificate.is_some();
-        let users = Arc::new(BuiltInUsers::new(Arc::<AccessReplica>::clone(replica), iterations, is_password_optional));
+        let mut users = BuiltInUsers::new(Arc::<AccessReplica>::clone(replica), iterations, is_password_optional);
+        users.has_tokens = keys.is_some();
+        let users = Arc::new(users);
         rbac.add_built_in(Arc::clone(&users));
         let (of_files, has_policy) = (rbac.clone(), policies.cover());
         let has_successor = move |listener: &str| of_files.covers_listener(listener) || has_policy(listener);

@@ -84,7 +84,7 @@ struct Search {
     /// Only clients from this IP address or network
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
-    /// Only clients that subscribe to this topic
+    /// Only clients that subscribe to this topic, or within this filter
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     /// Only clients that are connected to this node

@@ -117,8 +117,9 @@ impl Check {
             json!({ "clientId": id, "username": username, "topic": topic, "activity": activity, "qos": qos, "retain": retain });
         let answer = api.json(api.request(Method::POST, "access/check").json(&body))?;
         output::print(json, &answer, || {
+            let otherwise = if answer["known"] == true { "not allowed" } else { "unknown" };
             let (verdict, detail) =
-                (if answer["allowed"] == true { "allowed" } else { "not allowed" }, parse::<String>(&answer["detail"])?);
+                (if answer["allowed"] == true { "allowed" } else { otherwise }, parse::<String>(&answer["detail"])?);
             let filters = parse::<Vec<String>>(&answer["matchingSubscriptions"])?.into_iter().map(|filter| [filter]);
             Ok(format!(
                 "{verdict}: {}\n{}",

@@ -2,10 +2,11 @@
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use serde_json::Value;
 
 use super::Error;
-use super::api::{CommonArgs, LONG, page_size, parse};
-use super::output::{self, table, time};
+use super::api::{CommonArgs, LONG, page_size, parse, segment};
+use super::output::{self, table, time, visible};
 use crate::edge::rest::model::{MessageView, Removed};
 
 #[derive(Debug, Args)]
@@ -28,6 +29,12 @@ enum RetainedCommand {
         /// Stop after this many messages
         #[arg(long, value_name = "NUMBER")]
         limit: Option<usize>,
+    },
+    /// Show the retained message of a topic, with its properties and up to 1 MiB of its payload
+    Show {
+        /// The topic
+        #[arg(value_name = "TOPIC")]
+        topic: String,
     },
     /// Delete the retained message of a topic, or all that match a filter
     Delete {
@@ -61,6 +68,15 @@ pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
                 };
                 let messages: Vec<MessageView> = parse(&found["items"])?;
                 Ok(table(["TOPIC", "QOS", ">BYTES", "RECEIVED", "PAYLOAD"], messages.iter().map(row), "no retained messages"))
+            })
+        }
+        RetainedCommand::Show { topic } => {
+            let answer = api.get(&format!("mqtt/retained/{}", segment(topic)?))?;
+            output::print(json, &answer, || {
+                let line = |(name, value): (&String, &Value)| {
+                    format!("{name}: {}", visible(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+                };
+                Ok(answer["message"].as_object().into_iter().flatten().map(line).collect::<Vec<_>>().join("\n"))
             })
         }
         RetainedCommand::Delete { filter } => {

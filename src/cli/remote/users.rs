@@ -281,6 +281,14 @@ fn import(api: &Api, file: &Path, query: &[(&str, &Option<String>)], json: bool)
         let answer = api.json(request);
         drop(running);
         answer
+    });
+    // The lines after the first name the file's mistakes.
+    let answer = answer.map_err(|error| match error {
+        Error::Refused { status, message } => {
+            message.lines().skip(1).for_each(|line| write_line(&mut io::stderr(), format_args!("{}", visible(line))));
+            Error::Refused { status, message: message.lines().next().unwrap_or_default().to_owned() }
+        }
+        error => error,
     })?;
     warn(&answer);
     output::print(json, &answer, || {

@@ -39,7 +39,7 @@ pub struct ClientSearch {
     /// A part of the user name.
     pub username: Option<String>,
     pub address: Option<Network>,
-    /// A topic that one of its subscriptions matches, or a filter that it subscribes to.
+    /// A topic that one of its subscriptions matches, or a filter that covers one of them.
     pub topic: Option<String>,
     pub connected: Option<bool>,
     pub node: Option<String>,
@@ -52,6 +52,7 @@ impl ClientSearch {
             session.subscriptions.keys().any(|subscription| {
                 subscription.filter == topic
                     || topic_filter::matches(&subscription.filter, topic)
+                    || (topic.contains(['+', '#']) && topic_filter::covers(topic, &subscription.filter))
                     || (subscription.share.is_some() && topic.starts_with('$') && subscription.full() == topic)
             })
         };

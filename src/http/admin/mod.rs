@@ -90,6 +90,7 @@ pub struct Admin {
     zipping: tokio::sync::Mutex<()>,
     /// The last import of users on this node.
     import: Mutex<Option<Import>>,
+    passes: users::Passes,
 }
 
 impl Admin {
@@ -115,6 +116,7 @@ impl Admin {
             audit: Mutex::new(Files::named("audit", audit)),
             zipping: tokio::sync::Mutex::default(),
             import: Mutex::default(),
+            passes: users::Passes::default(),
             runtime: Handle::current(),
             client,
             node,
@@ -168,7 +170,7 @@ impl Admin {
                 let _ = self.tick_import().await;
             }
         };
-        stopping.run_until_cancelled(async { tokio::join!(share, trace, import) }).await;
+        stopping.run_until_cancelled(async { tokio::join!(share, trace, import, self.run_offline_checks()) }).await;
         self.save_detected_bans(&mut saved_bans).await;
         self.node.tap.set(None);
         self.flush_traces().await;

@@ -103,7 +103,7 @@ impl Admin {
         let command = Command::Unsubscribe { client: id.into(), connection: ConnectionRef::OPERATOR, filters: vec![parsed] };
         match self.cluster.submit_everywhere(self.node.shard_of(id), command).await? {
             Outcome::Unsubscribed(existed) if existed == [true] => Ok(()),
-            _ => Err(ApiError::not_found(filter)),
+            _ => Err(ApiError::missing(format_args!("The client has no subscription to '{filter}'"))),
         }
     }
 

@@ -29,7 +29,11 @@ impl ApiError {
     }
 
     pub fn not_found(id: impl Display) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "Resource not found", format_args!("Resource with id '{id}' not found"))
+        Self::missing(format_args!("Resource with id '{id}' not found"))
+    }
+
+    pub(crate) fn missing(detail: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "Resource not found", detail)
     }
 
     #[doc(hidden)]

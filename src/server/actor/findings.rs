@@ -29,6 +29,8 @@ pub enum Kind {
     Dropped,
     Expired,
     TakenOver,
+    /// The connection was closed, because its login is no longer valid.
+    Revoked,
 }
 
 /// One event. An empty text stands for none.

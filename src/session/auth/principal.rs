@@ -227,6 +227,13 @@ impl Principal {
         self.acl.as_ref().is_none_or(|acl| acl.may_read(topic))
     }
 
+    /// Whether any subscription that the roles allow could match the topic.
+    #[doc(hidden)]
+    pub fn has_rule_to_receive(&self, topic: &str) -> bool {
+        self.roles.is_none()
+            || self.find_rule(|rule, filter| rule.activity != Activity::Publish && topic_filter::matches(filter, topic)).is_some()
+    }
+
     /// Whether a forbidden message or Will on this topic is discarded, instead of ending the connection.
     /// Mosquitto's clients expect that, and its bridges publish their state without being configured to.
     pub(crate) fn survives_denial(&self, topic: &str) -> bool {

@@ -108,6 +108,15 @@ struct ClientFinal {
 }
 
 impl Exchange {
+    /// The mechanism and the claimed user, once the client has named it.
+    #[doc(hidden)]
+    pub fn claim(&self) -> Option<(Mechanism, &ByteString)> {
+        match &self.awaits {
+            Awaits::ClientFirst { .. } => None,
+            Awaits::ClientFinal(last) => Some((self.mechanism, &last.user)),
+        }
+    }
+
     /// An exchange that has not begun. `nonce` is the server's part.
     pub fn new(mechanism: Mechanism, directory: Arc<dyn Directory>, nonce: String) -> Self {
         Self { mechanism, directory, awaits: Awaits::ClientFirst { nonce } }

@@ -61,11 +61,12 @@ fn decide(principal: Option<&Principal>, request: &CheckRequest) -> Result<Check
     let ((filter, levels), is_publish) = (parse(request)?, request.activity == CheckedActivity::Publish);
     let answer = |allowed, rule, detail: &str| CheckResponse {
         allowed,
+        known: principal.is_some(),
         rule,
         detail: detail.to_owned(),
         matching_subscriptions: Vec::new(),
     };
-    let Some(principal) = principal else { return Ok(answer(false, None, UNKNOWN)) };
+    let Some(principal) = principal else { return Ok(answer(false, None, &format!("{UNKNOWN} Name a user to check it."))) };
     let is_allowed = |qos: &QoS| match is_publish {
         true => principal.may_publish(&request.topic, *qos, request.retain),
         false => principal.may_subscribe(&filter, *qos),

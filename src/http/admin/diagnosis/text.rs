@@ -1,7 +1,7 @@
 //! The sentences of a diagnosis: what has happened, and what to do.
 
 use troupemq_core::signal::DropReason;
-use troupemq_server::actor::auth::explain::{DISABLED_USER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
+use troupemq_server::actor::auth::explain::{DISABLED_USER, NO_VERIFIER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
 use troupemq_server::actor::findings::{Finding, Kind};
 
 use crate::rest::model::{ClientCounters, ClientFinding, FindingKind, Timestamp};
@@ -30,8 +30,11 @@ pub(super) fn not_acknowledging(&ClientCounters { in_flight, max_in_flight, .. }
 
 pub(super) fn queue_full(messages: usize, limit: u64, is_connected: bool) -> Text {
     let full = if messages as u64 >= limit { format!("{messages} of {limit} messages") } else { "its limit in bytes".to_owned() };
-    let offline = if is_connected { "" } else { "The client is offline. " };
-    (format!("{offline}Its queue is full with {full}, so messages are dropped or refused."), QUEUE_REMEDY)
+    let (offline, remedy) = match is_connected {
+        true => ("", "Make the client read faster, or raise mqtt/queued-messages/max-queue-size."),
+        false => ("The client is offline. ", "Bring the client online, or raise mqtt/queued-messages/max-queue-size."),
+    };
+    (format!("{offline}Its queue is full with {full}, so messages are dropped or refused."), remedy)
 }
 
 pub(super) fn holding_publishers() -> Text {
@@ -67,7 +70,10 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
             )
         }
         Kind::DeniedPublish => {
-            let detail = format!("The client was denied {messages}, because no permission allows it to publish{}.", with(" to"));
+            // The cause is the user's name, which ends with a clean session.
+            let who = if cause.is_empty() { "it".to_owned() } else { format!("the user {cause}") };
+            let detail =
+                format!("The client was denied {messages}, because no permission allows {who} to publish{}.", with(" to"));
             (FindingKind::DeniedPublish, (detail, "Add a permission to one of the user's roles, or correct the client's topic."))
         }
         Kind::Dropped => {
@@ -93,6 +99,10 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
                 (detail, "Give each device its own client id. Now and then, this is a reconnect after a broken link."),
             )
         }
+        Kind::Revoked => {
+            let detail = format!("The broker closed the connection{}, because {cause}.", with(" of user"));
+            (FindingKind::Revoked, (detail, "If the device should have access, give it a valid login and make it connect again."))
+        }
         _ => return None,
     };
     Some(ClientFinding { kind, count, last_at: Timestamp(finding.last_at_ms), detail, remedy })
@@ -103,6 +113,7 @@ fn refusal_remedy(cause: &str) -> &'static str {
         WRONG_PASSWORD => "Correct the password on the device, or set a new one for the user.",
         UNKNOWN_USER => "Add the user, or correct the user name on the device.",
         DISABLED_USER => "Enable the user.",
+        NO_VERIFIER => "Set the password again, or let the device use one of the user's mechanisms.",
         WRONG_PASSWORD_OR_USER => {
             "Check the device's user name and password against the password file or the authentication service."
         }

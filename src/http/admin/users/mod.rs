@@ -2,6 +2,7 @@
 
 mod certificates;
 mod import;
+mod offline;
 mod roles;
 mod user;
 
@@ -13,6 +14,7 @@ use troupemq_core::replica::{Outcome, State};
 use troupemq_session::auth::built_in::BuiltInUsers;
 
 pub(crate) use import::{FILE_BYTES_MAX, ImportOptions};
+pub(super) use offline::Passes;
 pub(super) use roles::permission_view;
 
 use super::scan::{CHUNK_MAX, Chunk, Scan};

@@ -50,11 +50,17 @@ impl Admin {
             warnings.extend(advice.map(|advice| format!("permission {number}: {advice}")));
         }
         let text = record_of(id, &permissions).map_err(invalid)?;
+        let is_replaced = self.access_record(ROLE, id)?.is_some_and(|present| *present != *text);
         self.change_access_record(ROLE, id, |_| Ok(Some(text.clone()))).await?;
+        if is_replaced {
+            self.check_offline_sessions().await;
+        }
         Ok(UserRole { warnings, ..view(id, &text) })
     }
 
     pub(crate) async fn delete_role(&self, id: &str) -> Result<(), ApiError> {
-        self.remove_access_record(ROLE, id).await
+        self.remove_access_record(ROLE, id).await?;
+        self.check_offline_sessions().await;
+        Ok(())
     }
 }

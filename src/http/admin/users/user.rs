@@ -80,6 +80,13 @@ impl Change {
         if self.secret.is_none() && !has_password { Err("the password is missing".to_owned()) } else { Ok(()) }
     }
 
+    /// Whether a user loses a role, or is enabled again, with roles that may have changed meanwhile.
+    fn may_narrow(&self, present: &str) -> bool {
+        let present = UserRecord::decode(present);
+        let is_lost = |id: &&str| self.roles.as_ref().is_some_and(|roles| !roles.iter().any(|kept| kept == id));
+        present.roles.iter().any(is_lost) || (!present.is_enabled && self.is_enabled == Some(true))
+    }
+
     /// The text of the user's record. `hashes` are those of `secret`.
     pub(super) fn apply(&self, present: Option<&str>, hashes: Option<&str>) -> String {
         let mut record = present.map(UserRecord::decode).unwrap_or_default();
@@ -128,9 +135,14 @@ impl Admin {
         };
         let (present, secret, iterations) = (users.user(name), change.secret.clone(), users.iterations);
         check(present.as_deref())?;
+        let may_narrow = present.as_deref().is_some_and(|present| change.may_narrow(present));
         let hashes = blocking(move || secret.map(|secret| secret.into_hashes(present.as_deref(), iterations))).await?;
         let apply = |present: Option<&str>| check(present).map(|()| Some(change.apply(present, hashes.as_deref())));
-        Ok(view(name, &self.change_access_record(USER, name, apply).await?.unwrap_or_default()))
+        let text = self.change_access_record(USER, name, apply).await?.unwrap_or_default();
+        if may_narrow {
+            self.check_offline_sessions().await;
+        }
+        Ok(view(name, &text))
     }
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<(), ApiError> {

@@ -46,11 +46,12 @@ export function checkCard(clientId) {
   /** @param {Record<string, string>} values */
   async function check(values) {
     patch(result);
-    /** @type {{allowed: boolean, detail: string, matchingSubscriptions: string[]}} */
-    const { allowed, detail, matchingSubscriptions } = await api.send("POST", "access/check", { body: { clientId, ...values } });
+    /** @type {{allowed: boolean, known: boolean, detail: string, matchingSubscriptions: string[]}} */
+    const { allowed, known, detail, matchingSubscriptions } = await api.send("POST", "access/check", { body: { clientId, ...values } });
     const matches = matchingSubscriptions.length > 0 ? ["Matching subscriptions: ", ...matchingSubscriptions.flatMap((filter) => [code(filter), " "])] : "None of the client's subscriptions matches.";
+    const otherwise = known ? "Not allowed. " : "Unknown. ";
     const isGood = allowed && (values.activity === "PUBLISH" || matchingSubscriptions.length > 0);
-    patch(result, notice(isGood ? "good" : "warn", h("span", {}, h("b", {}, allowed ? "Allowed. " : "Not allowed. "), format.visible(detail), " ", matches)));
+    patch(result, notice(isGood ? "good" : "warn", h("span", {}, h("b", {}, allowed ? "Allowed. " : otherwise), format.visible(detail), " ", matches)));
   }
   return card("Check a topic", form(
     { class: "fields", role: "search" },

@@ -47,6 +47,7 @@ pub(crate) enum FindingKind {
     NotAcknowledging,
     HoldingPublishers,
     TakenOver,
+    Revoked,
 }
 
 /// Of the current connection. They are 0 without one.
@@ -111,6 +112,8 @@ pub(crate) enum CheckedActivity {
 pub(crate) struct CheckResponse {
     /// False also if the permissions are not known.
     pub(crate) allowed: bool,
+    /// Whether the permissions are known.
+    pub(crate) known: bool,
     /// The permission that allows it.
     pub(crate) rule: Option<PermissionRule>,
     pub(crate) detail: String,

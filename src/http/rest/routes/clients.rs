@@ -48,7 +48,7 @@ struct ClientQuery {
     username: Option<String>,
     /// An IP address, or a network such as `192.0.2.0/24`.
     address: Option<String>,
-    /// A topic that one of the client's subscriptions matches, or a filter that it subscribes to.
+    /// A topic that one of the client's subscriptions matches, or a filter that covers one of them.
     topic: Option<String>,
     connected: Option<bool>,
     /// The name of the node that has the connection.

@@ -2,12 +2,13 @@
 
 use super::{AuthService, Subject};
 use crate::auth::Refusal;
-use crate::auth::built_in::UserRecord;
+use crate::auth::built_in::{UserRecord, hashes};
 
 /// The causes that name a user. The diagnosis of a client has a remedy for each.
 pub const WRONG_PASSWORD: &str = "wrong password";
 pub const UNKNOWN_USER: &str = "unknown user";
 pub const DISABLED_USER: &str = "disabled user";
+pub const NO_VERIFIER: &str = "no hash for this SCRAM mechanism is stored";
 pub const WRONG_PASSWORD_OR_USER: &str = "wrong password or unknown user";
 
 impl AuthService {
@@ -18,6 +19,11 @@ impl AuthService {
         let has_other_users = self.has_password_files || self.remotes.len() > usize::from(self.access_replica.is_some());
         match self.built_in().and_then(|users| users.user(name)) {
             Some(record) if !UserRecord::decode(&record).is_enabled => DISABLED_USER,
+            Some(record)
+                if subject.mechanism.is_some_and(|it| hashes::verifier(UserRecord::decode(&record).hashes, it).is_none()) =>
+            {
+                NO_VERIFIER
+            }
             Some(_) => WRONG_PASSWORD,
             None if self.rbac.as_ref().is_some_and(|rbac| rbac.roles_of(name).is_some()) => WRONG_PASSWORD,
             None if has_other_users => WRONG_PASSWORD_OR_USER,

@@ -39,6 +39,7 @@ use crate::auth::failures::Failures;
 use crate::auth::jwt::is_token;
 use crate::auth::mosquitto::SessionAcls;
 use crate::auth::principal::Refreshed;
+use crate::auth::scram::Mechanism;
 use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
 use crate::mqtt::ReasonCode;
 use crate::replica::access::AccessChanges;
@@ -117,6 +118,8 @@ struct Subject {
     user_key: Option<u64>,
     /// The password is a token.
     has_token: bool,
+    /// Set when a SCRAM exchange has named the user.
+    mechanism: Option<Mechanism>,
     /// The fingerprint of the certificate.
     certificate: Option<Arc<str>>,
 }
@@ -347,6 +350,7 @@ impl AuthService {
                 .as_deref()
                 .and_then(|password| str::from_utf8(password).ok())
                 .is_some_and(looks_like_token),
+            mechanism: None,
             certificate: None,
         };
         Some(Login { service: Arc::clone(self), exchange: None, subject, grace: None })
@@ -408,6 +412,10 @@ impl Login {
 
     /// Continues with the client's next step.
     pub fn further(&mut self, data: Option<&Bytes>) -> Reply {
+        let claim = self.exchange.as_ref().and_then(Exchange::claim);
+        if let Some((mechanism, user)) = claim.filter(|(_, user)| self.service.may_log_user_name(user)) {
+            (self.subject.mechanism, self.subject.user_name) = (Some(mechanism), Some(user.clone()));
+        }
         let answer = match self.exchange.take() {
             Some(exchange) => exchange.step(data),
             // The machine asks for another step only after `Verdict::Continue`.

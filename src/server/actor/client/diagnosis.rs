@@ -40,7 +40,8 @@ impl Client {
             true => (Kind::DeniedPublish, "was denied a publish", "topic"),
             false => (Kind::DeniedSubscribe, "was denied a subscription", "filter"),
         };
-        self.note_finding(identity.client(), kind, "", topic);
+        let user = identity.facts.username.as_deref().filter(|_| is_publish && self.principal.user_name().is_some());
+        self.note_finding(identity.client(), kind, user.unwrap_or_default(), topic);
         let events = &self.local.node().events;
         if let Some(unlisted) = events.is_on().then(|| DENIAL_LINES.admit(Instant::now())).flatten() {
             let (qos, count) = ((qos as u8).to_string(), unlisted.to_string());

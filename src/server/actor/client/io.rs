@@ -280,7 +280,12 @@ impl ActorFuture<Client> for IoLoop {
             self.owes_turn = true;
             return Poll::Pending;
         }
-        let _span = tracing::debug_span!("connection", client_id = client.logged_id(), peer = ?client.accepted.peer()).entered();
+        let _span = tracing::debug_span!(
+            "connection",
+            client_id = client.logged_id(),
+            peer = client.accepted.peer().map(tracing::field::display)
+        )
+        .entered();
         client.now = clock::now();
         if client.effects.capacity() == 0 {
             client.effects = buffers::effects();

@@ -7,14 +7,12 @@
 //! extension prevents a message.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::Context;
 use bytestring::ByteString;
 
-use crate::actor::context::ServerContext;
-use crate::actor::findings::{Incident, Kind};
-use crate::actor::mailbox::clock;
+use crate::actor::context::{ServerContext, withdrawn};
+use crate::actor::findings::Kind;
 use crate::actor::mailbox::inbox::Mailbox;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::shared;
@@ -26,12 +24,11 @@ use crate::replica::command::QueueStep;
 use crate::replica::{Command, ConnectionRef, State};
 use crate::session::kubemq;
 use crate::signal::DropReason;
-use crate::telemetry::RateLimited;
-use crate::telemetry::event_log::{ClientInfo, Event};
 
 use super::Client;
 
-static WITHDRAWN: RateLimited = RateLimited::new(Duration::from_secs(5));
+/// Allows for the clock of the node that received a message. Later messages skip a check.
+const CLOCK_SKEW_MS: u64 = 60_000;
 
 /// Subscriptions removed from the session for lack of permission.
 #[derive(Debug, Default)]
@@ -42,15 +39,8 @@ pub(super) fn forbidden_filters(node: &ServerContext, identity: &Identity, princ
     if principal.is_unrestricted() {
         return Vec::new();
     }
-    let forbidden = |state: &State| {
-        let Some(session) = state.session(identity.client()) else { return Vec::new() };
-        let records = session.subscriptions.values().filter(|record| !kubemq::is_marker(&record.filter));
-        records
-            .filter(|record| !principal.may_subscribe_filtered(&record.filter, record.options.qos))
-            .map(|r| r.filter.clone())
-            .collect()
-    };
-    node.cluster().and_then(|cluster| cluster.read(identity.shard, forbidden)).unwrap_or_default()
+    let forbidden = |state: &State| Some(withdrawn::forbidden(state.session(identity.client())?, principal));
+    node.cluster().and_then(|cluster| cluster.read(identity.shard, forbidden)?).unwrap_or_default()
 }
 
 /// Removes subscriptions on all nodes. Also returns `Ok` if the connection was taken over, because
@@ -67,25 +57,9 @@ pub(super) async fn withdraw(
     let command = Command::Unsubscribe { client: identity.client().clone(), connection, filters: filters.clone() };
     let submitted = node.cluster().ok_or(SubmitError::Unavailable)?.submit_everywhere(identity.shard, command);
     submitted.await?;
-    node.metrics.own.subscriptions_withdrawn_total.inc_by(u64::try_from(filters.len()).unwrap_or(u64::MAX));
-    let names: Vec<String> = filters.iter().take(LOGGED_FILTERS_MAX).map(|filter| filter.full().to_string()).collect();
-    for name in &names {
-        node.findings.record(identity.client(), Incident::new(Kind::DeniedSubscribe, WITHDRAWN_CAUSE, name, clock::wall_ms()));
-    }
-    let who = ClientInfo { client_id: Some(identity.client()), ip: identity.facts.client_ip.as_deref() };
-    node.events.record(&Event::SubscriptionsWithdrawn { who, filters: &names, more: filters.len() - names.len() });
-    crate::warn_limited!(
-        WITHDRAWN,
-        subscriptions = filters.len(),
-        "removed subscriptions that the client is no longer permitted to have"
-    );
+    withdrawn::report(&node, &identity.facts, &filters);
     Ok(filters)
 }
-
-const WITHDRAWN_CAUSE: &str = "the permission was withdrawn";
-
-/// The most filters named in one line of the event log.
-const LOGGED_FILTERS_MAX: usize = 20;
 
 /// The most withdrawn filters remembered per connection. A client that exceeds this through
 /// repeated re-authentication is disconnected.
@@ -158,6 +132,9 @@ impl Client {
             Refreshed::Changed(_) => "the will may not be published any more",
             Refreshed::UserRemoved => service.revocation(&self.principal),
         };
+        if let Some(identity) = &self.identity {
+            self.note_finding(identity.client(), Kind::Revoked, reason, identity.facts.username.as_deref().unwrap_or_default());
+        }
         self.flags.will_revoked = true;
         self.machine.disconnect(ReasonCode::NotAuthorized, reason, true, self.now, &mut self.effects);
     }
@@ -205,7 +182,7 @@ impl Client {
         if matches!(delivery.source, Source::Queue { .. }) && self.disconnect_if_assigned() {
             return None;
         }
-        if !self.principal.may_receive(&delivery.message.topic) {
+        if !self.principal.may_receive(&delivery.message.topic) || self.was_withdrawn_offline(&delivery) {
             return self.prevent(&delivery);
         }
         let (Some(withdrawn), Some(identity)) = (self.withdrawn(), &self.identity) else { return Some(delivery) };
@@ -224,6 +201,18 @@ impl Client {
             }
         }
         self.prevent(&delivery)
+    }
+
+    /// Whether the message was queued for a subscription that was removed, for lack of permission, before this
+    /// connection began.
+    fn was_withdrawn_offline(&self, Delivery { source, message, .. }: &Delivery) -> bool {
+        let (Source::Queue { .. }, Some(identity)) = (source, &self.identity) else { return false };
+        let node = self.local.node();
+        message.received_at_ms <= identity.facts.connected_at_ms.saturating_add(CLOCK_SKEW_MS)
+            && node.auth_service().is_some_and(|service| service.built_in().is_some())
+            && !self.has_grammar()
+            && !self.principal.has_rule_to_receive(&message.topic)
+            && !self.still_subscribed(&Withdrawn::default(), identity.client(), &message.topic)
     }
 
     /// Returns a delayed delivery, unless a reload of the ACL has forbidden it meanwhile. A message of

@@ -19,6 +19,8 @@ pub mod resources;
 pub mod retain_order;
 pub mod signal_bus;
 pub mod state;
+#[doc(hidden)]
+pub mod withdrawn;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

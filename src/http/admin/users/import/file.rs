@@ -73,7 +73,7 @@ impl Problems {
             if *line == 0 { format!("In the file: {why}.") } else { format!("On line {line}: {why}.") }
         };
         let more = Some(self.count - self.first.len()).filter(|more| *more > 0).map(|more| format!("And {more} more."));
-        (self.count > 0).then(|| self.first.iter().map(sentence).chain(more).collect::<Vec<_>>().join(" "))
+        (self.count > 0).then(|| self.first.iter().map(sentence).chain(more).collect::<Vec<_>>().join("\n"))
     }
 }
 

@@ -95,6 +95,9 @@ impl Admin {
         }
         // The leader finishes what is left.
         let _ = self.settle_access().await;
+        if result.is_ok() && import.updated + import.roles > 0 {
+            self.check_offline_sessions().await;
+        }
         result
     }
 
@@ -121,7 +124,7 @@ impl Admin {
             problems.into_text().map_or(Ok(contents), Err)
         };
         let contents = in_background(read)?.await.map_err(ApiError::internal)?;
-        let contents = contents.map_err(|why| ApiError::invalid(format_args!("Nothing was imported. {why}")))?;
+        let contents = contents.map_err(|why| ApiError::invalid(format_args!("Nothing was imported.\n{why}")))?;
         self.check_access_room(contents.rows.iter().map(|row| AccessTable::bytes_of_record(row.name.len() + USER_BYTES)).sum())?;
         Ok(contents)
     }

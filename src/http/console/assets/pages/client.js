@@ -6,7 +6,7 @@ import { checkCard, counterTiles, findingsCard, permissionsCard } from "../diagn
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, badge, card, choice, code, dim, facts, field, heading, href, live, notice, time } from "../widgets.js";
+import { action, badge, card, choice, code, dim, facts, field, heading, href, live, messageOf, notice, time } from "../widgets.js";
 
 /** @import { Client, ClientEvent, Diagnosis, List, Message, Subscription } from "../model.js" */
 
@@ -21,9 +21,11 @@ export default function client(context) {
   /** @returns {unknown} */
   const then = () => region.refresh();
 
-  /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>, Diagnosis]>} */
-  const load = () =>
-    Promise.all([api.find(path), api.find(`${path}/subscriptions`), loadQueue(context, `${path}/queue`), api.get(`${path}/events`), api.get(`${path}/diagnosis`)]);
+  /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>]>} */
+  const loadSession = () => Promise.all([api.find(path), api.find(`${path}/subscriptions`), loadQueue(context, `${path}/queue`), api.get(`${path}/events`)]);
+  // The diagnosis needs no majority, so it is shown even if the session cannot be read.
+  /** @returns {Promise<[Diagnosis, Awaited<ReturnType<typeof loadSession>> | string]>} */
+  const load = () => Promise.all([api.get(`${path}/diagnosis`), loadSession().catch(messageOf)]);
 
   const will = () => field("Do not publish its will", "prevent", { type: "checkbox" });
   const disconnect = () => action(context, {
@@ -67,7 +69,9 @@ export default function client(context) {
     then,
   });
 
-  const region = live(context, load, ([found, subscriptions, queue, events, diagnosis]) => {
+  const region = live(context, load, ([diagnosis, session]) => {
+    if (typeof session === "string") return [notice("bad", session), findingsCard(diagnosis), counterTiles(diagnosis), permissionsCard(diagnosis)];
+    const [found, subscriptions, queue, events] = session;
     const client = found?.client;
     const revoke = diagnosis.certificateSha256 && revokeAction(context, then, diagnosis.certificateSha256);
     patch(buttons, traceAction(context, () => (location.hash = href("traces")), id), banAction(context, then, id), revoke, client && remove(), client?.connected && disconnect());
