@@ -85,10 +85,13 @@ async fn the_directory_and_the_backup_of_the_first_format_are_served() {
     check(&empty).await;
     let mut config = Config::default();
     enable(&mut config);
+    with_bans(&mut config);
     let mut old = Node::new(config);
     unpack(FIXTURE, &old);
+    fs::copy(fixture(FIXTURE).join("detected-bans.json"), old.data().join("admin/detected-bans.json")).unwrap();
     old.start();
     check(&old).await;
+    assert_eq!(connack(old.mqtt(), &login("car").named("restless")).await, Banned);
 }
 
 #[tokio::test]
