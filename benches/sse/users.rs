@@ -42,7 +42,7 @@ fn growth(program: &Program, count: usize, report: &mut Report) -> Result<(), Fa
     }
     let each = large.trio.resident_bytes()[0].saturating_sub(idle) / many as u64;
     report.add(&format!("Resident memory per user among {many}"), program.name, format!("{each} bytes"), None);
-    let cost = |node: &Node, users: usize| {
+    let cost = |node: &Node<'_>, users: usize| {
         let (before, spread) = (node.trio.cpu_time(), (0..count).map(|login| login * 7919 % users).collect::<Vec<_>>());
         rate(node.trio.nodes[0].mqtt, &spread)?;
         Ok(node.trio.cpu_time().saturating_sub(before).as_secs_f64() * 1e6 / count as f64)
@@ -55,7 +55,7 @@ fn growth(program: &Program, count: usize, report: &mut Report) -> Result<(), Fa
 }
 
 fn storm(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
-    let mut compare = |what: &str, node: &Node, iterations: u32, users: usize, least: f64| {
+    let mut compare = |what: &str, node: &Node<'_>, iterations: u32, users: usize, least: f64| {
         let (folder, users) = (rbac_folder(users, &hashed(iterations), "HASHED")?, (0..users).collect::<Vec<_>>());
         let inside = format!("<file-rbac><folder>{}</folder></file-rbac>", folder.path().display());
         let file = crate::start(program, &format!("<security><authentication>{inside}</authentication></security>"))?;

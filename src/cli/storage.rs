@@ -102,7 +102,11 @@ fn print_report(report: &Report, out: &mut impl Write) {
         write_line(out, format_args!("node {}, cluster {cluster}", identity.node_name));
         write_line(out, if report.closed { "closed cleanly" } else { "not closed cleanly" });
     }
-    for (group, found) in report.groups.iter().enumerate() {
+    let is_uncounted = !report.damage.is_empty() && report.groups.iter().all(|found| found.entries + found.records == 0);
+    if is_uncounted {
+        write_line(out, "the check could not continue past this damage, so nothing is counted");
+    }
+    for (group, found) in report.groups.iter().enumerate().filter(|_| !is_uncounted) {
         let name = group.checked_sub(1).map_or_else(|| "meta".to_owned(), |shard| format!("shard {shard}"));
         write_line(out, format_args!("{name}: {} log entries, {} records readable", found.entries, found.records));
     }

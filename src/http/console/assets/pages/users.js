@@ -56,7 +56,7 @@ function findImport() {
 
 /** @param {Import | null} last */
 function importNotice(last) {
-  if (last?.state === "FAILED") return notice("bad", `The import of ${format.moment(last.startedAt)} failed. ${format.visible(last.failReason ?? "")}`);
+  if (last?.state === "FAILED") return notice("bad", `The import of ${format.moment(last.startedAt)} failed. ${format.visible((last.failReason ?? "").replaceAll("\n", " "))}`);
   if (last?.state === "COMPLETED") {
     return last.warnings && notice("warn", `The import of ${format.moment(last.startedAt)} has warnings: ${format.visible(last.warnings.join("; "))}.`);
   }
