@@ -34,6 +34,7 @@ use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
 use crate::actor::publish::outbox_consumer::OutboxConsumer;
 use crate::actor::shared::declared;
 use crate::actor::worker::hub::{Hub, Local};
+use crate::addon::sections::{PresenceSettings, SparkplugSettings};
 use crate::addon::supervisor::{AddonRenderer, Supervisor};
 use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
@@ -176,6 +177,8 @@ impl Broker {
             node.with_resources(resources)
                 .with_auth_service(authentication.gate)
                 .with_events(events)
+                .with_presence(sections.and_then(Config::section).is_some_and(|it: &PresenceSettings| it.enabled))
+                .with_sparkplug(sections.and_then(Config::section).is_some_and(|it: &SparkplugSettings| it.enabled))
                 .with_flapping_detector(settings::guard(&settings.security)),
         );
 

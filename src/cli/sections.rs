@@ -2,6 +2,7 @@
 
 use crate::actor::auth::built_in::BuiltInSettings;
 use crate::actor::flow::rate_limit::RateLimitSettings;
+use crate::addon::sections::{PresenceSettings, SparkplugSettings};
 use crate::config::mosquitto::MosquittoAccess;
 use crate::config::{ResourceSettings, Schema};
 use crate::connectors::bridge::BridgeSettings;
@@ -25,6 +26,8 @@ pub fn schema() -> Schema {
         .with::<MosquittoAccess>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
+        .with::<PresenceSettings>()
+        .with::<SparkplugSettings>()
         .with::<MongoSettings>()
         .with::<SseSettings>()
         .with::<WebhookSettings>()

@@ -34,6 +34,11 @@ pub trait Hooks: Send + Sync + 'static {
     fn reports_expiry(&self) -> bool {
         true
     }
+    /// How many bytes of ended sessions a shard remembers for readers of presence. `None` if there is no reader.
+    #[doc(hidden)]
+    fn presence_bytes(&self) -> Option<usize> {
+        None
+    }
     /// The queue limits for the shards that this node leads. `None` leaves them as they are.
     fn stored_limits(&self) -> Option<StoredLimits> {
         None

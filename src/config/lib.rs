@@ -42,6 +42,8 @@ pub use diagnostic::{ConfigErrors, Diagnostic, Level};
 pub use extension_file::{ExtensionFile, ExtensionWatcher, LoadedExtension, parse_extension};
 use load::read_bounded;
 pub use load::{Config, Loaded};
+#[doc(hidden)]
+pub use placeholder::is_column_placeholder;
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};

@@ -44,7 +44,24 @@ impl Expanded {
 
 /// Replaces all placeholders. Returns `None` after reporting those that cannot be replaced.
 pub(super) fn expand(raw: &str, env: &dyn Fn(&str) -> Option<String>, report: &Report) -> Option<Expanded> {
-    expand_except(raw, env, |_| false, report)
+    let columns = columns(raw);
+    let is_in_column =
+        |at: usize| columns.get(columns.partition_point(|column| column.end <= at)).is_some_and(|it| it.contains(&at));
+    expand_unless(raw, env, &|name, at| is_column_placeholder(name) && is_in_column(at), report)
+}
+
+/// Whether `${name}` inside a `<column>` of the PostgreSQL sink refers to the message instead of an environment variable.
+#[doc(hidden)]
+pub fn is_column_placeholder(name: &str) -> bool {
+    let base = name.split(['.', '[']).next().unwrap_or_default();
+    matches!(base, "topic" | "payload") || matches!(name, "received_at" | "client_id" | "qos" | "retain" | "properties")
+}
+
+/// The byte ranges of the `<column>` elements, in order.
+fn columns(raw: &str) -> Vec<Range<usize>> {
+    let starts: Vec<usize> = raw.match_indices("<column").map(|(at, _)| at).collect();
+    let start_before = |end: usize| starts.get(starts.partition_point(|start| *start < end).checked_sub(1)?).copied();
+    raw.match_indices("</column").filter_map(|(end, _)| Some(start_before(end)?..end)).collect()
 }
 
 /// Like [`expand`], but leaves the placeholders whose name `keep` accepts.
@@ -54,11 +71,21 @@ pub(super) fn expand_except(
     keep: fn(&str) -> bool,
     report: &Report,
 ) -> Option<Expanded> {
+    expand_unless(raw, env, &|name, _| keep(name), report)
+}
+
+/// `keep` gets a placeholder's name and its offset in `raw`.
+fn expand_unless(
+    raw: &str,
+    env: &dyn Fn(&str) -> Option<String>,
+    keep: &dyn Fn(&str, usize) -> bool,
+    report: &Report,
+) -> Option<Expanded> {
     let mut out = Builder { text: String::with_capacity(raw.len()), source_lines: vec![1], line: 1, substituted: Vec::new() };
     let mut tail = Tail::default();
     let mut complete = true;
     let mut rest = raw;
-    while let Some((before, name, after)) = next_placeholder(rest, keep) {
+    while let Some((before, name, after)) = next_placeholder(rest, |name, at| keep(name, raw.len() - rest.len() + at)) {
         out.push_source(before);
         tail.push(before, report);
         let place = tail.place(after);
@@ -85,13 +112,15 @@ fn escape_if_plain(value: String) -> String {
 
 /// Splits at the first `${...}` that closes on the same line, into (before, inside, after). Skips
 /// `${{...}}`, which is filled in per client.
-fn next_placeholder(text: &str, keep: fn(&str) -> bool) -> Option<(&str, &str, &str)> {
+fn next_placeholder(text: &str, keep: impl Fn(&str, usize) -> bool) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     while let Some(found) = text.get(from..)?.find(OPEN) {
         let start = from + found;
         let inside = text.get(start + OPEN.len()..)?;
         match inside.find(['}', '\n']) {
-            Some(end) if inside.as_bytes().get(end) == Some(&b'}') && !inside.starts_with('{') && !keep(inside.get(..end)?) => {
+            Some(end)
+                if inside.as_bytes().get(end) == Some(&b'}') && !inside.starts_with('{') && !keep(inside.get(..end)?, start) =>
+            {
                 return Some((text.get(..start)?, inside.get(..end)?, inside.get(end + 1..)?));
             }
             _ => from = start + OPEN.len(),
@@ -252,6 +281,7 @@ mod tests {
             ("${\n${A}", "${\none"),
             ("é${A}é", "éoneé"),
             ("${{A}}${A}", "${{A}}one"),
+            ("${A}<column>${topic[1]}${A}${payload}</column>", "one<column>${topic[1]}one${payload}</column>"),
         ];
         for (raw, text) in cases {
             let (expanded, errors) = expand_with_errors(raw);

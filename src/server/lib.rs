@@ -18,6 +18,8 @@ pub mod caller;
 pub mod consumer;
 pub mod internal_client;
 pub mod listener;
+#[doc(hidden)]
+pub mod presence;
 pub mod reload;
 pub mod service;
 pub mod settings;

@@ -130,7 +130,7 @@ impl SimClient {
 
     /// Whether its only connection has ended.
     pub fn is_gone(&self) -> bool {
-        self.profile.role == Role::OneShot && self.accepted > 0 && self.connection.is_none()
+        matches!(self.profile.role, Role::OneShot | Role::Guest) && self.accepted > 0 && self.connection.is_none()
     }
 
     /// The node that it is connected to.
@@ -350,7 +350,7 @@ impl SimClient {
         connection.leave_ms = match self.profile.role {
             Role::Visitor => Some(now_ms + 3_000),
             Role::Sleeper => Some(now_ms + rng.random_range(100..=1_000)),
-            Role::Device => Some(now_ms + rng.random_range(self.profile.period_ms.clone())),
+            Role::Device | Role::Guest => Some(now_ms + rng.random_range(self.profile.period_ms.clone())),
             Role::Steady | Role::OneShot | Role::Collector | Role::Prober => None,
         };
     }
@@ -358,7 +358,7 @@ impl SimClient {
     fn leave_as_planned(&mut self, node: usize, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let (how, away_ms) = match self.profile.role {
             Role::Device => (if rng.random_ratio(1, 3) { Ending::Abort } else { Ending::Takeover }, 1..=30),
-            Role::Sleeper => (Ending::Disconnect, self.profile.period_ms.clone()),
+            Role::Sleeper | Role::Guest => (Ending::Disconnect, self.profile.period_ms.clone()),
             _ => {
                 oracle.visited(self.index, node, now_ms);
                 (Ending::Disconnect, 100..=2_000)

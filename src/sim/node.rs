@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use crate::actor::ServerContext;
 use crate::actor::client::Client;
-use crate::actor::context::resources::Resources;
 use crate::actor::control::cluster_events::NodeHooks;
 use crate::actor::control::drain::{self, Selection};
 use crate::actor::mailbox::messages::HubItem;
@@ -175,14 +174,14 @@ impl SimNode {
         let mut settings = settings_of(self.index, &self.name, nodes, settings);
         settings.0.protocol = self.protocol;
         let disk = Arc::clone(&self.disk);
-        let (resources, external) = (self.scenario.resources(), self.external.clone());
+        let (scenario, external) = (self.scenario, self.external.clone());
         let (index, channel_clients) = (self.index, self.channel_clients.clone());
         let zone = self.names_zone.then(|| format!("zone-{}", self.zone()));
         let started = system.block_on(async move {
             let name = settings.0.node_name.clone();
             let storage = Storage::simulated(disk, &name, SHARDS, crate::cluster::clock::wall_ms()).map_err(|e| e.to_string())?;
             let storage = Arc::new(storage);
-            assemble(settings, zone, resources, Arc::clone(&storage), arbiter).await.map(|parts| {
+            assemble(settings, zone, scenario, Arc::clone(&storage), arbiter).await.map(|parts| {
                 external.iter().for_each(|external| external.connect(&InternalClient::new(Arc::clone(&parts.2))));
                 channel_clients.iter().for_each(|clients| clients.connect(index, &parts.2));
                 (parts, storage)
@@ -490,17 +489,17 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<ServerContext>) {
 async fn assemble(
     settings: (ClusterSettings, Settings),
     zone: Option<String>,
-    resources: Resources,
+    scenario: Scenario,
     storage: Arc<Storage>,
     arbiter: actix_rt::ArbiterHandle,
 ) -> Result<(Rc<Local>, Cluster, Arc<ServerContext>), String> {
-    let (cluster_settings, settings) = settings;
+    let ((cluster_settings, settings), resources) = (settings, scenario.resources());
     let metrics = Arc::new(Metrics::new().map_err(|e| e.to_string())?);
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
     storage.set_disk_reserve(resources.disk_reserve_bytes);
     let node = ServerContext::new(broker_settings::node_within(&settings, &resources), metrics, renderer.clone());
-    let node = Arc::new(node.with_resources(resources));
+    let node = Arc::new(node.with_resources(resources).with_presence(scenario.has_presence()));
     node.connect_arbiters(vec![arbiter]);
     let local = Local::new(Arc::clone(&node), 0);
     node.connect_hubs(vec![Hub::start(Rc::clone(&local))]);
@@ -517,5 +516,6 @@ async fn assemble(
     }
     disk.sample().await;
     tokio::spawn(disk.run());
+    tokio::spawn(troupemq_server::presence::feed_queues(Arc::clone(&node)));
     Ok((local, cluster, node))
 }

@@ -86,6 +86,11 @@ impl Scenario {
         self == other || self == Self::Mixed
     }
 
+    /// Whether the nodes serve `$presence`, and clients subscribe to it.
+    pub(super) fn has_presence(self) -> bool {
+        matches!(self, Self::Mixed | Self::PowerCuts | Self::Snapshots | Self::Takeovers | Self::LongCuts)
+    }
+
     /// Whether its faults leave one node or zone behind, while the others serve.
     pub(super) fn degrades_a_node(self) -> bool {
         matches!(self, Self::StalledDisk | Self::SlowLink | Self::Resets | Self::Zones)

@@ -41,6 +41,9 @@ fn nothing_acknowledged_is_lost_under_faults() {
         "takeovers",
         "retained messages looked at",
         "replicas compared",
+        "presence messages",
+        "presence tables compared",
+        "events with a version",
     ] {
         assert!(coverage.count(what) > 0, "no {what}\n{coverage}");
     }

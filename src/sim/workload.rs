@@ -20,6 +20,8 @@ pub enum Role {
     Sleeper,
     /// Never reconnects, so only the broker can end the connection that it had on a dead node.
     OneShot,
+    /// Disconnects after a while, and never returns.
+    Guest,
     /// Has a retained will, publishes a retained birth message on the same topic after each
     /// CONNACK, and often reconnects without a DISCONNECT.
     Device,
@@ -52,7 +54,7 @@ pub struct Profile {
     pub abandon_one_in: Option<u32>,
     /// The Will Delay Intervals to choose from. Empty if it has no will.
     pub will_delays_s: &'static [u32],
-    /// How long a device stays connected, or a sleeper offline.
+    /// How long a device or guest stays connected, or a sleeper offline.
     pub period_ms: RangeInclusive<u64>,
     /// Maximum delay before it acknowledges a message.
     pub ack_delay_ms: u64,
@@ -139,6 +141,9 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
     if scenario == Scenario::Mixed {
         all.extend(further_clients());
     }
+    if scenario.has_presence() {
+        all.extend(presence_clients());
+    }
     all
 }
 
@@ -183,6 +188,21 @@ fn devices(scenario: Scenario) -> Vec<Profile> {
     let mut all: Vec<Profile> = (0..count).map(device).collect();
     all.push(Profile { role: Role::Visitor, ..clean("dashboard", &[("r/#", AtLeastOnce), ("s/#", AtLeastOnce)]) });
     all
+}
+
+/// Subscribers of presence, and clean sessions whose end they must learn although they were away.
+pub fn presence_clients() -> Vec<Profile> {
+    let (all, away_ms) = ([("$presence/#", AtLeastOnce)], 5_000..=20_000);
+    let guest = |number| Profile { role: Role::Guest, period_ms: 500..=15_000, ..clean(&format!("late-guest-{number}"), &[]) };
+    let sleeper = |id, filters| Profile { role: Role::Sleeper, period_ms: away_ms.clone(), ..persistent(id, filters) };
+    let subscribers = [
+        Profile { ack_delay_ms: 3_000, ..persistent("presence-slow", &all) },
+        sleeper("presence-away", &all),
+        sleeper("presence-one", &[("$presence/late-guest-0", AtLeastOnce)]),
+        clean("presence-clean", &[("$presence/#", QoS::AtMostOnce)]),
+        persistent("presence-member", &[("$share/p/$presence/#", AtLeastOnce)]),
+    ];
+    subscribers.into_iter().chain((0..4).map(guest)).collect()
 }
 
 /// A publisher of retained messages.

@@ -9,7 +9,7 @@ const REPLICA: &[&str] = &[
     "ids message",
     "meta",
     "records",
-    "due",
+    "due presence",
     "payloads",
     "queues",
     "sessions",

@@ -4,6 +4,7 @@ mod bridge;
 mod kafka;
 mod kubemq;
 mod mongodb;
+mod presence;
 mod rate_limits;
 mod rest;
 mod sse;
@@ -37,6 +38,7 @@ pub(super) struct Parts {
 pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Option<ApiServer>, StartError> {
     kafka::start(context)?;
     mongodb::start(context)?;
+    presence::start(context);
     bridge::start(context)?;
     webhook::start(context)?;
     kubemq::start(context)?;

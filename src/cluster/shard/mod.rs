@@ -263,7 +263,12 @@ impl Machine for Shard {
         if restores {
             self.connect_index.store(0, Ordering::Release);
         }
-        let mut applied = self.state.write().apply(index, proposal);
+        let presence_bytes = self.hooks.presence_bytes();
+        let mut applied = {
+            let mut state = self.state.write();
+            state.keep_presence(presence_bytes);
+            state.apply(index, proposal)
+        };
         if self.disk.store.refers_to_log() {
             self.disk.applied.lock().push(index, proposal);
         }

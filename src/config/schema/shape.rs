@@ -89,6 +89,9 @@ fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schem
         None => format!("allowed: {}; remove it or check its name", allowed_children(schema, parent)),
     };
     let message = format!("unknown element, ignored; {advice}");
+    if parent.split('/').any(|name| name == "postgresql") && parent_enabled {
+        return report.error(element.line, &path, format!("unknown element; {advice}"));
+    }
     // A mistyped key of the MongoDB sink can turn deduplication off.
     if parent.split('/').next() == Some("mongodb") {
         return report.non_fatal_error(element.line, &path, &message);

@@ -154,7 +154,9 @@ fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
 
 /// Names the authenticators that [`AuthenticationSettings`] cannot gain a field for.
 pub(crate) fn added(root: &View<'_>) -> Vec<&'static str> {
-    let enabled = ["built-in", "http"].into_iter().filter(|name| is_enabled(root, &format!("security/authentication/{name}")));
+    let enabled = ["built-in", "postgresql", "http"]
+        .into_iter()
+        .filter(|name| is_enabled(root, &format!("security/authentication/{name}")));
     enabled.chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access")).collect()
 }
 

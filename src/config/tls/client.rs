@@ -103,6 +103,20 @@ impl ClientMaterial {
                 },
             });
         }
+        self.config_with(Some(roots))
+    }
+
+    /// Like [`Self::rustls_config`], for a connection that accepts any certificate.
+    ///
+    /// # Errors
+    /// There is no cipher suite for the enabled protocol versions.
+    #[doc(hidden)]
+    pub fn unverified_rustls_config(&self) -> Result<ClientConfig, TlsError> {
+        self.config_with(None)
+    }
+
+    fn config_with(&self, roots: Option<RootCertStore>) -> Result<ClientConfig, TlsError> {
+        let settings = &self.settings;
         let (provider, versions) = server::provider_for(&settings.cipher_suites, settings.tls_1_2, settings.tls_1_3);
         let algorithms = provider.signature_verification_algorithms;
         // Public CAs issue no legacy certificates.
@@ -158,7 +172,8 @@ fn pem(label: &str, der: &[u8]) -> String {
 
 #[derive(Debug)]
 struct ServerVerifier {
-    roots: RootCertStore,
+    /// `None` accepts any certificate.
+    roots: Option<RootCertStore>,
     legacy: LegacyVerifier,
     algorithms: WebPkiSupportedAlgorithms,
     check_name: bool,
@@ -194,10 +209,9 @@ impl ServerCertVerifier for ServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         ParsedCertificate::try_from(end_entity)
-            .and_then(|parsed| {
-                verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)
-            })
+            .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all))
             .or_else(|rejection| self.legacy.review(rejection, end_entity, intermediates, now, Usage::Server))?;
         if self.check_name {
             self.check_name(end_entity, name)?;

@@ -153,6 +153,18 @@ impl ClientQueue {
         }
     }
 
+    /// The number of the oldest live QoS 0 delivery.
+    #[doc(hidden)]
+    pub fn first_qos0(&self) -> Option<u64> {
+        self.qos0.first()
+    }
+
+    /// The number of the oldest live QoS 1 or 2 delivery.
+    #[doc(hidden)]
+    pub fn first_counted(&self) -> Option<u64> {
+        self.normal.first()
+    }
+
     /// The first `max` waiting deliveries, in order of arrival.
     pub fn oldest(&self, max: usize) -> impl Iterator<Item = &Delivery> {
         let mut first: Vec<(u64, &Delivery)> = Vec::new();

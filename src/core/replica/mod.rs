@@ -25,6 +25,7 @@ mod message;
 pub mod meta;
 mod outbox;
 mod payloads;
+mod presence;
 mod queues;
 mod records;
 pub mod retained;
@@ -63,6 +64,13 @@ pub mod consumer {
 pub mod on_disk {
     pub use super::queues::READ_ENTRIES_MAX;
     pub use super::records::{ReadError, StoredRecords};
+}
+
+/// Reads of who is connected.
+#[doc(hidden)]
+pub mod presence_read {
+    pub use super::presence::{Presence, Status};
+    pub use super::state::presence::{PresenceCursor, Start, TooFarBehind};
 }
 
 /// Reads of queues for delivery.

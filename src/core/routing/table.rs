@@ -24,6 +24,7 @@ use super::small_set::SmallSet;
 use super::trie::Trie;
 use crate::mqtt::packet::SubscriptionOptions;
 use crate::mqtt::{GroupId, SubscriptionFilter};
+use crate::signal::presence_topic;
 
 /// Parts of each hash map.
 const PARTS: usize = 64;
@@ -48,6 +49,8 @@ pub struct Table {
     subscriptions: AtomicUsize,
     /// Number of subscriptions and declared groups whose filter may match an add-on topic.
     dollar: AtomicUsize,
+    /// Number of those whose filter starts with `$presence`. They are not in `dollar`.
+    presence: AtomicUsize,
     generation: AtomicU64,
 }
 
@@ -118,7 +121,7 @@ impl Table {
         if new {
             entry.filters.insert(Box::new(key));
             self.subscriptions.fetch_add(1, Ordering::Relaxed);
-            self.dollar.fetch_add(usize::from(may_match_addon_topics(&filter.filter)), Ordering::AcqRel);
+            self.count_of(&filter.filter).map(|count| count.fetch_add(1, Ordering::AcqRel));
         }
     }
 
@@ -204,8 +207,8 @@ impl Table {
         let set = |node: &mut FilterNode| {
             let was_declared = node.group(share).is_some_and(Group::is_declared);
             match (was_declared, declared) {
-                (false, true) => _ = self.dollar.fetch_add(usize::from(may_match_addon_topics(filter)), Ordering::AcqRel),
-                (true, false) => _ = self.dollar.fetch_sub(usize::from(may_match_addon_topics(filter)), Ordering::AcqRel),
+                (false, true) => _ = self.count_of(filter).map(|count| count.fetch_add(1, Ordering::AcqRel)),
+                (true, false) => _ = self.count_of(filter).map(|count| count.fetch_sub(1, Ordering::AcqRel)),
                 _ => {}
             }
             let exists = node.set_declared(share, filter, declared);
@@ -262,6 +265,21 @@ impl Table {
         self.dollar.load(Ordering::Acquire) > 0
     }
 
+    /// Whether any filter starts with `$presence`.
+    #[doc(hidden)]
+    pub fn has_presence_filters(&self) -> bool {
+        self.presence.load(Ordering::Acquire) > 0
+    }
+
+    /// The count that includes a filter, if any does.
+    fn count_of(&self, filter: &str) -> Option<&AtomicUsize> {
+        if presence_topic::is_presence(filter) {
+            Some(&self.presence)
+        } else {
+            may_match_addon_topics(filter).then_some(&self.dollar)
+        }
+    }
+
     pub fn subscription_count(&self) -> usize {
         self.subscriptions.load(Ordering::Relaxed)
     }
@@ -313,7 +331,7 @@ impl Table {
             let Removed { existed, group_gone } = node.remove(key.share.as_deref(), route);
             if existed {
                 self.subscriptions.fetch_sub(1, Ordering::Relaxed);
-                self.dollar.fetch_sub(usize::from(may_match_addon_topics(&key.filter)), Ordering::AcqRel);
+                self.count_of(&key.filter).map(|count| count.fetch_sub(1, Ordering::AcqRel));
             }
             if let Some(group) = group_gone {
                 self.groups.write().remove(&group);
@@ -443,7 +461,8 @@ fn is_mostly_empty(capacity: usize, len: usize) -> bool {
 
 /// Filters in the broker's other `$` namespaces do not make it render add-on messages.
 fn may_match_addon_topics(filter: &str) -> bool {
-    filter.starts_with('$') && !["$kubemq/", "$reply/", "$SYS/broker/"].iter().any(|other| filter.starts_with(other))
+    filter.starts_with('$')
+        && !["$kubemq/", "$reply/", "$SYS/broker/", "$sparkplug/"].iter().any(|other| filter.starts_with(other))
 }
 
 #[cfg(test)]

@@ -1,6 +1,10 @@
 //! Signals: internal events about connections and messages, used by add-ons, metrics and logs.
 
 pub mod namespace;
+#[doc(hidden)]
+pub mod presence_topic;
+#[doc(hidden)]
+pub mod sparkplug;
 
 use std::sync::{Arc, OnceLock};
 
@@ -130,6 +134,21 @@ pub struct Lifecycle {
     pub rendered: RenderedOnce,
 }
 
+impl Lifecycle {
+    /// The version of the client's presence after this event. 0 if it is unknown.
+    #[doc(hidden)]
+    pub fn version(&self) -> u64 {
+        self.rendered.version
+    }
+
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_version(mut self, version: u64) -> Self {
+        self.rendered.version = version;
+        self
+    }
+}
+
 /// Caches an event's add-on message, so that a node renders it only once.
 #[derive(Debug, Default)]
 pub struct RenderedOnce {
@@ -138,6 +157,8 @@ pub struct RenderedOnce {
     passed_over: OnceLock<()>,
     /// Bit set of the shards that had receivers at the first match.
     shards: OnceLock<u64>,
+    /// See [`Lifecycle::version`]. It is here because that type is released, and cannot gain a field.
+    version: u64,
 }
 
 impl RenderedOnce {
@@ -169,7 +190,7 @@ impl RenderedOnce {
 
 impl Clone for RenderedOnce {
     fn clone(&self) -> Self {
-        Self::default()
+        Self { version: self.version, ..Self::default() }
     }
 }
 

@@ -1,7 +1,10 @@
 //! Streams the messages of topic filters as server-sent events, for the console and `troupemq sub`.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use actix_web::web::Data;
@@ -13,7 +16,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
-use troupemq_server::consumer::{LiveLimits, LiveSubscription, Overflow, SubscribeError};
+use troupemq_core::replica::presence_read::Start;
+use troupemq_mqtt::Message;
+use troupemq_server::actor::context::ServerContext;
+use troupemq_server::actor::mailbox::clock;
+use troupemq_server::consumer::{LiveEnd, LiveLimits, LiveSubscription, Overflow, SubscribeError};
+use troupemq_server::presence::{self, Feed, Update};
 
 use super::record::Recorder;
 use crate::rest::model::{MessageView, PayloadEncoding};
@@ -29,6 +37,7 @@ const PAYLOAD_BYTES_DEFAULT: usize = 64 * 1024;
 pub const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 /// Waiting messages are added to a write until it has this size.
 const WRITE_BYTES: usize = 64 * 1024;
+const PRESENCE_PAGE: usize = 128;
 /// An idle stream sends a comment this often. The write finds a reader that has gone.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 
@@ -88,7 +97,11 @@ pub(super) async fn subscribe_to_topics(
     })?;
     let mut first = Vec::new();
     write_event(&mut first, "subscribed", &json!({ "topics": filters }));
-    let stream = Stream { subscription, caller, payload_bytes, stopping: recorder.context.stopping(), _permit: permit };
+    let node = Arc::clone(recorder.context.node());
+    let selected = filters.iter().filter_map(|filter| presence::selected(&node, filter));
+    let feeds = selected.map(|clients| Feed::new(&node, clients, Start::Snapshot)).collect();
+    let source = Source { subscription, node, feeds, page: VecDeque::new() };
+    let stream = Stream { source, caller, payload_bytes, stopping: recorder.context.stopping(), _permit: permit };
     let writes = futures_util::stream::unfold((Some(stream), first), async |(stream, mut out)| {
         let mut stream = stream?;
         let ended = if out.is_empty() { stream.next(&mut out).await.err() } else { None };
@@ -111,8 +124,43 @@ fn filters(query: &str) -> Result<Vec<String>, ApiError> {
     }
 }
 
-struct Stream {
+/// The live messages, and presence while none of those waits.
+struct Source {
     subscription: LiveSubscription,
+    node: Arc<ServerContext>,
+    feeds: Vec<Feed>,
+    page: VecDeque<Arc<Message>>,
+}
+
+impl Source {
+    fn try_next(&mut self) -> Option<Result<Arc<Message>, LiveEnd>> {
+        self.page.pop_front().map(Ok).or_else(|| self.subscription.try_recv())
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Arc<Message>, LiveEnd>> {
+        if self.page.is_empty() {
+            if let Poll::Ready(live) = self.subscription.poll_recv(cx) {
+                return Poll::Ready(live);
+            }
+            for feed in &mut self.feeds {
+                match feed.poll_next(cx, PRESENCE_PAGE) {
+                    Poll::Pending => continue,
+                    Poll::Ready(Update::TooFarBehind) => return Poll::Ready(Err(LiveEnd::Overflow)),
+                    Poll::Ready(Update::Complete(_)) => {}
+                    Poll::Ready(Update::Page(page)) => {
+                        let render = |state| presence::message(&self.node, state, page.retain, clock::wall_ms());
+                        self.page.extend(page.states.iter().filter_map(render));
+                    }
+                }
+                cx.waker().wake_by_ref();
+            }
+        }
+        self.page.pop_front().map_or(Poll::Pending, |message| Poll::Ready(Ok(message)))
+    }
+}
+
+struct Stream {
+    source: Source,
     caller: Caller,
     payload_bytes: usize,
     stopping: CancellationToken,
@@ -122,12 +170,12 @@ struct Stream {
 impl Stream {
     /// Waits for something to write, and appends it. The error is the reason why the stream ends.
     async fn next(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
-        let waiting = tokio::time::timeout(HEARTBEAT, self.subscription.recv());
+        let waiting = tokio::time::timeout(HEARTBEAT, poll_fn(|cx| self.source.poll_next(cx)));
         let mut next = self.stopping.run_until_cancelled(waiting).await.ok_or("the node is stopping")?.ok();
         if !self.caller.is_valid() {
             return Err("the login or token is no longer valid".to_owned());
         }
-        match self.subscription.take_dropped() {
+        match self.source.subscription.take_dropped() {
             0 if next.is_none() => out.extend_from_slice(b":\n\n"),
             0 => {}
             count => write_event(out, "skipped", &json!({ "count": count })),
@@ -135,7 +183,7 @@ impl Stream {
         while let Some(received) = next {
             let message = received.map_err(|end| end.to_string())?;
             write_event(out, "message", &MessageView::of(&message, self.payload_bytes));
-            next = if out.len() < WRITE_BYTES { self.subscription.try_recv() } else { None };
+            next = if out.len() < WRITE_BYTES { self.source.try_next() } else { None };
         }
         Ok(())
     }

@@ -74,6 +74,11 @@ impl Output {
         _ = write!(self.tail, ":{text}\n\n");
     }
 
+    /// Adds the event that ends the first part of a stream of presence. `json` has no line break.
+    pub(super) fn presence_sync(&mut self, json: &[u8]) {
+        self.tail.extend([b"event:presence-sync\ndata:", json, b"\n\n"].concat());
+    }
+
     fn payload(&mut self, event: &Event, encode: fn(&mut Vec<u8>, &[u8])) {
         let payload = &event.message.payload;
         if payload.len() < SHARED_BYTES_MIN {

@@ -8,6 +8,7 @@ use bytestring::ByteString;
 use troupemq_core::replica::ShardId;
 use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::context::ServerContext;
+use troupemq_server::presence;
 
 use super::event::Event;
 use super::queue::Queue;
@@ -61,6 +62,9 @@ fn is_current(node: &ServerContext, router: &Router, cached: &Cached, wall_ms: u
 
 /// The last value of a topic: the cached message, or else the retained one.
 pub(super) fn last_value(node: &ServerContext, router: &Router, topic: &str, wall_ms: u64) -> Option<Arc<Event>> {
+    if let Some(state) = presence::current(node, topic) {
+        return Some(Arc::new(Event::new(state, QoS::AtLeastOnce, true)));
+    }
     let cached = router.cached(topic).filter(|cached| is_current(node, router, cached, wall_ms));
     cached
         .map(|cached| cached.event)

@@ -2,12 +2,15 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use troupemq_core::replica::presence_read::Start;
+use troupemq_core::signal::presence_topic::Clients;
 use troupemq_mqtt::SubscriptionFilter;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::caller::Caller;
+use troupemq_server::presence::{self, Feed, Update};
 
 use super::Service;
 use super::connection::StreamSocket;
@@ -100,6 +103,9 @@ impl<'a> Stream<'a> {
     }
 
     async fn serve(&mut self, replay: Box<Replay>) -> io::Result<()> {
+        if let Some(clients) = presence::selected(&self.service.node, &self.listener.filter) {
+            return Box::pin(self.serve_presence(clients)).await;
+        }
         let mut recent = Box::pin(self.replay(replay)).await?;
         let (service, listener) = (self.service, self.listener);
         let (settings, metrics) = (&service.settings, &service.router.metrics);
@@ -111,9 +117,44 @@ impl<'a> Stream<'a> {
             }
             self.write(output).await?;
             tokio::task::consume_budget().await;
-            if !self.wait(self.comment_due_ms().into_iter().chain(pipeline.deadline_ms()).min()).await? {
+            let deadline_ms = self.comment_due_ms().into_iter().chain(pipeline.deadline_ms()).min();
+            if self.wait(deadline_ms, |cx| listener.queue.poll_ready(cx)).await? == Some(false) {
                 return Ok(());
             }
+        }
+    }
+
+    /// Reads presence at the client's pace. The stream's queue only tells when the stream must end.
+    async fn serve_presence(&mut self, clients: Clients) -> io::Result<()> {
+        let (Service { node, router, .. }, queue) = (self.service, &self.listener.queue);
+        let mut feed = Feed::new(node, clients, Start::Snapshot);
+        loop {
+            let next = |cx: &mut Context<'_>| {
+                // A connector may have published to such a topic.
+                while queue.pop().is_some() {}
+                if queue.poll_ready(cx) == Poll::Ready(false) {
+                    Poll::Ready(None)
+                } else {
+                    feed.poll_next(cx, TURN_MESSAGES).map(Some)
+                }
+            };
+            let (update, mut output) = (self.wait(self.comment_due_ms(), next).await?, Output::default());
+            let wall_ms = clock::wall_ms();
+            match update {
+                None => output.comment(""),
+                Some(None | Some(Update::TooFarBehind)) => return Ok(()),
+                Some(Some(Update::Complete(messages))) => {
+                    output.presence_sync(&presence::sync_message(messages, wall_ms).payload)
+                }
+                Some(Some(Update::Page(page))) => {
+                    for message in page.states.iter().filter_map(|state| presence::message(node, state, page.retain, wall_ms)) {
+                        self.encoder.push(&mut output, &Event::new(message, queue.qos, page.retain), false, wall_ms);
+                        router.metrics.sent.inc();
+                    }
+                }
+            }
+            self.write(output).await?;
+            tokio::task::consume_budget().await;
         }
     }
 
@@ -207,13 +248,17 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Waits for a message or the deadline. Returns false if the stream must end.
-    async fn wait(&mut self, deadline_ms: Option<u64>) -> io::Result<bool> {
+    /// Waits for `next`, or returns `None` at the deadline.
+    async fn wait<T>(
+        &mut self,
+        deadline_ms: Option<u64>,
+        mut next: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> io::Result<Option<T>> {
         let ready = poll_fn(|cx| match self.socket.poll_closed(cx) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-            Poll::Pending => self.listener.queue.poll_ready(cx).map(Ok),
+            Poll::Pending => next(cx).map(Ok),
         });
         let wait = deadline_ms.map_or(Duration::MAX, |due_ms| Duration::from_millis(due_ms.saturating_sub(clock::now().mono_ms)));
-        tokio::time::timeout(wait, ready).await.unwrap_or(Ok(true))
+        tokio::time::timeout(wait, ready).await.ok().transpose()
     }
 }

@@ -8,7 +8,7 @@ use super::render::{Count, Rendered, Skipped};
 use super::settings::AddonSettings;
 use crate::config::settings::LifecycleSettings;
 use crate::mqtt::{Message, Origin, QoS, UserProperties, topic_name};
-use crate::signal::namespace::TOPIC_BYTES_MAX;
+use crate::signal::namespace::{TOPIC_BYTES_MAX, encode_level};
 use crate::signal::{ConnectionFacts, Initiator, Lifecycle, LifecycleEvent};
 use crate::telemetry::AddonCounter;
 
@@ -27,7 +27,7 @@ pub(super) fn render(event: &Lifecycle, settings: &AddonSettings, now_ms: u64) -
         return skipped;
     };
     Rendered {
-        message: Some(message(topic, payload.into(), user_properties(&event.event), settings, now_ms)),
+        message: Some(message(topic, payload.into(), user_properties(event), settings, now_ms)),
         counts: vec![Count::one(AddonCounter::LifecyclePublished)],
         skipped: None,
     }
@@ -68,7 +68,9 @@ fn triggered(event: &LifecycleEvent, settings: &LifecycleSettings) -> bool {
 
 fn topic(facts: &ConnectionFacts, by_username: bool) -> ByteString {
     let (kind, identifier) = identifier(facts, by_username);
-    format!("$client-events/all/{kind}/{}", percent_encoded(identifier)).into()
+    let mut topic = format!("$client-events/all/{kind}/");
+    encode_level(identifier, &mut topic);
+    topic.into()
 }
 
 fn identifier(facts: &ConnectionFacts, by_username: bool) -> (&'static str, &str) {
@@ -79,28 +81,14 @@ fn identifier(facts: &ConnectionFacts, by_username: bool) -> (&'static str, &str
     }
 }
 
-/// Encodes only the four characters that a topic level cannot contain or that would make decoding
-/// ambiguous. A single pass ensures that `%` is never encoded twice.
-fn percent_encoded(identifier: &str) -> String {
-    let mut encoded = String::with_capacity(identifier.len());
-    for c in identifier.chars() {
-        match c {
-            '%' => encoded.push_str("%25"),
-            '+' => encoded.push_str("%2B"),
-            '#' => encoded.push_str("%23"),
-            '/' => encoded.push_str("%2F"),
-            other => encoded.push(other),
-        }
-    }
-    encoded
-}
-
-/// A connect event carries the user properties of CONNECT unchanged. A disconnect event has none.
-fn user_properties(event: &LifecycleEvent) -> UserProperties {
-    match event {
-        LifecycleEvent::Connected { user_properties } => user_properties.clone(),
-        LifecycleEvent::Disconnected { .. } => UserProperties::new(),
-    }
+/// A connect event carries the user properties of CONNECT unchanged. The version of the client's presence comes last.
+fn user_properties(event: &Lifecycle) -> UserProperties {
+    let own = match &event.event {
+        LifecycleEvent::Connected { user_properties } => user_properties.as_slice(),
+        LifecycleEvent::Disconnected { .. } => &[],
+    };
+    let version = (event.version() > 0).then(|| (ByteString::from_static("version"), event.version().to_string().into()));
+    own.iter().cloned().chain(version).collect()
 }
 
 fn message(topic: ByteString, payload: Bytes, user_properties: UserProperties, settings: &AddonSettings, now_ms: u64) -> Message {

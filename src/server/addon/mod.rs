@@ -16,6 +16,8 @@ mod dropped;
 mod expired;
 mod lifecycle;
 mod render;
+#[doc(hidden)]
+pub mod sections;
 mod settings;
 pub mod supervisor;
 

@@ -11,7 +11,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::actor::publish::admission::{Admission, Request, admit};
 use crate::actor::publish::backpressure::Offer;
-use crate::actor::publish::{self, Published};
+use crate::actor::publish::{self, Published, sparkplug};
 use crate::cluster::{PublishSequence, SubmitError};
 use crate::internal_client::InternalClient;
 use crate::mqtt::{Message, Origin, QoS, ReasonCode, SubscriptionIds, topic_name};
@@ -100,6 +100,7 @@ impl Publisher {
             return Ok(Box::pin(std::future::ready(Ok(false))));
         }
         let message = Arc::new(message);
+        let has_certificate = sparkplug::has_certificate(node, &message);
         let published = loop {
             if self.sequence.is_broken() || !node.accepts_messages() {
                 self.sequence.mark_broken();
@@ -110,12 +111,17 @@ impl Publisher {
                 continue;
             }
             let wait = {
-                let _routing = message.retain.then(|| node.live.routing_retained.read());
+                let _routing = (message.retain || has_certificate).then(|| node.live.routing_retained.read());
                 let matches = publish::matches(node, &message);
                 let offer = Some(Offer { node, has_turn: self.turn > 0, behind: &[] });
                 match admit(node, &message, &matches, Request { can_reject: true, exchange: None, offer }) {
                     Admission::Accept(reserved) => {
-                        break publish::route(node, &message, &matches, reserved, Some(&self.sequence));
+                        let routed = publish::route(node, &message, &matches, reserved, Some(&self.sequence));
+                        break if has_certificate {
+                            sparkplug::with_certificate(node, &message, routed, &self.sequence)
+                        } else {
+                            routed
+                        };
                     }
                     Admission::Wait(wait) => wait,
                     Admission::Refuse(refusal) => break Published::Done(refusal.code()),

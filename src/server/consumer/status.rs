@@ -93,7 +93,8 @@ pub(super) struct Reported {
     stuck_since_ms: Option<u64>,
     /// The error of the last failed write, even if the connector went on with other messages.
     write_error: String,
-    logged_ms: u64,
+    /// The failure that was logged last, and when.
+    logged: (String, u64),
     /// When this was created, in Unix ms.
     pub(super) started_ms: u64,
     /// The count of each reason, and the limit of its log lines.
@@ -159,7 +160,7 @@ impl Reporter {
             aside_since: None,
             stuck_since_ms: None,
             write_error: String::new(),
-            logged_ms: 0,
+            logged: (String::new(), 0),
             left_out: BTreeMap::new(),
         })))
     }
@@ -175,10 +176,14 @@ impl Reporter {
 
     /// An attempt failed and will be repeated. The same error is logged once.
     pub fn failing(&self, error: &str) {
-        let (mut reported, error, now_ms) = (self.0.lock(), cut(error), clock::now().mono_ms);
-        let is_new = reported.status.last_error.as_ref() != Some(&error) && now_ms >= reported.logged_ms + RELOG_MS;
+        self.failing_at(error, clock::now().mono_ms);
+    }
+
+    fn failing_at(&self, error: &str, now_ms: u64) {
+        let (mut reported, error) = (self.0.lock(), cut(error));
+        let is_new = reported.logged.0 != error && now_ms >= reported.logged.1 + RELOG_MS;
         if reported.status.state != ConnectorState::Failing || is_new {
-            reported.logged_ms = now_ms;
+            reported.logged = (error.clone(), now_ms);
             tracing::warn!(connector = reported.status.name, error, "the connector failed and keeps retrying");
         }
         reported.status.enter(ConnectorState::Failing);
@@ -287,6 +292,19 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cause_that_changes_soon_after_a_log_line_is_logged_later() {
+        let reporter = Reporter::new("table", "postgresql");
+        let logged_after = |error, now_ms| {
+            reporter.failing_at(error, now_ms);
+            reporter.0.lock().logged.clone()
+        };
+        assert_eq!(logged_after("no table", 1), ("no table".to_owned(), 1));
+        assert_eq!(logged_after("no right", 2), ("no table".to_owned(), 1));
+        assert_eq!(logged_after("no right", 1 + RELOG_MS), ("no right".to_owned(), 1 + RELOG_MS));
+        assert_eq!(logged_after("no right", 9 * RELOG_MS), ("no right".to_owned(), 1 + RELOG_MS));
+    }
 
     #[test]
     fn a_connector_is_failing_while_a_message_stays_aside_even_if_others_pass() {

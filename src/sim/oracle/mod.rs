@@ -1,7 +1,7 @@
 //! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `expired`,
-//! `lifetime`, `retained`, `will`, `availability`, `lifecycle` and `responsiveness`. Checks that need
+//! `lifetime`, `retained`, `will`, `availability`, `lifecycle`, `presence` and `responsiveness`. Checks that need
 //! an idle system, such as that no acknowledged message is missing, are in the `at_rest` functions.
 
 mod availability;
@@ -9,6 +9,7 @@ mod delivery;
 mod expired;
 mod lifecycle;
 mod lifetime;
+mod presence;
 mod responsiveness;
 mod retained;
 mod will;
@@ -28,6 +29,7 @@ use delivery::Deliveries;
 use expired::Expiries;
 use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
+use presence::Presences;
 pub use responsiveness::Request;
 use responsiveness::Responsiveness;
 use retained::Retained;
@@ -87,6 +89,7 @@ pub struct Oracle {
     retained: Retained,
     wills: Wills,
     lifecycles: Lifecycles,
+    presences: Presences,
     /// `None` unless a slow node or zone is the only fault.
     responsiveness: Option<Responsiveness>,
 }
@@ -110,6 +113,7 @@ impl Oracle {
             retained: Retained::new(profiles.len(), nodes),
             wills: Wills::default(),
             lifecycles: Lifecycles::new(&profiles),
+            presences: Presences::default(),
             responsiveness: None,
             profiles,
         }
@@ -195,6 +199,7 @@ impl Oracle {
                 self.fail(format!("{} asked for a new session but resumed an old one", self.name(client)));
             }
             self.deliveries.session_ended(client);
+            self.presences.session_ended(client);
         }
         self.lifecycles.connected(client);
         self.wills.connected(will);
@@ -311,12 +316,25 @@ impl Oracle {
                 }
             }
             Some(("w", Ok(will))) => self.will_delivered(client, publish, will, packet_id),
-            Some(("{", _)) => self.lifecycles.delivered(&self.profiles, &publish.topic, &label, packet_id),
+            Some(("{", _)) if publish.topic.starts_with("$presence/") => {
+                self.coverage.hit("presence messages");
+                self.presences.delivered(client, &self.profiles[client], &publish.payload)
+            }
+            Some(("{", _)) => self.event_delivered(publish, &label, packet_id),
             _ => Err(format!("{label} on {} was never published", publish.topic)),
         };
         if let Err(what) = checked {
             self.fail(format!("{}: {what}", self.name(client)));
         }
+    }
+
+    fn event_delivered(&mut self, publish: &Publish, payload: &str, packet_id: u16) -> Result<(), String> {
+        self.lifecycles.delivered(&self.profiles, &publish.topic, payload, packet_id)?;
+        // An event that was stored before cluster version 7 has no version.
+        let Ok(version) = property(publish, &["version"]).parse() else { return Ok(()) };
+        self.coverage.hit("events with a version");
+        let client = publish.topic.rsplit('/').next().unwrap_or_default();
+        self.presences.version(client, version, payload.contains("\"Event type\":\"CONNECTED\""))
     }
 
     fn will_delivered(&mut self, client: usize, publish: &Publish, will: usize, packet_id: u16) -> Result<(), String> {
@@ -417,7 +435,9 @@ impl Oracle {
                 Ok(())
             })
             .and_then(|()| self.wills.at_rest(&self.profiles))
-            .and_then(|()| self.lifecycles.at_rest(&self.profiles, online));
+            .and_then(|()| self.lifecycles.at_rest(&self.profiles, online))
+            .and_then(|()| self.presences.at_rest(&self.profiles, online))
+            .map(|tables| self.coverage.add("presence tables compared", tables));
         if let Err(what) = missing {
             self.fail(what);
         }

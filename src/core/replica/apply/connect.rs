@@ -8,6 +8,7 @@ use crate::mqtt::packet::PacketId;
 use crate::replica::command::{ConnectCommand, TakeOver};
 use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
+use crate::replica::presence::Status;
 use crate::replica::queues::QueueHead;
 use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::sessions::{Ending, Session, Stored, WillAction};
@@ -36,6 +37,7 @@ impl State {
             if session_present { self.resume(scope, client, command, window) } else { self.create(command, window) };
 
         self.sessions.count_connection(command.connection);
+        let version = self.change_presence(scope, client, Status::Connected, None);
         scope.emit(Event::Connected {
             client: client.clone(),
             connection: command.connection,
@@ -46,7 +48,7 @@ impl State {
         });
         if command.lifecycle {
             let event = LifecycleEvent::Connected { user_properties: command.user_properties.clone() };
-            self.raise_lifecycle(scope, event, command.facts.clone());
+            self.raise_lifecycle(scope, event, command.facts.clone(), version);
         }
         Outcome::Connected(Box::new(ConnectOutcome { session_present, received_packet_ids }))
     }
@@ -104,7 +106,7 @@ impl State {
         } else {
             self.sessions.take_will(client, &mut self.due, &mut self.dirty);
         }
-        let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client) else { return Vec::new() };
+        let Some(Stored { session, layout, .. }) = self.sessions.table.stored_mut(client) else { return Vec::new() };
         debug_assert!(session.connection.is_none(), "the previous connection was ended");
         self.dirty.session(client);
         self.due.change(session.expires_at_ms.take(), None, || DueKey::Session(client.clone()));

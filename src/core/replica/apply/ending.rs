@@ -10,6 +10,7 @@ use crate::mqtt::{Message, ReasonCode};
 use crate::replica::event::Event;
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::outbox::OutboxEvent;
+use crate::replica::presence::Status;
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::{Ending, WillAction, WillRecord};
 use crate::replica::state::State;
@@ -80,12 +81,14 @@ impl State {
         }
         self.return_unsent(scope, client);
 
+        let status = if ended.session_ends { Status::Ended } else { Status::Offline };
+        let version = self.change_presence(scope, client, status, Some((ending.initiator, ending.reason_code)));
         if let Some(facts) = ended.lifecycle {
             let event = LifecycleEvent::Disconnected { initiator: ending.initiator, reason_code: ending.reason_code };
-            self.raise_lifecycle(scope, event, facts);
+            self.raise_lifecycle(scope, event, facts, version);
         }
         if ended.session_ends {
-            self.remove_session(scope, client);
+            self.discard_session(scope, client);
         } else {
             scope.emit(Event::Disconnected { client: client.clone(), connection: ended.connection });
         }
@@ -94,9 +97,15 @@ impl State {
         }
     }
 
+    /// Ends a session that has no connection.
+    pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString) {
+        self.change_presence(scope, client, Status::Ended, None);
+        self.discard_session(scope, client);
+    }
+
     /// Removes a session with its subscriptions and queue, and publishes a pending Will
     /// [MQTT-3.1.2-8]. Queued messages are not reported as dropped.
-    pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString) {
+    fn discard_session(&mut self, scope: &mut Scope, client: &ByteString) {
         let Some(session) = self.sessions.remove(client, &mut self.due, &mut self.dirty) else { return };
         debug_assert!(session.connection.is_none(), "a connection ends before its session");
         let owner = QueueOwner::Session(client.clone());

@@ -7,6 +7,7 @@ mod enqueue;
 mod expiry;
 mod group;
 mod outbox;
+mod presence;
 mod restore;
 mod scope;
 mod session;
@@ -24,6 +25,8 @@ mod consumer_test;
 mod large_payload_test;
 #[cfg(test)]
 mod limits_test;
+#[cfg(test)]
+mod presence_test;
 #[cfg(test)]
 mod property_test;
 #[cfg(test)]
@@ -62,6 +65,7 @@ impl State {
         let now_ms = proposal.at_ms.max(self.head.last_at_ms);
         self.head.last_at_ms = now_ms;
         self.dirty.mark(RecordKey::Head);
+        self.presence.begin_entry(index, &mut self.dirty);
         let mut scope = Scope::new(index, now_ms);
         scope.out.answers.reserve(proposal.batches.iter().map(|batch| batch.commands.len()).sum());
         for batch in &proposal.batches {

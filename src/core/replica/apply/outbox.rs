@@ -41,8 +41,14 @@ impl State {
         scope.emit(Event::Outbox { position, event });
     }
 
-    pub(super) fn raise_lifecycle(&mut self, scope: &mut Scope, event: LifecycleEvent, facts: Arc<ConnectionFacts>) {
-        let lifecycle = Lifecycle { event, at_ms: scope.now_ms, facts, rendered: RenderedOnce::default() };
+    pub(super) fn raise_lifecycle(
+        &mut self,
+        scope: &mut Scope,
+        event: LifecycleEvent,
+        facts: Arc<ConnectionFacts>,
+        version: u64,
+    ) {
+        let lifecycle = Lifecycle { event, at_ms: scope.now_ms, facts, rendered: RenderedOnce::default() }.with_version(version);
         if scope.bypass_outbox {
             let (node, incarnation, _) = scope.origin;
             scope.emit(Event::Unheard { lifecycle, node, incarnation });

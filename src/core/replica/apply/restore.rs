@@ -10,6 +10,7 @@ use crate::replica::command::restore::{Restore, Step};
 use crate::replica::due::DueKey;
 use crate::replica::event::Event;
 use crate::replica::ids::{ConnectionRef, ShardId};
+use crate::replica::presence::Status;
 use crate::replica::queues::{Bounds, QueueEntry, QueueHead, Slot};
 use crate::replica::records::RecordKey;
 use crate::replica::retained::cursor::RetainedCursor;
@@ -63,6 +64,7 @@ impl State {
         let expires_at_ms = expires_in_ms.map(|in_ms| scope.now_ms.saturating_add(in_ms));
         let session = Session::offline(Arc::clone(facts), session_expiry_interval_s, QueueHead::new(limit, discard_oldest));
         self.sessions.create(Session { expires_at_ms, ..session }, &mut self.due, &mut self.dirty);
+        self.change_presence(scope, client, Status::Offline, None);
         // Routing tables learn from this event that the session is persistent and offline.
         let connection = ConnectionRef { node: 0, incarnation: 0, connection: 0 };
         scope.emit(Event::Disconnected { client: client.clone(), connection });

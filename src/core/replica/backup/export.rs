@@ -134,6 +134,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::ClockSkew(_)
             | RecordKey::Limits
             | RecordKey::Consumer(_)
+            | RecordKey::Ended(_)
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
             | RecordKey::Group(_)

@@ -39,6 +39,9 @@ const FORMAT_WITH_MESSAGE_ID: u8 = 3;
 /// The format of a session's record that also holds other parts of the session (see
 /// `sessions::layout`); since cluster version 7.
 const FORMAT_INLINE: u8 = 4;
+/// The format of a head, an inline session or a lifecycle event whose fields follow a version of presence (see
+/// `presence`); since cluster version 7.
+const FORMAT_VERSIONED: u8 = 5;
 
 /// A record's reference to the payload store.
 #[derive(Debug, Clone, Copy)]
@@ -117,19 +120,27 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     encode_as(FORMAT, value)
 }
 
-pub(crate) fn encode_inline<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_as(FORMAT_INLINE, value)
+pub(crate) fn encode_versioned<V: Serialize, T: Serialize>(version: V, value: &T) -> Vec<u8> {
+    encode_as(FORMAT_VERSIONED, &(version, value))
 }
 
-/// Decodes a session's record in the inline format. `None` if it has an older format.
-pub(crate) fn decode_inline<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<T>, RecordError> {
+/// Decodes a record that has a version of presence. `None` if it has an older format.
+pub(crate) fn decode_versioned<V: DeserializeOwned, T: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+) -> Result<Option<(V, T)>, RecordError> {
     match value.split_first() {
-        Some((&FORMAT_INLINE, fields)) => decode_fields(key, fields).map(Some),
-        Some((&found, _)) if found > FORMAT_INLINE => {
-            Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_INLINE })
+        Some((&FORMAT_VERSIONED, fields)) => decode_fields(key, fields).map(Some),
+        Some((&found, _)) if found > FORMAT_VERSIONED => {
+            Err(RecordError::NewerFormat { key: shown(key), found, known: FORMAT_VERSIONED })
         }
         Some(_) | None => Ok(None),
     }
+}
+
+/// Decodes a session's record in the inline format without a version. `None` if it has another format.
+pub(crate) fn decode_inline<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<T>, RecordError> {
+    value.strip_prefix(&[FORMAT_INLINE]).map(|fields| decode_fields(key, fields)).transpose()
 }
 
 /// Encodes a part of a payload whose total length is `bytes_total`.

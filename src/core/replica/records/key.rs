@@ -67,6 +67,8 @@ pub(crate) enum RecordKey {
     /// Where the retained messages for a client's subscription to a Topic Filter continue.
     RetainedCursor(ByteString, ByteString),
     Consumer(ConsumerRecord),
+    /// An ended session that readers of presence may know, by its version; since cluster version 7.
+    Ended(u64),
     Group(GroupId),
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
@@ -91,6 +93,7 @@ const WINDOW: u8 = 0x16;
 const RETAINED_CURSOR: u8 = 0x17;
 const CONSUMER: u8 = 0x18;
 const CHECKPOINT: u8 = 0x19;
+const ENDED: u8 = 0x1A;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
@@ -160,6 +163,7 @@ impl RecordKey {
             Self::RetainedCursor(client, filter) => joined(RETAINED_CURSOR, &[&length(client), client.as_ref(), filter.as_ref()]),
             Self::Consumer(ConsumerRecord::Limit(client)) => joined(CONSUMER, &[client.as_ref()]),
             Self::Consumer(ConsumerRecord::Checkpoint(name)) => joined(CHECKPOINT, &[name.as_ref()]),
+            Self::Ended(version) => joined(ENDED, &[&version.to_be_bytes()]),
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Channel(record) => record.encode(CHANNEL),
@@ -211,6 +215,7 @@ impl RecordKey {
             }
             CONSUMER => Self::Consumer(ConsumerRecord::Limit(name(rest)?)),
             CHECKPOINT => Self::Consumer(ConsumerRecord::Checkpoint(name(rest)?)),
+            ENDED => Self::Ended(u64::from_be_bytes(rest.try_into().map_err(|_| "the version has the wrong size")?)),
             GROUP => Self::Group(group(rest)?),
             DECLARED => Self::Declared(group(rest)?),
             GROUP_ENTRY => {

@@ -2,7 +2,7 @@
 //!
 //! In the *separate* format, which all releases read, the queue's head, the send window and each
 //! subscription have their own record. In the *inline* format the session's record also holds the
-//! window, the queue's limit and a few subscriptions. The head gets its record with the first
+//! window, the queue's limit, a few subscriptions and the stamp of its presence. The head gets its record with the first
 //! message, and that record then overrides the limit.
 //!
 //! The layout is local to a replica, like the payload store. It changes only when records are
@@ -13,8 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::session::{Session, SubscriptionRecord};
 use crate::mqtt::SubscriptionFilter;
+use crate::replica::presence::Stamp;
 use crate::replica::queues::QueueHead;
-use crate::replica::records::{DirtyRecords, RecordError, RecordKey, damaged, decode, decode_inline, encode, encode_inline};
+use crate::replica::records::{
+    DirtyRecords, RecordError, RecordKey, damaged, decode, decode_inline, decode_versioned, encode, encode_versioned,
+};
 
 /// The session's record is rewritten at each connect, so it holds the subscriptions only if they are
 /// this few, and their filters and share names this short in total.
@@ -99,27 +102,34 @@ impl Layout {
     }
 
     /// The value of the session's own record; `None` if it has none.
-    pub(crate) fn encode(self, session: &Session) -> Option<Vec<u8>> {
+    pub(crate) fn encode(self, session: &Session, stamp: Stamp) -> Option<Vec<u8>> {
         Some(match self.format? {
             SessionFormat::Separate => encode(session),
-            SessionFormat::Inline => encode_inline(&Inline {
-                session,
-                window: session.window,
-                queue_limit: session.queue_head.limit,
-                discard_oldest: session.queue_head.discard_oldest,
-                subscriptions: (!self.has_subscription_records).then(|| session.subscriptions.values().collect::<Vec<_>>()),
-            }),
+            SessionFormat::Inline => encode_versioned(
+                stamp,
+                &Inline {
+                    session,
+                    window: session.window,
+                    queue_limit: session.queue_head.limit,
+                    discard_oldest: session.queue_head.discard_oldest,
+                    subscriptions: (!self.has_subscription_records).then(|| session.subscriptions.values().collect::<Vec<_>>()),
+                },
+            ),
         })
     }
 }
 
 /// Decodes a session's own record in either format. The layout lacks the records of the head and
 /// the window, which are loaded later.
-pub(crate) fn decode_session(key: &[u8], value: &[u8]) -> Result<(Session, Layout), RecordError> {
+pub(crate) fn decode_session(key: &[u8], value: &[u8]) -> Result<(Session, Layout, Stamp), RecordError> {
     let layout =
         |format, has_subscription_records| Layout { format: Some(format), has_subscription_records, ..Layout::default() };
-    let Some(inline) = decode_inline::<Inline<Session, SubscriptionRecord>>(key, value)? else {
-        return Ok((decode(key, value)?, layout(SessionFormat::Separate, true)));
+    let inline = match decode_versioned::<Stamp, Inline<Session, SubscriptionRecord>>(key, value)? {
+        None => decode_inline(key, value)?.map(|inline| (Stamp::default(), inline)),
+        versioned => versioned,
+    };
+    let Some((stamp, inline)) = inline else {
+        return Ok((decode(key, value)?, layout(SessionFormat::Separate, true), Stamp::default()));
     };
     let Inline { session, window, queue_limit, discard_oldest, subscriptions } = inline;
     let mut session = Session { window, queue_head: QueueHead::new(queue_limit, discard_oldest), ..session };
@@ -129,7 +139,7 @@ pub(crate) fn decode_session(key: &[u8], value: &[u8]) -> Result<(Session, Layou
             return Err(damaged(key, "it has a subscription twice"));
         }
     }
-    Ok((session, layout))
+    Ok((session, layout, stamp))
 }
 
 fn needs_head_record(session: &Session) -> bool {

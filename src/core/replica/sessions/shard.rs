@@ -14,6 +14,7 @@ use crate::mqtt::GroupId;
 use crate::mqtt::packet::PacketId;
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
+use crate::replica::presence::Stamp;
 use crate::replica::queues::{Bounds, Queue};
 use crate::replica::records::{ConsumerRecord, DirtyRecords, QueueOwner, RecordKey};
 
@@ -58,7 +59,7 @@ impl Sessions {
         debug_assert!(self.get(client).is_none(), "the previous session was removed");
         due.change(None, session.expires_at_ms, || DueKey::Session(client.clone()));
         dirty.session(client);
-        self.table.insert(session, Layout::default());
+        self.table.insert(session, Layout::default(), Stamp::default());
     }
 
     pub(crate) fn count_connection(&mut self, connection: ConnectionRef) {
@@ -75,7 +76,7 @@ impl Sessions {
 
     /// Removes a session with its deadlines and records, except for those of its queue's entries.
     pub(crate) fn remove(&mut self, client: &ByteString, due: &mut DueTimes, dirty: &mut DirtyRecords) -> Option<Session> {
-        let Stored { session, layout } = self.table.remove(client)?;
+        let Stored { session, layout, .. } = self.table.remove(client)?;
         due.change(session.will_due_ms, None, || DueKey::Will(client.clone()));
         due.change(session.expires_at_ms, None, || DueKey::Session(client.clone()));
         self.subscription_count -= session.subscriptions.len();
@@ -124,8 +125,8 @@ impl Sessions {
     }
 
     /// Adds a session from its record. All its entries are shielded until `finish_load`.
-    pub(crate) fn load(&mut self, session: Session, layout: Layout) {
-        self.table.insert(Session { queue: Queue { shielded: u32::MAX, ..Queue::default() }, ..session }, layout);
+    pub(crate) fn load(&mut self, session: Session, layout: Layout, stamp: Stamp) {
+        self.table.insert(Session { queue: Queue { shielded: u32::MAX, ..Queue::default() }, ..session }, layout, stamp);
     }
 
     /// Rebuilds the counts, the queues' expiry indexes, and the deadlines of sessions and Wills,

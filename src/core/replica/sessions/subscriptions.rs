@@ -11,6 +11,7 @@ use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::due::DueTimes;
 use crate::replica::ids::ConnectionRef;
+use crate::replica::presence::Stamp;
 use crate::replica::queues::QueueHead;
 use crate::replica::records::{ConsumerRecord, DirtyRecords, RecordKey};
 
@@ -33,7 +34,7 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) -> Option<Vec<bool>> {
-        let Stored { session, layout } = self.table.subscriber_mut(client, connection)?;
+        let Stored { session, layout, .. } = self.table.subscriber_mut(client, connection)?;
         let mut existed = Vec::with_capacity(subscriptions.len());
         for subscription in subscriptions {
             let former = session.subscriptions.insert(subscription.filter.clone(), subscription.clone());
@@ -58,7 +59,7 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) -> Option<Vec<bool>> {
-        let Stored { session, layout } = self.table.subscriber_mut(client, connection)?;
+        let Stored { session, layout, .. } = self.table.subscriber_mut(client, connection)?;
         let mut existed = Vec::with_capacity(filters.len());
         for filter in filters {
             let found = session.subscriptions.remove(filter).is_some();
@@ -80,7 +81,7 @@ impl Sessions {
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(SubscriptionChange),
     ) {
-        let Some(Stored { session, layout }) = self.table.stored_mut(client) else { return };
+        let Some(Stored { session, layout, .. }) = self.table.stored_mut(client) else { return };
         if !session.is_persistent() || session.subscriptions.contains_key(&subscription.filter) {
             return;
         }
@@ -101,11 +102,14 @@ impl Sessions {
         mut on_change: impl FnMut(SubscriptionChange),
     ) {
         if self.table.get(client).is_none() {
-            self.table
-                .insert(Session::offline(internal_facts(client, now_ms), u32::MAX, QueueHead::default()), Layout::default());
+            self.table.insert(
+                Session::offline(internal_facts(client, now_ms), u32::MAX, QueueHead::default()),
+                Layout::default(),
+                Stamp::default(),
+            );
             self.update_reservation(client, due);
         }
-        let Some(Stored { session, layout }) = self.table.stored_mut(client) else { return };
+        let Some(Stored { session, layout, .. }) = self.table.stored_mut(client) else { return };
         session.queue_head.limit = declaration.messages_max;
         session.queue_head.discard_oldest = declaration.discard_oldest;
         self.consumers.insert(client.clone(), declaration.bytes_max);

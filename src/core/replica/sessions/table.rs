@@ -19,6 +19,7 @@ use hashbrown::hash_table::Entry;
 use super::layout::Layout;
 use super::session::Session;
 use crate::replica::ids::ConnectionRef;
+use crate::replica::presence::Stamp;
 
 const PARTS: usize = 64;
 
@@ -32,11 +33,12 @@ pub(crate) struct SessionTable {
     ordered: OnceLock<BTreeSet<ByteString>>,
 }
 
-/// A session and the records that it has on disk.
+/// A session, the records that it has on disk, and its last change of presence.
 #[derive(Debug)]
 pub(crate) struct Stored {
     pub session: Session,
     pub layout: Layout,
+    pub stamp: Stamp,
 }
 
 impl Default for SessionTable {
@@ -88,7 +90,7 @@ impl SessionTable {
     }
 
     /// Inserts a session, replacing any with the same client id.
-    pub(super) fn insert(&mut self, session: Session, layout: Layout) {
+    pub(super) fn insert(&mut self, session: Session, layout: Layout, stamp: Stamp) {
         let hash = self.hasher.hash_one(&*session.client);
         let part = &mut self.parts[part_of(hash)];
         let place = part.entry(
@@ -97,12 +99,12 @@ impl SessionTable {
             |known| self.hasher.hash_one(&*known.session.client),
         );
         match place {
-            Entry::Occupied(mut known) => **known.get_mut() = Stored { session, layout },
+            Entry::Occupied(mut known) => **known.get_mut() = Stored { session, layout, stamp },
             Entry::Vacant(place) => {
                 if let Some(ordered) = self.ordered.get_mut() {
                     ordered.insert(session.client.clone());
                 }
-                place.insert(Box::new(Stored { session, layout }));
+                place.insert(Box::new(Stored { session, layout, stamp }));
                 self.len += 1;
             }
         }
@@ -124,9 +126,13 @@ impl SessionTable {
 
     /// The sessions whose client ids follow `after`, in order.
     pub(crate) fn after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Session> + use<'a> {
+        self.stored_after(after).map(|stored| &stored.session)
+    }
+
+    pub(crate) fn stored_after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Stored> + use<'a> {
         let ordered = self.ordered.get_or_init(|| self.unordered().map(|session| session.client.clone()).collect());
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        ordered.range::<str, _>((start, Bound::Unbounded)).filter_map(|client| self.get(client))
+        ordered.range::<str, _>((start, Bound::Unbounded)).filter_map(|client| self.stored(client))
     }
 
     /// All sessions in client id order.
@@ -176,7 +182,7 @@ mod tests {
     fn no_table_holds_more_than_a_small_share_of_the_sessions() {
         const COUNT: usize = PARTS * 200;
         let mut sessions = SessionTable::default();
-        (0..COUNT).chain(0..10).for_each(|number| sessions.insert(session(number), Layout::default()));
+        (0..COUNT).chain(0..10).for_each(|number| sessions.insert(session(number), Layout::default(), Stamp::default()));
         assert!(sessions.parts.iter().all(|part| part.len() < 2 * COUNT / PARTS));
         assert_eq!((sessions.len(), sessions.unordered().count()), (COUNT, COUNT), "a replaced session counts once");
         assert!((0..COUNT).all(|number| sessions.remove(&format!("client-{number}")).is_some()));

@@ -139,7 +139,14 @@ fn the_encodings_of_a_session_are_stable() {
         let (mut bench, disk) = (connected(is_inline), Disk::default());
         subscribe(&mut bench, filters);
         disk.write(&mut bench.state);
-        assert_eq!(hex(&disk.records()[&b"\x10c"[..]]), expected);
+        // Format 5 is format 4 after the version 1001, the time of the connect, and no ending.
+        let versioned = expected.strip_prefix("04").map(|inline| format!("05fbe903fc40420f0000{inline}"));
+        assert_eq!(hex(&disk.records()[&b"\x10c"[..]]), versioned.unwrap_or_else(|| expected.clone()));
+        let bytes: Vec<u8> =
+            (0..expected.len() / 2).map(|at| u8::from_str_radix(&expected[2 * at..][..2], 16).unwrap()).collect();
+        let mut older = State::new(bench.state.shard());
+        older.load(b"\x10c", &bytes).unwrap();
+        assert_eq!(older.session("c").unwrap().facts, bench.state.session("c").unwrap().facts);
         assert_eq!(disk.load_whole().sessions, bench.state.sessions);
     }
 }
@@ -154,7 +161,7 @@ fn a_damaged_inline_record_and_separate_records_beside_it_are_refused() {
     let refusal = |key: &[u8], value: &[u8]| disk.load_whole().load(key, value).unwrap_err().to_string();
     (0..value.len()).for_each(|length| assert!(refusal(&key, &value[..length]).contains("damaged")));
     assert!(refusal(&key, &[value, &[0][..]].concat()).contains("left over"));
-    assert!(refusal(&key, &[&[5][..], &value[1..]].concat()).contains("format version 5, this program reads up to 4"));
+    assert!(refusal(&key, &[&[6][..], &value[1..]].concat()).contains("format version 6, this program reads up to 5"));
 
     let stale = subscription("old", QoS::AtLeastOnce);
     let subscription_key = RecordKey::Subscription("c".into(), stale.filter.clone());

@@ -4,6 +4,7 @@
 mod channels;
 mod digest;
 mod disk;
+pub(super) mod presence;
 mod queues;
 mod records;
 mod sharing;
@@ -35,6 +36,7 @@ use crate::replica::ids::{Incarnation, NodeId, ShardId};
 use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
 use crate::replica::payloads::{DiskReader, PayloadStore};
+use crate::replica::presence::PresenceLog;
 use crate::replica::queues::{Group, Groups, NewEntries, Queue, Queues};
 use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
@@ -59,6 +61,8 @@ pub struct State {
     pub(super) access: AccessTable,
     pub(super) retained: RetainedStore,
     pub(super) outbox: Outbox,
+    /// It is not part of `records` or the digest, because replicas keep different parts of it.
+    pub(super) presence: PresenceLog,
     /// Payloads that are stored apart from the messages above.
     pub(super) payloads: PayloadStore,
     /// The shard's time minus the wall clock, for the nodes where they differ.
@@ -128,6 +132,7 @@ impl State {
             access: AccessTable::default(),
             retained: RetainedStore::default(),
             outbox: Outbox::default(),
+            presence: PresenceLog::default(),
             payloads: PayloadStore::default(),
             clock_skews: BTreeMap::new(),
             due: DueTimes::default(),

@@ -45,6 +45,7 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Entry(QueueOwner::Group(group("g", "t")), 0x6162),
         RecordKey::Assigned("c".into(), 0x6162),
         RecordKey::Window("c".into()),
+        RecordKey::Ended(0x6162),
         RecordKey::Declared(group("g", "t")),
         RecordKey::Retained("t".into()),
         RecordKey::Outbox(Position { index: 1, ordinal: 2 }),
@@ -91,7 +92,7 @@ fn damaged_and_newer_values_are_refused_and_named() {
     let damage: [(&str, Damage); 4] = [
         ("is empty", Vec::clear),
         ("version 0", |value| value[0] = 0),
-        ("format version 5", |value| value[0] = 5),
+        ("format version 6", |value| value[0] = 6),
         ("left over", |value| value.push(0)),
     ];
     for (what, spoil) in damage {

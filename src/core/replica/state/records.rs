@@ -11,12 +11,14 @@ use crate::mqtt::{GroupId, Message};
 use crate::replica::due::DueTimes;
 use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
 use crate::replica::payloads::PAYLOAD_MISSING;
+use crate::replica::presence::Versions;
 use crate::replica::queues::{Group, NO_MESSAGE, Queue, QueueEntry, QueueHead, SEQ_MAX, Slot, decode_entry};
 use crate::replica::records::{
     ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, damaged, decode, decode_part,
-    decode_with_reference, encode, encode_part, encode_referring,
+    decode_versioned, decode_with_reference, encode, encode_part, encode_referring, encode_versioned,
 };
 use crate::replica::sessions::{Layout, Session, SessionFormat, Stored, SubscriptionRecord, decode_session};
+use crate::signal::Lifecycle;
 
 impl State {
     /// All records. An owner precedes the records that belong to it. Sessions have the separate
@@ -100,7 +102,15 @@ impl State {
     pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
         let parsed = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
         match parsed {
-            RecordKey::Head => self.head = decode::<Head>(key, value)?,
+            RecordKey::Head => match decode_versioned::<Versions, Head>(key, value)? {
+                Some((versions, head)) => {
+                    self.presence.load_versions(versions);
+                    // Only a cluster that has the inline format writes this.
+                    (self.head, self.session_format) = (head, SessionFormat::Inline);
+                }
+                None => self.head = decode(key, value)?,
+            },
+            RecordKey::Ended(version) => self.presence.load(version, key, value)?,
             RecordKey::PayloadPart(id, ordinal) => {
                 let (bytes_total, part) = decode_part(key, value)?;
                 self.payloads.load((id, ordinal), bytes_total, part, self.disk.is_some()).map_err(|what| damaged(key, what))?;
@@ -112,16 +122,16 @@ impl State {
             RecordKey::Access(record) => self.access.load(&record, key, value)?,
             RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
             RecordKey::Session(client) => {
-                let (session, layout) = decode_session(key, value)?;
+                let (session, layout, stamp) = decode_session(key, value)?;
                 if session.client != client {
                     return Err(damaged(key, "its client id does not match the key"));
                 }
-                self.sessions.load(session, layout);
+                self.sessions.load(session, layout, stamp);
             }
             RecordKey::QueueHead(client) => {
                 let head = decode::<QueueHead>(key, value)?;
                 check_head(key, &head)?;
-                let Stored { session, layout } = self.stored_owner(key, &client)?;
+                let Stored { session, layout, .. } = self.stored_owner(key, &client)?;
                 session.queue_head = head;
                 layout.has_head_record = true;
             }
@@ -130,7 +140,7 @@ impl State {
                 if kept.filter != filter {
                     return Err(damaged(key, "its filter does not match the key"));
                 }
-                let Stored { session, layout } = self.stored_owner(key, &client)?;
+                let Stored { session, layout, .. } = self.stored_owner(key, &client)?;
                 if !layout.has_subscription_records {
                     return Err(damaged(key, "its session's record already holds the subscriptions"));
                 }
@@ -158,7 +168,7 @@ impl State {
                 self.sessions.consumers.insert(client, decode(key, value)?);
             }
             RecordKey::Window(client) => {
-                let Stored { session, layout } = self.stored_owner(key, &client)?;
+                let Stored { session, layout, .. } = self.stored_owner(key, &client)?;
                 if layout.format == Some(SessionFormat::Inline) {
                     return Err(damaged(key, "its session's record already holds the window"));
                 }
@@ -196,7 +206,10 @@ impl State {
                 if self.outbox.events().back().is_some_and(|(last, _)| *last >= position) {
                     return Err(damaged(key, "it is out of order"));
                 }
-                let (event, id) = self.decode_with_payload(key, value, message_of_event_mut)?;
+                let (event, id) = match decode_versioned::<u64, Lifecycle>(key, value)? {
+                    Some((version, lifecycle)) => (OutboxEvent::Lifecycle(lifecycle.with_version(version)), None),
+                    None => self.decode_with_payload(key, value, message_of_event_mut)?,
+                };
                 self.payloads.refer(&RecordKey::Outbox(position), id);
                 self.outbox.push(position, Arc::new(event));
             }
@@ -234,7 +247,11 @@ impl State {
     /// The value of a record; `None` where the state, or a session's layout, has no such record.
     pub(super) fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
         match key {
-            RecordKey::Head => Some(encode(&self.head)),
+            RecordKey::Head => Some(match self.presence.stored_versions() {
+                Some(versions) => encode_versioned(versions, &self.head),
+                None => encode(&self.head),
+            }),
+            RecordKey::Ended(version) => self.presence.value(*version),
             RecordKey::PayloadPart(id, ordinal) => {
                 let Some((bytes_total, part)) = self.payloads.part(*id, *ordinal) else {
                     return if self.payloads.is_stored(*id, *ordinal) { self.stored_value(key) } else { None };
@@ -246,7 +263,7 @@ impl State {
             RecordKey::Access(record) => self.access.value(record),
             RecordKey::Limits => self.queues.limits.as_ref().map(encode),
             RecordKey::Session(client) => {
-                self.sessions.table.stored(client).and_then(|stored| stored.layout.encode(&stored.session))
+                self.sessions.table.stored(client).and_then(|stored| stored.layout.encode(&stored.session, stored.stamp))
             }
             RecordKey::QueueHead(client) => Some(encode(&self.session_with(client, |layout| layout.has_head_record)?.queue_head)),
             RecordKey::Subscription(client, filter) => {
@@ -269,7 +286,13 @@ impl State {
             RecordKey::Retained(topic) => {
                 self.retained.tree.get(topic).map(|message| retained_value(message, self.reference_of(key)))
             }
-            RecordKey::Outbox(position) => self.outbox.get(*position).map(|event| event_value(event, self.reference_of(key))),
+            RecordKey::Outbox(position) => {
+                let event = self.outbox.get(*position)?;
+                if let (OutboxEvent::Lifecycle(lifecycle), SessionFormat::Inline) = (event, self.session_format) {
+                    return Some(encode_versioned(lifecycle.version(), lifecycle));
+                }
+                Some(event_value(event, self.reference_of(key)))
+            }
         }
     }
 

@@ -127,6 +127,7 @@ impl State {
                 | RecordKey::Limits
                 | RecordKey::Channel(_)
                 | RecordKey::Access(_)
+                | RecordKey::Ended(_)
                 | RecordKey::Session(_)
                 | RecordKey::QueueHead(_)
                 | RecordKey::Subscription(..)

@@ -14,11 +14,12 @@ impl State {
     #[doc(hidden)]
     pub const INLINE_SESSIONS_SINCE: u16 = 7;
 
-    /// Writes each session in the inline format from its next change on. Older releases cannot read
-    /// that, in a data directory or in a snapshot, so call it only from `INLINE_SESSIONS_SINCE`.
+    /// Writes each session in the inline format from its next change on, and stores the versions of
+    /// presence. Older releases cannot read that, in a data directory or in a snapshot, so call it only from `INLINE_SESSIONS_SINCE`.
     #[doc(hidden)]
     pub fn allow_inline_sessions(&mut self) {
         self.session_format = SessionFormat::Inline;
+        self.presence.store(&mut self.dirty);
     }
 
     /// Returns the records changed since the last call, in key order; `None` means deleted.
@@ -47,7 +48,7 @@ impl State {
         self.update_layouts(&dirty, &mut changes);
         for NewEntries { owner, .. } in &queues {
             if let QueueOwner::Session(client) = owner
-                && let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client)
+                && let Some(Stored { session, layout, .. }) = self.sessions.table.stored_mut(client)
             {
                 layout.add_head_if_needed(session);
             }
@@ -116,9 +117,9 @@ impl State {
     fn update_layouts(&mut self, dirty: &DirtyRecords, changes: &mut Vec<RecordChange>) {
         let mut moved = Vec::new();
         for client in dirty.sessions() {
-            let Some(Stored { session, layout }) = self.sessions.table.stored_mut(client) else { continue };
+            let Some(Stored { session, layout, stamp }) = self.sessions.table.stored_mut(client) else { continue };
             let before = std::mem::replace(layout, Layout::of(session, self.session_format));
-            changes.push((RecordKey::Session(client.clone()).encode(), layout.encode(session)));
+            changes.push((RecordKey::Session(client.clone()).encode(), layout.encode(session, *stamp)));
             layout.for_each_difference(before, session, |key| moved.push(key));
         }
         changes.extend(moved.iter().map(|key| (key.encode(), self.value(key))));

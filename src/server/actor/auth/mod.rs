@@ -258,6 +258,13 @@ impl AuthService {
         }
     }
 
+    /// Runs the password check of a remote authenticator on the threads for hashes. `None` if they are overloaded.
+    #[doc(hidden)]
+    pub async fn verify_password(&self, check: impl FnOnce() -> bool + Send + 'static) -> Option<bool> {
+        let answer = move || if check() { Answer::Pass } else { Answer::Decided(Verdict::Refuse(Refusal::CREDENTIALS)) };
+        Some(matches!(self.pool.run(None, Box::new(answer)).answer().await?, Answer::Pass))
+    }
+
     /// Notifies a connection after each reload of the credentials, until `unwatch`.
     pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox, principal: &Principal) {
         if self.rbac.is_some() || self.has_password_files {

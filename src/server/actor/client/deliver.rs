@@ -4,15 +4,20 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use crate::mqtt::{Delivery, QoS, Source};
+use crate::presence::is_presence_message;
 use crate::replica::command::QueueStep;
 use crate::session::Effect;
 use crate::signal::DropReason;
+use crate::signal::presence_topic::SYNC;
+use crate::signal::sparkplug::{Certificate, certificate_of};
 
 use super::Client;
 
 /// Node-wide limit on QoS 0 messages buffered on unwritable sockets, as in HiveMQ. Each socket's
 /// buffer is also limited to the QoS 0 byte limit of its queue.
 const UNFLUSHED_QOS0_MAX: usize = 1000;
+/// The most QoS 0 messages that wait for a message without send quota. It is two batches of the queue.
+const DELAYED_QOS0_MAX: usize = 1024;
 
 impl Client {
     /// Handles a delivery from the inbox. No effects are running then.
@@ -57,6 +62,9 @@ impl Client {
                 self.delayed.get_mut().extend(kept);
             }
         } else if !self.has_grammar() && self.waits_for_the_socket(&delivery) {
+            if self.flags.writable && self.delays_too_much_qos0() {
+                return self.not_writable(&delivery);
+            }
             self.delayed.get_mut().push_back(delivery);
         } else if !self.flags.writable && !self.reserve_unflushed() {
             self.not_writable(&delivery);
@@ -99,11 +107,26 @@ impl Client {
     /// arrive in a burst, so even a fast reader would otherwise lose some. Later QoS 0 messages
     /// must not overtake them, or a retained message of their topic at any QoS. At most one batch
     /// from the queue waits.
+    ///
+    /// Presence waits too, because it is never dropped. Its sync message follows its states, and a Sparkplug birth follows
+    /// a death, at any QoS.
     fn waits_for_the_socket(&self, delivery: &Delivery) -> bool {
+        let message = &delivery.message;
         let goes_first = |earlier: &Delivery| {
-            earlier.qos == QoS::AtMostOnce || (earlier.retain && earlier.message.topic == delivery.message.topic)
+            earlier.qos == QoS::AtMostOnce
+                || (earlier.retain && earlier.message.topic == message.topic)
+                || (message.topic == SYNC && is_presence_message(&earlier.message))
+                || [&earlier.message, message].map(|it| certificate_of(&it.topic))
+                    == [Some(Certificate::NodeDeath), Some(Certificate::NodeBirth)]
         };
-        (!self.flags.writable && delivery.retain) || self.delayed.iter().any(goes_first)
+        (!self.flags.writable && (delivery.retain || is_presence_message(message))) || self.delayed.iter().any(goes_first)
+    }
+
+    /// While the socket is writable, the queue keeps handing over QoS 0 messages.
+    fn delays_too_much_qos0(&self) -> bool {
+        let qos0 = self.delayed.iter().filter(|delayed| delayed.qos == QoS::AtMostOnce);
+        let (count, bytes) = qos0.fold((0, 0), |(count, bytes), delayed| (count + 1, bytes + delayed.message.size_bytes()));
+        count >= DELAYED_QOS0_MAX || bytes >= self.local.node().settings.queue.qos0_bytes_max
     }
 
     /// Reserves space for a QoS 0 message on an unwritable socket.

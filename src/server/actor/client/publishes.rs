@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use actix::Context;
+use futures_util::future::OptionFuture;
 
 use crate::actor::flow::receiver_window::{ReceiverKey, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
@@ -11,7 +12,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::publish::admission::{Admission, Refusal, Request, admit};
 use crate::actor::publish::backpressure::Offer;
 use crate::actor::publish::run::{Joining, Run};
-use crate::actor::publish::{self, Published, Routing, retained_limits};
+use crate::actor::publish::{self, Published, Routing, retained_limits, sparkplug};
 use crate::cluster::SubmitError;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
@@ -21,7 +22,7 @@ use crate::signal::{DropReason, Receiver};
 
 use super::Client;
 use super::deferred::{Deferred, submit_run};
-use super::will_order::EarlierWills;
+use super::will_order::{EarlierWills, FirstBirth};
 
 /// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
 pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -80,7 +81,7 @@ impl Client {
             if let Some(waker) = &self.waker {
                 sequence.register(waker);
             }
-            self.await_earlier_wills();
+            self.await_earlier_wills(&request.message);
         }
         if self.flags.awaits_will {
             self.extras.get_mut().behind_will.push(request);
@@ -90,11 +91,19 @@ impl Client {
     }
 
     /// Holds back the client's messages if they could overtake the Will of an earlier connection.
-    fn await_earlier_wills(&mut self) {
-        let node = self.local.node();
-        let Some(earlier) = self.identity.as_ref().and_then(|identity| EarlierWills::pending(node, identity)) else { return };
+    fn await_earlier_wills(&mut self, first: &Message) {
+        let (node, Some(identity)) = (self.local.node(), &self.identity) else { return };
+        let (own, birth) = (EarlierWills::pending(node, identity.client()), FirstBirth::of(node, identity, first));
+        if own.is_none() && birth.is_none() {
+            return;
+        }
         self.flags.awaits_will = true;
-        self.defer(earlier.wait(Arc::clone(node), self.connection), |in_effect, client, ctx| {
+        let (node, connection) = (Arc::clone(node), self.connection);
+        let waiting = async move {
+            OptionFuture::from(own.map(|own| own.wait(&node, connection))).await.unwrap_or(true)
+                && OptionFuture::from(birth.map(|birth| birth.wait(&node, connection))).await.unwrap_or(true)
+        };
+        self.defer(waiting, |in_effect, client, ctx| {
             client.flags.awaits_will = false;
             // After the end of this connection, its messages would follow its own Will.
             let may_route = in_effect && !client.has_ended();
@@ -132,13 +141,14 @@ impl Client {
         let exchange = self.identity.as_ref().map(|identity| identity.client()).zip(request.receive);
         let matches = self.local.matches(self.connection.connection, message);
         let offer = position.map(|(has_turn, behind)| Offer { node, has_turn, behind });
-        let published = match (admit(node, message, &matches, Request { can_reject, exchange, offer }), exchange) {
+        let has_certificate = sparkplug::has_certificate(node, message);
+        let mut published = match (admit(node, message, &matches, Request { can_reject, exchange, offer }), exchange) {
             (Admission::Accept(reserved), None) if publish::post_directly(node, message, &matches, &reserved) => {
                 Published::Done(publish::code_of(&matches))
             }
             (Admission::Accept(reserved), None) => {
                 let mut routing = Routing::new(node, message, &matches, reserved);
-                if let Some(joining) = routing.join() {
+                if !has_certificate && let Some(joining) = routing.join() {
                     drop(routing);
                     self.join_run(joining, request);
                     return None;
@@ -160,6 +170,10 @@ impl Client {
             }
             (Admission::Refuse(refusal), _) => Published::Done(refusal.code()),
         };
+        if has_certificate {
+            submit_run(&mut self.deferred, node);
+            published = sparkplug::with_certificate(node, message, published, sequence);
+        }
         match published {
             Published::Done(code) => self.answer_publish(ticket, code),
             Published::Stored(stored) => {

@@ -102,7 +102,7 @@ impl Client {
     }
 }
 
-fn wants_retained(subscription: &Subscription, existed: bool) -> bool {
+pub(super) fn wants_retained(subscription: &Subscription, existed: bool) -> bool {
     match subscription.options.retain_handling {
         RetainHandling::Send => true,          // [MQTT-3.3.1-9]
         RetainHandling::SendIfNew => !existed, // [MQTT-3.3.1-10]

@@ -1,15 +1,19 @@
 //! Stores a client's SUBSCRIBE and UNSUBSCRIBE in its shard, and answers them.
 
 use actix::Context;
+use bytestring::ByteString;
 
 use crate::cluster::SubmitError;
 use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::Command;
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
+use crate::replica::presence_read::Start;
 use crate::session::{Subscription, Ticket};
+use crate::signal::presence_topic::is_presence;
 
 use super::Client;
+use super::retained::wants_retained;
 
 /// What a filter takes of its shard's limit on pending commands, which one client must not use up.
 fn pending_bytes(filter: &SubscriptionFilter) -> usize {
@@ -33,7 +37,10 @@ impl Client {
         let answer = move |outcome: Result<Outcome, SubmitError>, client: &mut Self, ctx: &mut Context<Self>| {
             client.storing_bytes -= bytes;
             match outcome {
-                Ok(Outcome::Subscribed(existed)) => client.subscribed((ticket, watch), &subscriptions, &existed, &identity),
+                Ok(Outcome::Subscribed(existed)) => {
+                    client.subscribed((ticket, watch), &subscriptions, &existed, &identity);
+                    client.start_presence(&subscriptions, &existed);
+                }
                 Ok(Outcome::Refused(code)) if code != ReasonCode::SessionTakenOver => {
                     let codes = vec![code; subscriptions.len()];
                     client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
@@ -55,17 +62,33 @@ impl Client {
         self.defer(submitted, answer);
     }
 
+    fn is_presence(&self, filter: &SubscriptionFilter) -> bool {
+        self.local.node().presence.is_enabled && filter.share.is_none() && is_presence(&filter.filter)
+    }
+
+    fn start_presence(&self, subscriptions: &[Subscription], existed: &[bool]) {
+        for (subscription, existed) in subscriptions.iter().zip(existed).filter(|(new, _)| self.is_presence(&new.filter)) {
+            let start = if wants_retained(subscription, *existed) { Start::Snapshot } else { Start::Changes };
+            let filter = &subscription.filter.filter;
+            self.local.change_presence(self.connection.connection, |feeds| feeds.subscribe(self.local.node(), filter, start));
+        }
+    }
+
     pub(super) fn unsubscribe(&mut self, ticket: Ticket, filters: Vec<SubscriptionFilter>) {
         let Some(identity) = &self.identity else { return };
         let Some(cluster) = self.local.node().cluster() else { return };
         let bytes: usize = filters.iter().map(pending_bytes).sum();
         self.storing_bytes += bytes;
+        let presence: Vec<ByteString> = filters.iter().filter(|it| self.is_presence(it)).map(|it| it.filter.clone()).collect();
         let command = Command::Unsubscribe { client: identity.client().clone(), connection: self.connection, filters };
         let submitted = cluster.submit_everywhere(identity.shard, command);
         self.defer(submitted, move |outcome, client, ctx| {
             client.storing_bytes -= bytes;
             match outcome {
                 Ok(Outcome::Unsubscribed(existed)) => {
+                    for filter in presence {
+                        client.local.change_presence(client.connection.connection, |feeds| feeds.unsubscribe(&filter));
+                    }
                     client.machine.handle_unsubscribed(ticket, &existed, client.now, &mut client.effects);
                 }
                 Ok(_) => {}

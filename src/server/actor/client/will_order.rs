@@ -12,20 +12,24 @@
 //! clients do not wait for its lease. It is kept if another node has a subscriber without a replicated
 //! queue. CONNACK never waits for any of this.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use bytestring::ByteString;
+use futures_util::future::try_join_all;
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::recent_wills::RecentWill;
 use crate::actor::context::signal_bus::BusItem;
 use crate::actor::mailbox::messages::Identity;
-use crate::actor::publish;
+use crate::actor::publish::{self, sparkplug};
 use crate::cluster::Cluster;
-use crate::mqtt::QoS;
-use crate::replica::{Command, ConnectionRef, OutboxEvent, Position, ShardId, State};
+use crate::mqtt::{Message, QoS, ReasonCode};
+use crate::replica::{Command, ConnectionRef, OutboxEvent, Position, ShardId, State, consumer};
+use crate::routing::ClientMatch;
+use crate::signal::sparkplug::death_topic;
 
 /// A PUBLISH that has waited this long fails, like one whose shard has no leader.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -78,13 +82,13 @@ pub(super) struct EarlierWills {
 
 impl EarlierWills {
     /// Returns `None` if the client may publish at once.
-    pub(super) fn pending(node: &ServerContext, identity: &Identity) -> Option<Self> {
+    pub(super) fn pending(node: &ServerContext, client: &ByteString) -> Option<Self> {
         forget_old(node);
-        let (cluster, wills) = (node.cluster()?, node.wills.of(identity.client()));
+        let (cluster, wills) = (node.cluster()?, node.wills.of(client));
         if wills.is_empty() {
             return None;
         }
-        let (client, source) = (identity.client().clone(), identity.shard);
+        let (client, source) = (client.clone(), node.shard_of(client));
         let awaits_peers = !cluster.awaits_disconnected_peer();
         let mut earlier = Self { client, source, wills: Vec::new(), shards: Vec::new(), awaits_peers };
         wills.into_iter().for_each(|will| earlier.add(node, will));
@@ -100,7 +104,7 @@ impl EarlierWills {
         shards.extend(will.retain.then(|| node.shard_of(&will.topic)));
         for found in &matches.clients {
             let state = found.route.state();
-            if state.persistent && will.qos.min(found.qos) != QoS::AtMostOnce {
+            if state.persistent && (will.qos.min(found.qos) != QoS::AtMostOnce || consumer::is_internal(&found.route.client)) {
                 shards.push(ShardId(found.route.shard));
             } else {
                 self.awaits_peers |= state.connection.is_some_and(|connection| !node.is_local(connection));
@@ -119,13 +123,12 @@ impl EarlierWills {
     }
 
     /// Resolves to true when the Wills have taken effect, and to false if that takes too long.
-    pub(super) async fn wait(mut self, node: Arc<ServerContext>, connection: ConnectionRef) -> bool {
+    pub(super) async fn wait(mut self, node: &ServerContext, connection: ConnectionRef) -> bool {
         let Some(cluster) = node.cluster() else { return false };
         let waited = async {
             if self.awaits_peers {
-                // A no-op that follows the Wills in the log, and whose application all nodes report.
-                let barrier = Command::Unsubscribe { client: self.client.clone(), connection, filters: Vec::new() };
-                if cluster.submit_everywhere(self.source, barrier).await.is_err() {
+                // It follows the Wills in the log.
+                if cluster.submit_everywhere(self.source, barrier(connection)).await.is_err() {
                     return false;
                 }
             }
@@ -138,5 +141,78 @@ impl EarlierWills {
             true
         };
         timeout(WAIT_MAX, waited).await.unwrap_or(false)
+    }
+}
+
+/// A connection that begins with a Sparkplug NBIRTH. The birth has QoS 0, so it does not pass through replicated queues.
+pub(super) struct FirstBirth {
+    death_topic: String,
+    former: Option<FormerEdgeClient>,
+}
+
+impl FirstBirth {
+    pub(super) fn of(node: &ServerContext, identity: &Identity, first: &Message) -> Option<Self> {
+        let death_topic = death_topic(&first.topic)?;
+        Some(Self { former: FormerEdgeClient::of(node, identity, (&first.topic, &death_topic)), death_topic })
+    }
+
+    /// Resolves to true when every node has each earlier NDEATH that a persistent session has queued. Call it after the client's
+    /// own Wills have taken effect.
+    pub(super) async fn wait(self, node: &ServerContext, connection: ConnectionRef) -> bool {
+        let Some(cluster) = node.cluster() else { return false };
+        if let Some(former) = self.former
+            && !former.end(node, connection).await
+        {
+            return false;
+        }
+        let subscribers = node.routing.matches(&self.death_topic, None).clients;
+        let is_queued = |found: &&ClientMatch| {
+            let state = found.route.state();
+            found.qos != QoS::AtMostOnce && state.persistent && state.connection.is_some()
+        };
+        let shards: BTreeSet<u16> = subscribers.iter().filter(is_queued).map(|found| found.route.shard).collect();
+        let barriers = shards.into_iter().map(|shard| cluster.submit_everywhere(ShardId(shard), barrier(connection)));
+        matches!(timeout(WAIT_MAX, try_join_all(barriers)).await, Ok(Ok(_)))
+    }
+}
+
+/// A no-op whose application all nodes report.
+fn barrier(connection: ConnectionRef) -> Command {
+    Command::Unsubscribe { client: ByteString::new(), connection, filters: Vec::new() }
+}
+
+/// The client that an edge node was before it connected with another client id.
+struct FormerEdgeClient {
+    client: ByteString,
+    /// The broker still takes it for connected, and has the edge node's NDEATH as its Will.
+    is_connected: bool,
+}
+
+impl FormerEdgeClient {
+    /// Finds it in the birth's certificate, if the new connection has the NDEATH as its Will.
+    fn of(node: &ServerContext, identity: &Identity, (birth, death): (&str, &str)) -> Option<Self> {
+        let cluster = node.cluster().filter(|_| node.is_sparkplug_aware)?;
+        let is_edge_node = |client: &str| {
+            let read = |state: &State| {
+                let session = state.session(client).filter(|session| session.connection.is_some())?;
+                session.will.as_ref().map(|will| will.message.topic == death)
+            };
+            cluster.read(node.shard_of(client), read).flatten() == Some(true)
+        };
+        let client = sparkplug::last_publisher(node, birth).filter(|client| client != identity.client())?;
+        is_edge_node(identity.client()).then(|| Self { is_connected: is_edge_node(&client), client })
+    }
+
+    /// Ends its connection as a takeover would. Resolves to true when its Will has taken effect.
+    async fn end(self, node: &ServerContext, connection: ConnectionRef) -> bool {
+        let Some(cluster) = node.cluster() else { return false };
+        let kick = Command::Kick { client: self.client.clone(), reason_code: ReasonCode::SessionTakenOver.byte(), will: true };
+        // Without a connection, the command only brings this node's list of Wills up to date.
+        let command = if self.is_connected { kick } else { barrier(connection) };
+        if cluster.submit(node.shard_of(&self.client), command).await.is_err() {
+            return false;
+        }
+        let Some(earlier) = EarlierWills::pending(node, &self.client) else { return true };
+        earlier.wait(node, connection).await
     }
 }

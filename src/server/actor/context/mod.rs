@@ -25,6 +25,7 @@ pub mod withdrawn;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use actix_rt::ArbiterHandle;
 use parking_lot::{Mutex, RwLock};
@@ -42,6 +43,7 @@ use crate::actor::mailbox::patterns::PatternsSlot;
 use crate::cluster::Cluster;
 use crate::config::settings::KeepAliveSettings;
 use crate::mqtt::GroupId;
+use crate::presence::Watchers;
 use crate::queue::QueueLimits;
 use crate::replica::{Command, ConnectionRef, NodeId, Position, ShardId};
 use crate::routing::Table;
@@ -123,6 +125,9 @@ pub struct ServerContext {
     pub bridged_topics: bridged_topics::BridgedTopics,
     pub(crate) calls: Calls,
     pub(crate) live: LiveSubscribers,
+    pub(crate) presence: Watchers,
+    /// Whether Sparkplug's births are retained.
+    pub(crate) is_sparkplug_aware: bool,
     /// Bytes of QoS 0 messages waiting in all queues of the node.
     pub qos0_bytes: AtomicUsize,
     /// The budget for incomplete packets.
@@ -167,6 +172,8 @@ impl ServerContext {
             bridged_topics: bridged_topics::BridgedTopics::default(),
             calls: Calls::default(),
             live: LiveSubscribers::default(),
+            presence: Watchers::default(),
+            is_sparkplug_aware: false,
             session: RwLock::new(Arc::clone(&settings.session)),
             settings,
             routing: Table::new(),
@@ -215,6 +222,25 @@ impl ServerContext {
     #[must_use]
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
+        self
+    }
+
+    /// Sets whether the node serves `$presence`.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_presence(mut self, is_enabled: bool) -> Self {
+        self.presence.is_enabled = is_enabled;
+        self
+    }
+
+    /// Sets whether the node retains Sparkplug's births.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_sparkplug(mut self, is_aware: bool) -> Self {
+        self.is_sparkplug_aware = is_aware && self.settings.session.retained_messages;
+        if is_aware && !self.is_sparkplug_aware {
+            tracing::warn!("<sparkplug-aware> has no effect, because <retained-messages> is disabled; enable it");
+        }
         self
     }
 
@@ -312,6 +338,15 @@ impl ServerContext {
         self.cluster().is_some_and(|cluster| !cluster.is_stale() && cluster.has_caught_up())
     }
 
+    /// Resolves when the local replica has everything that the shard had committed. It waits for a leader without a limit.
+    pub(crate) async fn catch_up(&self, shard: ShardId) {
+        while let Some(cluster) = self.cluster()
+            && cluster.submit(shard, Command::TrimOutbox { through: Position::default() }).await.is_err()
+        {
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
+        }
+    }
+
     /// The shard that owns a key.
     pub fn shard_of(&self, key: &str) -> ShardId {
         ShardId::of(key, self.cluster().map_or(1, Cluster::shards))
@@ -390,5 +425,6 @@ impl ServerContext {
     }
 }
 
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 const ARBITER_BITS: u32 = 8;
 const ARBITER_MASK: u64 = 0xFF;

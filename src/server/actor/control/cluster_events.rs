@@ -61,6 +61,7 @@ impl Hooks for NodeHooks {
             hub.post(HubItem::Reconcile { shard });
         }
         self.0.groups.notify_all();
+        self.0.presence.wake_all();
         if let Some(service) = self.0.auth_service().filter(|service| shard == access::SHARD && service.built_in().is_some()) {
             service.notify_watchers();
         }
@@ -80,6 +81,7 @@ impl Hooks for NodeHooks {
             self.0.observers.before_event(event, &self.0.routing);
             self.event(shard, event, leads);
         }
+        self.0.presence.applied(events);
         self.0.renderer.count_unheard_lifecycle(&mut events.iter().filter_map(|event| self.bypassed_lifecycle(event)));
         self.0.observers.each(|observer| observer.applied(shard, events, leads));
         if let Some(position) = outbox {
@@ -159,6 +161,10 @@ impl Hooks for NodeHooks {
 
     fn reports_expiry(&self) -> bool {
         self.0.routing.has_dollar_filters() || !self.0.knows_subscriptions()
+    }
+
+    fn presence_bytes(&self) -> Option<usize> {
+        crate::presence::ended_bytes_max(&self.0)
     }
 
     fn stored_limits(&self) -> Option<StoredLimits> {

@@ -15,6 +15,7 @@ pub(crate) mod routed_sessions;
 mod routing;
 mod routing_time;
 pub(crate) mod run;
+pub(crate) mod sparkplug;
 
 use std::future::Future;
 use std::pin::Pin;

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use actix::{Actor, AsyncContext, Context};
 use ahash::AHashMap;
+use bytestring::ByteString;
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
@@ -21,15 +22,19 @@ use crate::actor::publish::{self, forward};
 use crate::cluster::clock::aligned_deadline;
 use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, ReasonCode, Source};
+use crate::replica::presence_read::Start;
 use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::Matches;
 use crate::signal::ConnectionFacts;
+use crate::signal::presence_topic::is_presence;
+use crate::signal::sparkplug::{Certificate, certificate_of};
 
 use super::close_pacer::ClosePacer;
 use super::inspection::{self, Negotiated};
 use super::ledger::Ledger;
 use super::match_cache::MatchCache;
 use super::paused_reads::PausedReads;
+use super::presence::PresenceFeeds;
 use super::queue::{Queue, QueueItem, QueueMailbox};
 use super::retained::Watches;
 use super::timers::{self, Timers};
@@ -150,12 +155,33 @@ impl Local {
             (client.shard, client.window, client.may_have_entries) = (grant.shard, grant.window, grant.may_have_entries);
             client.queue.clone()
         };
+        let presence = if resumed && self.node.presence.is_enabled { self.presence_filters(&grant) } else { Vec::new() };
         match queue {
             Some(queue) => queue.post(QueueItem::Grant(grant)),
             // The shard reports later entries, so most reconnecting clients need no queue actor
             // yet.
             None if resumed && self.has_entries(&grant) => self.post(connection, QueueItem::Queued),
             None => {}
+        }
+        for filter in presence {
+            self.change_presence(connection, |feeds| feeds.subscribe(&self.node, &filter, Start::Resume));
+        }
+    }
+
+    fn presence_filters(&self, grant: &Grant) -> Vec<ByteString> {
+        let read = |state: &State| {
+            let filters = state.session(grant.client()).into_iter().flat_map(|session| session.subscriptions.keys());
+            filters.filter(|it| it.share.is_none() && is_presence(&it.filter)).map(|it| it.filter.clone()).collect()
+        };
+        let cluster = self.node.cluster().filter(|_| self.node.routing.has_presence_filters());
+        cluster.and_then(|cluster| cluster.read(grant.shard, read)).unwrap_or_default()
+    }
+
+    /// Changes a connection's presence subscriptions, and starts its queue actor if needed.
+    pub(crate) fn change_presence(self: &Rc<Self>, connection: u64, change: impl FnOnce(&mut PresenceFeeds)) {
+        self.post(connection, QueueItem::Completed(0));
+        if let Some(queue) = self.queue(connection) {
+            queue.change_presence(change);
         }
     }
 
@@ -203,7 +229,8 @@ impl Local {
     /// idle.
     fn deliver(self: &Rc<Self>, connection: u64, delivery: Box<Delivery>) {
         self.note_live(connection, &delivery.message);
-        if let Some(LocalClient { mailbox, queue: Some(queue), .. }) = self.clients.borrow().get(&connection)
+        if let Some(LocalClient { mailbox, queue: Some(queue), may_have_entries, .. }) = self.clients.borrow().get(&connection)
+            && (!may_have_entries || certificate_of(&delivery.message.topic) != Some(Certificate::NodeBirth))
             && (delivery.message.message_expiry_interval.is_none() || !self.node.is_stale())
             && queue.fast_path.pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())
         {

@@ -9,6 +9,7 @@ mod ledger;
 mod match_cache;
 mod memory_queue;
 pub mod paused_reads;
+pub(crate) mod presence;
 pub mod queue;
 pub(crate) mod retained;
 pub(crate) mod short_queue;

@@ -4,6 +4,8 @@
 //! It runs on the client's arbiter. A delivery therefore needs no round trip to the shard's leader,
 //! and a leader change does not interrupt it.
 
+mod births;
+mod presence;
 mod retained;
 
 use std::cell::{Cell, RefCell};
@@ -24,6 +26,7 @@ use crate::queue::Pop;
 use crate::replica::command::QueueStep;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Command, Fetch, Found, IN_FLIGHT_MAX, QueueRead, State};
+use crate::signal::sparkplug::certificate_of;
 use crate::signal::{DropReason, Receiver};
 
 use super::fast_path::FastPath;
@@ -31,7 +34,9 @@ use super::fetch::{self, Fetched};
 use super::hub::Local;
 use super::inspection::{QueueRequest, QueueView};
 use super::memory_queue::{MemoryQueue, Receiving};
+use super::presence::PresenceFeeds;
 use super::retained::RetainedFeed;
+use births::Births;
 use retained::EntryStep;
 
 /// Entries read from the replica at a time.
@@ -76,6 +81,7 @@ pub(crate) struct QueueMailbox {
     pub(super) is_delaying: Cell<bool>,
     /// The retained messages left to send. The client actor adds subscriptions to it.
     pub(crate) retained: RefCell<Option<Box<RetainedFeed>>>,
+    presence: RefCell<Option<Box<PresenceFeeds>>>,
     /// Requests of the admin service, which are served at the next barrier.
     pub(super) requests: RefCell<crate::session::LazyBox<Vec<QueueRequest>>>,
 }
@@ -84,6 +90,14 @@ impl QueueMailbox {
     pub(crate) fn post(&self, item: QueueItem) {
         self.fast_path.close();
         self.mailbox.post(item);
+    }
+
+    /// Changes the connection's presence subscriptions.
+    pub(crate) fn change_presence(&self, change: impl FnOnce(&mut PresenceFeeds)) {
+        let mailbox = self.mailbox.clone();
+        let new = || Box::new(PresenceFeeds::new(move || mailbox.post(QueueItem::Completed(0))));
+        change(self.presence.borrow_mut().get_or_insert_with(new));
+        self.post(QueueItem::Completed(0));
     }
 }
 
@@ -137,6 +151,10 @@ pub struct Queue {
     connection: u64,
     /// `ReceiverWindows::readings` has an entry for this connection.
     has_reading: bool,
+    /// `None` until the first Sparkplug certificate.
+    births: Option<Box<Births>>,
+    /// Presence and the other messages take the window first in turn.
+    is_presence_first: bool,
     /// A `Tick` has been requested.
     ticking: bool,
 }
@@ -151,6 +169,7 @@ impl Queue {
             fast_path: FastPath::default(),
             is_delaying: Cell::new(false),
             retained: RefCell::default(),
+            presence: RefCell::default(),
             requests: RefCell::default(),
         });
         let queue = Self {
@@ -170,6 +189,8 @@ impl Queue {
             batch_pending: false,
             connection,
             has_reading: false,
+            births: None,
+            is_presence_first: false,
             ticking: false,
         };
         queue.start();
@@ -238,10 +259,15 @@ impl Queue {
             return dropped(&delivery, DropReason::ClientMessageQueueFull);
         }
         let live = (!retained && self.has_retained()).then(|| Arc::clone(&delivery.message));
-        if self.waiting.push(&self.local, (delivery, retained), receiving, dropped)
-            && let Some(live) = live
-        {
+        let (certificate, qos) = (certificate_of(&delivery.message.topic).filter(|_| !retained), delivery.qos);
+        if !self.waiting.push(&self.local, (delivery, retained), receiving, dropped) {
+            return;
+        }
+        if let Some(live) = live {
             self.on_live(&live);
+        }
+        if let Some(certificate) = certificate {
+            self.note_certificate(certificate, qos);
         }
     }
 
@@ -265,7 +291,10 @@ impl Queue {
             && !self.may_have_entries
             && self.waiting.queue().is_empty()
             && self.inbox.is_empty();
-        if self.grant.is_some() && is_idle && !self.has_retained() {
+        if self.has_presence() {
+            // An acknowledgement must wake the actor.
+            self.own.fast_path.close();
+        } else if self.grant.is_some() && is_idle && !self.has_retained() {
             // As in HiveMQ, messages in flight count against the queue's limit.
             self.own.fast_path.open(self.window().min(self.local.node().settings.queue.max_queue_size as usize));
         }
@@ -312,6 +341,10 @@ impl Queue {
         let window = self.window();
         let mut batch = Batch::default();
         self.sync_retained();
+        self.is_presence_first = !self.is_presence_first;
+        if self.is_presence_first {
+            self.deliver_presence(window, &mut batch);
+        }
         while self.may_have_entries && self.own.fast_path.in_flight() < window {
             let before = batch.messages;
             self.deliver_entries(window - self.own.fast_path.in_flight(), &mut batch, ctx);
@@ -340,6 +373,9 @@ impl Queue {
                 Pop::Expired(delivery) => self.raise_expired(&delivery, now_ms),
                 Pop::Empty => break,
             }
+        }
+        if !self.is_presence_first {
+            self.deliver_presence(window, &mut batch);
         }
         if batch.is_full() || batch.bytes >= BATCH_BYTES_COUNTED {
             self.batch_pending = true;
@@ -507,6 +543,7 @@ impl Actor for Queue {
         // As in HiveMQ, messages in memory end with the connection and are not counted as dropped.
         self.waiting.clear(&self.local, self.connection);
         self.own.retained.take();
+        self.own.presence.take();
         self.sync_retained();
         self.local.ledger.report(self.local.node().memory());
         if self.has_reading {

@@ -26,7 +26,7 @@ export default function connectors(context) {
       run: async () => `Removed ${format.count((await api.send("DELETE", api.path`connectors/${name}/queue`)).removed, "message")}.`,
       then,
     });
-  const none = "There are no connectors. Configure Kafka, MongoDB, a webhook or an MQTT bridge, and its state and backlog appear here.";
+  const none = "There are no connectors. Configure Kafka, MongoDB, PostgreSQL, a webhook or an MQTT bridge, and its state and backlog appear here.";
   const region = live(context, () => api.get("connectors"), (/** @type {List<Connector>} */ { items, missingNodes }) => [
     missing(missingNodes),
     items.length === 0

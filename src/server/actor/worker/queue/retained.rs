@@ -33,7 +33,7 @@ pub(super) enum EntryStep {
 }
 
 /// The QoS and identifier of a session's subscription, if it still has it.
-fn options_of(session: &Session, filter: &ByteString) -> Option<(QoS, Option<u32>)> {
+pub(super) fn options_of(session: &Session, filter: &ByteString) -> Option<(QoS, Option<u32>)> {
     let record = session.subscriptions.get(&SubscriptionFilter { share: None, filter: filter.clone() })?;
     Some((record.options.qos, record.identifier))
 }
@@ -89,13 +89,17 @@ impl Queue {
     /// Takes the next message from memory, retained or live. QoS 1 and 2 need `quota` if they are
     /// retained, and `live_quota` otherwise.
     pub(super) fn pop_with_retained(&mut self, quota: usize, live_quota: usize, now_ms: u64, ctx: &mut Context<Self>) -> Pop {
+        let order = self.birth_order();
         let mut slot = self.own.retained.borrow_mut();
-        let Some(feed) = slot.as_mut() else { return self.waiting.pop(&self.local, live_quota, now_ms, |_, _| true) };
+        let Some(feed) = slot.as_mut() else {
+            return self.waiting.pop(&self.local, live_quota, now_ms, |number, live| order.allows(number, live));
+        };
         self.read_page(feed, ctx);
         let live_from = feed.live_from.unwrap_or(0);
         let is_live_turn = feed.take_live_turn(self.waiting.is_filling(&self.local));
-        let goes_first =
-            |number: u64, live: &Delivery| number < live_from || (is_live_turn && !feed.holds_back(&live.message.topic));
+        let goes_first = |number: u64, live: &Delivery| {
+            order.allows(number, live) && (number < live_from || (is_live_turn && !feed.holds_back(&live.message.topic)))
+        };
         let live = self.waiting.pop(&self.local, live_quota, now_ms, goes_first);
         if !matches!(live, Pop::Empty) {
             return live;
@@ -104,7 +108,9 @@ impl Queue {
             self.waiting.handed_out(&self.local, &retained.message);
             return Pop::Deliver(Box::new(retained));
         }
-        self.waiting.pop(&self.local, live_quota, now_ms, |_, live| !feed.holds_back(&live.message.topic))
+        self.waiting.pop(&self.local, live_quota, now_ms, |number, live| {
+            order.allows(number, live) && !feed.holds_back(&live.message.topic)
+        })
     }
 
     /// Reads the next page if it is due, and submits the part for the replicated queue.
@@ -162,6 +168,9 @@ impl Queue {
     /// of those to the client actor.
     pub(super) fn order_entry(&mut self, grant: &Grant, entry: &QueueEntry, batch: &mut Batch) -> EntryStep {
         let Some(message) = &entry.message else { return EntryStep::Send };
+        if self.follows_birth(entry.seq, message) {
+            return EntryStep::Wait;
+        }
         if !entry.retained_origin {
             self.local.note_live(self.connection, message);
         }

@@ -1,0 +1,225 @@
+//! Versions of presence, and what readers get at any pace.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use proptest::prelude::*;
+
+use crate::replica::command::{Command, ConnectCommand};
+use crate::replica::event::Position;
+use crate::replica::outbox::OutboxEvent;
+use crate::replica::presence_read::{Presence, PresenceCursor, Start, Status, TooFarBehind};
+use crate::replica::state::State;
+use crate::replica::testing::{Bench, Disk, LEADER, connect, disconnect, on};
+use crate::signal::Initiator;
+
+const PLENTY: usize = 64 << 20;
+
+fn watched(ended_bytes_max: usize) -> Bench {
+    let mut bench = Bench::new();
+    bench.state.allow_inline_sessions();
+    bench.state.keep_presence(Some(ended_bytes_max));
+    bench.pass(1);
+    bench
+}
+
+fn clean(client: &str, connection: u64) -> Command {
+    let command = ConnectCommand { clean_start: true, session_expiry_interval_s: 0, ..connect(client, on(1, 1, connection)) };
+    Command::Connect(Arc::new(ConnectCommand { lifecycle: false, ..command }))
+}
+
+fn connect_many(bench: &mut Bench, clients: u64) {
+    bench.apply_from(LEADER, 1, (0..clients).map(|number| clean(&format!("c{number}"), number)).collect());
+}
+
+fn page(bench: &Bench, cursor: &mut PresenceCursor, max: usize) -> (Vec<Presence>, bool) {
+    let mut states = Vec::new();
+    let has_more = bench.state.read_presence(cursor, (&mut states, max), bench.now_ms).unwrap();
+    assert!(states.len() <= max);
+    (states, has_more)
+}
+
+fn read_all(bench: &Bench, cursor: &mut PresenceCursor) -> Vec<Presence> {
+    let mut all = Vec::new();
+    loop {
+        let (states, has_more) = page(bench, cursor, 100);
+        all.extend(states);
+        if !has_more {
+            assert!(cursor.is_complete());
+            return all;
+        }
+    }
+}
+
+fn statuses(states: &[Presence]) -> Vec<Status> {
+    states.iter().map(|presence| presence.status).collect()
+}
+
+fn event_versions(state: &State) -> Vec<u64> {
+    let events = state.outbox_after(Position::default(), usize::MAX);
+    events
+        .iter()
+        .filter_map(|(_, event)| if let OutboxEvent::Lifecycle(it) = &**event { Some(it.version()) } else { None })
+        .collect()
+}
+
+#[test]
+fn a_reader_that_keeps_up_gets_each_change_with_the_version_of_its_event() {
+    for client in [None, Some(ByteString::from("a"))] {
+        let (mut bench, mut cursor) = (watched(PLENTY), PresenceCursor::new(client, Start::Snapshot));
+        assert_eq!(read_all(&bench, &mut cursor), []);
+        bench.connect(connect("a", on(1, 1, 1)));
+        bench.connect(connect("a", on(1, 1, 2)));
+        bench.run(disconnect("a", on(1, 1, 2), false));
+        let states = read_all(&bench, &mut cursor);
+        assert_eq!(statuses(&states), [Status::Connected, Status::Offline, Status::Connected, Status::Offline]);
+        assert_eq!(states.iter().map(|presence| presence.version).collect::<Vec<_>>(), [2_001, 3_001, 3_002, 4_001]);
+        assert_eq!(event_versions(&bench.state), [2_001, 3_001, 3_002, 4_001]);
+        assert_eq!(states[1].ending, Some((Initiator::SessionTakenOver, Some(142))));
+        bench.pass(100_000);
+        assert_eq!(read_all(&bench, &mut cursor), [Presence { status: Status::Ended, version: 5_001, ..states[3].clone() }]);
+    }
+}
+
+#[test]
+fn a_reader_that_is_behind_gets_only_the_newest_state() {
+    for client in [None, Some(ByteString::from("a"))] {
+        let (mut bench, mut cursor) = (watched(PLENTY), PresenceCursor::new(client, Start::Changes));
+        read_all(&bench, &mut cursor);
+        (1..50).for_each(|connection| _ = bench.run(clean("a", connection)));
+        bench.now_ms += 2_001;
+        assert_eq!(read_all(&bench, &mut cursor), [bench.state.presence_of("a").unwrap()]);
+    }
+}
+
+#[test]
+fn more_changes_than_the_log_holds_are_each_read_once() {
+    let (mut bench, mut cursor) = (watched(PLENTY), PresenceCursor::new(None, Start::Snapshot));
+    read_all(&bench, &mut cursor);
+    connect_many(&mut bench, 30_000);
+    assert!(bench.state.presence.changes_after(1_000).is_none());
+    assert_eq!(statuses(&read_all(&bench, &mut cursor)), [Status::Connected; 30_000]);
+    bench.run(Command::NodeDown { node: 1, incarnation: 1 });
+    bench.run(clean("c0", 0));
+    bench.connect(connect("c0", on(2, 1, 1)));
+    let states = read_all(&bench, &mut cursor);
+    assert_eq!((states.len(), states.iter().filter(|presence| presence.status == Status::Ended).count()), (30_000, 29_999));
+    assert_eq!(bench.state.presence_of("c0").unwrap().version, 62_001, "an entry with many changes takes later versions");
+}
+
+#[test]
+fn a_reader_learns_that_ended_sessions_were_forgotten() {
+    let mut bench = watched(1_000);
+    connect_many(&mut bench, 30_000);
+    let (mut all, mut one) =
+        (PresenceCursor::new(None, Start::Snapshot), PresenceCursor::new(Some("c1".into()), Start::Snapshot));
+    let (_, known) = (read_all(&bench, &mut all), read_all(&bench, &mut one));
+    bench.run(Command::NodeDown { node: 1, incarnation: 1 });
+    assert_eq!(bench.state.read_presence(&mut all, (&mut Vec::new(), 10), bench.now_ms), Err(TooFarBehind));
+    let ended = read_all(&bench, &mut one);
+    assert!(statuses(&ended) == [Status::Ended] && ended[0].version > known[0].version, "{ended:?}");
+    assert_eq!(read_all(&bench, &mut PresenceCursor::new(None, Start::Resume)).len(), 5);
+}
+
+#[test]
+fn versions_and_ended_sessions_survive_a_restart() {
+    let (mut bench, disk) = (watched(PLENTY), Disk::default());
+    connect_many(&mut bench, 3_000);
+    bench.connect(connect("kept", on(1, 1, 0)));
+    bench.run(Command::NodeDown { node: 1, incarnation: 1 });
+    let resumed = |bench: &Bench| read_all(bench, &mut PresenceCursor::new(None, Start::Resume));
+    let (before, events, digest) = (resumed(&bench), event_versions(&bench.state), bench.state.digest());
+    disk.write(&mut bench.state);
+    bench.state = disk.load(0);
+    assert_eq!(
+        (before.len(), resumed(&bench), event_versions(&bench.state), bench.state.digest()),
+        (3_001, before, events, digest)
+    );
+    bench.connect(connect("kept", on(2, 1, 0)));
+    assert_eq!(bench.state.presence_of("kept").unwrap().version, 8_003);
+    disk.write(&mut bench.state);
+    assert!(disk.records().len() < 10, "without a reader, the ended sessions are deleted");
+}
+
+#[test]
+fn nothing_new_is_stored_before_the_cluster_version_allows_it() {
+    let (mut bench, disk) = (Bench::new(), Disk::default());
+    bench.state.keep_presence(Some(PLENTY));
+    connect_many(&mut bench, 2);
+    bench.connect(connect("kept", on(1, 1, 9)));
+    bench.run(Command::NodeDown { node: 1, incarnation: 1 });
+    disk.write(&mut bench.state);
+    assert_eq!(disk.records(), bench.state.records().collect());
+    assert_eq!(disk.load(0).presence_of("kept").map(|presence| presence.version), Some(0));
+    bench.state.allow_inline_sessions();
+    disk.write(&mut bench.state);
+    assert_eq!(disk.load(0).presence_of("c1"), Some(bench.state.presence_of("c1").unwrap()));
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Connect(u8, bool),
+    Disconnect(u8),
+    Pass(u64),
+    Restart,
+    Read(usize),
+    Subscribe,
+    Resume,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        6 => (0..6_u8, any::<bool>()).prop_map(|(client, is_clean)| Step::Connect(client, is_clean)),
+        4 => (0..6_u8).prop_map(Step::Disconnect),
+        1 => prop_oneof![Just(3_000), Just(100_000)].prop_map(Step::Pass),
+        2 => Just(Step::Restart),
+        6 => (1..3_usize).prop_map(Step::Read),
+        1 => Just(Step::Subscribe),
+        1 => Just(Step::Resume),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_table_ends_equal_to_the_sessions(steps in prop::collection::vec(step(), 0..80), is_one in any::<bool>()) {
+        let (mut bench, disk, client) = (watched(PLENTY), Disk::default(), is_one.then(|| ByteString::from("0")));
+        let (mut cursor, mut table) = (PresenceCursor::new(client.clone(), Start::Snapshot), BTreeMap::<ByteString, Presence>::new());
+        // Only a repeated snapshot repeats a version.
+        let mut seen = BTreeSet::new();
+        for (number, step) in (1..).zip(steps.into_iter().map(Some).chain([None])) {
+            let mut states = Vec::new();
+            match step {
+                Some(Step::Connect(client, true)) => _ = bench.run(clean(&client.to_string(), number)),
+                Some(Step::Connect(client, false)) => _ = bench.connect(connect(&client.to_string(), on(1, 1, number))),
+                Some(Step::Disconnect(client)) => {
+                    if let Some(connection) = bench.state.session(&client.to_string()).and_then(|session| session.connection) {
+                        bench.run(disconnect(&client.to_string(), connection, false));
+                    }
+                }
+                Some(Step::Pass(ms)) => _ = bench.pass(ms),
+                Some(Step::Restart) => {
+                    disk.write(&mut bench.state);
+                    bench.state = disk.load(0);
+                    bench.state.keep_presence(Some(PLENTY));
+                }
+                Some(Step::Read(max)) => states = page(&bench, &mut cursor, max).0,
+                Some(Step::Subscribe) => {
+                    cursor.restart();
+                    seen.clear();
+                }
+                Some(Step::Resume) => (cursor, seen) = (PresenceCursor::new(client.clone(), Start::Resume), BTreeSet::new()),
+                None => states = read_all(&bench, &mut cursor),
+            }
+            for presence in states {
+                prop_assert!(seen.insert(presence.version), "{presence:?} came twice");
+                let before = table.insert(presence.client.clone(), presence.clone());
+                prop_assert!(before.as_ref().is_none_or(|before| before.version <= presence.version), "{presence:?} after {before:?}");
+            }
+        }
+        table.retain(|_, presence| presence.status != Status::Ended);
+        let sessions = bench.state.sessions().filter(|session| client.as_ref().is_none_or(|client| *client == session.client));
+        let expected = sessions.map(|session| (session.client.clone(), bench.state.presence_of(&session.client).unwrap()));
+        prop_assert_eq!(table, expected.collect::<BTreeMap<_, _>>());
+    }
+}

@@ -1,0 +1,56 @@
+//! Retains the births of Sparkplug edge nodes and devices, as an aware server does.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use super::{Published, publish};
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::clock;
+use crate::cluster::PublishSequence;
+use crate::mqtt::{Message, QoS};
+use crate::signal::namespace::TOPIC_BYTES_MAX;
+use crate::signal::sparkplug::{CERTIFICATES, Certificate, certificate_of};
+
+/// Whether `with_certificate` retains the message.
+pub(crate) fn has_certificate(node: &ServerContext, message: &Message) -> bool {
+    node.is_sparkplug_aware && matches!(certificate_of(&message.topic), Some(Certificate::NodeBirth | Certificate::DeviceBirth))
+}
+
+/// Publishes the certificate of a birth that was routed as `birth`. The result is the birth's, once both are stored.
+/// A limit that refuses the certificate reports it on `$dropped`.
+pub(crate) fn with_certificate(
+    node: &ServerContext,
+    message: &Message,
+    birth: Published,
+    sequence: &Arc<PublishSequence>,
+) -> Published {
+    if matches!(birth, Published::Done(code) if code.is_error()) {
+        return birth;
+    }
+    let topic = certificate_topic(&message.topic);
+    if topic.len() > TOPIC_BYTES_MAX {
+        node.metrics.own.addon_topics_too_long_total.inc();
+        return birth;
+    }
+    let certificate = Arc::new(Message { topic, retain: true, qos: QoS::AtMostOnce, ..message.clone() });
+    let Published::Stored(certificate) = publish(node, &certificate, false, Some(sequence)) else { return birth };
+    Published::Stored(Box::pin(async move {
+        let code = match birth {
+            Published::Done(code) => code,
+            Published::Stored(stored) => stored.await?,
+        };
+        certificate.await.map(|_| code)
+    }))
+}
+
+/// The client that published the last birth on a topic.
+pub(crate) fn last_publisher(node: &ServerContext, birth_topic: &str) -> Option<ByteString> {
+    let topic = certificate_topic(birth_topic);
+    let range = node.cluster()?.read(node.shard_of(&topic), |state| state.retained_range(&topic, None, 1, clock::wall_ms()))?;
+    range.messages.first()?.publisher().cloned()
+}
+
+fn certificate_topic(birth_topic: &str) -> ByteString {
+    format!("{CERTIFICATES}{birth_topic}").into()
+}

@@ -1,0 +1,45 @@
+//! The elements of `<mqtt-addons>` that HiveMQ does not have.
+
+use crate::config::{CustomSection, Rule, Section, View};
+
+/// `<mqtt-addons><presence-topic>`.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct PresenceSettings {
+    pub enabled: bool,
+}
+
+impl CustomSection for PresenceSettings {
+    fn section() -> Section {
+        let intro =
+            "Who is connected, as a state and then as changes. Give all nodes the same setting. See [presence.md](presence.md).";
+        Section::new("mqtt-addons/presence-topic", "Presence", intro)
+            .rules([Rule::flag("enabled", false, "Publishes the state of each client on `$presence/...`.")])
+            .examples("<mqtt-addons>\n  <presence-topic><enabled>true</enabled></presence-topic>\n</mqtt-addons>", &[])
+    }
+
+    fn read(topic: &View<'_>) -> Self {
+        Self { enabled: topic.flag("enabled") }
+    }
+}
+
+/// `<mqtt-addons><sparkplug-aware>`.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct SparkplugSettings {
+    pub enabled: bool,
+}
+
+impl CustomSection for SparkplugSettings {
+    fn section() -> Section {
+        let intro =
+            "The certificates of a Sparkplug aware server. Give all nodes the same setting. See [sparkplug.md](sparkplug.md).";
+        Section::new("mqtt-addons/sparkplug-aware", "Sparkplug", intro)
+            .rules([Rule::flag("enabled", false, "Retains each NBIRTH and DBIRTH under `$sparkplug/certificates/...`.")])
+            .examples("<mqtt-addons>\n  <sparkplug-aware><enabled>true</enabled></sparkplug-aware>\n</mqtt-addons>", &[])
+    }
+
+    fn read(aware: &View<'_>) -> Self {
+        Self { enabled: aware.flag("enabled") }
+    }
+}
