@@ -14,6 +14,7 @@ use crate::auth::{Authenticator, Chain, FileRbac, Jwt, Request};
 use crate::config::rbac::FileRbacSettings;
 use crate::config::{Config, Settings};
 use crate::connectors::http_auth::{HttpAuthSettings, HttpAuthenticator, JwksFetcher, JwksSettings};
+use crate::connectors::postgresql::{self, PostgresAuthSettings, StartLogins};
 use crate::service::{ServiceContext, StartError};
 use crate::telemetry::{EventLog, Metrics};
 
@@ -30,11 +31,12 @@ pub(super) struct Authentication {
 #[derive(Default)]
 pub(super) struct Remotes {
     jwks: Option<JwksFetcher>,
+    postgresql: Option<(Arc<dyn RemoteAuthenticator>, StartLogins)>,
     http: Option<HttpAuthenticator>,
 }
 
 impl Remotes {
-    fn new(config: &Config, jwt: Option<&Jwt>, rbac: Option<&FileRbac>) -> Result<Self, StartError> {
+    fn new(config: &Config, jwt: Option<&Jwt>, rbac: Option<&FileRbac>, has_policies: bool) -> Result<Self, StartError> {
         let jwks = config.section::<JwksSettings>().zip(jwt).map(|(settings, jwt)| JwksFetcher::new(settings, jwt.clone()));
         let has_certificates = config.loaded.settings.security.authentication.client_certificate.is_some();
         let (jwt, users) = (jwt.cloned(), rbac.cloned());
@@ -47,24 +49,35 @@ impl Remotes {
                 || (has_certificates && request.certificate.is_some() && request.password.is_none())
                 || users.as_ref().is_some_and(|users| users.covers_listener(&request.listener) && is_listed(users))
         };
+        let has_successor = has_policies || config.section().is_some_and(HttpAuthSettings::is_enabled);
+        let postgresql = config.section().map(|settings| postgresql::authenticator(settings, has_successor, is_local.clone()));
         let http = config.section().map(|settings| HttpAuthenticator::new(settings, rbac.cloned(), is_local));
-        Ok(Self { jwks: jwks.transpose()?.flatten(), http: http.transpose()?.flatten() })
+        Ok(Self {
+            jwks: jwks.transpose()?.flatten(),
+            postgresql: postgresql.transpose()?.flatten(),
+            http: http.transpose()?.flatten(),
+        })
     }
 
     fn in_order(&self) -> Vec<Arc<dyn RemoteAuthenticator>> {
         let jwks = self.jwks.clone().map(|jwks| Arc::new(jwks) as Arc<dyn RemoteAuthenticator>);
-        jwks.into_iter().chain(self.http.clone().map(|http| Arc::new(http) as Arc<dyn RemoteAuthenticator>)).collect()
+        let postgresql = self.postgresql.as_ref().map(|(authenticator, _)| Arc::clone(authenticator));
+        jwks.into_iter()
+            .chain(postgresql)
+            .chain(self.http.clone().map(|http| Arc::new(http) as Arc<dyn RemoteAuthenticator>))
+            .collect()
     }
 
     /// Must run before any listener opens.
     pub(super) fn start(&self, context: &ServiceContext) -> Result<(), StartError> {
         self.jwks.iter().for_each(|jwks| jwks.start(context));
+        self.postgresql.iter().try_for_each(|(_, start)| start(context))?;
         self.http.iter().try_for_each(|http| http.start(context))
     }
 }
 
 /// Builds the chain in the order JWT, client certificate, built-in users, File RBAC, Mosquitto's files. A token comes first because a
-/// client that presents one intends to use it. An HTTP service decides on the clients that none of
+/// client that presents one intends to use it. PostgreSQL and then an HTTP service decide on the clients that none of
 /// them knows.
 pub(super) fn build(
     all: &Settings,
@@ -77,8 +90,9 @@ pub(super) fn build(
     let settings = &security.authentication;
     let policies = super::mosquitto::Policies::load(config.and_then(Config::section));
     let iterations = config.and_then(Config::section).and_then(BuiltInSettings::iterations);
-    let has_http = config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled);
-    if settings.is_off() && policies.is_empty() && !has_http && iterations.is_none() {
+    let has_remote = config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled)
+        || config.and_then(Config::section).is_some_and(PostgresAuthSettings::is_enabled);
+    if settings.is_off() && policies.is_empty() && !has_remote && iterations.is_none() {
         return Ok(Authentication::default());
     }
     let decoy_key =
@@ -114,9 +128,11 @@ pub(super) fn build(
         links.push(Box::new(keys.jwt().fallback()));
     }
     let chain = Chain::new(links, security.allow_anonymous);
-    let remotes = config.map(|config| Remotes::new(config, keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref())).transpose();
+    let remotes = config
+        .map(|config| Remotes::new(config, keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref(), !policies.is_empty()))
+        .transpose();
     let remotes = remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))?.unwrap_or_default();
-    let has_others = keys.is_some() || settings.client_certificate.is_some() || has_http || replica.is_some();
+    let has_others = keys.is_some() || settings.client_certificate.is_some() || has_remote || replica.is_some();
     let acls =
         policies.session_acls(&all.listeners, |name| has_others || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name)));
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);

@@ -9,6 +9,7 @@ use crate::connectors::bridge::BridgeSettings;
 use crate::connectors::http_auth::{HttpAuthSettings, JwksSettings};
 use crate::connectors::kafka::KafkaSettings;
 use crate::connectors::mongodb::MongoSettings;
+use crate::connectors::postgresql::{PostgresAuthSettings, PostgresSettings};
 use crate::connectors::webhook::WebhookSettings;
 use crate::edge::sse::SseSettings;
 use crate::kubemq::settings::KubeMqSettings;
@@ -23,12 +24,14 @@ pub fn schema() -> Schema {
         .with::<JwksSettings>()
         .with::<BuiltInSettings>()
         .with::<HttpAuthSettings>()
+        .with::<PostgresAuthSettings>()
         .with::<MosquittoAccess>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
         .with::<PresenceSettings>()
         .with::<SparkplugSettings>()
         .with::<MongoSettings>()
+        .with::<PostgresSettings>()
         .with::<SseSettings>()
         .with::<WebhookSettings>()
         .with::<KubeMqSettings>()

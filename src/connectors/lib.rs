@@ -1,6 +1,6 @@
 //! Connectors between the broker and external systems.
 //!
-//! The settings of Kafka and MongoDB are always compiled, so that a build without their features can
+//! The settings of Kafka, MongoDB and PostgreSQL are always compiled, so that a build without their features can
 //! refuse a configuration that asks for them.
 
 #![cfg_attr(
@@ -13,6 +13,11 @@ mod bridging;
 pub mod http_auth;
 pub mod http_client;
 pub mod kafka;
+mod message_json;
 pub mod mongodb;
+#[doc(hidden)]
+pub mod postgresql;
 mod queue_settings;
+mod remote_login;
+mod template;
 pub mod webhook;

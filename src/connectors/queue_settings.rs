@@ -1,4 +1,4 @@
-//! The settings that the MongoDB sink and the webhooks have in common: topic filters, and the limits
+//! The settings that the database sinks and the webhooks have in common: topic filters, and the limits
 //! of their queues.
 
 use troupemq_config::{Rule, View};

@@ -4,6 +4,7 @@ mod bridge;
 mod kafka;
 mod kubemq;
 mod mongodb;
+mod postgresql;
 mod presence;
 mod rate_limits;
 mod rest;
@@ -38,6 +39,7 @@ pub(super) struct Parts {
 pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Option<ApiServer>, StartError> {
     kafka::start(context)?;
     mongodb::start(context)?;
+    postgresql::start(context)?;
     presence::start(context);
     bridge::start(context)?;
     webhook::start(context)?;

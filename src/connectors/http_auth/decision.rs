@@ -10,9 +10,10 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use troupemq_config::rbac::{Role, claim};
 use troupemq_mqtt::codec::has_discouraged;
-use troupemq_session::auth::{FileRbac, Principal, Refusal, Request, Verdict};
+use troupemq_session::auth::Request;
 
 use super::settings::HttpAuthSettings;
+use crate::remote_login::{Decision, Grant};
 
 /// Roles that one answer may name.
 const ROLES_MAX: usize = 100;
@@ -51,24 +52,6 @@ pub(super) fn request_body(settings: &HttpAuthSettings, request: &Request, addre
     };
     // A struct of strings always serializes.
     serde_json::to_vec(&login).unwrap_or_default()
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Decision {
-    Allow(Arc<Grant>),
-    Deny,
-    /// The other authenticators decide.
-    Ignore,
-}
-
-#[derive(Debug, Default, PartialEq)]
-pub(super) struct Grant {
-    /// Replaces the name that the client gave.
-    user_name: Option<ByteString>,
-    is_superuser: bool,
-    permissions: Option<Arc<Role>>,
-    role_names: Option<Vec<String>>,
-    expires_at_ms: Option<u64>,
 }
 
 impl Decision {
@@ -131,31 +114,12 @@ impl Grant {
             expires_at_ms: member(answer, "expire_at", "whole seconds since 1970", date)?,
         })
     }
-
-    pub(super) fn has_expired(&self, wall_ms: u64) -> bool {
-        self.expires_at_ms.is_some_and(|at_ms| at_ms <= wall_ms)
-    }
-
-    pub(super) fn names_no_permissions(&self) -> bool {
-        !self.is_superuser && self.permissions.is_none() && self.role_names.is_none()
-    }
-
-    pub(super) fn verdict(&self, request: &Request, is_unrestricted_by_default: bool, rbac: Option<&FileRbac>) -> Verdict {
-        if self.has_expired(request.wall_ms) {
-            return Verdict::Refuse(Refusal::CREDENTIALS);
-        }
-        let is_unrestricted = self.is_superuser || (is_unrestricted_by_default && self.names_no_permissions());
-        let named = self.role_names.iter().flatten().filter_map(|name| rbac?.role(name));
-        let roles = (!is_unrestricted).then(|| self.permissions.iter().cloned().chain(named).collect());
-        let user_name = self.user_name.clone().or_else(|| request.user_name.clone());
-        let principal = Principal::new(user_name, request.client_id.clone(), roles).until(self.expires_at_ms);
-        Verdict::Accept { principal: Arc::new(principal), data: None }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use troupemq_mqtt::QoS;
+    use troupemq_session::auth::Verdict;
 
     use super::*;
 

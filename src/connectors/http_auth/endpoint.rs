@@ -4,12 +4,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use reqwest::{Client, Url};
-use tokio::runtime::Handle;
-use troupemq_server::consumer::Reporter;
 use troupemq_server::service::{ServiceContext, StartError};
 
 use super::settings::Target;
 use crate::http_client;
+use crate::remote_login::Started;
 
 /// The largest response body.
 pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -22,12 +21,6 @@ pub(super) struct Endpoint {
     started: OnceLock<Started>,
 }
 
-pub(super) struct Started {
-    /// Requests run here, so that they do not delay the arbiters.
-    pub(super) runtime: Handle,
-    pub(super) reporter: Reporter,
-}
-
 impl Endpoint {
     /// `element` names the configuration in an error. Blocks.
     pub(super) fn new(target: &Target, element: &str) -> Result<Self, StartError> {
@@ -37,12 +30,8 @@ impl Endpoint {
     }
 
     /// Lists the endpoint under `name` in health details and metrics.
-    pub(super) fn start(&self, context: &ServiceContext, name: &str) -> &Started {
-        self.started.get_or_init(|| Started { runtime: context.runtime(), reporter: context.client().reporter(name, name) })
-    }
-
-    pub(super) fn started(&self) -> Option<&Started> {
-        self.started.get()
+    pub(super) fn start(&self, context: &ServiceContext, name: &'static str) -> &Started {
+        self.started.get_or_init(|| Started::new(context, name))
     }
 }
 

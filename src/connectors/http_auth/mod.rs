@@ -1,11 +1,8 @@
 //! Authentication by HTTP, and JSON Web Key Sets by URL.
 
-mod cache;
-mod concurrency;
 mod decision;
 mod endpoint;
 mod jwks;
-mod pending;
 mod service;
 mod settings;
 

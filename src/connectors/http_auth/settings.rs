@@ -7,6 +7,8 @@ use troupemq_config::tls::ClientTls;
 use troupemq_config::{CustomSection, Rule, Section, View};
 use url::{Host, Url};
 
+use crate::remote_login::Limits;
+
 /// The server that a section names.
 #[derive(Clone)]
 pub(super) struct Target {
@@ -21,9 +23,7 @@ pub struct HttpAuthSettings {
     /// `None` if the element is disabled.
     pub(super) target: Option<Target>,
     pub(super) authorization: Option<HeaderValue>,
-    pub(super) requests_max: usize,
-    pub(super) cache_ttl_ms: u64,
-    pub(super) cache_len_max: usize,
+    pub(super) limits: Limits,
     pub(super) sends_client_id: bool,
     pub(super) sends_address: bool,
     /// A client whose answer has no permissions may do everything.
@@ -45,21 +45,15 @@ impl CustomSection for HttpAuthSettings {
             Rule::text("url", "Receives a POST for each login.").format("an `http` or `https` URL").if_absent("required"),
             Rule::secret("authorization", "The `Authorization` header of these requests, such as `Bearer ${TOKEN}`.")
                 .if_absent("none"),
-            Rule::number("timeout-ms", 1..=25_000, "The time for an answer. A login waits at most as long again for its turn.")
-                .default(5000)
-                .unit("ms"),
-            Rule::number("max-concurrent-requests", 1..=1024, "Requests that one node has open at once.").default(32),
-            Rule::number("cache-ttl", 0..=86_400, "How long an accepted login is not asked for again. 0 turns the cache off.")
-                .default(60)
-                .unit("s"),
-            Rule::number("cache-size", 1..=10_000_000, "Logins in the cache of one node.").default(100_000),
+        ];
+        let request = [
             Rule::flag("send-client-id", true, "Sends the client id. Without it, the clients of one user share a cache entry."),
             Rule::flag("send-address", true, "Sends the client's IP address."),
             Rule::choice("without-permissions", WITHOUT_PERMISSIONS, "The permissions of a client whose answer names none."),
         ];
         let intro = "A web service decides on each login, and returns the client's permissions. See \
                      [authentication.md](authentication.md#http-service).";
-        Section::new("security/authentication/http", "Authentication by HTTP", intro).rules(rules).rules(ClientTls::rules("tls")).examples(
+        Section::new("security/authentication/http", "Authentication by HTTP", intro).rules(rules).rules(Limits::rules(32)).rules(request).rules(ClientTls::rules("tls")).examples(
             "<security>\n  <authentication>\n    <http><url>https://auth.example.com/mqtt</url></http>\n  </authentication>\n</security>",
             &[
                 "<security><authentication><http/></authentication></security>",
@@ -85,9 +79,7 @@ impl CustomSection for HttpAuthSettings {
         Self {
             target: is_enabled.then(|| target(&http.at("url"), &http.at("tls"), http.get("timeout-ms"), risk)).flatten(),
             authorization,
-            requests_max: http.get("max-concurrent-requests"),
-            cache_ttl_ms: http.get::<u64>("cache-ttl") * 1000,
-            cache_len_max: http.get("cache-size"),
+            limits: Limits::read(http),
             sends_client_id: http.flag("send-client-id"),
             sends_address: http.flag("send-address"),
             is_unrestricted_by_default: http.choice("without-permissions", WITHOUT_PERMISSIONS),

@@ -1,10 +1,8 @@
 //! Text with placeholders that take their values from a Kafka record.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
 
-use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::Value;
+use crate::template::{self, Json, NotJson, Piece, Step};
 
 /// Configured text, split at its placeholders.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,18 +18,12 @@ enum Part {
     Path(String, Vec<Step>),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Step {
-    Field(String),
-    Index(usize),
-}
-
 /// The parts of a record that placeholders can read. The value is parsed as JSON at most once.
 pub struct Fields<'a> {
     topic: &'a str,
     key: Option<&'a [u8]>,
     value: &'a [u8],
-    json: OnceCell<Option<Value>>,
+    json: Json<'a>,
 }
 
 /// Why a placeholder has no value for a record.
@@ -47,73 +39,16 @@ pub enum Unresolved {
 
 impl<'a> Fields<'a> {
     pub fn new(topic: &'a str, key: Option<&'a [u8]>, value: &'a [u8]) -> Self {
-        Self { topic, key, value, json: OnceCell::new() }
+        Self { topic, key, value, json: Json::new(value) }
     }
 
     pub fn value(&self) -> &'a [u8] {
         self.value
     }
 
-    /// A JSON string yields its text, and any other JSON value its source without whitespace. `null` counts as missing.
     fn at(&self, source: &str, steps: &[Step]) -> Result<Cow<'_, [u8]>, Unresolved> {
-        let root = self.json.get_or_init(|| serde_json::from_slice(self.value).ok()).as_ref().ok_or(Unresolved::NotJson)?;
-        let found = steps.iter().try_fold(root, |value, step| match step {
-            Step::Field(name) => value.get(name),
-            Step::Index(index) => value.get(index),
-        });
-        match found {
-            None | Some(Value::Null) => Err(Unresolved::Path(source.to_owned())),
-            Some(Value::String(text)) => Ok(Cow::Borrowed(text.as_bytes())),
-            // Serializing the parsed value would round its numbers.
-            Some(_) => {
-                let text = steps.iter().try_fold(self.value.trim_ascii_start(), child);
-                text.map(|text| Cow::Owned(compact(text))).ok_or_else(|| Unresolved::Path(source.to_owned()))
-            }
-        }
+        self.json.text_at(steps).map_err(|NotJson| Unresolved::NotJson)?.ok_or_else(|| Unresolved::Path(source.to_owned()))
     }
-}
-
-/// The source of a member of a valid JSON object or array. As in [`Value`], the last of equal names counts.
-fn child<'a>(json: &'a [u8], step: &Step) -> Option<&'a [u8]> {
-    let (mut rest, mut position, mut found) = (json, 0, None);
-    while let [b'{' | b'[' | b',', member @ ..] = rest {
-        let (is_match, member) = match step {
-            Step::Index(index) => (*index == position, member),
-            Step::Field(name) => {
-                let (key, length) = first_value::<String>(member)?;
-                (key == *name, member.get(length..)?.trim_ascii_start().strip_prefix(b":")?)
-            }
-        };
-        let member = member.trim_ascii_start();
-        let (value, after) = member.split_at_checked(first_value::<IgnoredAny>(member)?.1)?;
-        if is_match {
-            found = Some(value);
-        }
-        (rest, position) = (after.trim_ascii_start(), position + 1);
-    }
-    found
-}
-
-/// The JSON value at the start, and the offset of its end.
-fn first_value<T: DeserializeOwned>(json: &[u8]) -> Option<(T, usize)> {
-    let mut values = serde_json::Deserializer::from_slice(json).into_iter::<T>();
-    let value = values.next()?.ok()?;
-    Some((value, values.byte_offset()))
-}
-
-/// Removes the whitespace outside the strings of valid JSON.
-fn compact(json: &[u8]) -> Vec<u8> {
-    let (mut out, mut is_in_string, mut is_escaped) = (Vec::with_capacity(json.len()), false, false);
-    for &byte in json {
-        if byte == b'"' && !is_escaped {
-            is_in_string = !is_in_string;
-        }
-        is_escaped = byte == b'\\' && !is_escaped;
-        if is_in_string || !byte.is_ascii_whitespace() {
-            out.push(byte);
-        }
-    }
-    out
 }
 
 impl Template {
@@ -129,32 +64,16 @@ impl Template {
 
     /// Returns `None` if a path is malformed.
     pub fn parse(text: &str) -> Option<Self> {
-        let mut parts = Vec::new();
-        let mut literal = String::new();
-        let mut rest = text;
-        while let Some((before, after)) = rest.split_once("${") {
-            literal.push_str(before);
-            let Some((name, after)) = after.split_once('}').filter(|(name, _)| Self::is_placeholder(name)) else {
-                literal.push_str("${");
-                rest = after;
-                continue;
-            };
-            if !literal.is_empty() {
-                parts.push(Part::Text(std::mem::take(&mut literal)));
-            }
-            parts.push(match name {
-                "KAFKA_TOPIC" => Part::Topic,
-                "KAFKA_KEY" => Part::Key,
-                "KAFKA_VALUE" => Part::Value,
-                path => Part::Path(path.to_owned(), steps(path.strip_prefix("//")?)?),
-            });
-            rest = after;
-        }
-        literal.push_str(rest);
-        if !literal.is_empty() {
-            parts.push(Part::Text(literal));
-        }
-        Some(Self(parts))
+        let part = |piece| {
+            Some(match piece {
+                Piece::Text(text) => Part::Text(text.to_owned()),
+                Piece::Placeholder("KAFKA_TOPIC") => Part::Topic,
+                Piece::Placeholder("KAFKA_KEY") => Part::Key,
+                Piece::Placeholder("KAFKA_VALUE") => Part::Value,
+                Piece::Placeholder(path) => Part::Path(path.to_owned(), template::steps(path.strip_prefix("//")?, '/')?),
+            })
+        };
+        template::split(text, Self::is_placeholder).into_iter().map(part).collect::<Option<_>>().map(Self)
     }
 
     /// The text, if it has no placeholder.
@@ -189,26 +108,6 @@ impl Template {
         }
         Ok(out)
     }
-}
-
-/// Parses `a/b[0]/c`.
-fn steps(path: &str) -> Option<Vec<Step>> {
-    let mut steps = Vec::new();
-    for segment in path.split('/') {
-        let (name, mut indices) = segment.split_at(segment.find('[').unwrap_or(segment.len()));
-        if segment.is_empty() || name.contains(|c: char| c == ']' || c.is_whitespace()) {
-            return None;
-        }
-        if !name.is_empty() {
-            steps.push(Step::Field(name.to_owned()));
-        }
-        while !indices.is_empty() {
-            let (index, rest) = indices.strip_prefix('[')?.split_once(']')?;
-            steps.push(Step::Index(index.parse().ok()?));
-            indices = rest;
-        }
-    }
-    Some(steps)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use time::OffsetDateTime;
-use troupemq_mqtt::Message;
 use troupemq_server::consumer::Item;
 use xxhash_rust::xxh3::Xxh3;
+
+use crate::message_json::{Properties, instant};
 
 /// The value of `webhook-id`. It is the same whenever the same messages are sent again.
 pub(super) fn id(batch: &[Item]) -> String {
@@ -47,29 +47,6 @@ struct Envelope<'a> {
     mqtt5: Option<Properties<'a>>,
 }
 
-#[derive(Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Properties<'a> {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    user_properties: Vec<UserProperty<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    content_type: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    correlation_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    response_topic: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_format_indicator: Option<u8>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_expiry_interval: Option<u32>,
-}
-
-#[derive(PartialEq, Serialize)]
-struct UserProperty<'a> {
-    name: &'a str,
-    value: &'a str,
-}
-
 impl<'a> Envelope<'a> {
     fn of(item: &'a Item) -> Self {
         let message = &*item.message;
@@ -85,27 +62,7 @@ impl<'a> Envelope<'a> {
             received_at: instant(message.received_at_ms),
             qos: message.qos as u8,
             retain: message.retain,
-            mqtt5: Some(Properties::of(message)).filter(|properties| *properties != Properties::default()),
+            mqtt5: Properties::of(message),
         }
     }
-}
-
-impl<'a> Properties<'a> {
-    fn of(message: &'a Message) -> Self {
-        Self {
-            user_properties: message.user_properties.iter().map(|(name, value)| UserProperty { name, value }).collect(),
-            content_type: message.content_type.as_deref(),
-            correlation_data: message.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
-            response_topic: message.response_topic.as_deref(),
-            payload_format_indicator: message.payload_format_indicator.map(u8::from),
-            message_expiry_interval: message.message_expiry_interval,
-        }
-    }
-}
-
-/// RFC 3339 in UTC, always with milliseconds.
-fn instant(ms: u64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (hour, minute, second, milli) = at.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", at.date())
 }

@@ -10,7 +10,7 @@ use troupemq_session::auth::Refusal;
 
 use super::cache::Key;
 use super::concurrency::Concurrency;
-use super::decision::Decision;
+use super::grant::Decision;
 
 /// The most requests that wait for a turn. It is below the node's limit on logins in progress, which
 /// leaves capacity for logins that do not need the service.

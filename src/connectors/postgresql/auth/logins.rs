@@ -1,0 +1,250 @@
+//! Runs the queries of a login, and checks its password.
+
+use std::error::Error as StdError;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use bytestring::ByteString;
+use futures_util::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
+use tokio_postgres::{Error, Row, Statement};
+use troupemq_config::rbac::Role;
+use troupemq_server::actor::auth::AuthService;
+use troupemq_server::actor::auth::remote::{RemoteAnswer, RemoteAuthenticator};
+use troupemq_server::service::{ServiceContext, StartError};
+use troupemq_session::auth::Request;
+use troupemq_telemetry::{RateLimited, warn_limited};
+
+use super::StartLogins;
+use super::hashes::Hash;
+use super::rows;
+use super::settings::PostgresAuthSettings;
+use crate::postgresql::connection::{Connection, Connector, describe};
+use crate::postgresql::server::Server;
+use crate::remote_login::{Backend, Decision, Grant, IsLocal, RemoteLogins};
+
+/// The most permissions of one user.
+const PERMISSIONS_MAX: usize = 1_000;
+/// The memory of a permission without its topic.
+const PERMISSION_BYTES: usize = 64;
+const NAME_CHARS_MAX: usize = 100;
+
+static INVALID: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+struct Authenticator(Arc<RemoteLogins<Queries>>);
+
+impl RemoteAuthenticator for Authenticator {
+    fn begin(&self, request: &Request, address: Option<&str>) -> RemoteAnswer {
+        self.0.begin(request, address)
+    }
+}
+
+pub(super) fn build(
+    server: &Server,
+    settings: &PostgresAuthSettings,
+    has_successor: bool,
+    is_local: IsLocal,
+) -> Result<(Arc<dyn RemoteAuthenticator>, StartLogins), StartError> {
+    let queries = Queries {
+        connector: Connector::new(server)?,
+        settings: settings.clone(),
+        has_successor,
+        uses_client_id: settings.permissions_query.iter().chain([&settings.password_query]).any(|query| query.contains("$2")),
+        idle: Mutex::default(),
+        hashing: OnceLock::new(),
+        last_hash: Mutex::default(),
+    };
+    let logins = RemoteLogins::new(queries, settings.limits, None, is_local)?;
+    let authenticator = Arc::new(Authenticator(Arc::clone(&logins)));
+    let start = move |context: &ServiceContext| {
+        logins.backend.hashing.get_or_init(|| context.node().auth_service().map(Arc::downgrade).unwrap_or_default());
+        let checked = Arc::clone(&logins);
+        context.spawn(context.stopping().run_until_cancelled_owned(async move { checked.backend.check().await }));
+        logins.start(context)
+    };
+    Ok((authenticator, Box::new(start)))
+}
+
+struct Queries {
+    connector: Connector,
+    settings: PostgresAuthSettings,
+    has_successor: bool,
+    uses_client_id: bool,
+    /// There are at most as many connections as concurrent requests.
+    idle: Mutex<Vec<Prepared>>,
+    /// Has the threads for password hashes. It owns this authenticator.
+    hashing: OnceLock<Weak<AuthService>>,
+    /// The password of an unknown user is checked against this, so that its refusal takes as long as that of a known one.
+    last_hash: Mutex<Option<Hash>>,
+}
+
+struct Prepared {
+    connection: Connection,
+    password: Statement,
+    permissions: Option<Statement>,
+}
+
+/// A parameter in text form, which the server converts to the type that the query needs.
+#[derive(Debug)]
+struct Parameter<'a>(&'a [u8]);
+
+impl ToSql for Parameter<'_> {
+    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
+        out.extend_from_slice(self.0);
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    fn encode_format(&self, _: &Type) -> Format {
+        Format::Text
+    }
+
+    to_sql_checked!();
+}
+
+impl Prepared {
+    /// Returns the rows of the two queries. Each has at most one more than its limit.
+    async fn query(&self, names: [&[u8]; 2]) -> Result<(Vec<Row>, Vec<Row>), Error> {
+        let users = match self.rows(&self.password, names, 1).await {
+            // A data exception: the name is no value of its column's type, such as `uuid`.
+            Err(error) if error.code().is_some_and(|state| state.code().starts_with("22")) => Vec::new(),
+            result => result?,
+        };
+        match self.permissions.as_ref().filter(|_| !users.is_empty()) {
+            Some(statement) => Ok((users, self.rows(statement, names, PERMISSIONS_MAX).await?)),
+            None => Ok((users, Vec::new())),
+        }
+    }
+
+    async fn rows(&self, statement: &Statement, names: [&[u8]; 2], max: usize) -> Result<Vec<Row>, Error> {
+        let parameters: Vec<Parameter<'_>> = names.into_iter().take(statement.params().len()).map(Parameter).collect();
+        pin!(self.connection.query_raw(statement, parameters).await?).take(max + 1).try_collect().await
+    }
+}
+
+impl Queries {
+    async fn connect(&self) -> Result<Prepared, Error> {
+        let (connection, settings) = (self.connector.connect().await?, &self.settings);
+        // The server would otherwise go on with a query that nobody waits for.
+        connection.batch_execute(&format!("SET statement_timeout = {}", settings.limits.timeout.as_millis())).await?;
+        let password = connection.prepare(&settings.password_query).await?;
+        let permissions = match &settings.permissions_query {
+            Some(query) => Some(connection.prepare(query).await?),
+            None => None,
+        };
+        Ok(Prepared { connection, password, permissions })
+    }
+
+    /// Reports a wrong URL or query at the start, before a client is refused for it.
+    async fn check(&self) {
+        if let Ok(Err(error)) = timeout(self.settings.limits.timeout, self.connect()).await {
+            tracing::warn!(error = describe(&error), "the queries for logins cannot run; clients that need them will be refused");
+        }
+    }
+
+    /// A connection that was idle may have been closed meanwhile, so a failure on one is repeated on a new one.
+    async fn query(&self, names: [&[u8]; 2]) -> Result<(Vec<Row>, Vec<Row>), Error> {
+        let idle = self.idle.lock().pop();
+        if let Some(prepared) = idle
+            && let Ok(rows) = prepared.query(names).await
+        {
+            self.idle.lock().push(prepared);
+            return Ok(rows);
+        }
+        let prepared = self.connect().await?;
+        let rows = prepared.query(names).await?;
+        self.idle.lock().push(prepared);
+        Ok(rows)
+    }
+
+    async fn verify(&self, hash: Hash, password: Bytes) -> Result<bool, String> {
+        let service = self.hashing.get().and_then(Weak::upgrade).ok_or("the node is stopping")?;
+        service
+            .verify_password(move || hash.verify(&password))
+            .await
+            .ok_or_else(|| "the threads for password hashes are overloaded".into())
+    }
+
+    /// The user's hash, the grant and its size. The error says what is wrong with the user's rows.
+    fn read(&self, user: &Row, permissions: &[Row]) -> Result<(Hash, Grant, usize), String> {
+        let user = rows::user(user)?;
+        let hash =
+            str::from_utf8(user.hash.bytes()).ok().and_then(|text| Hash::parse(text, user.salt.bytes(), self.settings.pbkdf2));
+        let hash = hash.ok_or(
+            "the password hash is missing, has an unknown format or costs too much; use bcrypt, PBKDF2, Argon2 or SHA-2",
+        )?;
+        if user.is_superuser || self.settings.permissions_query.is_none() {
+            return Ok((hash, Grant { is_superuser: true, ..Grant::default() }, 0));
+        }
+        if permissions.len() > PERMISSIONS_MAX {
+            return Err(format!("<permissions-query> returns more than {PERMISSIONS_MAX} rows"));
+        }
+        let bytes = permissions.iter().map(|row| PERMISSION_BYTES + row.raw_size_bytes()).sum();
+        let permissions = permissions.iter().map(rows::permission).collect::<Result<Vec<_>, _>>();
+        let permissions = permissions.map_err(|problem| format!("<permissions-query>: {problem}"))?.concat();
+        Ok((hash, Grant { permissions: Some(Arc::new(Role { id: ByteString::new(), permissions })), ..Grant::default() }, bytes))
+    }
+}
+
+impl Backend for Queries {
+    const NAME: &'static str = "postgresql-auth";
+    const SYSTEM: &'static str = "PostgreSQL";
+    const METRIC: &'static str = "troupemq_postgresql_auth_logins_total";
+
+    /// The user name, the client id and the password, with NUL between them.
+    fn request(&self, request: &Request, _: Option<&str>) -> Option<Vec<u8>> {
+        let client_id = if self.uses_client_id { request.client_id.as_ref() } else { &b""[..] };
+        let names: [&[u8]; 2] = [request.user_name.as_ref()?.as_ref(), client_id];
+        // MQTT forbids NUL in them, but a caller by HTTP may send it. No row has such a name.
+        let [user_name, client_id] = if names.iter().any(|name| name.contains(&0)) { [&b"\xff"[..]; 2] } else { names };
+        Some([user_name, client_id, request.password.as_deref().unwrap_or_default()].join(&0))
+    }
+
+    async fn ask(&self, request: &Bytes) -> Result<(Decision, usize), String> {
+        let mut parts = request.splitn(3, |byte| *byte == 0);
+        let [user_name, client_id, password] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+        let password = request.slice_ref(password);
+        let found = timeout(self.settings.limits.timeout, Box::pin(self.query([user_name, client_id]))).await;
+        let (users, permissions) =
+            found.map_err(|_| "PostgreSQL did not answer within <timeout-ms>")?.map_err(|error| describe(&error))?;
+        let read = match users.as_slice() {
+            [] if self.has_successor => return Ok((Decision::Ignore, 0)),
+            [] => {
+                let decoy = self.last_hash.lock().clone();
+                if let Some(decoy) = decoy {
+                    self.verify(decoy, password).await?;
+                }
+                return Ok((Decision::Deny, 0));
+            }
+            [user] => self.read(user, &permissions),
+            _ => Err("<password-query> returns more than one row".to_owned()),
+        };
+        match read {
+            Ok((hash, grant, bytes)) => {
+                *self.last_hash.lock() = Some(hash.clone());
+                Ok(if self.verify(hash, password).await? {
+                    (Decision::Allow(Arc::new(grant)), bytes)
+                } else {
+                    (Decision::Deny, 0)
+                })
+            }
+            // Other users are not affected, so this is no failure of the database.
+            Err(problem) => {
+                let user_name: String = String::from_utf8_lossy(user_name).chars().take(NAME_CHARS_MAX).collect();
+                warn_limited!(INVALID, ?user_name, problem, "refusing a user whose rows in PostgreSQL are invalid");
+                Ok((Decision::Deny, 0))
+            }
+        }
+    }
+
+    fn is_unrestricted_by_default(&self) -> bool {
+        false
+    }
+}

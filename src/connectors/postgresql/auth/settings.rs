@@ -1,0 +1,98 @@
+//! `<security><authentication><postgresql>`.
+
+use std::num::NonZeroU32;
+
+use ring::pbkdf2;
+use troupemq_config::{CustomSection, Rule, Section, View};
+
+use crate::postgresql::server::{self, Server};
+use crate::remote_login::Limits;
+
+pub(super) const ITERATIONS_MAX: u32 = 10_000_000;
+
+/// It has no `Debug`, because a URL may contain a secret.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct PostgresAuthSettings {
+    /// `None` if the element is disabled.
+    pub(super) server: Option<Server>,
+    pub(super) password_query: String,
+    pub(super) permissions_query: Option<String>,
+    pub(super) pbkdf2: Pbkdf2,
+    pub(super) limits: Limits,
+}
+
+/// The parameters of a PBKDF2 hash.
+#[derive(Clone, Copy)]
+pub(super) struct Pbkdf2 {
+    pub algorithm: pbkdf2::Algorithm,
+    pub iterations: NonZeroU32,
+}
+
+pub(super) static DIGESTS: &[(&str, &pbkdf2::Algorithm); 4] = &[
+    ("sha256", &pbkdf2::PBKDF2_HMAC_SHA256),
+    ("sha384", &pbkdf2::PBKDF2_HMAC_SHA384),
+    ("sha512", &pbkdf2::PBKDF2_HMAC_SHA512),
+    ("sha1", &pbkdf2::PBKDF2_HMAC_SHA1),
+];
+
+const EXAMPLE: &str = "\
+<security>
+  <authentication>
+    <postgresql>
+      <url>postgresql://broker@127.0.0.1:5432/iot</url>
+      <password-query>SELECT password_hash, salt FROM devices WHERE name = $1</password-query>
+      <permissions-query>SELECT topic, activity FROM device_topics WHERE name = $1</permissions-query>
+    </postgresql>
+  </authentication>
+</security>";
+
+impl PostgresAuthSettings {
+    pub fn is_enabled(&self) -> bool {
+        self.server.is_some()
+    }
+}
+
+impl CustomSection for PostgresAuthSettings {
+    fn section() -> Section {
+        let rules = [
+            Rule::flag("enabled", true, "Asks the database, if `<postgresql>` is present."),
+            Rule::text("password-query", "Returns the user's password hash. `$1` is the user name, and `$2` the client id.")
+                .if_absent("required"),
+            Rule::text("permissions-query", "Returns one row for each permission. It has the same parameters.")
+                .if_absent("each user may do everything"),
+            Rule::choice("pbkdf2-digest", DIGESTS, "The digest of a PBKDF2 hash that is stored as bare hexadecimal digits."),
+            Rule::number("pbkdf2-iterations", 1..=i64::from(ITERATIONS_MAX), "The iterations of such a hash.").default(4096),
+        ];
+        let intro = "Queries decide on each login, and give the client's permissions. See \
+                     [postgresql.md](postgresql.md#logins-from-a-table).";
+        Section::new("security/authentication/postgresql", "Authentication by PostgreSQL", intro)
+            .rules(rules)
+            .rules(Limits::rules(8))
+            .rules(server::rules())
+            .examples(EXAMPLE, &["<security><authentication><postgresql/></authentication></security>"])
+    }
+
+    fn read(section: &View<'_>) -> Self {
+        let is_enabled = section.flag("enabled");
+        if is_enabled && !section.at("password-query").exists() {
+            section.error(
+                "the element <password-query> is missing; add one such as SELECT password_hash FROM users WHERE name = $1",
+            );
+        }
+        let [password_query, permissions_query] = ["password-query", "permissions-query"].map(|name| section.at(name));
+        if password_query.content().is_some_and(|query| !query.contains("$1")) {
+            password_query.error("does not depend on the user; write $1 where the user name belongs");
+        }
+        Self {
+            server: is_enabled.then(|| server::read(section)).flatten(),
+            password_query: password_query.content().unwrap_or_default().to_owned(),
+            permissions_query: permissions_query.content().map(str::to_owned),
+            pbkdf2: Pbkdf2 {
+                algorithm: *section.choice("pbkdf2-digest", DIGESTS),
+                iterations: NonZeroU32::new(section.get("pbkdf2-iterations")).unwrap_or(NonZeroU32::MIN),
+            },
+            limits: Limits::read(section),
+        }
+    }
+}

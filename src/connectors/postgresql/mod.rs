@@ -1,0 +1,14 @@
+//! PostgreSQL: sinks that store each message as one row, and logins from a query.
+//!
+//! Only the settings are compiled without the feature `postgresql`.
+
+mod auth;
+#[cfg(feature = "postgresql")]
+mod connection;
+mod server;
+mod sink;
+
+pub use auth::{PostgresAuthSettings, StartLogins, authenticator};
+pub use sink::PostgresSettings;
+#[cfg(feature = "postgresql")]
+pub use sink::start;

@@ -1,0 +1,18 @@
+//! The sinks. Each is a durable consumer that writes its rows and its queue position in one transaction.
+
+#![cfg_attr(not(feature = "postgresql"), allow(dead_code, reason = "only the settings are used"))]
+
+#[cfg(feature = "postgresql")]
+mod database;
+#[cfg(feature = "postgresql")]
+mod row;
+mod settings;
+#[cfg(feature = "postgresql")]
+mod table;
+mod value;
+#[cfg(feature = "postgresql")]
+mod writer;
+
+pub use settings::PostgresSettings;
+#[cfg(feature = "postgresql")]
+pub use writer::start;

@@ -1,0 +1,132 @@
+//! What the templates of the Kafka bridge and the PostgreSQL sink share: placeholders, and paths into JSON.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+
+pub(crate) enum Piece<'a> {
+    Text(&'a str),
+    /// The text between `${` and `}`.
+    Placeholder(&'a str),
+}
+
+/// Splits a text at the placeholders that `is_placeholder` accepts. No `Text` is empty.
+pub(crate) fn split(text: &str, is_placeholder: impl Fn(&str) -> bool) -> Vec<Piece<'_>> {
+    let (mut pieces, mut done) = (Vec::new(), 0);
+    for (start, open) in text.match_indices("${") {
+        let inside = text.get(start + open.len()..).filter(|_| start >= done).and_then(|rest| rest.split_once('}'));
+        let Some((name, after)) = inside.filter(|(name, _)| is_placeholder(name)) else { continue };
+        pieces.extend(text.get(done..start).filter(|before| !before.is_empty()).map(Piece::Text));
+        pieces.push(Piece::Placeholder(name));
+        done = text.len() - after.len();
+    }
+    pieces.extend(text.get(done..).filter(|rest| !rest.is_empty()).map(Piece::Text));
+    pieces
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Step {
+    Field(String),
+    Index(usize),
+}
+
+/// Parses a path such as `a/b[0]/c`.
+pub(crate) fn steps(path: &str, separator: char) -> Option<Vec<Step>> {
+    let mut steps = Vec::new();
+    for segment in path.split(separator) {
+        let (name, mut indices) = segment.split_at(segment.find('[').unwrap_or(segment.len()));
+        if segment.is_empty() || name.contains(|c: char| c == ']' || c.is_whitespace()) {
+            return None;
+        }
+        if !name.is_empty() {
+            steps.push(Step::Field(name.to_owned()));
+        }
+        while !indices.is_empty() {
+            let (index, rest) = indices.strip_prefix('[')?.split_once(']')?;
+            steps.push(Step::Index(index.parse().ok()?));
+            indices = rest;
+        }
+    }
+    Some(steps)
+}
+
+pub(crate) struct NotJson;
+
+/// Bytes that are parsed as JSON at most once.
+pub(crate) struct Json<'a> {
+    source: &'a [u8],
+    parsed: OnceCell<Option<Value>>,
+}
+
+impl<'a> Json<'a> {
+    pub(crate) fn new(source: &'a [u8]) -> Self {
+        Self { source, parsed: OnceCell::new() }
+    }
+
+    /// A JSON string yields its text, and any other JSON value its source without whitespace. `null` counts as missing.
+    pub(crate) fn text_at(&self, steps: &[Step]) -> Result<Option<Cow<'_, [u8]>>, NotJson> {
+        Ok(match self.value_at(steps)? {
+            Some(Value::String(text)) => Some(Cow::Borrowed(text.as_bytes())),
+            _ => self.source_at(steps)?.map(Cow::Owned),
+        })
+    }
+
+    /// Like `text_at`, but a string keeps its quotes. Serializing the parsed value would round its numbers.
+    pub(crate) fn source_at(&self, steps: &[Step]) -> Result<Option<Vec<u8>>, NotJson> {
+        Ok(self.value_at(steps)?.and_then(|_| steps.iter().try_fold(self.source.trim_ascii_start(), child)).map(compact))
+    }
+
+    fn value_at(&self, steps: &[Step]) -> Result<Option<&Value>, NotJson> {
+        let root = self.parsed.get_or_init(|| serde_json::from_slice(self.source).ok()).as_ref().ok_or(NotJson)?;
+        let found = steps.iter().try_fold(root, |value, step| match step {
+            Step::Field(name) => value.get(name),
+            Step::Index(index) => value.get(index),
+        });
+        Ok(found.filter(|value| !value.is_null()))
+    }
+}
+
+/// The source of a member of a valid JSON object or array. As in [`Value`], the last of equal names counts.
+fn child<'a>(json: &'a [u8], step: &Step) -> Option<&'a [u8]> {
+    let (mut rest, mut position, mut found) = (json, 0, None);
+    while let [b'{' | b'[' | b',', member @ ..] = rest {
+        let (is_match, member) = match step {
+            Step::Index(index) => (*index == position, member),
+            Step::Field(name) => {
+                let (key, length) = first_value::<String>(member)?;
+                (key == *name, member.get(length..)?.trim_ascii_start().strip_prefix(b":")?)
+            }
+        };
+        let member = member.trim_ascii_start();
+        let (value, after) = member.split_at_checked(first_value::<IgnoredAny>(member)?.1)?;
+        if is_match {
+            found = Some(value);
+        }
+        (rest, position) = (after.trim_ascii_start(), position + 1);
+    }
+    found
+}
+
+/// The JSON value at the start, and the offset of its end.
+fn first_value<T: DeserializeOwned>(json: &[u8]) -> Option<(T, usize)> {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter::<T>();
+    let value = values.next()?.ok()?;
+    Some((value, values.byte_offset()))
+}
+
+/// Removes the whitespace outside the strings of valid JSON.
+fn compact(json: &[u8]) -> Vec<u8> {
+    let (mut out, mut is_in_string, mut is_escaped) = (Vec::with_capacity(json.len()), false, false);
+    for &byte in json {
+        if byte == b'"' && !is_escaped {
+            is_in_string = !is_in_string;
+        }
+        is_escaped = byte == b'\\' && !is_escaped;
+        if is_in_string || !byte.is_ascii_whitespace() {
+            out.push(byte);
+        }
+    }
+    out
+}
