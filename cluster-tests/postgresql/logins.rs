@@ -1,0 +1,138 @@
+//! `<security><authentication><postgresql>`.
+
+use troupemq_mqtt::QoS::AtLeastOnce;
+use troupemq_mqtt::ReasonCode::{self, NotAuthorized, ServerUnavailable, Success};
+
+use super::server::Postgres;
+use super::{section, wait_for_error};
+use crate::harness::client::{Client, ConnectError, Options};
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::{SOON, wait};
+use crate::mongodb::connector::node_with;
+
+/// EMQX's tables. Each password is `password`. The PBKDF2 hashes are from Python's `hashlib`, and the Argon2 hash is from the
+/// tests of its reference implementation.
+const EMQX: &str = "
+    CREATE EXTENSION pgcrypto;
+    CREATE TABLE mqtt_user (username text, password_hash text, salt text, is_superuser boolean DEFAULT false);
+    INSERT INTO mqtt_user VALUES
+        ('bcrypt', crypt('password', gen_salt('bf', 4)), NULL),
+        ('pbkdf2', '0acc540aa49229c076e903f3eff81fe8f7c2c92b6ba6e782a576380c900ce0c9', 'pepper'),
+        ('django', 'pbkdf2_sha256$20$pepper$CsxUCqSSKcB26QPz7/gf6PfCyStrpueCpXY4DJAM4Mk=', NULL),
+        ('argon2', '$argon2id$v=19$m=256,t=2,p=1$c29tZXNhbHQ$nf65EOgLrQMR/uIPnA4rEsF5h7TKyQwu9U1bMCHGi/4', NULL),
+        ('suffix', encode(sha256('passwordpepper'), 'hex'), 'pepper'),
+        ('prefix', encode(sha512('pepperpassword'), 'hex'), 'pepper'),
+        ('plain', 'password', NULL),
+        ('md5', md5('password'), NULL),
+        ('null', NULL, NULL);
+    INSERT INTO mqtt_user SELECT name, encode(sha256('password'), 'hex'), '', name = 'root'
+        FROM unnest(ARRAY['root', 'o''hara', 'denied', 'bad filter', 'twice', 'twice', 'no rules']) AS name;
+    CREATE TABLE mqtt_acl (username text, permission text, action text, topic text, qos smallint, retain smallint);
+    INSERT INTO mqtt_acl VALUES
+        ('bcrypt', 'allow', 'all', 'users/${username}/#'),
+        ('bcrypt', 'allow', 'subscribe', 'clients/${clientid}'),
+        ('denied', 'allow', 'all', '#'),
+        ('denied', 'deny', 'all', 'secret/#'),
+        ('bad filter', 'allow', 'all', 'a#');
+    GRANT SELECT ON mqtt_user, mqtt_acl TO broker";
+const EMQX_QUERIES: &str = "\
+    <password-query>SELECT password_hash, salt, is_superuser FROM mqtt_user WHERE username = $1</password-query>\
+    <permissions-query>SELECT permission, action, topic, qos, retain FROM mqtt_acl WHERE username = $1</permissions-query>\
+    <pbkdf2-iterations>20</pbkdf2-iterations>";
+const SERIAL: &str = "5f0c6f3e-8a52-4c0b-9d0e-3b1f2a7c9e11";
+
+pub fn authentication(postgres: &Postgres, inside: &str) -> String {
+    format!("<security><authentication>{}</authentication></security>", section(&postgres.url(), inside))
+}
+
+/// The client id is the user name.
+pub fn login(user: &str, password: &str) -> Options {
+    Options::v5(user).username(user).password(password)
+}
+
+/// The reason code of the CONNACK.
+pub async fn code(node: &Node, options: Options) -> ReasonCode {
+    match Client::try_connect(node.mqtt(), &options).await {
+        Ok(_) => Success,
+        Err(ConnectError::Refused(connack)) => connack.reason_code,
+        Err(ConnectError::Socket(error)) => panic!("{error}"),
+    }
+}
+
+#[tokio::test]
+async fn the_tables_of_emqx_decide_who_connects_and_with_which_permissions() {
+    let _permit = acquire(Weight::Node);
+    let Some(postgres) = Postgres::ready() else { return };
+    postgres.sql(EMQX);
+    let node = node_with(authentication(&postgres, EMQX_QUERIES));
+    for user in
+        ["denied", "bad filter", "twice", "plain", "md5", "null", "unknown", "' OR '1' = '1", "root'; --", "%", "$1", "ROOT"]
+    {
+        assert_eq!(code(&node, login(user, "password").named("c")).await, NotAuthorized, "{user}");
+    }
+    for user in ["bcrypt", "pbkdf2", "django", "argon2", "suffix", "prefix", "o'hara"] {
+        let codes = [code(&node, login(user, "password")).await, code(&node, login(user, "Password")).await];
+        assert_eq!(codes, [Success, NotAuthorized], "{user}");
+    }
+    for options in [Options::v5("anonymous"), Options::v5("c").username("null"), Options::v5("c").username("root")] {
+        assert_eq!(code(&node, options).await, NotAuthorized);
+    }
+    assert!(node.stderr().lines().any(|line| line.contains("denied") && line.contains("a row denies")), "{}", node.stderr());
+    assert_eq!(node.metric("troupemq_postgresql_auth_logins_total{result=\"unavailable\"}") as u64, 0);
+
+    let mut root = Client::connect(node.mqtt(), &login("root", "password")).await;
+    assert!(!root.subscribe("#", AtLeastOnce).await.is_error());
+    let mut device = Client::connect(node.mqtt(), &login("bcrypt", "password").named("c1")).await;
+    for (filter, is_allowed) in [("users/bcrypt/a", true), ("clients/c1", true), ("users/root/a", false), ("clients/c2", false)] {
+        assert_eq!(device.subscribe(filter, AtLeastOnce).await != NotAuthorized, is_allowed, "{filter}");
+    }
+    device.publish("users/bcrypt/b", b"allowed", AtLeastOnce).await;
+    assert_eq!(root.text().await, "allowed");
+    let mut without_rules = Client::connect(node.mqtt(), &login("no rules", "password")).await;
+    assert_eq!(without_rules.subscribe("a", AtLeastOnce).await, NotAuthorized);
+
+    // An accepted login is cached, but only for its password.
+    postgres.sql("UPDATE mqtt_user SET password_hash = crypt('new', gen_salt('bf', 4)) WHERE username = 'suffix'");
+    for (password, expected) in [("password", Success), ("other", NotAuthorized), ("new", Success)] {
+        assert_eq!(code(&node, login("suffix", password)).await, expected, "{password}");
+    }
+}
+
+#[tokio::test]
+async fn while_the_database_is_down_new_clients_get_0x88_and_logins_resume_after_its_restart() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut postgres) = Postgres::ready() else { return };
+    let queries =
+        "<password-query>SELECT hash FROM devices WHERE serial = $1 AND client = $2</password-query><cache-ttl>1</cache-ttl>";
+    let node = node_with(authentication(&postgres, queries));
+    let device = |client_id: &str| login(SERIAL, "password").named(client_id);
+    assert_eq!(code(&node, device("a")).await, ServerUnavailable);
+    wait_for_error(&node, "auth", "relation \"devices\" does not exist");
+    postgres.sql(&format!(
+        "CREATE TABLE devices AS SELECT '{SERIAL}'::uuid AS serial, client, encode(sha256('password'), 'hex') AS hash
+             FROM unnest(ARRAY['a', 'b', 'c']) AS client;
+         GRANT SELECT ON devices TO broker"
+    ));
+    let mut connected = Client::connect(node.mqtt(), &device("a")).await;
+    assert!(!connected.subscribe("t", AtLeastOnce).await.is_error());
+    assert_eq!(code(&node, device("other")).await, NotAuthorized, "the cache tells client ids apart");
+    assert_eq!(code(&node, login("no uuid", "password").named("b")).await, NotAuthorized);
+
+    postgres.kill();
+    assert_eq!(code(&node, device("b")).await, ServerUnavailable);
+    wait_for_error(&node, "auth", "Connection refused");
+    connected.publish("t", b"still", AtLeastOnce).await;
+    assert_eq!(connected.text().await, "still");
+    assert!(node.is_up());
+    postgres.start();
+    assert_eq!(code(&node, device("b")).await, Success);
+
+    // No login notices this restart, so the node has a dead connection.
+    postgres.kill();
+    postgres.start();
+    assert_eq!(code(&node, device("c")).await, Success);
+    postgres.sql("DELETE FROM devices WHERE client = 'c'");
+    wait::until_async("the cached login expires", SOON, async || (code(&node, device("c")).await == NotAuthorized).then_some(()))
+        .await;
+}
