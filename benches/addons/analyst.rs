@@ -1,6 +1,7 @@
 //! An add-on topic subscriber that runs on its own thread.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -10,8 +11,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::runtime;
 use tokio::sync::oneshot;
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{Packet, QoS, codec};
+use troupemq::mqtt::packet::{Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq::mqtt::{Packet, QoS, UserProperties, codec};
 
 use crate::Failure;
 use crate::client::{self, Client, VERSION};
@@ -40,6 +41,23 @@ impl Analyst {
         filter: Option<&'static str>,
         counts: impl FnMut(&Publish) -> bool + Send + 'static,
     ) -> Result<Self, Failure> {
+        Self::spawn(async move || connected(server, session_s, filter).await, counts)
+    }
+
+    /// Like `start`, with a clean session that also gets the retained messages. It returns before the SUBACK.
+    pub fn with_retained(
+        server: SocketAddr,
+        id: &'static str,
+        filters: &'static [&'static str],
+        counts: impl FnMut(&Publish) -> bool + Send + 'static,
+    ) -> Result<Self, Failure> {
+        Self::spawn(async move || subscribing(server, id, filters).await, counts)
+    }
+
+    fn spawn(
+        connect: impl AsyncFnOnce() -> Result<Client, Failure> + Send + 'static,
+        counts: impl FnMut(&Publish) -> bool + Send + 'static,
+    ) -> Result<Self, Failure> {
         let counted = Arc::new(AtomicU64::new(0));
         let (stop, stopped) = oneshot::channel();
         let (ready, is_ready) = mpsc::channel();
@@ -47,7 +65,7 @@ impl Analyst {
         let thread = thread::spawn(move || {
             let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
-                let client = match connected(server, session_s, filter).await {
+                let client = match connect().await {
                     Ok(client) => client,
                     Err(error) => {
                         let _ = ready.send(Err(error));
@@ -102,6 +120,21 @@ async fn connected(server: SocketAddr, session_s: u32, filter: Option<&str>) -> 
         client.subscribe(filter, QoS::AtLeastOnce).await?;
     }
     client.inbox.grow_to(INBOX_BYTES);
+    Ok(client)
+}
+
+async fn subscribing(server: SocketAddr, id: &str, filters: &[&str]) -> Result<Client, Failure> {
+    let mut client = client::connect(server, id, true, LIVE_S).await?;
+    client.inbox.grow_to(INBOX_BYTES);
+    let retain_handling = RetainHandling::Send;
+    let options = SubscriptionOptions { qos: QoS::AtLeastOnce, no_local: false, retain_as_published: false, retain_handling };
+    let subscribe = Subscribe {
+        packet_id: NonZeroU16::MIN,
+        subscription_identifier: None,
+        user_properties: UserProperties::new(),
+        filters: filters.iter().map(|&filter| SubscriptionRequest { filter: filter.into(), options }).collect(),
+    };
+    client.send(&Packet::Subscribe(Box::new(subscribe))).await?;
     Ok(client)
 }
 

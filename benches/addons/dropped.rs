@@ -19,8 +19,9 @@ use crate::analyst::{self, Analyst};
 use crate::client;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
+use crate::common::rounds::median;
 use crate::publishers::{Message, Next, Publishers};
-use crate::settings::{Settings, addon, median};
+use crate::settings::{Settings, addon};
 
 /// The target, as a fraction of the throughput with the add-on off.
 const GOAL: f64 = 0.70;

@@ -2,7 +2,9 @@
 //!
 //! - a connect storm with `$client-events` off and on;
 //! - overflowing queues with `$dropped` off and on;
-//! - the delay from expiry to `$expired`, with many queued messages.
+//! - the delay from expiry to `$expired`, with many queued messages;
+//! - a snapshot on `$presence/#` against as many retained messages;
+//! - a connect storm with and without a subscriber to `$presence/#`.
 //!
 //! Cargo builds `target/release/troupemq` with the benchmark. `settings.rs` lists the environment
 //! variables. The variants alternate within one run. The exit code is 1 if a goal is missed.
@@ -20,6 +22,8 @@ mod client;
 mod common;
 mod dropped;
 mod expired;
+mod presence_snapshot;
+mod presence_storm;
 mod publishers;
 mod settings;
 mod storm;
@@ -42,7 +46,13 @@ fn main() -> ExitCode {
 fn run(settings: &Settings) -> Result<bool, Failure> {
     let began = Instant::now();
     let mut report = Report::new(&settings.command(), settings.quick);
-    let scenes: [(&str, Scene); 3] = [("storm", storm::run), ("dropped", dropped::run), ("expired", expired::run)];
+    let scenes: [(&str, Scene); 5] = [
+        ("storm", storm::run),
+        ("dropped", dropped::run),
+        ("expired", expired::run),
+        ("presence-snapshot", presence_snapshot::run),
+        ("presence-storm", presence_storm::run),
+    ];
     for nodes in settings.nodes.iter().copied() {
         for (name, scene) in scenes.into_iter().filter(|(name, _)| settings.scenes.wants(name)) {
             eprintln!("{name}, {nodes} node(s) ({} s)", began.elapsed().as_secs());

@@ -1,12 +1,13 @@
 //! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
 //!
 //! - `_QUICK=1`: small numbers
-//! - `_SCENES=storm,dropped,expired`: the scenes to run
+//! - `_SCENES=storm,dropped,expired,presence-snapshot,presence-storm`: the scenes to run
 //! - `_NODES=1,3`: the cluster sizes
 //! - `_BROKER`: the program under test
 //! - `_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
 //! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
-//! - `_CLIENTS`: connections in the storm
+//! - `_CLIENTS`: connections in the storms
+//! - `_SNAPSHOT`: sessions in the snapshot of presence
 //! - `_SUBSCRIBERS`, `_QUEUE`: the number of full queues, and their size
 //! - `_PUBLISHERS`, `_WINDOW`: publishers, and unacknowledged messages for each
 //! - `_MESSAGES`, `_SESSIONS`: expiring messages, and the sessions that queue them
@@ -34,6 +35,8 @@ pub struct Settings {
     pub measure: Duration,
     /// Connections of the storm.
     pub clients: usize,
+    /// Sessions in the snapshot of presence.
+    pub snapshot: usize,
     pub handshakes: usize,
     pub threads: usize,
     /// Sessions with full queues.
@@ -69,6 +72,7 @@ impl Settings {
             warm_up: Duration::from_millis(if quick { 200 } else { 1_500 }),
             measure: Duration::from_secs(number("TROUPEMQ_BENCH_MEASURE_S", if quick { 1 } else { 8 })?),
             clients: number("TROUPEMQ_BENCH_CLIENTS", pick(10_000, 300))?,
+            snapshot: number("TROUPEMQ_BENCH_SNAPSHOT", pick(100_000, 2_000))?,
             handshakes: 96,
             threads: cores.min(4),
             subscribers: number("TROUPEMQ_BENCH_SUBSCRIBERS", pick(1_000, 50))?,
@@ -98,7 +102,8 @@ impl Settings {
             let remedy = "raise `ulimit -n` or lower TROUPEMQ_BENCH_CLIENTS";
             return Err(format!("{needed} open files are needed and {files} allowed: {remedy}").into());
         }
-        let numbers = [self.rounds, self.clients, self.subscribers, self.queue, self.publishers, self.window, self.messages];
+        let numbers =
+            [self.rounds, self.clients, self.subscribers, self.queue, self.publishers, self.window, self.messages, self.snapshot];
         if numbers.contains(&0) || self.sessions == 0 || self.nodes.contains(&0) || self.expiry_s.0 > self.expiry_s.1 {
             return Err("every size must be above 0, and TROUPEMQ_BENCH_EXPIRY_FROM_S must not exceed _EXPIRY_TO_S".into());
         }
@@ -109,11 +114,4 @@ impl Settings {
 /// The section that switches one add-on on or off.
 pub fn addon(element: &str, on: bool) -> String {
     format!("    <mqtt-addons><{element}><enabled>{on}</enabled></{element}></mqtt-addons>\n")
-}
-
-/// The one in the middle.
-pub fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
 }

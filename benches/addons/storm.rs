@@ -12,14 +12,15 @@ use crate::Failure;
 use crate::analyst::{Analyst, SESSION_S};
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::settings::{Settings, addon, median};
+use crate::common::rounds::{alternate, median};
+use crate::settings::{Settings, addon};
 
 /// The target, as a fraction of the rate with the add-on off.
 const GOAL: f64 = 0.85;
-const EVENTS_WITHIN: Duration = Duration::from_secs(120);
+pub const EVENTS_WITHIN: Duration = Duration::from_secs(120);
 const TOPIC: &str = "$client-events/all/client-id/bench-";
 
-struct Reading {
+pub struct Reading {
     /// Connections per second.
     rate: f64,
     /// CPU time of all nodes per connection.
@@ -29,16 +30,23 @@ struct Reading {
 }
 
 pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
-    let (mut off, mut on) = (Vec::new(), Vec::new());
-    for round in 0..settings.rounds {
-        // Alternate the order between rounds.
-        for is_on in if round % 2 == 0 { [false, true] } else { [true, false] } {
-            let reading = measure(settings, nodes, is_on)?;
-            let name = if is_on { "on" } else { "off" };
-            eprintln!("      {name}: {:.0} connections/s, {:.0} us of CPU each", reading.rate, reading.cpu_us);
-            if is_on { on.push(reading) } else { off.push(reading) }
-        }
-    }
+    let what = format!("`$client-events`, storm of {} clients, {nodes} node(s)", settings.clients);
+    compare(settings, &what, report, |is_on| measure(settings, nodes, is_on))
+}
+
+/// Reports the median rate of the storms for which `measure` gets true, against that of the others.
+pub fn compare(
+    settings: &Settings,
+    what: &str,
+    report: &mut Report,
+    measure: impl Fn(bool) -> Result<Reading, Failure>,
+) -> Result<(), Failure> {
+    let [off, on] = alternate(settings.rounds, [false, true], |is_on| {
+        let reading = measure(is_on)?;
+        let name = if is_on { "on" } else { "off" };
+        eprintln!("      {name}: {:.0} connections/s, {:.0} us of CPU each", reading.rate, reading.cpu_us);
+        Ok(reading)
+    })?;
     let of = |readings: &[Reading], what: fn(&Reading) -> f64| median(&readings.iter().map(what).collect::<Vec<_>>());
     let (off_rate, on_rate) = (of(&off, |reading| reading.rate), of(&on, |reading| reading.rate));
     let ratio = on_rate / off_rate;
@@ -49,8 +57,7 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
         of(&off, |reading| reading.cpu_us),
         of(&on, |reading| reading.lag.as_secs_f64() * 1000.0),
     );
-    let what = format!("`$client-events`, storm of {} clients, {nodes} node(s)", settings.clients);
-    report.add(&what, "TroupeMQ", value, Some((format!(">= {:.0} %", GOAL * 100.0), ratio >= GOAL)));
+    report.add(what, "TroupeMQ", value, Some((format!(">= {:.0} %", GOAL * 100.0), ratio >= GOAL)));
     Ok(())
 }
 
@@ -69,23 +76,29 @@ fn measure(settings: &Settings, nodes: usize, on: bool) -> Result<Reading, Failu
         *sees.lock().unwrap().entry((number.to_owned(), connected)).or_default() += 1;
         true
     })?;
-    let cpu_before = trio.cpu_time();
-    let expected = settings.clients as u64;
-    let mut watch = Watch { trio: &trio, analyst: &analyst, expected: on.then_some(expected), lag: None, cpu_after: cpu_before };
-    let storm = load::run(&plan(settings, &trio), &mut watch)?;
-    if !storm.is_fine() {
-        return Err(storm.faults.join("; ").into());
-    }
-    let cpu = watch.cpu_after - cpu_before;
-    let lag = watch.lag.ok_or_else(|| format!("{} of {expected} events arrived", analyst.counted()))?;
-    if on && analyst.wait_for(2 * expected, EVENTS_WITHIN).is_none() {
-        return Err(format!("{} of {} events arrived", analyst.counted(), 2 * expected).into());
-    }
+    let reading = drive(settings, &trio, on.then_some(&analyst))?;
     analyst.finish()?;
     let seen = seen.lock().unwrap();
     let wanted = if on { 2 * settings.clients } else { 0 };
     if seen.len() != wanted || seen.values().any(|count| *count != 1) {
         return Err(format!("{} events of {wanted}, some {:?} times", seen.len(), seen.values().max()).into());
+    }
+    Ok(reading)
+}
+
+/// Runs one storm. An analyst must count each connect while all clients are connected, and then each disconnect.
+pub fn drive(settings: &Settings, trio: &Trio, analyst: Option<&Analyst>) -> Result<Reading, Failure> {
+    let (cpu_before, expected) = (trio.cpu_time(), settings.clients as u64);
+    let mut watch = Watch { trio, analyst, expected, lag: None, cpu_after: cpu_before };
+    let storm = load::run(&plan(settings, trio), &mut watch)?;
+    if !storm.is_fine() {
+        return Err(storm.faults.join("; ").into());
+    }
+    let cpu = watch.cpu_after - cpu_before;
+    let incomplete = |expected: u64| format!("{} of {expected} events arrived", analyst.map_or(0, Analyst::counted));
+    let lag = watch.lag.ok_or_else(|| incomplete(expected))?;
+    if analyst.is_some_and(|analyst| analyst.wait_for(2 * expected, EVENTS_WITHIN).is_none()) {
+        return Err(incomplete(2 * expected).into());
     }
     Ok(Reading {
         rate: storm.figure("connects_per_s").unwrap_or_default(),
@@ -97,9 +110,9 @@ fn measure(settings: &Settings, nodes: usize, on: bool) -> Result<Reading, Failu
 /// Waits for the events while all clients are connected.
 struct Watch<'a> {
     trio: &'a Trio,
-    analyst: &'a Analyst,
-    /// The number of events expected, if the add-on is on.
-    expected: Option<u64>,
+    analyst: Option<&'a Analyst>,
+    /// The number of events expected.
+    expected: u64,
     /// From the last CONNACK to the last event, or `None` on timeout.
     lag: Option<Duration>,
     cpu_after: Duration,
@@ -108,9 +121,9 @@ struct Watch<'a> {
 impl Observer for Watch<'_> {
     fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
         if mark == Mark::Connected {
-            self.lag = match self.expected {
+            self.lag = match self.analyst {
                 None => Some(Duration::ZERO),
-                Some(expected) => self.analyst.wait_for(expected, EVENTS_WITHIN),
+                Some(analyst) => analyst.wait_for(self.expected, EVENTS_WITHIN),
             };
             self.cpu_after = self.trio.cpu_time();
         }

@@ -11,6 +11,9 @@ pub mod nodes;
 #[path = "../side_by_side/proc.rs"]
 pub mod proc;
 pub mod report;
+pub mod rounds;
+pub mod sessions;
+pub mod sinks;
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -40,6 +40,8 @@ pub struct Shape<'a> {
     pub nodes: usize,
     /// The queue size of a session.
     pub queue_max: usize,
+    /// The in-flight window of a subscriber, if it is not the default.
+    pub in_flight_max: Option<u16>,
     /// More sections of the configuration.
     pub more: &'a str,
     /// The listener's connect overload protection. Empty turns it off.
@@ -319,7 +321,8 @@ fn get(address: SocketAddr, path: &str) -> Option<String> {
 
 /// Ports: MQTT of all nodes, then HTTP, then peers.
 fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
-    let Shape { nodes, queue_max, more, protection, keystore } = *shape;
+    let Shape { nodes, queue_max, in_flight_max, more, protection, keystore } = *shape;
+    let in_flight = in_flight_max.map(|max| format!("<max-in-flight>{max}</max-in-flight>")).unwrap_or_default();
     let protection = if protection.is_empty() { UNPROTECTED } else { protection };
     let listener = if keystore.is_some() { "tls-tcp-listener" } else { "tcp-listener" };
     let tls = keystore.map(|path| format!("<tls><keystore><path>{}</path></keystore></tls>", path.display())).unwrap_or_default();
@@ -344,7 +347,7 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
     <http><port>{}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
         <receive-maximum><server-receive-maximum>1000</server-receive-maximum></receive-maximum>
-        <queued-messages><max-queue-size>{queue_max}</max-queue-size></queued-messages>
+        <queued-messages><max-queue-size>{queue_max}</max-queue-size>{in_flight}</queued-messages>
     </mqtt>
 {cluster}    <persistence><mode>file</mode></persistence>
 {more}</hivemq>

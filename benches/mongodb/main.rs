@@ -16,21 +16,18 @@ mod client;
 mod common;
 
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use client::Client;
 use common::Failure;
 use common::environment::{self, Program};
 use common::nodes::{Shape, Trio};
 use common::report::Report;
+use common::sinks::{self, PAYLOAD, tool};
 
-const PAYLOAD: &[u8] = br#"{"sensor":"line-7/press-3","temperature":21.5,"pressure":1013.2,"unit":"hPa","status":"nominal"}"#;
 const RATIO_MIN: f64 = 2.0;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Killed when it is dropped.
 struct Mongod(Child);
@@ -70,26 +67,11 @@ fn run() -> Result<bool, Failure> {
     let data = tempfile::tempdir_in(environment::bench_directory()?)?;
     let _mongod = start_mongod(port, data.path())?;
 
-    let delivered_at_least = |count: f64| loop {
-        let delivered = trio.sum("troupemq_connector_delivered_total");
-        if delivered >= count {
-            return Ok((Instant::now(), delivered));
-        }
-        if began.elapsed() > WAIT_MAX {
-            return Err(Failure::from(format!("the sink stored {delivered} messages: {}", trio.nodes[0].log_tail())));
-        }
-        sleep(POLL_INTERVAL);
-    };
-    let ((from, first), (to, last)) = (delivered_at_least(1.0)?, delivered_at_least(messages as f64)?);
-    let sink_rate = (last - first) / (to - from).as_secs_f64();
+    let sink_rate = sinks::delivery_rate(&trio, messages)?;
     report.add("sink", program.name, format!("{sink_rate:.0} messages/s"), None);
 
-    let subscriber = |arguments: &[&str]| -> Result<f64, Failure> {
-        let mut command = Command::new(tool("TROUPEMQ_PYTHON", ".venv/bin/python", "python3"));
-        command.arg(repository().join("benches/mongodb/subscriber.py")).args([&uri, &node.port().to_string()]);
-        let output = command.args(arguments).stderr(Stdio::inherit()).output()?;
-        Ok(String::from_utf8(output.stdout)?.trim().parse()?)
-    };
+    let mqtt_port = node.port().to_string();
+    let subscriber = |more: &[&str]| sinks::subscriber_rate("mongodb/subscriber.py", &[&[&*uri, &*mqtt_port], more].concat());
     let (durable, early) =
         (subscriber(&["durable", &messages.to_string()])?, subscriber(&["early", &messages.to_string(), "--early-ack"])?);
     report.add("subscriber that acknowledges after the write", "pymongo", format!("{durable:.0} messages/s"), None);
@@ -105,14 +87,4 @@ fn start_mongod(port: u16, data: &Path) -> Result<Mongod, Failure> {
     command.args(["--bind_ip", "127.0.0.1", "--port", &port.to_string(), "--nounixsocket", "--wiredTigerCacheSizeGB", "0.5"]);
     let child = command.arg("--dbpath").arg(data).stdout(Stdio::null()).spawn();
     Ok(Mongod(child.map_err(|error| format!("mongod does not start: {error}; install it, or set TROUPEMQ_MONGOD"))?))
-}
-
-/// The program that a variable names, or the one in the repository, or else the one on the path.
-fn tool(variable: &str, in_repository: &str, on_path: &str) -> PathBuf {
-    let installed = || Some(repository().join(in_repository)).filter(|path| path.exists());
-    environment::text(variable).map(PathBuf::from).or_else(installed).unwrap_or_else(|| on_path.into())
-}
-
-fn repository() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }

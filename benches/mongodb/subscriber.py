@@ -6,15 +6,13 @@ messages per second. With --early-ack it acknowledges before it writes, which ca
 
 import argparse
 import datetime
-import queue
 import time
 
+from batches import drain
 from paho.mqtt import client as mqtt
 from pymongo import MongoClient, WriteConcern
 
 BATCH = 200
-# How long a batch waits for a further message.
-LINGER_S = 0.001
 
 
 def document(message: mqtt.MQTTMessage) -> dict[str, object]:
@@ -26,16 +24,6 @@ def document(message: mqtt.MQTTMessage) -> dict[str, object]:
         "qos": message.qos,
         "retain": message.retain,
     }
-
-
-def next_batch(inbox: "queue.SimpleQueue[mqtt.MQTTMessage]") -> list[mqtt.MQTTMessage]:
-    batch = [inbox.get(timeout=60)]
-    try:
-        while len(batch) < BATCH:
-            batch.append(inbox.get(timeout=LINGER_S))
-    except queue.Empty:
-        pass
-    return batch
 
 
 def main() -> None:
@@ -50,24 +38,11 @@ def main() -> None:
     database = MongoClient(arguments.uri)["troupemq_bench"]
     collection = database.get_collection(arguments.client_id, write_concern=WriteConcern(w="majority", j=True))
     collection.drop()
-    inbox: queue.SimpleQueue[mqtt.MQTTMessage] = queue.SimpleQueue()
-    client = mqtt.Client(
-        mqtt.CallbackAPIVersion.VERSION2, arguments.client_id, clean_session=False, manual_ack=not arguments.early_ack
-    )
-    client.on_message = lambda _client, _data, message: inbox.put(message)
-    client.connect("127.0.0.1", arguments.mqtt_port)
-    began, stored = time.monotonic(), 0
-    client.loop_start()
-    while stored < arguments.messages:
-        batch = next_batch(inbox)
+
+    def write(batch: list[mqtt.MQTTMessage]) -> None:
         collection.insert_many([document(message) for message in batch], ordered=False)
-        stored += len(batch)
-        if not arguments.early_ack:
-            for message in batch:
-                client.ack(message.mid, message.qos)
-    print(stored / (time.monotonic() - began))
-    client.disconnect()
-    client.loop_stop()
+
+    print(drain(arguments.mqtt_port, arguments.client_id, arguments.messages, BATCH, write, arguments.early_ack))
 
 
 if __name__ == "__main__":

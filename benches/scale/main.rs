@@ -89,7 +89,7 @@ fn run(settings: Settings) -> Result<bool, Failure> {
 fn measure(bench: &mut Bench, stored: usize, size: usize, empty: Footprint) -> Result<Reading, Failure> {
     let label = |what: &str| format!("{size} sessions: {what}");
     let began = Instant::now();
-    bench.runtime.block_on(sessions::store(&bench.trio.mqtt(), stored..size))?;
+    bench.runtime.block_on(common::sessions::store(&bench.trio.mqtt(), stored..size))?;
     let took_s = began.elapsed().as_secs_f64();
     bench.add(&label("storing"), format!("{:.0} sessions/s for {took_s:.0} s", (size - stored) as f64 / took_s), None);
 

@@ -11,9 +11,10 @@ use troupemq::load::{Client, Session};
 use troupemq::mqtt::{Packet, QoS, ReasonCode};
 use troupemq::replica::ShardId;
 
+use crate::Failure;
 use crate::common::nodes::SHARDS;
 use crate::common::report::Times;
-use crate::{Failure, sessions};
+use crate::common::sessions;
 
 /// Persistent, so that messages pass through the shard. The session ends soon after the probe.
 const SESSION: Session = Session { clean_start: true, expiry_s: 1, receive_maximum: None };

@@ -1,66 +1,22 @@
-//! Creates the stored sessions, and checks that a node has them.
+//! Checks that a node has the stored sessions.
 
-use std::net::SocketAddr;
 use std::num::NonZeroU16;
-use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::time::{sleep, timeout};
-use troupemq::load::{self, Client, Session, Target, TargetPlan};
-use troupemq::mqtt::QoS;
+use tokio::time::timeout;
+use troupemq::load::{Client, Session, Target};
 
 use crate::common::nodes::Trio;
+use crate::common::sessions::{EXPIRY_S, RETRY, client_id, target, topic};
 use crate::{Bench, Failure};
 
-const EXPIRY_S: u32 = 86_400;
-/// Clients that are connected at a time. Many of them let the nodes batch their commands.
-const CONCURRENT: usize = 1_500;
-const TRIES: usize = 10;
-const RETRY: Duration = Duration::from_millis(200);
 /// Sessions that a check resumes, and how many of them at a time.
 const SAMPLE: usize = 1_000;
 const SAMPLE_CONCURRENT: usize = 100;
 const COUNT_WITHIN: Duration = Duration::from_secs(10);
 const MESSAGE_WITHIN: Duration = Duration::from_secs(30);
-
-pub fn target(servers: &[SocketAddr]) -> Result<Target, Failure> {
-    let servers = servers.iter().map(ToString::to_string).collect();
-    Ok(Target::find(&TargetPlan { servers, keep_alive: 0, ..TargetPlan::default() })?)
-}
-
-fn client_id(number: usize) -> String {
-    format!("device-{number:08}")
-}
-
-fn topic(number: usize) -> String {
-    format!("devices/{number:08}/commands")
-}
-
-/// Creates an offline session with one subscription for each number.
-pub async fn store(servers: &[SocketAddr], numbers: Range<usize>) -> Result<(), Failure> {
-    load::raise_file_limit(CONCURRENT)?;
-    let target = target(servers)?;
-    stream::iter(numbers).map(Ok).try_for_each_concurrent(CONCURRENT, |number| store_one(&target, number)).await
-}
-
-async fn store_one(target: &Target, number: usize) -> Result<(), Failure> {
-    let id = client_id(number);
-    let mut tries = 1;
-    loop {
-        let stored = async {
-            let mut client = Client::open(target, number, &id, &Session::kept(EXPIRY_S)).await?;
-            client.subscribe(&topic(number), QoS::AtLeastOnce).await
-        };
-        match stored.await {
-            Ok(()) => return Ok(()),
-            Err(error) if tries == TRIES => return Err(format!("cannot store {id}: {error}").into()),
-            Err(_) => sleep(RETRY).await,
-        }
-        tries += 1;
-    }
-}
 
 /// Counts the cluster's sessions, and resumes an evenly spaced sample of them on `node`.
 pub fn check(bench: &mut Bench, node: usize, size: usize, what: &str) -> Result<(), Failure> {

@@ -1,0 +1,132 @@
+//! The PostgreSQL sink against a paho subscriber that writes batches with psycopg.
+//!
+//! Each drains the same backlog from a new node into the same table of one server, in transactions of up to 2,000 rows.
+//! The writers alternate, and the report has their medians.
+//!
+//! - `TROUPEMQ_BENCH_ROUNDS`, `TROUPEMQ_BENCH_MESSAGES`: the number and size of the measurements
+//! - `TROUPEMQ_POSTGRESQL_BIN`: the folder with `initdb`, `postgres` and `psql`
+//! - `TROUPEMQ_PYTHON`: a Python with paho and psycopg
+//!
+//! `common/environment.rs` lists the other variables.
+
+// Like a test, a benchmark prints and may panic on a broken assumption.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+// Sleeping is needed: other processes must be polled.
+#![allow(clippy::disallowed_methods)]
+
+#[path = "../stored_queues/client.rs"]
+#[allow(dead_code, reason = "shared with another benchmark")]
+mod client;
+#[path = "../common/mod.rs"]
+mod common;
+mod server;
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use client::Client;
+use common::Failure;
+use common::environment::{self, Program};
+use common::nodes::{Shape, Trio};
+use common::report::Report;
+use common::rounds::{alternate, median};
+use common::sinks::{self, PAYLOAD};
+use server::Server;
+
+const RATIO_MIN: f64 = 5.0;
+const REFUSED_EVERY: usize = 100;
+const REFUSED: &[u8] = br#"{"sensor":"line-7/press-3","temperature":21.5,"pressure":1013.2,"unit":"hPa","status":"invalid"}"#;
+/// Two batches, so that the subscriber receives one while it writes the other.
+const WINDOW: u16 = 4_000;
+/// The sink's default table. The sink cannot log in until its queue is full.
+const RESET: &str = "ALTER ROLE sink NOLOGIN; DROP TABLE IF EXISTS readings, troupemq_dead_letters, troupemq_positions; \
+    CREATE TABLE readings (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, received_at timestamptz NOT NULL, \
+    topic text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, payload bytea NOT NULL, payload_json jsonb, \
+    properties jsonb)";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    Sink,
+    /// A constraint refuses some of the messages.
+    SinkWithRefusals,
+    /// It writes with this statement.
+    Subscriber(&'static str),
+}
+
+fn main() -> ExitCode {
+    common::exit("postgresql", run)
+}
+
+/// Returns false if the goal was missed.
+fn run() -> Result<bool, Failure> {
+    let (began, quick, program) = (Instant::now(), environment::is_quick(), Program::under_test()?);
+    let mut report = Report::new(&(environment::variables(&[]).concat() + "make bench-postgresql"), quick);
+    let rounds = environment::number("TROUPEMQ_BENCH_ROUNDS", if quick { 1 } else { 3 })?;
+    let messages = environment::number("TROUPEMQ_BENCH_MESSAGES", if quick { 40_000 } else { 300_000 })?;
+    let server = Server::start()?;
+    server.sql("CREATE ROLE sink SUPERUSER")?;
+    let version = server.sql("SHOW server_version")?;
+    println!("PostgreSQL {version}, {messages} messages, {rounds} round(s)");
+
+    let writers = [Writer::Sink, Writer::Subscriber("INSERT"), Writer::Subscriber("COPY"), Writer::SinkWithRefusals];
+    let rates = alternate(rounds, writers, |writer| {
+        let rate = measure(&program, &server, writer, messages)?;
+        eprintln!("      {writer:?}: {rate:.0} messages/s");
+        Ok(rate)
+    })?;
+    let [sink, insert, copy, with_refusals] = rates.map(|rates| median(&rates));
+    report.add("sink", program.name, format!("{sink:.0} messages/s"), None);
+    report.add("subscriber with INSERT", "psycopg", format!("{insert:.0} messages/s"), None);
+    report.add("subscriber with COPY", "psycopg", format!("{copy:.0} messages/s"), None);
+    let goal = (format!("at least {RATIO_MIN}"), sink >= RATIO_MIN * insert);
+    report.add("sink / subscriber with INSERT", program.name, format!("{:.1}", sink / insert), Some(goal));
+    report.add("sink / subscriber with COPY", program.name, format!("{:.1}", sink / copy), None);
+    let value = format!("{with_refusals:.0} messages/s: {:.0} % of its rate", 100.0 * with_refusals / sink);
+    report.add(&format!("sink, with one message in {REFUSED_EVERY} refused by a constraint"), program.name, value, None);
+    Ok(report.finish(began.elapsed()))
+}
+
+/// Returns the messages per second, after checking the number of rows.
+fn measure(program: &Program, server: &Server, writer: Writer, messages: usize) -> Result<f64, Failure> {
+    let (is_sink, has_refusals) = (!matches!(writer, Writer::Subscriber(_)), writer == Writer::SinkWithRefusals);
+    server.sql(RESET)?;
+    if has_refusals {
+        server.sql("ALTER TABLE readings ADD CHECK (position('invalid'::bytea IN payload) = 0)")?;
+    }
+    server.sql("CHECKPOINT")?;
+    let queue = format!("<queue><max-messages>{messages}</max-messages></queue>");
+    let sink = format!("<sink><name>readings</name><topic>readings</topic><table>readings</table>{queue}</sink>");
+    let more = if is_sink { format!("<postgresql><url>{}</url>{sink}</postgresql>", server.url("sink")) } else { String::new() };
+    let shape = Shape { nodes: 1, queue_max: messages, in_flight_max: Some(WINDOW), more: &more, ..Shape::default() };
+    let trio = Trio::start_as(program, &shape)?;
+    let node = trio.nodes[0].mqtt;
+    if !is_sink {
+        let mut subscriber = Client::connect(node, "subscriber", true);
+        subscriber.subscribe("readings");
+        subscriber.disconnect();
+    }
+    let mut publisher = Client::connect(node, "publisher", false);
+    for number in 0..messages {
+        publisher.publish("readings", if has_refusals && number % REFUSED_EVERY == 0 { REFUSED } else { PAYLOAD });
+    }
+    publisher.await_acknowledgements();
+
+    let refused = if has_refusals { messages.div_ceil(REFUSED_EVERY) } else { 0 };
+    let rate = if let Writer::Subscriber(statement) = writer {
+        let arguments = [&server.url("postgres"), &node.port().to_string(), "subscriber", &messages.to_string(), statement];
+        sinks::subscriber_rate("postgresql/rows.py", &arguments)?
+    } else {
+        server.sql("ALTER ROLE sink LOGIN")?;
+        let rate = sinks::delivery_rate(&trio, messages - refused)?;
+        check_count(server, "troupemq_dead_letters", refused)?;
+        rate
+    };
+    check_count(server, "readings", messages - refused)?;
+    check_count(server, "readings WHERE payload_json IS NULL", 0)?;
+    Ok(rate)
+}
+
+fn check_count(server: &Server, rows: &str, expected: usize) -> Result<(), Failure> {
+    let counted: usize = server.sql(&format!("SELECT count(*) FROM {rows}"))?.parse()?;
+    if counted == expected { Ok(()) } else { Err(format!("{rows}: {counted} rows instead of {expected}").into()) }
+}
