@@ -93,6 +93,7 @@ fn env(manifest: &Manifest, pod: &str) -> Vec<(String, String)> {
         match manifest.find(kind, name) {
             Some(object) => contents(object).remove(key).unwrap_or_else(|| panic!("no {key} in {kind} {name}")),
             None if key == "uri" => "mongodb://user:word@mongodb.example/?w=majority&appName=broker".to_owned(),
+            None if key == "database" => "postgresql://user:word@db.example/iot?sslmode=verify-full&connect_timeout=3".to_owned(),
             None if key == "signature" => format!("whsec_{}", STANDARD.encode(CLUSTER_SECRET)),
             None if key == "url" => "https://backend.example/in?a=1&token=2".to_owned(),
             None if kind == "Secret" => CLUSTER_SECRET.to_owned(),
@@ -148,7 +149,7 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
         let files = [("tls.crt", certificate), ("tls.key", key), ("ca.crt", read(pki.path().join("ca.pem")))];
         return files.into_iter().map(|(name, content)| (name.to_owned(), content)).collect();
     }
-    if volume["name"] == "kafka-files" {
+    if volume["name"] == "kafka-files" || volume["name"] == "postgresql-files" {
         return [("ca.crt".to_owned(), read(pki.path().join("ca.pem")))].into();
     }
     if volume["name"] == "bridge-config" {

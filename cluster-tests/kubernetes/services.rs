@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::manifest::{list, text};
+use super::manifest::{element, list, text};
 use super::pod::Pod;
 use super::sets::{one, rendered};
 use super::tools::{chart, succeeded, tools};
@@ -51,12 +51,50 @@ fn the_broker_finds_each_service_and_its_secrets_come_from_secrets() {
     assert_eq!(from_secrets.join(" "), expected);
 }
 
+#[test]
+fn postgresql_gets_its_placeholders_queries_and_secrets() {
+    let Some(tools) = tools("PostgreSQL in a pod") else { return };
+    let (manifest, root) = (one(rendered(&tools), "PostgreSQL, presence and Sparkplug"), tempfile::tempdir().unwrap());
+    let checked = Pod::new(manifest, 0, root.path(), &Pki::new()).check(manifest);
+    for setting in ["${topic[1]}", "${payload.x}", "iot.readings", "4321", "state <> 'retired'", "FROM device_topics"] {
+        assert!(checked.stdout.contains(setting), "no {setting} in {checked:?}");
+    }
+    for addon in ["presence-topic", "sparkplug-aware"] {
+        assert_eq!(element(manifest.config(), &format!("mqtt-addons/{addon}/enabled")), "true");
+    }
+    let users = text(&manifest.get("Secret", "troupemq-users")["stringData"]["credentials.xml"]);
+    assert!(["$presence/#", "$presence-sync/#", "$sparkplug/#"].iter().all(|filter| users.contains(filter)), "{users}");
+    let env = list(&manifest.container()["env"]);
+    let secrets: Vec<_> = env
+        .iter()
+        .filter(|variable| text(&variable["name"]).starts_with("POSTGRESQL"))
+        .map(|variable| json!([variable["name"], variable["valueFrom"]["secretKeyRef"]]))
+        .collect();
+    let url = json!(["POSTGRESQL_URL", {"name": "our-database", "key": "database"}]);
+    assert_eq!(secrets, [url, json!(["POSTGRESQL_AUTH_PASSWORD", {"name": "our-logins", "key": "word"}])]);
+    let egress = &manifest.get("NetworkPolicy", "troupemq")["spec"]["egress"];
+    assert_eq!(egress[2]["ports"], json!([{"port": 5432, "protocol": "TCP"}, {"port": 6432, "protocol": "TCP"}]));
+}
+
 /// `helm upgrade --reuse-values` renders the chart with the previous chart's values.
 #[test]
 fn the_chart_works_without_the_defaults_of_the_services() {
     let Some(tools) = tools("older values") else { return };
-    let absent =
-        ["kafka", "bridge", "mongodb", "webhooks", "sse", "kubemq", "restApi"].map(|name| format!("{name}=null")).join(",");
+    let absent = [
+        "kafka",
+        "bridge",
+        "mongodb",
+        "postgresql",
+        "authentication.postgresql",
+        "addons.presence",
+        "addons.sparkplug",
+        "webhooks",
+        "sse",
+        "kubemq",
+        "restApi",
+    ]
+    .map(|name| format!("{name}=null"))
+    .join(",");
     let render = |more: &[&str]| {
         let mut command = tools.command("helm");
         command

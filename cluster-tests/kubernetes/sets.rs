@@ -75,6 +75,33 @@ networkPolicy:
 loadBalancer: {enabled: true}
 ";
 
+const POSTGRESQL: &str = "
+postgresql:
+  enabled: true
+  existingSecret: our-database
+  urlKey: database
+  filesSecret: database-ca
+  extraConfig: <tls><truststore><path>/etc/troupemq/postgresql/ca.crt</path></truststore></tls>
+  sinks:
+    - name: readings
+      topics: [sensors/+/data, a&b]
+      table: iot.readings
+      columns: [{name: device, value: '${topic[1]}'}, {name: celsius, value: '${payload.x}'}]
+    - {name: all, topics: ['#'], table: messages, extraConfig: <timeout-ms>4321</timeout-ms>}
+authentication:
+  postgresql:
+    enabled: true
+    url: postgresql://logins@users.example:6432/iot?sslmode=verify-full&connect_timeout=3
+    existingSecret: our-logins
+    passwordKey: word
+    egressPorts: [6432]
+    passwordQuery: |
+      SELECT password_hash FROM devices
+      WHERE name = $1 AND state <> 'retired'
+    permissionsQuery: SELECT topic FROM device_topics WHERE name = $1
+addons: {presence: true, sparkplug: true}
+";
+
 pub const SETS: &[Set] = &[
     set("defaults", DEFAULTS),
     set("one node", ONE_NODE),
@@ -102,6 +129,7 @@ cluster: {tls: {enabled: true, secretName: node-tls, optional: true, hostnameVer
     },
     set("monitoring", MONITORING),
     set("services", SERVICES),
+    set("PostgreSQL, presence and Sparkplug", POSTGRESQL),
     set(
         "services with TLS",
         "

@@ -161,6 +161,28 @@ authentication:
     enabled: false
     # -- Certificate field used as the user name: COMMON_NAME or SUBJECT_ALTERNATIVE_NAME.
     userName: COMMON_NAME
+  # Logins from a table, beside the users above; see docs/postgresql.md.
+  postgresql:
+    # -- Asks the database. It needs `passwordQuery`, and `existingSecret` or `url`.
+    enabled: false
+    # -- An existing Secret with the URL, the password, or both.
+    existingSecret: ""
+    # -- The key of the URL in that Secret.
+    urlKey: url
+    # -- A URL without a password, instead of that in the Secret.
+    url: ""
+    # -- The key of the password in that Secret, if the URL has none.
+    passwordKey: ""
+    # -- An existing Secret with certificates, mounted at /etc/troupemq/postgresql-auth.
+    filesSecret: ""
+    # -- Returns the password hash of the user $1.
+    passwordQuery: ""
+    # -- Returns the permissions of the user $1. If empty, each user may do everything.
+    permissionsQuery: ""
+    # -- Extra elements inside <postgresql>.
+    extraConfig: ""
+    # -- TCP ports that the NetworkPolicy opens for outgoing connections.
+    egressPorts: [5432]
   # -- Further authenticators inside <authentication>, such as <jwt> or <http>; see
   # docs/authentication.md.
   extraConfig: ""
@@ -174,6 +196,10 @@ addons:
   dead: true
   # -- Publishes connects and disconnects under $client-events.
   clientEvents: true
+  # -- Publishes each client's state under $presence; see docs/presence.md.
+  presence: false
+  # -- Retains Sparkplug births under $sparkplug/certificates; see docs/sparkplug.md.
+  sparkplug: false
 
 # -- Shared subscriptions that queue messages before any client subscribes, each as {shareName: ...,
 # topicFilter: ...}.
@@ -223,6 +249,28 @@ mongodb:
   extraConfig: ""
   # -- TCP ports that the NetworkPolicy opens for outgoing connections.
   egressPorts: [27017]
+
+# The PostgreSQL sink; see docs/postgresql.md.
+postgresql:
+  # -- Runs the sinks. It needs `sinks`, and `existingSecret` or `url`.
+  enabled: false
+  # -- An existing Secret with the URL, the password, or both.
+  existingSecret: ""
+  # -- The key of the URL in that Secret.
+  urlKey: url
+  # -- A URL without a password, instead of that in the Secret.
+  url: ""
+  # -- The key of the password in that Secret, if the URL has none.
+  passwordKey: ""
+  # -- An existing Secret with certificates, mounted at /etc/troupemq/postgresql.
+  filesSecret: ""
+  # -- Each has `name`, `topics` and `table`, and optionally `extraConfig` for elements inside <sink>
+  # and `columns`, a list of {name: ..., value: ...} with values such as '${payload.temperature}'.
+  sinks: []
+  # -- Extra elements inside <postgresql>.
+  extraConfig: ""
+  # -- TCP ports that the NetworkPolicy opens for outgoing connections.
+  egressPorts: [5432]
 
 # See docs/webhook.md.
 webhooks:

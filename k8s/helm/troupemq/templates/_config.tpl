@@ -19,7 +19,7 @@ with your own users or authenticators, so those get the minimum.
 {{- $minimum := 500 -}}
 {{- if $root.Values.listeners.connectRate.perSecond -}}
 {{- $root.Values.listeners.connectRate.perSecond | int -}}
-{{- else if or $root.Values.authentication.existingSecret $root.Values.authentication.extraConfig ($root.Values.authentication.builtIn).enabled -}}
+{{- else if or $root.Values.authentication.existingSecret $root.Values.authentication.extraConfig ($root.Values.authentication.builtIn).enabled ($root.Values.authentication.postgresql).enabled -}}
 {{- $minimum -}}
 {{- else -}}
 {{- $perCore := ternary 500 1000 (index . 1) -}}
@@ -159,6 +159,15 @@ with your own users or authenticators, so those get the minimum.
                 <user-name>{{ .Values.authentication.clientCertificate.userName }}</user-name>
             </client-certificate>
             {{- end }}
+            {{- if (.Values.authentication.postgresql).enabled }}
+            <postgresql>
+                {{- include "troupemq.databaseServer" (list "POSTGRESQL_AUTH" .Values.authentication.postgresql) | nindent 16 }}
+                <password-query>{{ .Values.authentication.postgresql.passwordQuery | trim | html }}</password-query>
+                {{- with .Values.authentication.postgresql.permissionsQuery }}
+                <permissions-query>{{ . | trim | html }}</permissions-query>
+                {{- end }}
+            </postgresql>
+            {{- end }}
             {{- with .Values.authentication.extraConfig }}{{ . | trim | nindent 12 }}{{ end }}
         </authentication>
         {{- end }}
@@ -215,6 +224,16 @@ with your own users or authenticators, so those get the minimum.
         <client-lifecycle-topic>
             <enabled>{{ .Values.addons.clientEvents }}</enabled>
         </client-lifecycle-topic>
+        {{- if .Values.addons.presence }}
+        <presence-topic>
+            <enabled>true</enabled>
+        </presence-topic>
+        {{- end }}
+        {{- if .Values.addons.sparkplug }}
+        <sparkplug-aware>
+            <enabled>true</enabled>
+        </sparkplug-aware>
+        {{- end }}
     </mqtt-addons>
     {{- with include "troupemq.serviceConfig" . | trim }}
     {{- . | nindent 4 }}

@@ -37,6 +37,26 @@ lacked, so each is read with a default.
 {{- toYaml $enabled -}}
 {{- end -}}
 
+{{/* The enabled uses of PostgreSQL, as a YAML map from `postgresql` or `postgresql-auth` to its values. */}}
+{{- define "troupemq.databases" -}}
+{{- $enabled := dict -}}
+{{- range $name, $values := dict "postgresql" .Values.postgresql "postgresql-auth" .Values.authentication.postgresql -}}
+{{- if ($values).enabled }}{{ $_ := set $enabled $name $values }}{{ end -}}
+{{- end -}}
+{{- toYaml $enabled -}}
+{{- end -}}
+
+{{/* The elements that name a PostgreSQL server. Takes the prefix of the variables and the values. */}}
+{{- define "troupemq.databaseServer" -}}
+{{- $prefix := index . 0 -}}
+{{- $values := index . 1 -}}
+<url>{{ if $values.url }}{{ $values.url | html }}{{ else }}{{ include "troupemq.secretText" (printf "%s_URL" $prefix) }}{{ end }}</url>
+{{- if $values.passwordKey }}
+<password>{{ include "troupemq.secretText" (printf "%s_PASSWORD" $prefix) }}</password>
+{{- end }}
+{{- with $values.extraConfig }}{{ . | trim | nindent 0 }}{{ end }}
+{{- end -}}
+
 {{/* The TCP ports that the enabled connectors connect to, as a YAML list. */}}
 {{- define "troupemq.egressPorts" -}}
 {{- $ports := list -}}
@@ -45,6 +65,9 @@ lacked, so each is read with a default.
 {{- if $values.enabled -}}
 {{- range dig "egressPorts" $default $values }}{{ $ports = append $ports (int .) }}{{ end -}}
 {{- end -}}
+{{- end -}}
+{{- range include "troupemq.databases" . | fromYaml -}}
+{{- range dig "egressPorts" (list 5432) . }}{{ $ports = append $ports (int .) }}{{ end -}}
 {{- end -}}
 {{- toYaml (uniq $ports) -}}
 {{- end -}}
@@ -66,6 +89,15 @@ lacked, so each is read with a default.
 {{- if (.Values.mongodb).enabled }}
 {{- include "troupemq.secretVariable" (list "MONGODB_URI" .Values.mongodb.existingSecret (.Values.mongodb.secretKey | default "uri")) }}
 {{- end }}
+{{- range $name, $values := include "troupemq.databases" . | fromYaml }}
+{{- $prefix := $name | upper | replace "-" "_" }}
+{{- if not .url }}
+{{- include "troupemq.secretVariable" (list (printf "%s_URL" $prefix) .existingSecret (.urlKey | default "url")) }}
+{{- end }}
+{{- if .passwordKey }}
+{{- include "troupemq.secretVariable" (list (printf "%s_PASSWORD" $prefix) .existingSecret .passwordKey) }}
+{{- end }}
+{{- end }}
 {{- if (.Values.webhooks).enabled }}
 {{- range $index, $webhook := .Values.webhooks.endpoints }}
 {{- range $kind, $key := dict "URL" .urlKey "SIGNATURE" .signatureKey "AUTHORIZATION" .authorizationKey }}
@@ -85,6 +117,8 @@ lacked, so each is read with a default.
 - name: {{ $name }}-config
   mountPath: /etc/troupemq/extensions/hivemq-{{ $name }}-extension/conf
   readOnly: true
+{{- end }}
+{{- range $name, $values := merge (include "troupemq.extensions" . | fromYaml) (include "troupemq.databases" . | fromYaml) }}
 {{- if .filesSecret }}
 - name: {{ $name }}-files
   mountPath: /etc/troupemq/{{ $name }}
@@ -113,6 +147,8 @@ lacked, so each is read with a default.
       - key: {{ $name }}.xml
         path: config.xml
   {{- end }}
+{{- end }}
+{{- range $name, $values := merge (include "troupemq.extensions" . | fromYaml) (include "troupemq.databases" . | fromYaml) }}
 {{- with .filesSecret }}
 - name: {{ $name }}-files
   secret:
@@ -182,6 +218,24 @@ lacked, so each is read with a default.
     {{- end }}
     {{- with .Values.mongodb.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
 </mongodb>
+{{- end }}
+{{- if (.Values.postgresql).enabled }}
+<postgresql>
+    {{- include "troupemq.databaseServer" (list "POSTGRESQL" .Values.postgresql) | nindent 4 }}
+    {{- range .Values.postgresql.sinks }}
+    <sink>
+        <name>{{ .name }}</name>
+        {{- range .topics }}
+        <topic>{{ . | html }}</topic>
+        {{- end }}
+        <table>{{ .table | html }}</table>
+        {{- range .columns }}
+        <column><name>{{ .name | html }}</name><value>{{ .value | html }}</value></column>
+        {{- end }}
+        {{- with .extraConfig }}{{ . | trim | nindent 8 }}{{ end }}
+    </sink>
+    {{- end }}
+</postgresql>
 {{- end }}
 {{- if (.Values.webhooks).enabled }}
 <webhooks>
@@ -257,6 +311,26 @@ lacked, so each is read with a default.
 {{- end -}}
 {{- if and (.Values.mongodb).enabled (not (and .Values.mongodb.existingSecret .Values.mongodb.sinks)) -}}
 {{- fail "mongodb.enabled needs mongodb.existingSecret, a Secret with the connection string, and at least one entry in mongodb.sinks" -}}
+{{- end -}}
+{{- range $name, $_ := include "troupemq.databases" . | fromYaml -}}
+{{- $path := ternary "postgresql" "authentication.postgresql" (eq $name "postgresql") -}}
+{{- if and (or .passwordKey (not .url)) (not .existingSecret) -}}
+{{- fail (printf "%s.enabled needs %s.existingSecret, a Secret with the URL or the password" $path $path) -}}
+{{- end -}}
+{{- if regexMatch "[?&]password=" (.url | default "") -}}
+{{- fail (printf "%s.url contains a password, which anyone who can read the pods would see: use %s.passwordKey" $path $path) -}}
+{{- end -}}
+{{- end -}}
+{{- if and (.Values.postgresql).enabled (not .Values.postgresql.sinks) -}}
+{{- fail "postgresql.enabled needs at least one entry in postgresql.sinks" -}}
+{{- end -}}
+{{- if (.Values.authentication.postgresql).enabled -}}
+{{- if .Values.authentication.anonymous -}}
+{{- fail "authentication.anonymous and authentication.postgresql.enabled are mutually exclusive: enable only one" -}}
+{{- end -}}
+{{- if not .Values.authentication.postgresql.passwordQuery -}}
+{{- fail "authentication.postgresql.enabled needs authentication.postgresql.passwordQuery" -}}
+{{- end -}}
 {{- end -}}
 {{- if (.Values.webhooks).enabled -}}
 {{- range .Values.webhooks.endpoints -}}

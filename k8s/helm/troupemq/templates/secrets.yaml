@@ -67,7 +67,10 @@ stringData:
                         <topic>#</topic>
                     </permission>
                     <!-- A first-level wildcard does not cover $ topics. -->
-                    {{- range list "$expired" "$dropped" "$dead" "$client-events" }}
+                    {{- $namespaces := list "$expired" "$dropped" "$dead" "$client-events" }}
+                    {{- if .Values.addons.presence }}{{ $namespaces = concat $namespaces (list "$presence" "$presence-sync") }}{{ end }}
+                    {{- if .Values.addons.sparkplug }}{{ $namespaces = append $namespaces "$sparkplug" }}{{ end }}
+                    {{- range $namespaces }}
                     <permission>
                         <topic>{{ . }}/#</topic>
                         <activity>SUBSCRIBE</activity>
