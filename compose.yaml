@@ -12,6 +12,11 @@
 # To require logins, start only the nodes, and add the first device at http://127.0.0.1:8888/console/ as admin:
 #
 #   TROUPEMQ_CONFIG=secure TROUPEMQ_CONSOLE_PASSWORD=... docker compose up --build node1 node2 node3
+#
+# To store all messages in PostgreSQL:
+#
+#   TROUPEMQ_CONFIG=postgresql docker compose --profile postgresql up --build
+#   docker compose exec postgresql psql -U troupemq -c 'SELECT count(*) FROM messages'
 
 x-node: &node
   image: troupemq
@@ -36,6 +41,8 @@ x-node: &node
     TROUPEMQ_CLUSTER_SECRET: ${TROUPEMQ_CLUSTER_SECRET:-compose-try-out-only-not-a-secret}
     HIVEMQ_DNS_DISCOVERY_ADDRESS: troupemq
     TROUPEMQ_CONSOLE_PASSWORD: ${TROUPEMQ_CONSOLE_PASSWORD:-}
+    # This default is public too.
+    POSTGRESQL_PASSWORD: &postgresql-password ${POSTGRESQL_PASSWORD:-compose-try-out-only}
 
 services:
   # The host name is the node name. It identifies the node and its data when its address changes.
@@ -73,7 +80,18 @@ services:
     restart: unless-stopped
     depends_on: *ready
 
+  # The nodes do not wait for it: they queue the messages until it is up.
+  postgresql:
+    profiles: [postgresql]
+    image: postgres:17
+    restart: unless-stopped
+    environment:
+      POSTGRES_USER: troupemq
+      POSTGRES_PASSWORD: *postgresql-password
+    volumes: ["postgresql:/var/lib/postgresql/data"]
+
 volumes:
   node1:
   node2:
   node3:
+  postgresql:

@@ -78,6 +78,9 @@ fn variables_that_are_wrong_are_told_before_anything_starts() {
     }
     let checked = engine.docker(&["run", "--rm", "--network", "none", IMAGE, "config", "check", "conf/config.xml"]);
     assert!(checked.contains("MQTT over TCP on 0.0.0.0:1883") && checked.contains("/opt/hivemq/log"), "{checked}");
+    let with_password = ["run", "--rm", "--network", "none", "--env", "POSTGRESQL_PASSWORD=a&b", IMAGE];
+    let checked = engine.docker(&[&with_password[..], &["config", "check", "conf/postgresql.xml"]].concat());
+    assert!(checked.contains("messages") && checked.contains("$client-events/#") && !checked.contains("a&b"), "{checked}");
 }
 
 #[tokio::test]
