@@ -1,5 +1,7 @@
 //! Tests of `$client-events`: its options and the content of its messages.
 
+use std::collections::HashMap;
+
 use serde_json::json;
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
@@ -9,6 +11,7 @@ use crate::harness::config::Config;
 use crate::harness::events::{self, Event};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::presence::split_version;
 
 async fn watcher(node: &Node) -> Client {
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
@@ -22,6 +25,7 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut watcher = watcher(&node).await;
+    let mut versions = HashMap::new();
     for (version, name) in
         [(ProtocolVersion::V3_1, "MQTTv3_1"), (ProtocolVersion::V3_1_1, "MQTTv3_1_1"), (ProtocolVersion::V5, "MQTTv5")]
     {
@@ -69,8 +73,8 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
                 assert!(!client_id.is_empty());
                 assert_eq!((message.qos, message.retain), (QoS::AtLeastOnce, false));
                 assert_eq!(message.properties.message_expiry_interval, None);
-                let properties: Vec<(&str, &str)> =
-                    message.properties.user_properties.iter().map(|(name, value)| (&**name, &**value)).collect();
+                let (properties, presence_version) = split_version(&message);
+                assert!(versions.insert(client_id.clone(), presence_version) < Some(presence_version), "{message:?}");
                 let sent: &[(&str, &str)] =
                     if connected && version == ProtocolVersion::V5 { &[("site", "1"), ("site", "2")] } else { &[] };
                 assert_eq!(properties, sent);

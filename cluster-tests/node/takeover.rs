@@ -8,6 +8,7 @@ use crate::harness::events::{self, Event};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
+use crate::presence::split_version;
 
 #[tokio::test]
 async fn a_second_connection_takes_over() {
@@ -43,7 +44,7 @@ async fn lifecycle_events_have_the_fields_of_their_connection() {
     let message = watcher.message().await;
     assert_eq!(&*message.topic, "$client-events/all/client-id/a%2Fb%2Bc%23d%25");
     assert_eq!((message.qos, message.retain), (QoS::AtLeastOnce, false));
-    let properties: Vec<_> = message.properties.user_properties.iter().map(|(k, v)| (&**k, &**v)).collect();
+    let (properties, connected_version) = split_version(&message);
     assert_eq!(properties, [("z", "1"), ("a", "2")]);
     let json = Event::of(&message).json;
     for (key, value) in [
@@ -64,7 +65,8 @@ async fn lifecycle_events_have_the_fields_of_their_connection() {
 
     client.disconnect_with(ReasonCode::DisconnectWithWillMessage).await;
     let message = watcher.message().await;
-    assert!(message.properties.user_properties.is_empty());
+    let (properties, version) = split_version(&message);
+    assert!(properties.is_empty() && version > connected_version, "{message:?}");
     let event = Event::of(&message);
     assert_eq!(event.short(), "-CLIENT/4");
     assert!(event.json["Time elapsed since connect"].as_u64().is_some(), "{}", event.json);

@@ -60,7 +60,7 @@ impl Analysis {
         } else {
             gateway.ends.push(event.short());
             gateway.connected_ms.push(elapsed.expect("how long"));
-            assert!(message.properties.user_properties.is_empty(), "a disconnect has none");
+            assert_eq!(crate::presence::split_version(message).0, [], "a disconnect has only the version");
         }
         gateway.listener_ports.push(port);
         gateway.nodes.push(text("Node IP address"));
