@@ -8,6 +8,7 @@ mod connectors;
 mod forwarder;
 mod kubemq;
 mod plan;
+mod presence;
 mod sessions;
 mod stage;
 mod workload;

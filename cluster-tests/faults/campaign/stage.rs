@@ -9,7 +9,7 @@ use tokio::task::block_in_place;
 use super::connectors::Connectors;
 use super::sessions::{self, Places, ROAMING};
 use super::workload::Workload;
-use super::{kubemq, shape};
+use super::{kubemq, presence, shape};
 use crate::faults::history::Recorder;
 use crate::faults::islands::Islands;
 use crate::faults::net::{ENDS, NODES, Quality};
@@ -37,10 +37,12 @@ impl Stage {
         islands.trio.nodes.iter_mut().for_each(|node| kubemq::configure(&mut node.config));
         let interop = !interop_skipped("the campaign's gRPC clients and connectors");
         let connectors = interop.then(|| block_in_place(|| Connectors::configure(&mut islands)));
+        islands.trio.nodes.iter_mut().for_each(|node| crate::presence::enable(&mut node.config));
         block_in_place(|| islands.trio.start_all());
 
         let mut workload = Workload::new(seed);
         let places = sessions::start(&mut workload, &islands.trio.all_mqtt()).await;
+        presence::start(&mut workload, &islands.trio.all_mqtt(), seed).await;
         kubemq::start_mqtt(&mut workload, &islands.trio.nodes).await;
         if let Some(connectors) = &connectors {
             connectors.start(&mut workload, &islands.trio).await;
@@ -169,6 +171,18 @@ impl Stage {
         })
     }
 
+    /// Checks presence until no table is stale, or the time is up.
+    async fn settle_presence(&self) -> Vec<Fault> {
+        let began = Instant::now();
+        loop {
+            let found = block_in_place(|| presence::check(&self.recorder().records()));
+            if began.elapsed() > SETTLE || !found.iter().any(|fault| fault.rule.is_missing()) {
+                return found;
+            }
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+    }
+
     /// Lets the senders finish and the remaining messages arrive. Returns the violations.
     pub async fn end(mut self) -> Vec<Fault> {
         let began = Instant::now();
@@ -180,6 +194,9 @@ impl Stage {
         // Anything that arrives now is a duplicate.
         tokio::time::sleep(Duration::from_secs(1)).await;
         faults.extend(self.workload.receivers.finish(SETTLE).await);
+        faults.extend(self.settle_presence().await);
+        println!("presence was checked {:?} after the last fault", began.elapsed());
+        faults.extend(self.workload.observers.finish(SETTLE).await);
         faults.extend(self.verify());
         for node in &self.islands.trio.nodes {
             if node.stderr().contains("panicked") {

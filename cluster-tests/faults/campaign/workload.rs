@@ -27,6 +27,8 @@ pub struct Workload {
     /// They stop first, and finish what they have begun.
     pub senders: Tasks,
     pub receivers: Tasks,
+    /// The subscribers of presence. They stop last, so they see all others leave.
+    pub observers: Tasks,
 }
 
 /// Clients that are stopped together.
@@ -72,7 +74,14 @@ impl Workload {
             receivers: Vec::new(),
             traffic_min: TRAFFIC_MIN,
         };
-        Self { recorder: Recorder::new(), seed, setting, senders: Tasks::default(), receivers: Tasks::default() }
+        Self {
+            recorder: Recorder::new(),
+            seed,
+            setting,
+            senders: Tasks::default(),
+            receivers: Tasks::default(),
+            observers: Tasks::default(),
+        }
     }
 
     /// Has the verifier check these receivers.

@@ -13,7 +13,8 @@ use super::{Fault, Rule};
 pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
     for (id, life) in &lives.clients {
         check_answers(id, life, faults);
-        let renumbers = life.subscribed.iter().any(|one| one.shared().is_some() || one.filter.starts_with("store/"));
+        let reads_again = |filter: &str| filter.starts_with("store/") || filter.starts_with("$presence/");
+        let renumbers = life.subscribed.iter().any(|one| one.shared().is_some() || reads_again(&one.filter));
         Receiving { id, renumbers, session: HashMap::new(), pubrecs: HashSet::new(), resumed: false }.check(life, faults);
     }
 }
@@ -74,7 +75,7 @@ struct Receiving<'a> {
     id: &'a str,
     /// The identifiers of QoS 1 messages end with the connection. A shared subscription gives the
     /// unacknowledged ones to other members or returns them as new messages, and a KubeMQ store
-    /// reads them again from the session's position.
+    /// reads them again from the session's position. Presence begins with a new first part.
     renumbers: bool,
     session: HashMap<PacketId, Last>,
     /// Identifiers for which the client has ever sent a PUBREC.

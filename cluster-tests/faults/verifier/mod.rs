@@ -49,6 +49,10 @@ pub enum Rule {
     Will,
     /// A will has not arrived yet.
     WillMissing,
+    /// A version on `$presence` falls, or comes twice on one connection.
+    PresenceVersion,
+    /// A table kept from `$presence` is not true yet.
+    PresenceStale,
     /// A receiver got too few messages for the other rules to prove anything.
     Traffic,
 }
@@ -56,7 +60,7 @@ pub enum Rule {
 impl Rule {
     /// Whether waiting longer may resolve the violation.
     pub fn is_missing(self) -> bool {
-        matches!(self, Self::Lost | Self::LifecycleMissing | Self::WillMissing)
+        matches!(self, Self::Lost | Self::LifecycleMissing | Self::WillMissing | Self::PresenceStale)
     }
 }
 
