@@ -17,12 +17,12 @@ fn config(authentication: &str) -> Config {
 }
 
 /// The client id is the user name.
-fn login(user: &str, password: &str) -> Options {
+pub fn login(user: &str, password: &str) -> Options {
     Options::v5(user).username(user).password(password)
 }
 
 /// The reason code of the CONNACK.
-async fn code(node: &Node, options: Options) -> ReasonCode {
+pub async fn code(node: &Node, options: Options) -> ReasonCode {
     match Client::try_connect(node.mqtt(), &options).await {
         Ok(_) => ReasonCode::Success,
         Err(ConnectError::Refused(connack)) => connack.reason_code,

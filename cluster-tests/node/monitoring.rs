@@ -23,7 +23,7 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
 pub const FILES: [&str; 5] = [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
 /// Series that exist only with a configured feature.
-const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_"];
+const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_"];
 
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";

@@ -1,14 +1,14 @@
 //! `<security><authentication><postgresql>`.
 
 use troupemq_mqtt::QoS::AtLeastOnce;
-use troupemq_mqtt::ReasonCode::{self, NotAuthorized, ServerUnavailable, Success};
+use troupemq_mqtt::ReasonCode::{NotAuthorized, ServerUnavailable, Success};
 
 use super::server::Postgres;
 use super::{section, wait_for_error};
-use crate::harness::client::{Client, ConnectError, Options};
-use crate::harness::node::Node;
+use crate::harness::client::{Client, Options};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
+use crate::http_auth::{code, login};
 use crate::mongodb::connector::node_with;
 
 /// EMQX's tables. Each password is `password`. The PBKDF2 hashes are from Python's `hashlib`, and the Argon2 hash is from the
@@ -44,20 +44,6 @@ const SERIAL: &str = "5f0c6f3e-8a52-4c0b-9d0e-3b1f2a7c9e11";
 
 pub fn authentication(postgres: &Postgres, inside: &str) -> String {
     format!("<security><authentication>{}</authentication></security>", section(&postgres.url(), inside))
-}
-
-/// The client id is the user name.
-pub fn login(user: &str, password: &str) -> Options {
-    Options::v5(user).username(user).password(password)
-}
-
-/// The reason code of the CONNACK.
-pub async fn code(node: &Node, options: Options) -> ReasonCode {
-    match Client::try_connect(node.mqtt(), &options).await {
-        Ok(_) => Success,
-        Err(ConnectError::Refused(connack)) => connack.reason_code,
-        Err(ConnectError::Socket(error)) => panic!("{error}"),
-    }
 }
 
 #[tokio::test]

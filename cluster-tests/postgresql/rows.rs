@@ -78,6 +78,12 @@ async fn check_default_table(postgres: &Postgres, node: &Node) {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
     let query = "SELECT payload, payload_json, qos, retain, properties FROM plain WHERE topic = 'plain' ORDER BY id";
     assert_eq!(postgres.rows(query, cases.len()), cases.map(|(payload, json)| format!("\\x{}|{json}|1|f|NULL", hex(payload))));
+
+    // Null would pass this constraint.
+    postgres.sql("ALTER TABLE plain ADD CHECK (payload_json->>'status' <> 'invalid')");
+    let invalid = r#"{"status": "invalid"}"#;
+    publish_each(node, [("plain", invalid)]).await;
+    assert_eq!(postgres.payloads("troupemq_dead_letters WHERE topic = 'plain'", 1), [invalid]);
 }
 
 async fn check_configured_columns(postgres: &Postgres, node: &Node) {
@@ -101,7 +107,7 @@ async fn check_configured_columns(postgres: &Postgres, node: &Node) {
         r#"NULL,"{}|7|NULL|NULL|"text"|t|NULL|NULL|NULL|NULL"#,
     ];
     assert_eq!(postgres.rows(query, 2), expected.map(|row| format!("{row}|{{7,1}}|publisher's typed/7, false|t|default")));
-    let letters =
-        "SELECT convert_from(payload, 'UTF8'), substring(error, 'SQLSTATE (\\w+)') FROM troupemq_dead_letters ORDER BY id";
+    let letters = "SELECT convert_from(payload, 'UTF8'), substring(error, 'SQLSTATE (\\w+)') FROM troupemq_dead_letters
+                   WHERE topic <> 'plain' ORDER BY id";
     assert_eq!(postgres.sql(letters), refused.map(|(payload, state)| format!("{payload}|{state}")));
 }

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use troupemq_mqtt::QoS;
 
-use super::logins::{authentication, code, login};
+use super::logins::authentication;
 use super::server::{PASSWORD, Postgres};
 use super::{publish_each, section, sink, wait_for_error};
 use crate::harness::client::Client;
@@ -11,6 +11,7 @@ use crate::harness::config::Config;
 use crate::harness::http;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::http_auth::{code, login};
 use crate::mongodb::connector::{self, node_with};
 use crate::rest::api::{self, Api, answer};
 use crate::transports::pki::Pki;
