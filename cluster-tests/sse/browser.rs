@@ -20,7 +20,7 @@ use crate::interop::javascript::modules;
 const RECOVERS_WITHIN: Duration = Duration::from_secs(90);
 
 /// A script that takes the browser as its first argument.
-fn script(name: &str) -> Command {
+pub(super) fn script(name: &str) -> Command {
     let mut command = Command::new("node");
     command.env("NODE_PATH", modules()).arg(repository().join("cluster-tests/interop/javascript").join(name));
     command.arg(std::env::var("TROUPEMQ_CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".to_owned()));

@@ -3,6 +3,7 @@
 mod access;
 mod browser;
 mod cluster;
+mod device_list;
 mod events;
 mod limits;
 mod reader;
