@@ -41,7 +41,7 @@ PAGES = (
     Page(
         "authentication",
         "Client authentication",
-        ("Authentication", "Built-in users", "Authentication by HTTP", "Mosquitto's password and ACL files"),
+        ("Authentication", "Built-in users", "Authentication by PostgreSQL", "Authentication by HTTP", "Mosquitto's password and ACL files"),
         "Choose how clients log in. [JWT](#jwt) and [File RBAC](#file-rbac-credentialsxml) have their own pages.",
     ),
     Page(
@@ -83,12 +83,13 @@ PAGES = (
     Page(
         "topics",
         "Add-on and $SYS topics",
-        ("Add-on topics", "$SYS topics"),
+        ("Add-on topics", "Presence", "Sparkplug", "$SYS topics"),
         "Turn on the topics on which the broker publishes events and statistics.",
     ),
     Page("shared-subscriptions", "Declared shared subscriptions"),
     Page("kafka", "Kafka", lead="Copies messages between MQTT topics and Kafka topics."),
     Page("mongodb", "MongoDB sink"),
+    Page("postgresql", "PostgreSQL sink"),
     Page("bridge", "MQTT bridge", lead="Exchanges messages with another MQTT broker."),
     Page("webhooks", "Webhooks"),
     Page("sse", "Server-sent events"),
