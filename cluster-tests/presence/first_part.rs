@@ -23,6 +23,8 @@ async fn with_sessions() -> (Node, Client) {
     let node = start(Config::default());
     Client::connect(node.mqtt(), &Options::v5("parked").persistent()).await.disconnect().await;
     Client::connect(node.mqtt(), &Options::v5("gone")).await.disconnect().await;
+    // Its topic would be too long, so it has no message and `$presence-sync` does not count it.
+    Client::connect(node.mqtt(), &Options::v5(&"/".repeat(30_000)).persistent()).await.disconnect().await;
     let driving = Client::connect(node.mqtt(), &Options::v3("driving")).await;
     let mut backend = Subscriber::start(node.mqtt(), &Options::v5("backend"), AtLeastOnce).await;
     backend.reach(&sessions(&[("backend", true), ("driving", true), ("parked", false)])).await;

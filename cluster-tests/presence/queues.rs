@@ -7,9 +7,10 @@ use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 use super::failover::Fleet;
 use super::subscriber::subscribe_together;
 use super::table::{Sessions, State, Table};
-use super::{ALL, SYNC, enable, queue_of};
+use super::{ALL, SYNC, enable, queue_of, start};
 use crate::harness::client::{Client, Options};
-use crate::harness::permit::Weight;
+use crate::harness::config::Config;
+use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of, wait_balanced};
 use crate::harness::{SOON, wait};
 use crate::mongodb::connector;
@@ -100,4 +101,18 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
     share(&mut members, &mut shared, &fleet.sessions).await;
     assert_eq!(posted(&receiver, &fleet.sessions).versions(), shared.versions());
     dropped.nothing().await;
+}
+
+#[tokio::test]
+async fn a_shared_subscription_that_begins_again_at_once_gets_a_new_first_part() {
+    let _permit = acquire(Weight::Node);
+    let node = start(Config::default());
+    let _device = Client::connect(node.mqtt(), &Options::v5("device")).await;
+    for _ in 0..3 {
+        // The takeover ends the session of the only member.
+        let mut member = Client::connect(node.mqtt(), &Options::v5("member")).await;
+        member.subscribe("$share/group/$presence/device", AtLeastOnce).await;
+        assert_eq!(State::parse(member.message().await.payload).short(), "device connected");
+        member.nothing().await;
+    }
 }

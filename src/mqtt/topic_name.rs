@@ -21,6 +21,46 @@ pub fn is_bridge_state(topic: &str) -> bool {
     id.is_some_and(|id| !id.contains('/'))
 }
 
+/// The characters that a topic level cannot contain or that would make decoding ambiguous, and their encodings.
+const ENCODED: [(char, &str); 4] = [('%', "%25"), ('+', "%2B"), ('#', "%23"), ('/', "%2F")];
+
+/// Appends a client id or user name as one topic level.
+#[doc(hidden)]
+pub fn encode_level(name: &str, out: &mut String) {
+    if !name.bytes().any(|byte| matches!(byte, b'%' | b'+' | b'#' | b'/')) {
+        return out.push_str(name);
+    }
+    for c in name.chars() {
+        match ENCODED.iter().find(|(plain, _)| *plain == c) {
+            Some((_, encoded)) => out.push_str(encoded),
+            None => out.push(c),
+        }
+    }
+}
+
+/// The name that `encode_level` turns into this level, if there is one.
+#[doc(hidden)]
+pub fn decode_level(level: &str) -> Option<String> {
+    let name = ENCODED
+        .iter()
+        .rev()
+        .fold(level.to_owned(), |name, (plain, encoded)| name.replace(encoded, plain.encode_utf8(&mut [0; 4])));
+    let mut again = String::with_capacity(level.len());
+    encode_level(&name, &mut again);
+    (again == level).then_some(name)
+}
+
+/// Appends a client id or user name to the filter of a permission. In the topics that encode such names, it is encoded too:
+/// the id `a%2Fb` would otherwise get the topic of the client `a/b`.
+#[doc(hidden)]
+pub fn push_name(name: &str, filter: &mut String) {
+    if filter.starts_with('$') && ["$presence/", "$client-events/"].iter().any(|level| filter.contains(level)) {
+        encode_level(name, filter);
+    } else {
+        filter.push_str(name);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::is_valid;

@@ -6,7 +6,7 @@
 //!
 //! The lock order is clients, filters, groups. A writer holds one filter lock at a time.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -45,7 +45,8 @@ pub struct Table {
     wildcards: RwLock<Trie>,
     /// Number of filters in `wildcards`. While it is 0, matching skips that lock.
     wildcard_filters: AtomicUsize,
-    groups: RwLock<BTreeSet<GroupId>>,
+    /// With the `generation` at which each was added.
+    groups: RwLock<BTreeMap<GroupId, u64>>,
     subscriptions: AtomicUsize,
     /// Number of subscriptions and declared groups whose filter may match an add-on topic.
     dollar: AtomicUsize,
@@ -214,7 +215,7 @@ impl Table {
             let exists = node.set_declared(share, filter, declared);
             let mut groups = self.groups.write();
             if exists {
-                groups.insert(group.clone());
+                groups.entry(group.clone()).or_insert_with(|| self.generation());
             } else {
                 groups.remove(group);
             }
@@ -249,13 +250,19 @@ impl Table {
 
     /// Whether the shared subscription has a member, or is declared.
     pub fn group_exists(&self, group: &GroupId) -> bool {
-        self.groups.read().contains(group)
+        self.groups.read().contains_key(group)
+    }
+
+    /// A number that changes when the shared subscription ends and begins again. It differs between nodes.
+    #[doc(hidden)]
+    pub fn group_generation(&self, group: &GroupId) -> Option<u64> {
+        self.groups.read().get(group).copied()
     }
 
     /// Visits, in order, every shared subscription that has a member or is declared. It iterates
     /// over a copy, so `visit` may use the table.
     pub fn for_each_group(&self, visit: impl FnMut(&GroupId)) {
-        let groups: Vec<GroupId> = self.groups.read().iter().cloned().collect();
+        let groups: Vec<GroupId> = self.groups.read().keys().cloned().collect();
         groups.iter().for_each(visit);
     }
 
@@ -314,7 +321,7 @@ impl Table {
 
     fn note_made(&self, inserted: &Inserted) {
         if let Some(group) = &inserted.group_made {
-            self.groups.write().insert(group.clone());
+            self.groups.write().insert(group.clone(), self.generation());
         }
     }
 

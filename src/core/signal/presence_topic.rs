@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 
-use super::namespace::decode_level;
+use crate::mqtt::topic_name::decode_level;
 
 pub const PREFIX: &str = "$presence/";
 /// Gets one message when a subscriber has the whole state.
@@ -38,7 +38,7 @@ pub fn is_presence(text: &str) -> bool {
 mod tests {
     use super::*;
     use crate::mqtt::topic_filter;
-    use crate::signal::namespace::encode_level;
+    use crate::mqtt::topic_name::encode_level;
 
     #[test]
     fn a_filter_selects_the_clients_whose_topics_it_matches() {

@@ -7,8 +7,9 @@ use serde::Serialize;
 use super::render::{Count, Rendered, Skipped};
 use super::settings::AddonSettings;
 use crate::config::settings::LifecycleSettings;
+use crate::mqtt::topic_name::encode_level;
 use crate::mqtt::{Message, Origin, QoS, UserProperties, topic_name};
-use crate::signal::namespace::{TOPIC_BYTES_MAX, encode_level};
+use crate::signal::namespace::TOPIC_BYTES_MAX;
 use crate::signal::{ConnectionFacts, Initiator, Lifecycle, LifecycleEvent};
 use crate::telemetry::AddonCounter;
 

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::{BoxFuture, join_all};
 
+use super::render;
 use super::watchers::Signal;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
@@ -137,6 +138,7 @@ impl Feed {
             cluster.read(*shard, |state| state.read_presence(cursor, (&mut states, max), now_ms)).ok_or(TooFarBehind)??;
         self.next = (self.next + 1) % shards;
         self.unread = if has_more { shards } else { self.unread - 1 };
+        states.retain(|state| render::has_topic(&self.node, &state.client));
         Ok(states)
     }
 }

@@ -1,7 +1,7 @@
 //! Feeds presence into the replicated queues of one shard: those of durable consumers and shared subscriptions.
 //!
 //! The shard's leader does this. It fills a queue to half of its limit, so a slow reader skips states and loses none.
-//! A checkpoint holds the positions, so a new leader repeats at most the last second.
+//! A checkpoint holds the positions, so a new leader repeats at most the last second for a consumer.
 //!
 //! Messages go into a `Take` for a source that is no shard. Its position is only a counter, which makes the shard refuse the
 //! commands of a former leader. Those could otherwise put an older state behind a newer one.
@@ -60,6 +60,9 @@ struct Fed {
     owner: Owner,
     clients: Clients,
     feed: Feed,
+    /// The generation of the group that has got the first part. A group can end and begin again between two checks. Only this node
+    /// sees that, so a new leader repeats the first part too.
+    generation: Option<u64>,
 }
 
 struct Leader<'a> {
@@ -151,7 +154,14 @@ impl Leader<'_> {
                 None if self.cluster.cluster_version() < Checkpoint::SINCE => Start::Resume,
                 None => Start::Snapshot,
             };
-            place.insert(Fed { feed: Feed::from_starts(self.node, clients.clone(), start), owner, clients });
+            place.insert(Fed { feed: Feed::from_starts(self.node, clients.clone(), start), owner, clients, generation: None });
+        }
+        for Fed { owner, feed, generation, .. } in self.feeds.values_mut() {
+            let Owner::Group(group) = owner else { continue };
+            let current = self.node.routing.group_generation(group);
+            if std::mem::replace(generation, current) != current {
+                feed.restart();
+            }
         }
         let positions: Positions = self.feeds.iter().map(|(key, fed)| (*key, fed.feed.positions().unwrap_or_default())).collect();
         let is_due =
@@ -170,7 +180,8 @@ impl Leader<'_> {
         let (mut messages, mut bytes, mut served, now_ms) = (Messages::new(), 0, BTreeSet::new(), clock::wall_ms());
         let (earlier, later): (Vec<u64>, Vec<u64>) = self.feeds.keys().partition(|key| **key <= self.turn);
         for key in later.into_iter().chain(earlier) {
-            let Some(Fed { owner, clients, feed }) = self.feeds.get_mut(&key).filter(|fed| !served.contains(&fed.owner)) else {
+            let Some(Fed { owner, clients, feed, .. }) = self.feeds.get_mut(&key).filter(|fed| !served.contains(&fed.owner))
+            else {
                 continue;
             };
             let room = self.cluster.read(self.shard, |state| room(self.node, state, owner)).unwrap_or(0);

@@ -7,61 +7,62 @@ use bytestring::ByteString;
 use serde::Serialize;
 
 use crate::actor::context::ServerContext;
+use crate::mqtt::topic_name::encode_level;
 use crate::mqtt::{Message, Origin, QoS};
 use crate::replica::presence_read::{Presence, Status};
-use crate::signal::namespace::{TOPIC_BYTES_MAX, encode_level};
+use crate::signal::namespace::TOPIC_BYTES_MAX;
 use crate::signal::presence_topic::{PREFIX, SYNC, is_presence};
 
 /// The size of a usual message without its names.
 const FIXED_BYTES: usize = 192;
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Payload<'a> {
-    client_id: &'a str,
-    connected: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    since: Option<u64>,
-    version: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    username: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    initiator: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason_code: Option<u8>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    session_ended: bool,
+/// Returns false, and counts that, if the client id is too long for a topic.
+pub(super) fn has_topic(node: &ServerContext, client: &str) -> bool {
+    let fits = PREFIX.len() + 3 * client.len() <= TOPIC_BYTES_MAX || topic(client, 0).len() <= TOPIC_BYTES_MAX;
+    if !fits {
+        node.metrics.own.addon_topics_too_long_total.inc();
+    }
+    fits
 }
 
-/// Returns `None`, and counts that, if the client id is too long for a topic.
+/// With room for `more_bytes`.
+fn topic(client: &str, more_bytes: usize) -> String {
+    let mut topic = String::with_capacity(PREFIX.len() + client.len() + more_bytes);
+    topic.push_str(PREFIX);
+    encode_level(client, &mut topic);
+    topic
+}
+
+/// Returns `None` if the client id is too long for a topic.
 pub fn message(node: &ServerContext, presence: &Presence, retain: bool, now_ms: u64) -> Option<Arc<Message>> {
-    let Some((topic, payload)) = encode(presence) else {
-        node.metrics.own.addon_topics_too_long_total.inc();
-        return None;
-    };
+    let (topic, payload) = has_topic(node, &presence.client).then(|| encode(presence))??;
     Some(broker_message(topic, payload, retain, now_ms))
 }
 
 /// The topic and the payload share one allocation.
 fn encode(presence: &Presence) -> Option<(ByteString, Bytes)> {
     let Presence { client, username, .. } = presence;
-    let mut text = String::with_capacity(FIXED_BYTES + 2 * client.len() + username.as_ref().map_or(0, |name| name.len()));
-    text.push_str(PREFIX);
-    encode_level(client, &mut text);
-    let (topic_bytes, mut bytes) = (Some(text.len()).filter(|bytes| *bytes <= TOPIC_BYTES_MAX)?, text.into_bytes());
-    let payload = Payload {
-        client_id: client,
-        connected: presence.status == Status::Connected,
-        since: Some(presence.since_ms).filter(|since_ms| *since_ms > 0),
-        version: presence.version,
-        username: username.as_deref(),
-        initiator: presence.ending.map(|(initiator, _)| initiator.text()),
-        reason_code: presence.ending.and_then(|(_, reason_code)| reason_code),
-        session_ended: presence.status == Status::Ended,
-    };
-    serde_json::to_writer(&mut bytes, &payload).ok()?;
+    let mut bytes = topic(client, FIXED_BYTES + client.len() + username.as_ref().map_or(0, |name| name.len())).into_bytes();
+    let topic_bytes = bytes.len();
+    let out = &mut bytes;
+    field(out, r#"{"clientId":"#, Some(&**client))?;
+    field(out, r#","connected":"#, Some(presence.status == Status::Connected))?;
+    field(out, r#","since":"#, Some(presence.since_ms).filter(|since_ms| *since_ms > 0))?;
+    field(out, r#","version":"#, Some(presence.version))?;
+    field(out, r#","username":"#, username.as_deref())?;
+    field(out, r#","initiator":"#, presence.ending.map(|(initiator, _)| initiator.text()))?;
+    field(out, r#","reasonCode":"#, presence.ending.and_then(|(_, reason_code)| reason_code))?;
+    field(out, r#","sessionEnded":"#, (presence.status == Status::Ended).then_some(true))?;
+    out.push(b'}');
     let mut payload = Bytes::from(bytes);
     Some((payload.split_to(topic_bytes).try_into().ok()?, payload))
+}
+
+/// Writes a field that has a value. A derived `Serialize` would check each name for characters to escape, which slows a snapshot.
+fn field(out: &mut Vec<u8>, start: &str, value: Option<impl Serialize>) -> Option<()> {
+    let Some(value) = value else { return Some(()) };
+    out.extend_from_slice(start.as_bytes());
+    serde_json::to_writer(out, &value).ok()
 }
 
 /// `messages` is the number of messages in the first part.

@@ -13,6 +13,8 @@ use crate::replica::sessions::{Stored, is_internal};
 
 /// The most sessions or changes that one read visits.
 const VISITS_MAX: usize = 1024;
+/// A scan for a small page looks up this many sessions, because it may want few of them.
+const VISITS_MIN: usize = 64;
 /// A page ends when it has this size.
 const PAGE_BYTES_MAX: usize = 128 * 1024;
 /// A reader that is this far behind skips the changes that a later one has replaced.
@@ -173,12 +175,15 @@ impl State {
             }
             scan.ended_through = scan.until;
         }
-        for (visits, stored) in (1..).zip(self.sessions.table.stored_after(scan.last_client.as_deref())) {
+        // The sessions are looked up first, so that their cache misses overlap.
+        let visits_max = page.max.clamp(VISITS_MIN, VISITS_MAX);
+        let found: Vec<&Stored> = self.sessions.table.stored_after(scan.last_client.as_deref()).take(visits_max).collect();
+        for (visits, stored) in (1..).zip(found) {
             let version = stored.stamp.version;
             if version <= scan.until && (cursor.wants_all || version > through) && !is_internal(&stored.session.client) {
                 page.push(presence_of_session(stored));
             }
-            if page.is_full() || visits >= VISITS_MAX {
+            if page.is_full() || visits >= visits_max {
                 scan.last_client = Some(stored.session.client.clone());
                 return Ok(());
             }
