@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use bytestring::ByteString;
+use troupemq_mqtt::topic_name;
 
 const OPEN: &str = "${{";
 const CLOSE: &str = "}}";
@@ -88,15 +89,18 @@ impl Template {
         let mut filter = String::new();
         for piece in pieces {
             let (name, forbidden): (&str, &[char]) = match piece {
-                Piece::Text(text) => (text, &[]),
+                Piece::Text(text) => {
+                    filter.push_str(text);
+                    continue;
+                }
                 Piece::ClientId => (names.client_id, &['+', '#', '/', '\0']),
                 Piece::UserName => (names.user_name?, &['+', '#', '\0']),
             };
-            let opens_namespace = filter.is_empty() && name.starts_with('$') && !matches!(piece, Piece::Text(_));
+            let opens_namespace = filter.is_empty() && name.starts_with('$');
             if name.is_empty() || name.contains(forbidden) || opens_namespace {
                 return None;
             }
-            filter.push_str(name);
+            topic_name::push_name(name, &mut filter);
         }
         Some(Cow::Owned(filter))
     }
@@ -196,6 +200,9 @@ mod tests {
             ("${{clientid}}${{username}}", "c", "$u", Some("c$u")),
             ("dev/${{username}}/#", "c", "a/b", Some("dev/a/b/#")),
             ("dev/${{username}}/#", "c", "+", None),
+            ("dev/${{clientid}}", "a%2Fb", "u", Some("dev/a%2Fb")),
+            ("$presence/${{clientid}}", "a%2Fb", "u", Some("$presence/a%252Fb")),
+            ("$client-events/all/username/${{username}}", "c", "a/b", Some("$client-events/all/username/a%2Fb")),
         ];
         for (text, client_id, user_name, expected) in table {
             let template = Template::parse(text, &mut Vec::new());

@@ -11,7 +11,7 @@ use bytestring::ByteString;
 
 use super::MosquittoPolicy;
 use crate::config::mosquitto::{Access, AclRule};
-use crate::mqtt::topic_filter;
+use crate::mqtt::{topic_filter, topic_name};
 
 /// A client's view of its policy's current ACL.
 #[derive(Clone)]
@@ -93,9 +93,13 @@ impl Subject<'_> {
             let (name, text) = match piece.split_at_checked(1) {
                 Some(("c", text)) => (self.client_id, text),
                 Some(("u", text)) => (self.user_name?, text),
-                _ => ("%", piece),
+                _ => {
+                    filter.extend(["%", piece]);
+                    continue;
+                }
             };
-            filter.extend([name, text]);
+            topic_name::push_name(name, &mut filter);
+            filter.push_str(text);
         }
         (pattern.starts_with('$') || !filter.starts_with('$')).then_some(Cow::Owned(filter))
     }
