@@ -89,3 +89,25 @@ async fn a_refused_row_becomes_a_dead_letter_or_is_reported_and_the_others_keep_
     publish_each(&node, [("t/again", "again")]).await;
     assert_eq!(postgres.payloads("troupemq_dead_letters WHERE topic <> 't/bad'", 1), ["again"]);
 }
+
+#[tokio::test]
+async fn a_changed_column_type_and_another_encoding_stop_no_row() {
+    let _permit = acquire(Weight::Node);
+    let Some(postgres) = Postgres::ready() else { return };
+    postgres.sql("CREATE TABLE t (id serial, n int, class regclass); GRANT ALL ON t, t_id_seq TO broker");
+    let node = node_with(section(&postgres.url(), &sink("t", "t", &[("n", "${payload.n}"), ("class", "${payload.class}")])));
+    publish_each(&node, [("t", r#"{"n": 1, "class": "missing"}"#), ("t", r#"{"n": 2}"#)]).await;
+    assert_eq!(postgres.rows("SELECT n FROM t", 1), ["2"]);
+    postgres.sql("ALTER TABLE t ALTER n TYPE text");
+    publish_each(&node, [("t", r#"{"n": "three"}"#)]).await;
+    assert_eq!(postgres.rows("SELECT n FROM t ORDER BY id", 2), ["2", "three"]);
+    assert_eq!(postgres.sql("SELECT substring(error, 'SQLSTATE (\\w+)') FROM troupemq_dead_letters"), ["42P01"]);
+    drop(node);
+
+    // In this encoding, `jsonb` refuses the escape.
+    postgres.sql("CREATE DATABASE ascii OWNER broker TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C'");
+    let url = postgres.url();
+    let node = node_with(section(&format!("{}/ascii", url.rsplit_once('/').unwrap().0), &sink("plain", "plain", &[])));
+    publish_each(&node, [("plain", r#""\u20ac""#), ("plain", "1")]).await;
+    connector::wait_for(&node, "delivered_total", 2);
+}

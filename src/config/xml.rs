@@ -290,9 +290,8 @@ fn syntax_fault(error: &Error) -> Fault {
         }
         Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => fault("an end tag without its start tag", detail),
         // These messages contain nothing from the file.
-        Error::Syntax(_) | Error::IllFormed(IllFormedError::DoubleHyphenInComment | IllFormedError::UnclosedReference) => {
-            detail.into()
-        }
+        Error::Syntax(_) | Error::IllFormed(IllFormedError::DoubleHyphenInComment) => detail.into(),
+        Error::IllFormed(IllFormedError::UnclosedReference) => format!("{detail}; write &amp; for &").into(),
         _ => fault("invalid XML syntax", detail),
     }
 }

@@ -1,10 +1,14 @@
 //! The properties and the time of a message, as webhooks and PostgreSQL get them.
 
+use std::fmt::Write;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use time::OffsetDateTime;
 use troupemq_mqtt::Message;
+
+const INSTANT_BYTES: usize = 24;
 
 #[derive(Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -48,5 +52,7 @@ impl<'a> Properties<'a> {
 pub(crate) fn instant(ms: u64) -> String {
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (hour, minute, second, milli) = at.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", at.date())
+    let mut text = String::with_capacity(INSTANT_BYTES);
+    let _ = write!(text, "{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", at.date());
+    text
 }

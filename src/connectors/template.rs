@@ -1,10 +1,8 @@
 //! What the templates of the Kafka bridge and the PostgreSQL sink share: placeholders, and paths into JSON.
 
-use std::borrow::Cow;
 use std::cell::OnceCell;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::Value;
 
 pub(crate) enum Piece<'a> {
     Text(&'a str),
@@ -54,42 +52,48 @@ pub(crate) fn steps(path: &str, separator: char) -> Option<Vec<Step>> {
 
 pub(crate) struct NotJson;
 
-/// Bytes that are parsed as JSON at most once.
+/// Bytes that are checked as JSON at most once. Numbers are not parsed, so they keep their digits and can have any size.
 pub(crate) struct Json<'a> {
     source: &'a [u8],
-    parsed: OnceCell<Option<Value>>,
+    is_valid: OnceCell<bool>,
 }
 
 impl<'a> Json<'a> {
     pub(crate) fn new(source: &'a [u8]) -> Self {
-        Self { source, parsed: OnceCell::new() }
+        Self { source, is_valid: OnceCell::new() }
     }
 
     /// A JSON string yields its text, and any other JSON value its source without whitespace. `null` counts as missing.
-    pub(crate) fn text_at(&self, steps: &[Step]) -> Result<Option<Cow<'_, [u8]>>, NotJson> {
-        Ok(match self.value_at(steps)? {
-            Some(Value::String(text)) => Some(Cow::Borrowed(text.as_bytes())),
-            _ => self.source_at(steps)?.map(Cow::Owned),
-        })
+    pub(crate) fn text_at(&self, steps: &[Step]) -> Result<Option<Vec<u8>>, NotJson> {
+        match self.value_at(steps)? {
+            Some(string @ [b'"', ..]) => Ok(Some(first_value::<String>(string).ok_or(NotJson)?.0.into_bytes())),
+            other => Ok(other.map(compact)),
+        }
     }
 
-    /// Like `text_at`, but a string keeps its quotes. Serializing the parsed value would round its numbers.
+    /// Like `text_at`, but a string keeps its quotes.
     pub(crate) fn source_at(&self, steps: &[Step]) -> Result<Option<Vec<u8>>, NotJson> {
-        Ok(self.value_at(steps)?.and_then(|_| steps.iter().try_fold(self.source.trim_ascii_start(), child)).map(compact))
+        Ok(self.value_at(steps)?.map(compact))
     }
 
-    fn value_at(&self, steps: &[Step]) -> Result<Option<&Value>, NotJson> {
-        let root = self.parsed.get_or_init(|| serde_json::from_slice(self.source).ok()).as_ref().ok_or(NotJson)?;
-        let found = steps.iter().try_fold(root, |value, step| match step {
-            Step::Field(name) => value.get(name),
-            Step::Index(index) => value.get(index),
-        });
-        Ok(found.filter(|value| !value.is_null()))
+    fn value_at(&self, steps: &[Step]) -> Result<Option<&'a [u8]>, NotJson> {
+        if !self.is_valid.get_or_init(|| as_json(self.source).is_some()) {
+            return Err(NotJson);
+        }
+        Ok(steps.iter().try_fold(self.source.trim_ascii(), child).filter(|value| *value != b"null"))
     }
 }
 
-/// The source of a member of a valid JSON object or array. As in [`Value`], the last of equal names counts.
+/// The text, if it is valid JSON.
+pub(crate) fn as_json(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
+}
+
+/// The source of a member of a valid JSON object or array. The last of equal names counts.
 fn child<'a>(json: &'a [u8], step: &Step) -> Option<&'a [u8]> {
+    if !matches!((json, step), ([b'{', ..], Step::Field(_)) | ([b'[', ..], Step::Index(_))) {
+        return None;
+    }
     let (mut rest, mut position, mut found) = (json, 0, None);
     while let [b'{' | b'[' | b',', member @ ..] = rest {
         let (is_match, member) = match step {

@@ -102,8 +102,8 @@ fn with_quiet_libraries(filter: &str) -> String {
 const QUIET_RAFT: &str = "openraft=error,openraft::raft::raft_inner=off";
 const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,actix_server=warn";
 /// Libraries that log through the `log` crate. Below `warn` they report routine file operations and
-/// the contents of frames.
-const LOG_LIBRARIES: [&str; 6] = ["fjall", "lsm_tree", "sfa", "mio", "tungstenite", "tokio_tungstenite"];
+/// the contents of frames and statements.
+const LOG_LIBRARIES: [&str; 7] = ["fjall", "lsm_tree", "sfa", "mio", "tungstenite", "tokio_tungstenite", "tokio_postgres"];
 
 fn parse(filter: &str) -> Result<EnvFilter, LoggingError> {
     EnvFilter::builder().parse(translate(filter)).map_err(|source| LoggingError::Filter { filter: filter.to_owned(), source })

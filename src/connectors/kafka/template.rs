@@ -47,7 +47,11 @@ impl<'a> Fields<'a> {
     }
 
     fn at(&self, source: &str, steps: &[Step]) -> Result<Cow<'_, [u8]>, Unresolved> {
-        self.json.text_at(steps).map_err(|NotJson| Unresolved::NotJson)?.ok_or_else(|| Unresolved::Path(source.to_owned()))
+        self.json
+            .text_at(steps)
+            .map_err(|NotJson| Unresolved::NotJson)?
+            .map(Cow::Owned)
+            .ok_or_else(|| Unresolved::Path(source.to_owned()))
     }
 }
 

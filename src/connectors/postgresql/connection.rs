@@ -54,7 +54,7 @@ impl Connector {
     }
 }
 
-/// Whether the data of a row has caused an error of an INSERT that was prepared, so that repeating it cannot help.
+/// Whether the data of a row has caused an error of an INSERT that was prepared in the same transaction, so that repeating it cannot help.
 pub(super) fn is_caused_by_row(error: &DbError) -> bool {
     is_row_class(error.code(), error.routine(), error.where_().is_some())
 }
@@ -62,14 +62,15 @@ pub(super) fn is_caused_by_row(error: &DbError) -> bool {
 /// Types and triggers refuse a value with almost any code. So this lists the classes that concern the connection, the
 /// transaction, the schema or the server.
 fn is_row_class(state: &SqlState, routine: Option<&str>, is_in_function: bool) -> bool {
-    const OTHERS: [&str; 18] =
-        ["08", "0A", "25", "26", "28", "3B", "3D", "3F", "40", "42", "53", "55", "57", "58", "72", "F0", "HV", "XX"];
+    const OTHERS: [&str; 17] =
+        ["08", "25", "26", "28", "3B", "3D", "3F", "40", "42", "53", "55", "57", "58", "72", "F0", "HV", "XX"];
+    let code = state.code();
     match *state {
         // A policy for rows and a missing right have the same code.
         SqlState::INSUFFICIENT_PRIVILEGE => routine == Some("ExecWithCheckOptions"),
-        // The types `ltree`, `tsvector` and `jsonpath` report a syntax error, and `hstore` an internal one.
-        SqlState::SYNTAX_ERROR | SqlState::INTERNAL_ERROR => !is_in_function,
-        _ => !OTHERS.iter().any(|class| state.code().starts_with(class)),
+        // `ltree` and `tsvector` report a syntax error, `regclass` a missing table, and `hstore` an internal error.
+        _ if code.starts_with("42") || *state == SqlState::INTERNAL_ERROR => !is_in_function,
+        _ => !OTHERS.iter().any(|class| code.starts_with(class)),
     }
 }
 
@@ -103,16 +104,14 @@ mod tests {
         let is_row = |code: &str, routine| is_row_class(&SqlState::from_code(code), routine, false);
         for code in [
             "22P02", "22021", "22P05", "22001", "23502", "23503", "23505", "23514", "44000", "54000", "P0001", "21000", "42601",
-            "U0001",
+            "U0001", "42P01", "0A000",
         ] {
             assert!(is_row(code, None), "{code}");
         }
-        for code in
-            ["08006", "25006", "28P01", "40001", "40P01", "42501", "42P01", "42703", "53100", "55P03", "57014", "57P01", "XX001"]
-        {
+        for code in ["08006", "25006", "28P01", "40001", "40P01", "42501", "53100", "55P03", "57014", "57P01", "XX001"] {
             assert!(!is_row(code, Some("aclcheck_error")), "{code}");
         }
         assert!(is_row("42501", Some("ExecWithCheckOptions")));
-        assert!(!is_row_class(&SqlState::SYNTAX_ERROR, None, true), "a broken trigger");
+        assert!(!is_row_class(&SqlState::UNDEFINED_TABLE, None, true), "a broken trigger");
     }
 }

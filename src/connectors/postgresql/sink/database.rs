@@ -19,6 +19,8 @@ use crate::postgresql::connection::{Connection, Connector, describe};
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How far the time of a message that can expire may differ between nodes.
 const SKEW_MS: u64 = 60_000;
+/// A batch takes several statements, so that the server does not wait for all of its rows.
+const STATEMENT_ROWS_MAX: usize = 500;
 
 const ID: &str = "id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY";
 const MESSAGE: &str = "received_at timestamptz NOT NULL, topic text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, \
@@ -35,9 +37,6 @@ pub(super) enum Refusal {
 pub(super) struct Database {
     connection: Connection,
     columns: Vec<Column>,
-    table: Table,
-    /// `None` until the first refused row, and after a failure.
-    dead_letters: Option<Table>,
     begin: String,
     lock_position: Statement,
     store_position: Statement,
@@ -86,9 +85,8 @@ impl Database {
             settings.timeout.as_millis(),
             SILENCE_MAX.as_millis()
         );
-        let mut database = Self {
-            table: Table::prepare(&connection, &settings.table, &columns).await?,
-            dead_letters: None,
+        let table = Table::prepare(&connection, &settings.table, &columns).await?;
+        let database = Self {
             lock_position: connection.prepare(&lock_position).await?,
             store_position: connection.prepare(&store_position).await?,
             begin,
@@ -97,8 +95,8 @@ impl Database {
         };
         // The server checks rights when a statement runs, not when it is prepared.
         database.connection.batch_execute("BEGIN; SAVEPOINT batch").await?;
-        database.table.insert(&database.connection, &mut []).await?;
-        database.connection.batch_execute("COMMIT; BEGIN; SAVEPOINT batch").await?;
+        table.insert(&database.connection, &mut []).await?;
+        database.connection.batch_execute("COMMIT; BEGIN").await?;
         drop(database.store_dead_letters(&settings.name, &[], &[]).await?);
         database.connection.batch_execute("COMMIT").await?;
         Ok(database)
@@ -114,7 +112,12 @@ impl Database {
 
     /// Writes the messages that the database does not have yet. `refusals` gets those without a row, by position, before the
     /// commit. After an error the connection must be dropped.
-    pub(super) async fn write(&mut self, sink: &str, batch: &[Item], refusals: &mut BTreeMap<u64, Refusal>) -> Result<(), Error> {
+    pub(super) async fn write(
+        &self,
+        settings: &SinkSettings,
+        batch: &[Item],
+        refusals: &mut BTreeMap<u64, Refusal>,
+    ) -> Result<(), Error> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
         let queue = &*first.id.queue;
         self.connection.batch_execute(&self.begin).await?;
@@ -126,19 +129,10 @@ impl Database {
             return self.connection.batch_execute("COMMIT").await;
         };
         refusals.split_off(&first_new.id.position);
-        let (mut rows, mut refused) = (Vec::with_capacity(new.len()), Vec::new());
-        for (index, item) in new.iter().enumerate() {
-            match row::cells(&self.columns, &self.table.kinds, &item.message) {
-                Ok(cells) => rows.push(Row { index, cells }),
-                Err(problem) => refused.push((index, problem)),
-            }
-        }
-        self.connection.batch_execute("SAVEPOINT batch").await?;
-        refused.extend(self.table.insert(&self.connection, &mut rows).await?);
-        drop(rows);
+        let mut refused = self.insert(&settings.table, new).await?;
         if !refused.is_empty() {
             refused.sort_unstable();
-            let dropped = self.store_dead_letters(sink, new, &refused).await?;
+            let dropped = self.store_dead_letters(&settings.name, new, &refused).await?;
             for (index, error) in refused {
                 let dropped =
                     dropped.get(&index).map(|cause| Refusal::Dropped(format!("{error}; {DEAD_LETTERS} cannot take it: {cause}")));
@@ -152,15 +146,44 @@ impl Database {
         self.connection.batch_execute("COMMIT").await
     }
 
+    /// Returns the index and the error of each message that has no row.
+    async fn insert(&self, table: &str, batch: &[Item]) -> Result<Vec<(usize, String)>, Error> {
+        // This locks the table, so the types of its columns hold until the commit.
+        let table = Table::prepare(&self.connection, table, &self.columns).await?;
+        self.connection.batch_execute("SAVEPOINT batch").await?;
+        let (mut rows, mut refused) = (Vec::new(), Vec::new());
+        let mut items = batch.iter().enumerate();
+        while !rows.is_empty() || items.len() > 0 {
+            // The next rows are built while the server inserts these.
+            let inserted =
+                async { if rows.is_empty() { Ok(Vec::new()) } else { table.insert(&self.connection, &mut rows).await } };
+            let built = async {
+                tokio::task::yield_now().await;
+                let mut next = Vec::new();
+                for (index, item) in items.by_ref().take(STATEMENT_ROWS_MAX) {
+                    match row::cells(&self.columns, &table.kinds, &item.message) {
+                        Ok(cells) => next.push(Row { index, cells }),
+                        Err(problem) => refused.push((index, problem)),
+                    }
+                }
+                next
+            };
+            let (inserted, next) = tokio::join!(inserted, built);
+            refused.extend(inserted?);
+            rows = next;
+        }
+        Ok(refused)
+    }
+
     /// Returns the messages that the table does not take. A missing right does not fail the transaction, because it must not stop
     /// the good rows.
     async fn store_dead_letters(
-        &mut self,
+        &self,
         sink: &str,
         batch: &[Item],
         refused: &[(usize, String)],
     ) -> Result<BTreeMap<usize, String>, Error> {
-        self.connection.batch_execute("SAVEPOINT dead_letters; SAVEPOINT batch").await?;
+        self.connection.batch_execute("SAVEPOINT dead_letters").await?;
         match self.insert_dead_letters(sink, batch, refused).await {
             // Syntax error or access rule violation, and invalid schema name.
             Err(error) if error.code().is_some_and(|state| ["42", "3F"].iter().any(|class| state.code().starts_with(class))) => {
@@ -180,23 +203,17 @@ impl Database {
     }
 
     async fn insert_dead_letters(
-        &mut self,
+        &self,
         sink: &str,
         batch: &[Item],
         refused: &[(usize, String)],
     ) -> Result<BTreeMap<usize, String>, Error> {
         let (columns, mut dropped, mut rows) = (dead_letter_columns(), BTreeMap::new(), Vec::new());
-        let table = match self.dead_letters.take() {
-            Some(table) => table,
-            None => {
-                let definition = format!(
-                    "{ID}, sink text NOT NULL, error text NOT NULL, {MESSAGE}, properties jsonb, delivery_id text NOT NULL"
-                );
-                create_if_missing(&self.connection, DEAD_LETTERS, &definition).await?;
-                self.connection.batch_execute("RELEASE batch; SAVEPOINT batch").await?;
-                Table::prepare(&self.connection, DEAD_LETTERS, &columns).await?
-            }
-        };
+        let definition =
+            format!("{ID}, sink text NOT NULL, error text NOT NULL, {MESSAGE}, properties jsonb, delivery_id text NOT NULL");
+        create_if_missing(&self.connection, DEAD_LETTERS, &definition).await?;
+        let table = Table::prepare(&self.connection, DEAD_LETTERS, &columns).await?;
+        self.connection.batch_execute("SAVEPOINT batch").await?;
         for (index, error, item) in refused.iter().filter_map(|(index, error)| Some((*index, error, batch.get(*index)?))) {
             match row::cells(&columns, &table.kinds, &item.message) {
                 Ok(mut cells) => {
@@ -209,7 +226,6 @@ impl Database {
             }
         }
         dropped.extend(table.insert(&self.connection, &mut rows).await?);
-        self.dead_letters = Some(table);
         Ok(dropped)
     }
 }

@@ -2,13 +2,12 @@
 
 use std::borrow::Cow;
 
-use serde::de::IgnoredAny;
 use troupemq_core::replica::consumer;
 use troupemq_mqtt::Message;
 
 use super::value::{Column, Part};
 use crate::message_json::{Properties, instant};
-use crate::template::{Json, NotJson};
+use crate::template::{Json, NotJson, as_json};
 
 /// What the sink must know about a column's type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,10 +30,11 @@ pub(super) enum Cell<'a> {
 /// server makes the sink search the batch for the row.
 pub(super) fn cells<'a>(columns: &'a [Column], kinds: &[Kind], message: &'a Message) -> Result<Vec<Cell<'a>>, String> {
     let json = Json::new(&message.payload);
-    let of_column = |(column, kind): (&'a Column, &Kind)| {
-        cell(&column.value, *kind, message, &json).map_err(|problem| format!("column {:?}: {problem}", column.name))
-    };
-    columns.iter().zip(kinds).map(of_column).collect()
+    let mut cells = Vec::with_capacity(columns.len());
+    for (column, kind) in columns.iter().zip(kinds) {
+        cells.push(cell(&column.value, *kind, message, &json).map_err(|problem| format!("column {:?}: {problem}", column.name))?);
+    }
+    Ok(cells)
 }
 
 fn cell<'a>(parts: &'a [Part], kind: Kind, message: &'a Message, json: &Json<'_>) -> Result<Cell<'a>, &'static str> {
@@ -59,7 +59,7 @@ fn cell<'a>(parts: &'a [Part], kind: Kind, message: &'a Message, json: &Json<'_>
     let is_special = || ["nan", "inf"].iter().any(|word| text.to_ascii_lowercase().contains(word));
     match kind {
         _ if text.contains('\0') => Err("the value has a NUL character, which PostgreSQL cannot store as text"),
-        Kind::Json if serde_json::from_str::<IgnoredAny>(&text).is_err() => Err("the value is not JSON"),
+        Kind::Json if as_json(text.as_bytes()).is_none() => Err("the value is not JSON"),
         Kind::Integer if text.contains('.') || !(has_digit() || is_special()) => Err("the value is not an integer"),
         Kind::Number if !(has_digit() || is_special()) => Err("the value is not a number"),
         _ => Ok(Cell::Text(text)),
@@ -68,7 +68,7 @@ fn cell<'a>(parts: &'a [Part], kind: Kind, message: &'a Message, json: &Json<'_>
 
 /// `jsonb` cannot hold a NUL character.
 fn storable_json(payload: &[u8]) -> Option<&str> {
-    let text = str::from_utf8(payload).ok().filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())?;
+    let text = as_json(payload)?;
     let is_escape = |at: usize| payload.iter().take(at).rev().take_while(|byte| **byte == b'\\').count() % 2 == 0;
     (!payload.contains(&b'\\') || !text.match_indices("\\u0000").any(|(at, _)| is_escape(at))).then_some(text)
 }
@@ -81,7 +81,7 @@ fn render<'a>(part: &'a Part, message: &'a Message, json: &Json<'_>) -> Result<O
         Part::Topic => Some(text(&message.topic)),
         Part::Level(level) => message.topic.split('/').nth(*level).map(text),
         Part::Payload | Part::PayloadIfJson => Some(Cow::Borrowed(&message.payload)),
-        Part::Field(steps) => json.text_at(steps)?.map(|found| Cow::Owned(found.into_owned())),
+        Part::Field(steps) => json.text_at(steps)?.map(Cow::Owned),
         Part::ReceivedAt => Some(instant(message.received_at_ms).into_bytes().into()),
         Part::ClientId => message.publisher().filter(|client| !consumer::is_internal(client)).map(|client| text(client)),
         Part::Qos => ["0", "1", "2"].get(message.qos as usize).copied().map(text),
@@ -121,6 +121,9 @@ mod tests {
             ("${payload.none}", Kind::Number, json, "null"),
             ("a${payload.missing}", Kind::Other, json, "null"),
             ("${payload[1]}", Kind::Integer, b"[1, -2]", "-2"),
+            ("${payload[0]} ${payload[1]}", Kind::Other, b"[1e999, 2]", "1e999 2"),
+            ("${payload[0]}", Kind::Other, json, "null"),
+            ("${payload.l.a}", Kind::Other, json, "null"),
             ("${payload}", Kind::Number, b"-Infinity", "-Infinity"),
             ("${payload}", Kind::Bytes, b"\0\xff", "[0, 255]"),
             ("${payload}", Kind::Other, b"\xff", "refused: the value is not UTF-8"),

@@ -124,9 +124,11 @@ fn kind_of(column: &Type) -> Kind {
     }
 }
 
-/// Whether a type has refused a value, as `jsonb` does with `\u0000` or deep nesting. A constraint's refusal is not one: null would pass it.
+/// Whether a type has refused a value, as `jsonb` does with deep nesting, or a character that the database's encoding lacks.
+/// A constraint's refusal does not count, because null would pass it.
 fn is_conversion(error: &DbError) -> bool {
-    error.code().code().starts_with("22") || *error.code() == SqlState::STATEMENT_TOO_COMPLEX
+    error.code().code().starts_with("22")
+        || matches!(*error.code(), SqlState::STATEMENT_TOO_COMPLEX | SqlState::FEATURE_NOT_SUPPORTED)
 }
 
 fn describe_refusal(error: &DbError) -> String {

@@ -61,14 +61,14 @@ impl Writer {
     }
 
     async fn try_run(&mut self, batch: &[Item]) -> Result<(), Error> {
-        let mut database = match self.database.take().filter(|database| !database.is_closed()) {
+        let database = match self.database.take().filter(|database| !database.is_closed()) {
             Some(database) => database,
             None => Database::open(&self.connector, &self.settings).await?,
         };
         if batch.is_empty() {
             database.check().await?;
         }
-        database.write(&self.settings.name, batch, &mut self.refusals).await?;
+        database.write(&self.settings, batch, &mut self.refusals).await?;
         self.database = Some(database);
         Ok(())
     }
