@@ -14,7 +14,7 @@ use crate::auth::{Authenticator, Chain, FileRbac, Jwt, Request};
 use crate::config::rbac::FileRbacSettings;
 use crate::config::{Config, Settings};
 use crate::connectors::http_auth::{HttpAuthSettings, HttpAuthenticator, JwksFetcher, JwksSettings};
-use crate::connectors::postgresql::{self, PostgresAuthSettings, StartLogins};
+use crate::connectors::postgresql::{self, PostgresAuthSettings};
 use crate::service::{ServiceContext, StartError};
 use crate::telemetry::{EventLog, Metrics};
 
@@ -31,7 +31,7 @@ pub(super) struct Authentication {
 #[derive(Default)]
 pub(super) struct Remotes {
     jwks: Option<JwksFetcher>,
-    postgresql: Option<(Arc<dyn RemoteAuthenticator>, StartLogins)>,
+    postgresql: Option<postgresql::LoginService>,
     http: Option<HttpAuthenticator>,
 }
 

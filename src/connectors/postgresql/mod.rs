@@ -8,7 +8,7 @@ mod connection;
 mod server;
 mod sink;
 
-pub use auth::{PostgresAuthSettings, StartLogins, authenticator};
+pub use auth::{LoginService, PostgresAuthSettings, authenticator};
 pub use sink::PostgresSettings;
 #[cfg(feature = "postgresql")]
 pub use sink::start;

@@ -19,7 +19,7 @@ use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_session::auth::Request;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
-use super::StartLogins;
+use super::LoginService;
 use super::hashes::Hash;
 use super::rows;
 use super::settings::PostgresAuthSettings;
@@ -48,7 +48,7 @@ pub(super) fn build(
     settings: &PostgresAuthSettings,
     has_successor: bool,
     is_local: IsLocal,
-) -> Result<(Arc<dyn RemoteAuthenticator>, StartLogins), StartError> {
+) -> Result<LoginService, StartError> {
     let queries = Queries {
         connector: Connector::new(server)?,
         settings: settings.clone(),
