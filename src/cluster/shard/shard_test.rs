@@ -244,7 +244,7 @@ async fn a_session_is_one_record_only_from_the_cluster_version_that_reads_it() {
     let meta = Meta::load(storage.state(0).unwrap().as_ref()).unwrap();
     rig.shard.follow_cluster_version(&meta);
     // The kind and the format of each record after the shard's head.
-    for (level, expected) in [(6, vec![(0x10, 1), (0x11, 1)]), (7, vec![(0x10, 4)])] {
+    for (level, expected) in [(6, vec![(0x10, 1), (0x11, 1)]), (7, vec![(0x10, 5)])] {
         meta.apply(u64::from(level), &Payload::Meta(vec![MetaCommand::Raise { level }]));
         let connection = ConnectionRef { node: 1, incarnation: 1, connection: u64::from(level) };
         rig.apply(connect_as(&format!("c{level}"), connection)).await.unwrap();

@@ -123,6 +123,19 @@ fn a_reader_learns_that_ended_sessions_were_forgotten() {
 }
 
 #[test]
+fn replicas_that_remember_different_ends_give_a_resumed_reader_of_one_client_the_same_version() {
+    let versions = [1_000, PLENTY].map(|ended_bytes_max| {
+        let mut bench = watched(ended_bytes_max);
+        connect_many(&mut bench, 100);
+        bench.run(Command::NodeDown { node: 1, incarnation: 1 });
+        let states = read_all(&bench, &mut PresenceCursor::new(Some("c1".into()), Start::Resume));
+        assert_eq!(statuses(&states), [Status::Ended]);
+        states[0].version
+    });
+    assert_eq!(versions[0], versions[1]);
+}
+
+#[test]
 fn versions_and_ended_sessions_survive_a_restart() {
     let (mut bench, disk) = (watched(PLENTY), Disk::default());
     connect_many(&mut bench, 3_000);

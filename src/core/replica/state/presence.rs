@@ -223,6 +223,10 @@ impl State {
         let (versions, current) = (self.presence.versions(), self.current_presence(client));
         let has_session = current.as_ref().is_some_and(|current| current.status != Status::Ended);
         match current {
+            // Replicas forget ended sessions at different times, so the reader may have had a later version than that of the end.
+            Some(current) if cursor.wants_all && !has_session && current.version > through => {
+                page.push(Presence { version: versions.last, ..current });
+            }
             Some(current) if current.version > through || (cursor.wants_all && has_session) => {
                 let mut earlier = self.presence.change(current.version).filter(|_| !cursor.wants_all);
                 page.push(current);
@@ -236,13 +240,13 @@ impl State {
                 }
                 page.states.reverse();
             }
-            // The session has ended no later than this version.
+            // The end of the session is forgotten.
             None if cursor.may_know_session && versions.forgotten > through => {
                 page.push(Presence::new(
                     client.clone(),
                     None,
                     Status::Ended,
-                    Stamp { version: versions.forgotten, ..Stamp::default() },
+                    Stamp { version: versions.last, ..Stamp::default() },
                 ));
             }
             Some(_) | None => {}
