@@ -1,6 +1,6 @@
 //! The PostgreSQL sink against a paho subscriber that writes batches with psycopg.
 //!
-//! Each drains the same backlog from a new node into the same table of one server, in transactions of up to 2,000 rows.
+//! Each drains the same backlog from a new node into the same table of one server, in transactions of up to 10,000 rows.
 //! The writers alternate, and the report has their medians.
 //!
 //! - `TROUPEMQ_BENCH_ROUNDS`, `TROUPEMQ_BENCH_MESSAGES`: the number and size of the measurements
@@ -37,7 +37,7 @@ const RATIO_MIN: f64 = 5.0;
 const REFUSED_EVERY: usize = 100;
 const REFUSED: &[u8] = br#"{"sensor":"line-7/press-3","temperature":21.5,"pressure":1013.2,"unit":"hPa","status":"invalid"}"#;
 /// Two batches, so that the subscriber receives one while it writes the other.
-const WINDOW: u16 = 4_000;
+const WINDOW: u16 = 20_000;
 /// The sink's default table. The sink cannot log in until its queue is full.
 const RESET: &str = "ALTER ROLE sink NOLOGIN; DROP TABLE IF EXISTS readings, troupemq_dead_letters, troupemq_positions; \
     CREATE TABLE readings (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, received_at timestamptz NOT NULL, \

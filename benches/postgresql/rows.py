@@ -12,7 +12,7 @@ from batches import drain
 from paho.mqtt import client as mqtt
 
 # The sink's default.
-BATCH = 2000
+BATCH = 10000
 COLUMNS = "readings (received_at, topic, qos, retain, payload, payload_json, properties)"
 # One statement for a batch, with an array for each column, as the sink has it.
 INSERT = f"""INSERT INTO {COLUMNS} SELECT received_at, topic, qos, retain, payload, json::jsonb, properties::jsonb

@@ -72,6 +72,7 @@ impl<'a> Json<'a> {
     }
 
     /// Like `text_at`, but a string keeps its quotes.
+    #[cfg(feature = "postgresql")]
     pub(crate) fn source_at(&self, steps: &[Step]) -> Result<Option<Vec<u8>>, NotJson> {
         Ok(self.value_at(steps)?.map(compact))
     }

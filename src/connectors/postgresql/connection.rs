@@ -54,7 +54,7 @@ impl Connector {
     }
 }
 
-/// Whether the data of a row has caused an error of an INSERT that was prepared in the same transaction, so that repeating it cannot help.
+/// Whether the data of a row has caused an error of an INSERT whose table was checked in the same transaction, so that repeating it cannot help.
 pub(super) fn is_caused_by_row(error: &DbError) -> bool {
     is_row_class(error.code(), error.routine(), error.where_().is_some())
 }

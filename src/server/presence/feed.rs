@@ -1,10 +1,13 @@
 //! The presence of some clients, for one subscriber, from the local replicas.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use tokio::time::{Sleep, sleep};
 
 use super::render;
 use super::watchers::Signal;
@@ -16,6 +19,8 @@ use crate::signal::presence_topic::Clients;
 
 /// After this many reads that found nothing, other tasks get a turn.
 const READS_PER_TURN: usize = 8;
+/// A feed that has passed on all changes waits this long, so that a connect storm reaches the subscriber in fewer writes.
+const PAUSE: Duration = Duration::from_millis(5);
 
 /// The next part of a feed.
 pub enum Update {
@@ -48,6 +53,9 @@ pub struct Feed {
     /// The messages of the first part so far. `None` after it.
     first_part: Option<u64>,
     has_snapshot: bool,
+    /// A page was returned since the last pause.
+    is_pause_due: bool,
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl Feed {
@@ -82,6 +90,8 @@ impl Feed {
             cursors,
             first_part: Some(0),
             has_snapshot: matches!(start(0), Start::Snapshot | Start::Resume),
+            is_pause_due: false,
+            pause: None,
         }
     }
 
@@ -106,8 +116,16 @@ impl Feed {
             ready!(catching_up.as_mut().poll(cx));
             self.catching_up = None;
         }
+        if self.unread == 0 && self.is_complete() && std::mem::take(&mut self.is_pause_due) {
+            self.pause = Some(Box::pin(sleep(PAUSE)));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+            self.pause = None;
+        }
         self.signal.waker.register(cx.waker());
-        if self.signal.is_set.swap(false, Ordering::AcqRel) {
+        // A round over the shards ends before the next begins, or the feed would never pause under load.
+        if (self.unread == 0 || !self.is_complete()) && self.signal.is_set.swap(false, Ordering::AcqRel) {
             self.unread = self.cursors.len();
         }
         for _ in 0..READS_PER_TURN {
@@ -115,10 +133,14 @@ impl Feed {
                 return Poll::Ready(Update::Complete(messages));
             }
             if self.unread == 0 {
+                if self.is_complete() && (self.is_pause_due || self.signal.is_set.load(Ordering::Acquire)) {
+                    break;
+                }
                 return Poll::Pending;
             }
             let Ok(states) = self.read(max) else { return Poll::Ready(Update::TooFarBehind) };
             if !states.is_empty() {
+                self.is_pause_due = true;
                 self.first_part.iter_mut().for_each(|messages| *messages += states.len() as u64);
                 return Poll::Ready(Update::Page(Page { states, retain: self.has_snapshot && self.first_part.is_some() }));
             }

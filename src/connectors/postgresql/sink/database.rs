@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join3;
 use tokio_postgres::{Error, Statement};
 use troupemq_server::consumer::Item;
 
@@ -20,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How far the time of a message that can expire may differ between nodes.
 const SKEW_MS: u64 = 60_000;
 /// A batch takes several statements, so that the server does not wait for all of its rows.
-const STATEMENT_ROWS_MAX: usize = 500;
+const STATEMENT_ROWS_MAX: usize = 1_000;
 
 const ID: &str = "id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY";
 const MESSAGE: &str = "received_at timestamptz NOT NULL, topic text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, \
@@ -37,6 +38,7 @@ pub(super) enum Refusal {
 pub(super) struct Database {
     connection: Connection,
     columns: Vec<Column>,
+    table: Table,
     begin: String,
     lock_position: Statement,
     store_position: Statement,
@@ -85,8 +87,8 @@ impl Database {
             settings.timeout.as_millis(),
             SILENCE_MAX.as_millis()
         );
-        let table = Table::prepare(&connection, &settings.table, &columns).await?;
         let database = Self {
+            table: Table::prepare(&connection, &settings.table, &columns).await?,
             lock_position: connection.prepare(&lock_position).await?,
             store_position: connection.prepare(&store_position).await?,
             begin,
@@ -94,8 +96,8 @@ impl Database {
             connection,
         };
         // The server checks rights when a statement runs, not when it is prepared.
-        database.connection.batch_execute("BEGIN; SAVEPOINT batch").await?;
-        table.insert(&database.connection, &mut []).await?;
+        database.connection.batch_execute("BEGIN").await?;
+        database.table.insert(&database.connection, &mut []).await?;
         database.connection.batch_execute("COMMIT; BEGIN").await?;
         drop(database.store_dead_letters(&settings.name, &[], &[]).await?);
         database.connection.batch_execute("COMMIT").await?;
@@ -113,15 +115,23 @@ impl Database {
     /// Writes the messages that the database does not have yet. `refusals` gets those without a row, by position, before the
     /// commit. After an error the connection must be dropped.
     pub(super) async fn write(
-        &self,
+        &mut self,
         settings: &SinkSettings,
         batch: &[Item],
         refusals: &mut BTreeMap<u64, Refusal>,
     ) -> Result<(), Error> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
         let queue = &*first.id.queue;
-        self.connection.batch_execute(&self.begin).await?;
-        let stored = self.connection.query_one(&self.lock_position, &[&queue]).await?;
+        // The library sends the requests in this order, without waiting for the answers.
+        let ((), stored, is_current) = try_join3(
+            self.connection.batch_execute(&self.begin),
+            self.connection.query_one(&self.lock_position, &[&queue]),
+            self.table.is_current(&self.connection),
+        )
+        .await?;
+        if !is_current {
+            self.table = Table::prepare(&self.connection, &settings.table, &self.columns).await?;
+        }
         let (position, newest_ms) = (stored.try_get::<_, i64>(0)?.cast_unsigned(), stored.try_get::<_, i64>(1)?.cast_unsigned());
         let new = batch.get(written(batch, position, newest_ms)..).unwrap_or_default();
         let Some(first_new) = new.first() else {
@@ -129,7 +139,7 @@ impl Database {
             return self.connection.batch_execute("COMMIT").await;
         };
         refusals.split_off(&first_new.id.position);
-        let mut refused = self.insert(&settings.table, new).await?;
+        let mut refused = self.insert(new).await?;
         if !refused.is_empty() {
             refused.sort_unstable();
             let dropped = self.store_dead_letters(&settings.name, new, &refused).await?;
@@ -147,10 +157,8 @@ impl Database {
     }
 
     /// Returns the index and the error of each message that has no row.
-    async fn insert(&self, table: &str, batch: &[Item]) -> Result<Vec<(usize, String)>, Error> {
-        // This locks the table, so the types of its columns hold until the commit.
-        let table = Table::prepare(&self.connection, table, &self.columns).await?;
-        self.connection.batch_execute("SAVEPOINT batch").await?;
+    async fn insert(&self, batch: &[Item]) -> Result<Vec<(usize, String)>, Error> {
+        let table = &self.table;
         let (mut rows, mut refused) = (Vec::new(), Vec::new());
         let mut items = batch.iter().enumerate();
         while !rows.is_empty() || items.len() > 0 {
@@ -213,7 +221,6 @@ impl Database {
             format!("{ID}, sink text NOT NULL, error text NOT NULL, {MESSAGE}, properties jsonb, delivery_id text NOT NULL");
         create_if_missing(&self.connection, DEAD_LETTERS, &definition).await?;
         let table = Table::prepare(&self.connection, DEAD_LETTERS, &columns).await?;
-        self.connection.batch_execute("SAVEPOINT batch").await?;
         for (index, error, item) in refused.iter().filter_map(|(index, error)| Some((*index, error, batch.get(*index)?))) {
             match row::cells(&columns, &table.kinds, &item.message) {
                 Ok(mut cells) => {

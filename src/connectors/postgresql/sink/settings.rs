@@ -75,7 +75,7 @@ impl CustomSection for PostgresSettings {
                 Rule::text("sink/column/name", "The column's name.").if_absent("required"),
                 Rule::text("sink/column/value", "Text with [placeholders](postgresql.md#columns).").if_absent("required"),
                 milliseconds("sink/timeout-ms", 1, "The time allowed for one transaction.").default(30_000),
-                Rule::number("sink/batch/max-messages", 1..=100_000, "The most rows in one transaction.").default(2_000),
+                Rule::number("sink/batch/max-messages", 1..=100_000, "The most rows in one transaction.").default(10_000),
                 milliseconds("sink/batch/linger-ms", 0, "How long a message may wait for a full batch.").default(0),
             ])
             .rules(QueueSettings::rules("sink/queue"))

@@ -1,5 +1,6 @@
 //! Inserts rows into one table, and finds those that the server refuses.
 
+use futures_util::future::join;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::{Kind as TypeKind, ToSql, Type};
 use tokio_postgres::{Client, Error, Statement};
@@ -11,6 +12,7 @@ use crate::postgresql::connection::is_caused_by_row;
 
 /// A longer text of an error is cut, because it may quote a whole value.
 const ERROR_CHARS_MAX: usize = 1_000;
+const UNDO: &str = "ROLLBACK TO batch";
 
 pub(super) struct Row<'a> {
     /// The index of its message in the batch.
@@ -20,6 +22,8 @@ pub(super) struct Row<'a> {
 
 pub(super) struct Table {
     insert: Statement,
+    /// The INSERT of one row, and the types of its parameters.
+    single: (String, Vec<Type>),
     pub kinds: Vec<Kind>,
     /// A column that becomes null if the server cannot convert a row.
     optional: Option<usize>,
@@ -57,16 +61,21 @@ impl Table {
         let (casts, arrays, names) = (list(&cast), list(&array), list(&|number, _| format!("c{number}")));
         let insert = format!("{into} SELECT {casts} FROM unnest({arrays}) WITH ORDINALITY AS batch ({names}, n) ORDER BY n");
         let optional = columns.iter().position(|column| column.value == [Part::PayloadIfJson]);
-        Ok(Self { insert: client.prepare(&insert).await?, kinds, optional })
+        Ok(Self { insert: client.prepare(&insert).await?, single: (single, described.params().to_vec()), kinds, optional })
     }
 
-    /// Inserts the rows in order, except for those that the server refuses. Returns their indexes and errors.
-    ///
-    /// The transaction must have the savepoint `batch` before the call, and has it after the rows that were inserted.
+    /// Whether the columns still have their types. This locks the table, so the answer holds until the transaction ends.
+    pub(super) async fn is_current(&self, client: &Client) -> Result<bool, Error> {
+        Ok(client.prepare(&self.single.0).await?.params() == self.single.1)
+    }
+
+    /// Inserts the rows in order, except for those that the server refuses. Returns their indexes and errors. It needs a transaction.
     pub(super) async fn insert(&self, client: &Client, rows: &mut [Row<'_>]) -> Result<Vec<(usize, String)>, Error> {
-        let (mut refused, mut parts) = (Vec::new(), vec![rows]);
+        let (mut refused, mut parts, mut before) = (Vec::new(), vec![rows], "SAVEPOINT batch");
         while let Some(part) = parts.pop() {
-            let Some(error) = self.try_insert(client, part).await? else { continue };
+            let refusal = self.try_insert(client, before, part).await?;
+            before = if refusal.is_some() { UNDO } else { "RELEASE batch; SAVEPOINT batch" };
+            let Some(error) = refusal else { continue };
             if let [row] = part {
                 let optional = self.optional.filter(|_| is_conversion(&error)).and_then(|column| row.cells.get_mut(column));
                 match optional.map(|cell| std::mem::replace(cell, Cell::Null)) {
@@ -78,20 +87,20 @@ impl Table {
                 parts.extend([second, first]);
             }
         }
+        if before == UNDO {
+            client.batch_execute(UNDO).await?;
+        }
         Ok(refused)
     }
 
-    /// Returns the error if a row has caused one.
-    async fn try_insert(&self, client: &Client, rows: &[Row<'_>]) -> Result<Option<DbError>, Error> {
+    /// Sends `before` and the INSERT together. Returns the error if a row has caused one.
+    async fn try_insert(&self, client: &Client, before: &str, rows: &[Row<'_>]) -> Result<Option<DbError>, Error> {
         let arrays: Vec<_> = self.kinds.iter().enumerate().map(|(column, kind)| array(rows, column, *kind)).collect();
         let parameters: Vec<&(dyn ToSql + Sync)> = arrays.iter().map(|array| &**array as &(dyn ToSql + Sync)).collect();
-        let Err(error) = client.execute(&self.insert, &parameters).await else {
-            return client.batch_execute("RELEASE batch; SAVEPOINT batch").await.map(|()| None);
-        };
-        let Some(refusal) = error.as_db_error().filter(|error| is_caused_by_row(error) && !rows.is_empty()) else {
-            return Err(error);
-        };
-        client.batch_execute("ROLLBACK TO batch").await.map(|()| Some(refusal.clone()))
+        let (prepared, inserted) = join(client.batch_execute(before), client.execute(&self.insert, &parameters)).await;
+        prepared?;
+        let Err(error) = inserted else { return Ok(None) };
+        error.as_db_error().filter(|error| is_caused_by_row(error) && !rows.is_empty()).cloned().map(Some).ok_or(error)
     }
 }
 

@@ -61,7 +61,7 @@ impl Writer {
     }
 
     async fn try_run(&mut self, batch: &[Item]) -> Result<(), Error> {
-        let database = match self.database.take().filter(|database| !database.is_closed()) {
+        let mut database = match self.database.take().filter(|database| !database.is_closed()) {
             Some(database) => database,
             None => Database::open(&self.connector, &self.settings).await?,
         };
