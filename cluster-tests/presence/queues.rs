@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::failover::Fleet;
-use super::subscriber::subscribe_together;
+use super::subscriber::{Subscriber, subscribe_together};
 use super::table::{Sessions, State, Table};
 use super::{ALL, SYNC, enable, queue_of, start};
 use crate::harness::client::{Client, Options};
@@ -16,23 +16,23 @@ use crate::harness::{SOON, wait};
 use crate::mongodb::connector;
 use crate::webhook::receiver::Receiver;
 
-/// Waits until the webhook's messages, applied in order, give these sessions.
+/// Waits until the webhook's messages, applied in order, give the versions of this table.
 #[track_caller]
-fn posted(receiver: &Receiver, expected: &Sessions) -> Table {
+fn posted(receiver: &Receiver, expected: &Table) {
     let deadline = Instant::now() + 2 * SOON;
     wait::until("the webhook has the true state", 3 * SOON, || {
         let table: Table = receiver.accepted().iter().map(|message| State::parse(message["payload"].as_str().unwrap())).collect();
-        let differences = table.differences(expected);
-        assert!(differences.is_empty() || Instant::now() < deadline, "{differences:#?}");
-        differences.is_empty().then_some(table)
-    })
+        let (versions, expected) = (table.versions(), expected.versions());
+        assert!(versions == expected || Instant::now() < deadline, "{versions:?} instead of {expected:?}");
+        (versions == expected).then_some(())
+    });
 }
 
-/// Reads from the members until the newest versions give these sessions.
-async fn share(members: &mut [Client], table: &mut Table, expected: &Sessions) {
+/// Reads from the members until their newest versions are those of the expected table.
+async fn share(members: &mut [Client], table: &mut Table, expected: &Table) {
     let mut heard = Instant::now();
-    while table.sessions() != *expected {
-        assert!(heard.elapsed() < 2 * SOON, "{:#?}", table.differences(expected));
+    while table.versions() != expected.versions() {
+        assert!(heard.elapsed() < 2 * SOON, "{:?} instead of {:?}", table.versions(), expected.versions());
         for member in &mut *members {
             while let Ok(message) = member.try_message(Duration::from_millis(20)).await {
                 heard = Instant::now();
@@ -43,6 +43,17 @@ async fn share(members: &mut [Client], table: &mut Table, expected: &Sessions) {
             }
         }
     }
+    assert_eq!(table.sessions(), expected.sessions());
+}
+
+/// The table of a new subscriber, once it has these sessions. Equal sessions alone could hide a reconnect that is not read yet.
+async fn true_table(client: Client, sessions: &Sessions) -> (Client, Table) {
+    let mut subscriber = Subscriber::new(client, Table::default());
+    subscribe_together(&mut subscriber.client, &[(ALL, AtLeastOnce), (SYNC, AtLeastOnce)]).await;
+    subscriber.read_first_part().await;
+    subscriber.reach(sessions).await;
+    subscriber.client.unsubscribe(ALL).await;
+    (subscriber.client, subscriber.table)
 }
 
 #[tokio::test]
@@ -80,8 +91,9 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
         members.push(member);
     }
     // The first part is longer than the group's queue.
-    share(&mut members, &mut shared, &fleet.sessions).await;
-    posted(&receiver, &fleet.sessions);
+    let (dropped, expected) = true_table(dropped, &fleet.sessions).await;
+    share(&mut members, &mut shared, &expected).await;
+    posted(&receiver, &expected);
 
     // Nobody reads, so the leader is killed with changes in both queues, and with some that the group has no room for.
     receiver.stop();
@@ -98,8 +110,9 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
     }
     fleet.disconnect("after-0").await;
     receiver.listen();
-    share(&mut members, &mut shared, &fleet.sessions).await;
-    assert_eq!(posted(&receiver, &fleet.sessions).versions(), shared.versions());
+    let (mut dropped, expected) = true_table(dropped, &fleet.sessions).await;
+    share(&mut members, &mut shared, &expected).await;
+    posted(&receiver, &expected);
     dropped.nothing().await;
 }
 
