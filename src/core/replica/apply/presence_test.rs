@@ -156,6 +156,18 @@ fn versions_and_ended_sessions_survive_a_restart() {
 }
 
 #[test]
+fn a_scan_misses_no_session_when_the_state_is_replaced() {
+    let (mut bench, disk, mut cursor) = (watched(PLENTY), Disk::default(), PresenceCursor::new(None, Start::Snapshot));
+    // A load adds the sessions in the order of their records, which is not this one.
+    connect_many(&mut bench, 300);
+    let (mut states, _) = page(&bench, &mut cursor, 100);
+    disk.write(&mut bench.state);
+    bench.state = disk.load(0);
+    states.extend(read_all(&bench, &mut cursor));
+    assert_eq!(states.into_iter().map(|presence| presence.client).collect::<BTreeSet<_>>().len(), 300);
+}
+
+#[test]
 fn nothing_new_is_stored_before_the_cluster_version_allows_it() {
     let (mut bench, disk) = (Bench::new(), Disk::default());
     bench.state.keep_presence(Some(PLENTY));
@@ -198,7 +210,7 @@ proptest! {
     fn a_table_ends_equal_to_the_sessions(steps in prop::collection::vec(step(), 0..80), is_one in any::<bool>()) {
         let (mut bench, disk, client) = (watched(PLENTY), Disk::default(), is_one.then(|| ByteString::from("0")));
         let (mut cursor, mut table) = (PresenceCursor::new(client.clone(), Start::Snapshot), BTreeMap::<ByteString, Presence>::new());
-        // Only a repeated snapshot repeats a version.
+        // Only a repeated snapshot or a replaced state repeats a version.
         let mut seen = BTreeSet::new();
         for (number, step) in (1..).zip(steps.into_iter().map(Some).chain([None])) {
             let mut states = Vec::new();
@@ -215,6 +227,7 @@ proptest! {
                     disk.write(&mut bench.state);
                     bench.state = disk.load(0);
                     bench.state.keep_presence(Some(PLENTY));
+                    seen.clear();
                 }
                 Some(Step::Read(max)) => states = page(&bench, &mut cursor, max).0,
                 Some(Step::Subscribe) => {

@@ -9,6 +9,7 @@ mod keep_expired;
 mod layout;
 mod session;
 mod shard;
+mod slots;
 mod subscriptions;
 mod table;
 
@@ -24,4 +25,4 @@ pub(super) use keep_expired::{KEEP_EXPIRED, keeps_expired};
 pub(super) use layout::{Layout, SessionFormat, decode_session};
 pub(super) use shard::Sessions;
 pub(super) use subscriptions::SubscriptionChange;
-pub(super) use table::Stored;
+pub(super) use table::{ScanPosition, Stored};

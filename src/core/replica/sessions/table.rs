@@ -5,11 +5,11 @@
 //! order must never affect a result. The id is stored only in the session.
 //!
 //! A table that grows rehashes all its entries while the shard applies nothing. So the sessions are
-//! spread over [`PARTS`] tables, which grow one at a time.
+//! spread over [`PARTS`] tables, which grow one at a time. These hold only the numbers of the sessions' slots.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use ahash::RandomState;
 use bytestring::ByteString;
@@ -18,6 +18,7 @@ use hashbrown::hash_table::Entry;
 
 use super::layout::Layout;
 use super::session::Session;
+use super::slots::Slots;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::presence::Stamp;
 
@@ -27,7 +28,10 @@ const PARTS: usize = 64;
 #[derive(Debug)]
 pub(crate) struct SessionTable {
     hasher: RandomState,
-    parts: Box<[HashTable<Box<Stored>>; PARTS]>,
+    parts: Box<[HashTable<u32>; PARTS]>,
+    slots: Slots<Stored>,
+    /// Tells this table from one that replaces it, where the sessions have other slots.
+    identity: Arc<()>,
     len: usize,
     /// The ids in order, for paging. It costs nothing until it is first used.
     ordered: OnceLock<BTreeSet<ByteString>>,
@@ -41,16 +45,34 @@ pub(crate) struct Stored {
     pub stamp: Stamp,
 }
 
+/// Where a scan of the sessions continues.
+#[derive(Debug)]
+pub(crate) struct ScanPosition {
+    table: Arc<()>,
+    slot: u32,
+}
+
 impl Default for SessionTable {
     fn default() -> Self {
         let parts = Box::new(std::array::from_fn(|_| HashTable::new()));
-        Self { hasher: RandomState::new(), parts, len: 0, ordered: OnceLock::new() }
+        Self {
+            hasher: RandomState::new(),
+            parts,
+            slots: Slots::default(),
+            identity: Arc::default(),
+            len: 0,
+            ordered: OnceLock::new(),
+        }
     }
 }
 
 /// The part for a hash. It uses the middle bits, because a table uses the lowest and the highest.
 fn part_of(hash: u64) -> usize {
     (hash >> 32) as usize % PARTS
+}
+
+fn is_client(slots: &Slots<Stored>, slot: u32, client: &str) -> bool {
+    slots.get(slot).is_some_and(|stored| stored.session.client == client)
 }
 
 impl PartialEq for SessionTable {
@@ -60,14 +82,17 @@ impl PartialEq for SessionTable {
 }
 
 impl SessionTable {
-    pub(crate) fn stored(&self, client: &str) -> Option<&Stored> {
+    fn slot_of(&self, client: &str) -> Option<u32> {
         let hash = self.hasher.hash_one(client);
-        self.parts[part_of(hash)].find(hash, |known| known.session.client == client).map(|known| &**known)
+        self.parts[part_of(hash)].find(hash, |slot| is_client(&self.slots, *slot, client)).copied()
+    }
+
+    pub(crate) fn stored(&self, client: &str) -> Option<&Stored> {
+        self.slots.get(self.slot_of(client)?)
     }
 
     pub(crate) fn stored_mut(&mut self, client: &str) -> Option<&mut Stored> {
-        let hash = self.hasher.hash_one(client);
-        self.parts[part_of(hash)].find_mut(hash, |known| known.session.client == client).map(|known| &mut **known)
+        self.slots.get_mut(self.slot_of(client)?)
     }
 
     pub(crate) fn get(&self, client: &str) -> Option<&Session> {
@@ -95,16 +120,20 @@ impl SessionTable {
         let part = &mut self.parts[part_of(hash)];
         let place = part.entry(
             hash,
-            |known| known.session.client == session.client,
-            |known| self.hasher.hash_one(&*known.session.client),
+            |slot| is_client(&self.slots, *slot, &session.client),
+            |slot| self.slots.get(*slot).map_or(0, |known| self.hasher.hash_one(&*known.session.client)),
         );
         match place {
-            Entry::Occupied(mut known) => **known.get_mut() = Stored { session, layout, stamp },
+            Entry::Occupied(slot) => {
+                if let Some(known) = self.slots.get_mut(*slot.get()) {
+                    *known = Stored { session, layout, stamp };
+                }
+            }
             Entry::Vacant(place) => {
                 if let Some(ordered) = self.ordered.get_mut() {
                     ordered.insert(session.client.clone());
                 }
-                place.insert(Box::new(Stored { session, layout, stamp }));
+                place.insert(self.slots.insert(Stored { session, layout, stamp }));
                 self.len += 1;
             }
         }
@@ -112,12 +141,12 @@ impl SessionTable {
 
     pub(super) fn remove(&mut self, client: &str) -> Option<Stored> {
         let hash = self.hasher.hash_one(client);
-        let known = self.parts[part_of(hash)].find_entry(hash, |known| known.session.client == client).ok()?;
+        let known = self.parts[part_of(hash)].find_entry(hash, |slot| is_client(&self.slots, *slot, client)).ok()?;
         if let Some(ordered) = self.ordered.get_mut() {
             ordered.remove(client);
         }
         self.len -= 1;
-        Some(*known.remove().0)
+        self.slots.remove(known.remove().0)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -126,13 +155,19 @@ impl SessionTable {
 
     /// The sessions whose client ids follow `after`, in order.
     pub(crate) fn after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Session> + use<'a> {
-        self.stored_after(after).map(|stored| &stored.session)
-    }
-
-    pub(crate) fn stored_after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a Stored> + use<'a> {
         let ordered = self.ordered.get_or_init(|| self.unordered().map(|session| session.client.clone()).collect());
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        ordered.range::<str, _>((start, Bound::Unbounded)).filter_map(|client| self.stored(client))
+        ordered.range::<str, _>((start, Bound::Unbounded)).filter_map(|client| self.get(client))
+    }
+
+    /// The sessions from `position` on, each with its slot, in an order that differs between replicas. A session that stays
+    /// for a whole scan comes once, unless the table is replaced: then the scan begins again.
+    pub(crate) fn scan<'a>(&'a self, position: Option<&ScanPosition>) -> impl Iterator<Item = (u32, &'a Stored)> + use<'a> {
+        self.slots.iter_from(position.filter(|it| Arc::ptr_eq(&it.table, &self.identity)).map_or(0, |it| it.slot))
+    }
+
+    pub(crate) fn position_after(&self, slot: u32) -> ScanPosition {
+        ScanPosition { table: Arc::clone(&self.identity), slot: slot + 1 }
     }
 
     /// All sessions in client id order.
@@ -144,19 +179,17 @@ impl SessionTable {
 
     /// All sessions in arbitrary order, which must not affect the replicated state.
     pub(crate) fn unordered(&self) -> impl Iterator<Item = &Session> {
-        self.parts.iter().flatten().map(|stored| &stored.session)
+        self.slots.iter_from(0).map(|(_, stored)| &stored.session)
     }
 
     /// Visits all sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut Session)) {
-        self.parts.iter_mut().flatten().for_each(|stored| visit(&mut stored.session));
+        self.slots.values_mut().for_each(|stored| visit(&mut stored.session));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::mqtt::ProtocolVersion;
     use crate::signal::{ConnectionFacts, TlsNames};

@@ -2,19 +2,18 @@
 //!
 //! A reader follows the latest changes. If the log no longer has all that it needs, it *scans*: it gets the ended sessions
 //! and then the sessions whose versions lie between its position and the start of the scan. What changes during the scan
-//! follows afterwards. So no version comes twice, and the versions of a client rise.
+//! follows afterwards. So the versions of a client rise, and none comes twice unless a Raft snapshot replaces the state
+//! during a scan.
 
 use bytestring::ByteString;
 
 use super::State;
 use crate::replica::message::shift;
 use crate::replica::presence::{Presence, Stamp, Status};
-use crate::replica::sessions::{Stored, is_internal};
+use crate::replica::sessions::{ScanPosition, Stored, is_internal};
 
 /// The most sessions or changes that one read visits.
 const VISITS_MAX: usize = 1024;
-/// A scan for a small page looks up this many sessions, because it may want few of them.
-const VISITS_MIN: usize = 64;
 /// A page ends when it has this size.
 const PAGE_BYTES_MAX: usize = 128 * 1024;
 /// A reader that is this far behind skips the changes that a later one has replaced.
@@ -60,7 +59,7 @@ pub struct PresenceCursor {
 struct Scan {
     until: u64,
     ended_through: u64,
-    last_client: Option<ByteString>,
+    sessions: Option<ScanPosition>,
 }
 
 /// The result of a read.
@@ -161,7 +160,7 @@ impl State {
 
     fn scan_presence(&self, cursor: &mut PresenceCursor, through: u64, page: &mut Page<'_>) -> Result<(), TooFarBehind> {
         let versions = self.presence.versions();
-        let scan = cursor.scan.get_or_insert(Scan { until: versions.last, ended_through: through, last_client: None });
+        let scan = cursor.scan.get_or_insert(Scan { until: versions.last, ended_through: through, sessions: None });
         if scan.ended_through < scan.until {
             if versions.forgotten > scan.ended_through && !cursor.was_away {
                 return Err(TooFarBehind);
@@ -175,16 +174,13 @@ impl State {
             }
             scan.ended_through = scan.until;
         }
-        // The sessions are looked up first, so that their cache misses overlap.
-        let visits_max = page.max.clamp(VISITS_MIN, VISITS_MAX);
-        let found: Vec<&Stored> = self.sessions.table.stored_after(scan.last_client.as_deref()).take(visits_max).collect();
-        for (visits, stored) in (1..).zip(found) {
+        for (visits, (slot, stored)) in (1..).zip(self.sessions.table.scan(scan.sessions.as_ref())) {
             let version = stored.stamp.version;
             if version <= scan.until && (cursor.wants_all || version > through) && !is_internal(&stored.session.client) {
                 page.push(presence_of_session(stored));
             }
-            if page.is_full() || visits >= visits_max {
-                scan.last_client = Some(stored.session.client.clone());
+            if page.is_full() || visits >= VISITS_MAX {
+                scan.sessions = Some(self.sessions.table.position_after(slot));
                 return Ok(());
             }
         }
