@@ -118,3 +118,20 @@ impl fmt::Debug for AclGrant {
         f.debug_struct("AclGrant").field("user_name", &self.user_name).field("client_id", &self.client_id).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_encoded_only_in_the_topics_that_encode_it() {
+        let subject = Subject { user_name: Some("50%"), client_id: "a%2Fb" };
+        for (pattern, expected) in [
+            ("$presence/%c", "$presence/a%252Fb"),
+            ("$client-events/all/username/%u", "$client-events/all/username/50%25"),
+            ("devices/%c/%u", "devices/a%2Fb/50%"),
+        ] {
+            assert_eq!(subject.fill(pattern).as_deref(), Some(expected));
+        }
+    }
+}
