@@ -4,7 +4,7 @@
 //! replicated. [`Isolation`] chooses each write. After a pause the runner starts again at the head
 //! of the queue. Only the retries of postponed messages run concurrently with other writes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -407,6 +407,7 @@ impl Runner<'_> {
     /// Adds the steps for the finished messages, and returns the result of each message.
     fn record(&self, batch: &[Item], written: &Written, skipped: &[Skipped], steps: &mut Finished) -> Vec<Tried> {
         let mut messages = Vec::with_capacity(batch.len());
+        let skipped: BTreeMap<_, _> = skipped.iter().rev().map(|&(index, reason, detail)| (index, (reason, detail))).collect();
         for (index, item) in batch.iter().enumerate() {
             let left_out = |reason, detail: &str| {
                 self.reporter.left_out(reason, 1, format_args!("{detail} (topic {:?})", item.message.topic));
@@ -416,10 +417,7 @@ impl Runner<'_> {
             let fate = match written.verdicts.get(index) {
                 Some(Verdict::Done) => {
                     steps.push(position, QueueStep::Completed);
-                    skipped
-                        .iter()
-                        .find(|(at, ..)| *at == index)
-                        .map_or(Fate::Passed, |&(_, reason, detail)| left_out(reason, detail))
+                    skipped.get(&index).map_or(Fate::Passed, |&(reason, detail)| left_out(reason, detail))
                 }
                 Some(Verdict::Rejected { reason, detail }) => {
                     steps.refuse(position, *reason, detail);
