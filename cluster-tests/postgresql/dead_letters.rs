@@ -1,8 +1,10 @@
 //! Rows that the server refuses.
 
+use troupemq_mqtt::QoS;
+
 use super::server::Postgres;
 use super::{publish_each, section, sink};
-use crate::harness::client::user_property;
+use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::permit::{Weight, acquire};
 use crate::mongodb::connector::{self, node_with};
 use crate::mongodb::watch_dropped;
@@ -110,4 +112,24 @@ async fn a_changed_column_type_and_another_encoding_stop_no_row() {
     let node = node_with(section(&format!("{}/ascii", url.rsplit_once('/').unwrap().0), &sink("plain", "plain", &[])));
     publish_each(&node, [("plain", r#""\u20ac""#), ("plain", "1")]).await;
     connector::wait_for(&node, "delivered_total", 2);
+}
+
+#[tokio::test]
+async fn refused_rows_in_later_statements_of_a_batch_leave_each_other_row_once_and_in_order() {
+    const MESSAGES: usize = 4_500;
+    let _permit = acquire(Weight::Node);
+    let Some(postgres) = Postgres::ready() else { return };
+    let node = node_with(section(&postgres.url(), &sink("t", "t", &[("n", "${payload}")])));
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for n in 0..MESSAGES {
+        let packet_id = publisher.start_publish(publish("t", n.to_string().as_bytes(), QoS::AtLeastOnce)).await.unwrap();
+        if n % 10 == 9 {
+            publisher.answer(packet_id.unwrap()).await.unwrap();
+        }
+    }
+    // The table is created afterwards, so that one batch has all the messages.
+    postgres.sql("CREATE TABLE t (id serial, n int CHECK (n NOT IN (1500, 3000))); GRANT ALL ON t, t_id_seq TO broker");
+    let expected: Vec<String> = (0..MESSAGES).filter(|n| ![1_500, 3_000].contains(n)).map(|n| n.to_string()).collect();
+    assert_eq!(postgres.rows("SELECT n FROM t ORDER BY id", expected.len()), expected);
+    assert_eq!(postgres.payloads("troupemq_dead_letters", 2), ["1500", "3000"]);
 }

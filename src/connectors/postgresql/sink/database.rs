@@ -4,6 +4,7 @@
 //! the second waits, and then skips what the first has written. The same skip follows a COMMIT whose answer was lost.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::time::Duration;
 
 use futures_util::future::try_join3;
@@ -42,6 +43,8 @@ pub(super) struct Database {
     begin: String,
     lock_position: Statement,
     store_position: Statement,
+    read_dropped: Statement,
+    store_dropped: Statement,
 }
 
 fn columns(own: impl IntoIterator<Item = (&'static str, Part)>) -> Vec<Column> {
@@ -65,7 +68,7 @@ impl Database {
     /// Connects, creates the missing tables, and checks that the sink may write.
     pub(super) async fn open(connector: &Connector, settings: &SinkSettings) -> Result<Self, Error> {
         let connection = connector.connect().await?;
-        let positions = "queue text PRIMARY KEY, last_position bigint NOT NULL, newest_ms bigint NOT NULL";
+        let positions = "queue text PRIMARY KEY, last_position bigint NOT NULL, newest_ms bigint NOT NULL, dropped bigint[]";
         create_if_missing(&connection, POSITIONS, positions).await?;
         let columns = if settings.columns.is_empty() {
             create_if_missing(&connection, &settings.table, &format!("{ID}, {MESSAGE}, payload_json jsonb, properties jsonb"))
@@ -79,6 +82,13 @@ impl Database {
              ON CONFLICT (queue) DO UPDATE SET last_position = stored.last_position RETURNING last_position, newest_ms"
         );
         let store_position = format!("UPDATE {POSITIONS} SET last_position = $2, newest_ms = $3 WHERE queue = $1");
+        let read_dropped = format!("SELECT it FROM {POSITIONS}, unnest(dropped) AS it WHERE queue = $1 AND it BETWEEN $2 AND $3");
+        // Only the messages of this batch and of one batch before it can be unacknowledged in the queue.
+        let store_dropped = format!(
+            "UPDATE {POSITIONS} SET dropped = $3::bigint[] || \
+             ARRAY(SELECT it FROM unnest(dropped) AS it WHERE it < $2 ORDER BY it DESC LIMIT {}) WHERE queue = $1",
+            settings.batch_messages_max
+        );
         // A commit that is not flushed could lose an acknowledged message, and a deferred constraint would fail the whole batch.
         let begin = format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE; \
@@ -91,13 +101,15 @@ impl Database {
             table: Table::prepare(&connection, &settings.table, &columns).await?,
             lock_position: connection.prepare(&lock_position).await?,
             store_position: connection.prepare(&store_position).await?,
+            read_dropped: connection.prepare(&read_dropped).await?,
+            store_dropped: connection.prepare(&store_dropped).await?,
             begin,
             columns,
             connection,
         };
         // The server checks rights when a statement runs, not when it is prepared.
         database.connection.batch_execute("BEGIN").await?;
-        database.table.insert(&database.connection, &mut []).await?;
+        database.table.insert(&database.connection, iter::once(Vec::new())).await?;
         database.connection.batch_execute("COMMIT; BEGIN").await?;
         drop(database.store_dead_letters(&settings.name, &[], &[]).await?);
         database.connection.batch_execute("COMMIT").await?;
@@ -133,7 +145,8 @@ impl Database {
             self.table = Table::prepare(&self.connection, &settings.table, &self.columns).await?;
         }
         let (position, newest_ms) = (stored.try_get::<_, i64>(0)?.cast_unsigned(), stored.try_get::<_, i64>(1)?.cast_unsigned());
-        let new = batch.get(written(batch, position, newest_ms)..).unwrap_or_default();
+        let (old, new) = batch.split_at(written(batch, position, newest_ms));
+        self.recall_dropped(old, refusals).await?;
         let Some(first_new) = new.first() else {
             // The row was updated, so this commit flushes the earlier one.
             return self.connection.batch_execute("COMMIT").await;
@@ -149,6 +162,12 @@ impl Database {
                 refusals.extend(new.get(index).map(|item| (item.id.position, dropped.unwrap_or(Refusal::DeadLetter))));
             }
         }
+        let dropped = refusals.range(first_new.id.position..).filter(|(_, refusal)| matches!(refusal, Refusal::Dropped(_)));
+        let dropped: Vec<i64> = dropped.map(|(position, _)| position.cast_signed()).collect();
+        // Positions that are used again must not inherit a drop.
+        if !dropped.is_empty() || first_new.id.position <= position {
+            self.connection.execute(&self.store_dropped, &[&queue, &first_new.id.position.cast_signed(), &dropped]).await?;
+        }
         let newest_ms = new.iter().map(|item| item.message.received_at_ms).fold(newest_ms, u64::max);
         self.connection
             .execute(&self.store_position, &[&queue, &last.id.position.cast_signed(), &newest_ms.cast_signed()])
@@ -156,30 +175,36 @@ impl Database {
         self.connection.batch_execute("COMMIT").await
     }
 
+    /// Adds the written messages that have neither a row nor a dead letter. The node that wrote them may have stopped before
+    /// it reported them.
+    async fn recall_dropped(&self, written: &[Item], refusals: &mut BTreeMap<u64, Refusal>) -> Result<(), Error> {
+        let (Some(first), Some(last)) = (written.first(), written.last()) else { return Ok(()) };
+        let (queue, from, through) = (&*first.id.queue, first.id.position.cast_signed(), last.id.position.cast_signed());
+        for row in self.connection.query(&self.read_dropped, &[&queue, &from, &through]).await? {
+            let refusal = || Refusal::Dropped(format!("the row was refused, and {DEAD_LETTERS} could not take it"));
+            refusals.entry(row.try_get::<_, i64>(0)?.cast_unsigned()).or_insert_with(refusal);
+        }
+        Ok(())
+    }
+
     /// Returns the index and the error of each message that has no row.
     async fn insert(&self, batch: &[Item]) -> Result<Vec<(usize, String)>, Error> {
-        let table = &self.table;
-        let (mut rows, mut refused) = (Vec::new(), Vec::new());
-        let mut items = batch.iter().enumerate();
-        while !rows.is_empty() || items.len() > 0 {
-            // The next rows are built while the server inserts these.
-            let inserted =
-                async { if rows.is_empty() { Ok(Vec::new()) } else { table.insert(&self.connection, &mut rows).await } };
-            let built = async {
-                tokio::task::yield_now().await;
-                let mut next = Vec::new();
-                for (index, item) in items.by_ref().take(STATEMENT_ROWS_MAX) {
-                    match row::cells(&self.columns, &table.kinds, &item.message) {
-                        Ok(cells) => next.push(Row { index, cells }),
-                        Err(problem) => refused.push((index, problem)),
-                    }
+        let (mut items, mut invalid) = (batch.iter().enumerate(), Vec::new());
+        let statements = iter::from_fn(|| {
+            let mut rows = Vec::new();
+            for (index, item) in items.by_ref() {
+                match row::cells(&self.columns, &self.table.kinds, &item.message) {
+                    Ok(cells) => rows.push(Row { index, cells }),
+                    Err(problem) => invalid.push((index, problem)),
                 }
-                next
-            };
-            let (inserted, next) = tokio::join!(inserted, built);
-            refused.extend(inserted?);
-            rows = next;
-        }
+                if rows.len() == STATEMENT_ROWS_MAX {
+                    break;
+                }
+            }
+            (!rows.is_empty()).then_some(rows)
+        });
+        let mut refused = self.table.insert(&self.connection, statements).await?;
+        refused.append(&mut invalid);
         Ok(refused)
     }
 
@@ -232,7 +257,7 @@ impl Database {
                 Err(problem) => _ = dropped.insert(index, problem),
             }
         }
-        dropped.extend(table.insert(&self.connection, &mut rows).await?);
+        dropped.extend(table.insert(&self.connection, iter::once(rows)).await?);
         Ok(dropped)
     }
 }

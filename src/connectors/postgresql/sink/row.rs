@@ -1,7 +1,11 @@
-//! Turns a message into the values of a row. The server converts them from text to the columns' types.
+//! Turns a message into the values of a row. The server converts most of them from text to the columns' types.
 
 use std::borrow::Cow;
+use std::error::Error;
+use std::time::{Duration, SystemTime};
 
+use bytes::BytesMut;
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use troupemq_core::replica::consumer;
 use troupemq_mqtt::Message;
 
@@ -17,6 +21,36 @@ pub(super) enum Kind {
     Integer,
     Number,
     Other,
+    // The column has only this part of a message, and the type for it. So the server need not parse a text.
+    ReceivedAt,
+    Qos,
+    Retain,
+}
+
+impl Kind {
+    pub(super) fn of(column: &Type, parts: &[Part]) -> Self {
+        match (column, parts) {
+            (&Type::TIMESTAMPTZ, [Part::ReceivedAt]) => Self::ReceivedAt,
+            (&Type::INT2, [Part::Qos]) => Self::Qos,
+            (&Type::BOOL, [Part::Retain]) => Self::Retain,
+            (&Type::BYTEA, _) => Self::Bytes,
+            (&(Type::JSON | Type::JSONB), _) => Self::Json,
+            (&(Type::INT2 | Type::INT4 | Type::INT8), _) => Self::Integer,
+            (&(Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC), _) => Self::Number,
+            _ => Self::Other,
+        }
+    }
+
+    /// The type in which the cells are sent.
+    pub(super) fn parameter_type(self) -> &'static str {
+        match self {
+            Self::ReceivedAt => "timestamptz",
+            Self::Qos => "smallint",
+            Self::Retain => "boolean",
+            Self::Bytes => "bytea",
+            Self::Json | Self::Integer | Self::Number | Self::Other => "text",
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +58,29 @@ pub(super) enum Cell<'a> {
     Null,
     Text(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
+    Time(SystemTime),
+    Smallint(i16),
+    Boolean(bool),
+}
+
+impl ToSql for Cell<'_> {
+    fn to_sql(&self, parameter: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Send + Sync>> {
+        match self {
+            Self::Null => Ok(IsNull::Yes),
+            Self::Text(text) => text.as_bytes().to_sql(parameter, out),
+            Self::Bytes(bytes) => (&**bytes).to_sql(parameter, out),
+            Self::Time(time) => time.to_sql_checked(parameter, out),
+            Self::Smallint(number) => number.to_sql_checked(parameter, out),
+            Self::Boolean(flag) => flag.to_sql_checked(parameter, out),
+        }
+    }
+
+    /// The column's [`Kind`] decides both the cell and the parameter's type.
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    to_sql_checked!();
 }
 
 /// The error says why the message has no row. Values that are certainly invalid are refused here, because an error on the
@@ -40,6 +97,11 @@ pub(super) fn cells<'a>(columns: &'a [Column], kinds: &[Kind], message: &'a Mess
 fn cell<'a>(parts: &'a [Part], kind: Kind, message: &'a Message, json: &Json<'_>) -> Result<Cell<'a>, &'static str> {
     let not_json = |NotJson| "the payload is not JSON";
     let bytes = match parts {
+        _ if kind == Kind::ReceivedAt => {
+            return Ok(Cell::Time(SystemTime::UNIX_EPOCH + Duration::from_millis(message.received_at_ms)));
+        }
+        _ if kind == Kind::Qos => return Ok(Cell::Smallint(message.qos as i16)),
+        _ if kind == Kind::Retain => return Ok(Cell::Boolean(message.retain)),
         [Part::PayloadIfJson] => return Ok(storable_json(&message.payload).map_or(Cell::Null, |text| Cell::Text(text.into()))),
         [Part::Field(steps)] if kind == Kind::Json => json.source_at(steps).map_err(not_json)?.map(Cow::Owned),
         [part] => render(part, message, json).map_err(not_json)?,
@@ -104,6 +166,7 @@ mod tests {
             Ok(Cell::Null) => "null".into(),
             Ok(Cell::Text(text)) => text.into(),
             Ok(Cell::Bytes(bytes)) => format!("{bytes:?}"),
+            Ok(other) => format!("{other:?}"),
             Err(problem) => format!("refused: {problem}"),
         }
     }
@@ -135,6 +198,22 @@ mod tests {
         ] {
             let found = shown(&value::parse(text).unwrap(), kind, payload);
             assert!(found == expected || (expected.starts_with("refused") && found.starts_with(expected)), "{text}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_binary_only_if_it_is_one_part_in_a_column_of_that_type() {
+        for (text, column, expected) in [
+            ("${qos}", Type::INT2, "Smallint(1)"),
+            ("${qos}", Type::INT4, "1"),
+            ("${qos}0", Type::INT2, "10"),
+            ("${retain}", Type::BOOL, "Boolean(false)"),
+            ("${retain}", Type::TEXT, "false"),
+            ("${qos}", Type::BOOL, "1"),
+            ("${payload}", Type::TIMESTAMPTZ, "now"),
+        ] {
+            let parts = value::parse(text).unwrap();
+            assert_eq!(shown(&parts, Kind::of(&column, &parts), b"now"), expected, "{text} as {column}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! Inserts rows into one table, and finds those that the server refuses.
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all, maybe_done};
+use futures_util::poll;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::{Kind as TypeKind, ToSql, Type};
 use tokio_postgres::{Client, Error, Statement};
@@ -12,6 +13,7 @@ use crate::postgresql::connection::is_caused_by_row;
 
 /// A longer text of an error is cut, because it may quote a whole value.
 const ERROR_CHARS_MAX: usize = 1_000;
+const KEEP: &str = "RELEASE batch; SAVEPOINT batch";
 const UNDO: &str = "ROLLBACK TO batch";
 
 pub(super) struct Row<'a> {
@@ -49,17 +51,13 @@ impl Table {
         let single = format!("{into} VALUES ({})", list(&|number, _| format!("${number}")));
         let described = client.prepare(&single).await?;
         let types: Vec<&Type> = described.params().iter().map(base_type).collect();
-        let kinds: Vec<Kind> = types.iter().copied().map(kind_of).collect();
-        let cast = |number: usize, _: &Column| {
-            types
-                .get(number - 1)
-                .map_or_else(String::new, |it| format!("c{number}::{}.{}", quoted(it.schema()), quoted(it.name())))
+        let kinds: Vec<Kind> = types.iter().zip(columns).map(|(it, column)| Kind::of(it, &column.value)).collect();
+        // The server unnests the arrays of a select list in lockstep. In FROM it would first copy each into a table.
+        let value = |(number, (it, kind)): (usize, (&&Type, &Kind))| {
+            format!("unnest(${number}::{}[])::{}.{}", kind.parameter_type(), quoted(it.schema()), quoted(it.name()))
         };
-        let array = |number: usize, _: &Column| {
-            format!("${number}::{}[]", if kinds.get(number - 1) == Some(&Kind::Bytes) { "bytea" } else { "text" })
-        };
-        let (casts, arrays, names) = (list(&cast), list(&array), list(&|number, _| format!("c{number}")));
-        let insert = format!("{into} SELECT {casts} FROM unnest({arrays}) WITH ORDINALITY AS batch ({names}, n) ORDER BY n");
+        let values: Vec<String> = (1..).zip(types.iter().zip(&kinds)).map(value).collect();
+        let insert = format!("{into} SELECT {}", values.join(", "));
         let optional = columns.iter().position(|column| column.value == [Part::PayloadIfJson]);
         Ok(Self { insert: client.prepare(&insert).await?, single: (single, described.params().to_vec()), kinds, optional })
     }
@@ -70,11 +68,20 @@ impl Table {
     }
 
     /// Inserts the rows in order, except for those that the server refuses. Returns their indexes and errors. It needs a transaction.
-    pub(super) async fn insert(&self, client: &Client, rows: &mut [Row<'_>]) -> Result<Vec<(usize, String)>, Error> {
-        let (mut refused, mut parts, mut before) = (Vec::new(), vec![rows], "SAVEPOINT batch");
+    pub(super) async fn insert<'a>(
+        &self,
+        client: &Client,
+        statements: impl Iterator<Item = Vec<Row<'a>>>,
+    ) -> Result<Vec<(usize, String)>, Error> {
+        let mut left = self.insert_until_refusal(client, statements).await?;
+        if left.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut parts: Vec<&mut [Row<'_>]> = left.iter_mut().rev().map(Vec::as_mut_slice).collect();
+        let (mut refused, mut before) = (Vec::new(), UNDO);
         while let Some(part) = parts.pop() {
             let refusal = self.try_insert(client, before, part).await?;
-            before = if refusal.is_some() { UNDO } else { "RELEASE batch; SAVEPOINT batch" };
+            before = if refusal.is_some() { UNDO } else { KEEP };
             let Some(error) = refusal else { continue };
             if let [row] = part {
                 let optional = self.optional.filter(|_| is_conversion(&error)).and_then(|column| row.cells.get_mut(column));
@@ -93,10 +100,37 @@ impl Table {
         Ok(refused)
     }
 
+    /// Sends each statement as soon as its rows are built, so that the server does not wait for the sink. Returns the rows from
+    /// the first refused statement on. The server has skipped those after it, because the transaction had failed.
+    async fn insert_until_refusal<'a>(
+        &self,
+        client: &Client,
+        statements: impl Iterator<Item = Vec<Row<'a>>>,
+    ) -> Result<Vec<Vec<Row<'a>>>, Error> {
+        let mut attempts = Vec::new();
+        for rows in statements {
+            let before = if attempts.is_empty() { "SAVEPOINT batch" } else { KEEP };
+            let mut attempt = Box::pin(maybe_done(async move { (self.try_insert(client, before, &rows).await, rows) }));
+            // The first poll hands the requests to the connection's task, which then needs a turn.
+            _ = poll!(&mut attempt);
+            attempts.push(attempt);
+            tokio::task::yield_now().await;
+        }
+        join_all(&mut attempts).await;
+        let mut left = Vec::new();
+        for (refusal, rows) in attempts.iter_mut().filter_map(|attempt| attempt.as_mut().take_output()) {
+            if !left.is_empty() || refusal?.is_some() {
+                left.push(rows);
+            }
+        }
+        Ok(left)
+    }
+
     /// Sends `before` and the INSERT together. Returns the error if a row has caused one.
     async fn try_insert(&self, client: &Client, before: &str, rows: &[Row<'_>]) -> Result<Option<DbError>, Error> {
-        let arrays: Vec<_> = self.kinds.iter().enumerate().map(|(column, kind)| array(rows, column, *kind)).collect();
-        let parameters: Vec<&(dyn ToSql + Sync)> = arrays.iter().map(|array| &**array as &(dyn ToSql + Sync)).collect();
+        let array = |column: usize| rows.iter().map(|row| row.cells.get(column)).collect();
+        let arrays: Vec<Vec<Option<&Cell<'_>>>> = (0..self.kinds.len()).map(array).collect();
+        let parameters: Vec<&(dyn ToSql + Sync)> = arrays.iter().map(|array| array as &(dyn ToSql + Sync)).collect();
         let (prepared, inserted) = join(client.batch_execute(before), client.execute(&self.insert, &parameters)).await;
         prepared?;
         let Err(error) = inserted else { return Ok(None) };
@@ -104,33 +138,9 @@ impl Table {
     }
 }
 
-fn array<'a>(rows: &'a [Row<'_>], column: usize, kind: Kind) -> Box<dyn ToSql + Send + Sync + 'a> {
-    let cells = rows.iter().map(|row| row.cells.get(column));
-    if kind == Kind::Bytes {
-        let bytes = |cell: Option<&'a Cell<'_>>| match cell? {
-            Cell::Null => None,
-            Cell::Text(text) => Some(text.as_bytes()),
-            Cell::Bytes(bytes) => Some(&**bytes),
-        };
-        Box::new(cells.map(bytes).collect::<Vec<_>>())
-    } else {
-        Box::new(cells.map(|cell| if let Cell::Text(text) = cell? { Some(&**text) } else { None }).collect::<Vec<_>>())
-    }
-}
-
 /// A cast to a domain would cut a text that is too long. The assignment to the column refuses it.
 fn base_type(column: &Type) -> &Type {
     if let TypeKind::Domain(inner) = column.kind() { base_type(inner) } else { column }
-}
-
-fn kind_of(column: &Type) -> Kind {
-    match *column {
-        Type::BYTEA => Kind::Bytes,
-        Type::JSON | Type::JSONB => Kind::Json,
-        Type::INT2 | Type::INT4 | Type::INT8 => Kind::Integer,
-        Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => Kind::Number,
-        _ => Kind::Other,
-    }
 }
 
 /// Whether a type has refused a value, as `jsonb` does with deep nesting, or a character that the database's encoding lacks.
