@@ -62,6 +62,13 @@ cluster: build-fast ## Start three nodes on this machine; Ctrl-C stops them
 dist: build ## Make a release archive in target/dist
 	@config/dist/archive.sh target/release/troupemq target/dist
 
+.PHONY: release test-release
+release: ## Set VERSION=1.2.3 in every file, date the changelog, commit and tag; pushes nothing
+	@python3 config/dist/release.py "$(VERSION)"
+
+test-release:
+	@python3 -B config/dist/release_test.py --quiet
+
 # Needs no registry: builds the Dockerfile's last stage from the local binary and libraries.
 image: build ## Make a container image of the optimised program, called troupemq
 	config/container/image.sh target/release/troupemq troupemq
@@ -233,7 +240,7 @@ sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 1
 	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
 
 # The second clippy run checks the production build, which has no simulator or test hooks.
-lint: $(LINT)/.done licences ## Check the format and the licences, and run the linters
+lint: $(LINT)/.done licences test-release ## Check the format and the licences, and run the linters
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	$(CARGO) clippy --workspace --lib --bins -- -D warnings
