@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_of_a_password_fits_it_and_nothing_else() {
+    fn a_printed_hash_matches_only_its_password() {
         let hash = |arguments: &[&str], input: &str| {
             let Command::Password(PasswordCommand::Hash(arguments)) =
                 parse_args(&[&["password", "hash", "--iterations", "4096"], arguments].concat()).unwrap()
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn check_tells_by_its_status_whether_a_node_would_start() {
+    fn the_exit_status_of_check_shows_whether_a_node_would_start() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("config.xml");
         let check = |file: &Path| {

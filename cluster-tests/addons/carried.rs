@@ -58,7 +58,7 @@ const ADDED: [(&str, &str, QoS, Properties); 3] = [
 ];
 
 #[tokio::test]
-async fn what_the_original_carries_is_kept_for_subscribers_of_every_kind() {
+async fn addon_messages_keep_the_original_properties_for_every_subscriber_kind() {
     let _permit = acquire(Weight::Node);
     let mqtt = format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
     let node = Node::ready(Config { mqtt, ..Config::default() });
@@ -118,7 +118,7 @@ async fn what_the_original_carries_is_kept_for_subscribers_of_every_kind() {
 /// A QoS 0 message waits in the chosen member's queue, but its loss is reported for the shared
 /// subscription.
 #[tokio::test]
-async fn what_a_member_loses_of_qos_0_is_told_of_the_shared_subscription() {
+async fn a_qos_0_drop_at_a_member_is_reported_for_the_shared_subscription() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut watcher = subscribe(&node, &Options::v5("watcher"), &["$dropped/#"], false).await;
@@ -137,7 +137,7 @@ async fn what_a_member_loses_of_qos_0_is_told_of_the_shared_subscription() {
 /// Reports name the shared subscription, not the member. Its QoS 1 messages are dropped from, and
 /// expire in, its own queue.
 #[tokio::test]
-async fn of_a_shared_subscription_its_full_name_is_told() {
+async fn reports_have_the_full_name_of_the_shared_subscription() {
     let _permit = acquire(Weight::Node);
     let mqtt = "<queued-messages><max-queue-size>1</max-queue-size></queued-messages>".to_owned();
     let node = Node::ready(Config { mqtt, ..Config::default() });

@@ -59,7 +59,7 @@ async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_cli
 
 /// The expiry may be detected by the shard, the dispatcher or the assigned member.
 #[tokio::test]
-async fn a_message_of_a_shared_subscription_that_expires_behind_the_windows_of_its_members_is_told_once() {
+async fn a_message_of_a_shared_subscription_that_expires_behind_the_windows_of_its_members_is_reported_once() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut told = live_subscriber(&node, "told", &["$expired/#"]).await;

@@ -90,7 +90,7 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
 }
 
 #[tokio::test]
-async fn user_names_identify_clients_where_so_configured_and_chosen_triggers_alone_tell() {
+async fn lifecycle_events_follow_the_configured_identifier_and_triggers() {
     let _permit = acquire(Weight::Node);
     let config = |lifecycle: &str| Config {
         lifecycle: lifecycle.to_owned(),

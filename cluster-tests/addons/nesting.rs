@@ -18,7 +18,7 @@ const QUEUE_SIZE: usize = 2;
 const VISITOR: &str = "$client-events/all/client-id/visitor";
 
 #[tokio::test]
-async fn each_namespace_is_told_of_in_the_others_and_never_in_itself() {
+async fn each_namespace_is_reported_in_the_others_and_never_in_itself() {
     let _permit = acquire(Weight::Node);
     let mqtt = format!(
         "<message-expiry><max-interval>4</max-interval></message-expiry>\

@@ -32,7 +32,7 @@ fn node() -> Node {
 }
 
 #[tokio::test]
-async fn what_is_prevented_inbound_is_acknowledged_and_goes_to_nobody() {
+async fn a_message_prevented_inbound_is_acknowledged_and_not_delivered() {
     let _permit = acquire(Weight::Node);
     let node = node();
     let mut told = live_subscriber(&node, "told", &["$dropped/#", "$dead/in/#", "$dead/other"]).await;
@@ -60,7 +60,7 @@ async fn what_is_prevented_inbound_is_acknowledged_and_goes_to_nobody() {
 }
 
 #[tokio::test]
-async fn what_is_prevented_outbound_goes_to_all_others_and_holds_up_nothing() {
+async fn a_message_prevented_outbound_reaches_other_subscribers_without_blocking() {
     let _permit = acquire(Weight::Node);
     let node = node();
     let mut told = live_subscriber(&node, "told", &["$dropped/#"]).await;

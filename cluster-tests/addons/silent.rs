@@ -17,7 +17,7 @@ async fn leaves(node: &Node, options: &Options, filter: &str) {
 }
 
 #[tokio::test]
-async fn messages_of_a_session_that_ends_are_not_told_though_they_would_expire_then() {
+async fn messages_of_a_session_that_ends_are_not_reported_though_they_would_expire_then() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut told = live_subscriber(&node, "told", &["$expired/#", "$dropped/#", "$dead/t"]).await;
@@ -44,7 +44,7 @@ async fn messages_of_a_session_that_ends_are_not_told_though_they_would_expire_t
 /// A message with a matching subscription is neither dead nor dropped, even if no client receives
 /// it.
 #[tokio::test]
-async fn what_no_receiver_is_to_have_is_neither_dead_nor_dropped() {
+async fn a_message_withheld_by_subscription_options_is_neither_dead_nor_dropped() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut told = live_subscriber(&node, "told", &["$dropped/#", "$dead/away", "$dead/own", "$dead/end"]).await;

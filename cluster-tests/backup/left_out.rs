@@ -35,7 +35,7 @@ async fn the_queue_of_a_shared_subscription_waits_for_its_first_member() {
 }
 
 #[tokio::test]
-async fn what_a_client_without_a_persistent_session_does_not_get_is_named_until_it_is_restored() {
+async fn data_skipped_for_a_clean_session_is_listed_until_it_is_restored() {
     let _permit = acquire(Weight::Node);
     let mut node = lone_node(|_| {});
     leave_subscribed(node.mqtt(), "device", "t").await;
@@ -65,7 +65,7 @@ async fn what_a_client_without_a_persistent_session_does_not_get_is_named_until_
 }
 
 #[tokio::test]
-async fn what_the_cluster_has_replaced_is_named_and_what_has_expired_is_not() {
+async fn superseded_data_is_listed_and_expired_data_is_not() {
     let _permit = acquire(Weight::Node);
     let node = lone_node(|_| {});
     let mut device = Client::connect(node.mqtt(), &persistent("device").will("wills", "gone", 0)).await;

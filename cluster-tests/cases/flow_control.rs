@@ -106,7 +106,7 @@ async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
 
 /// Case 43, with fewer messages, for replicated and in-memory queues.
 #[tokio::test]
-async fn a_client_that_never_acknowledges_has_a_bounded_queue_and_its_drops_are_told() {
+async fn a_client_that_never_acknowledges_has_a_bounded_queue_and_its_drops_are_reported() {
     const QUEUE: usize = 100;
     const MESSAGES: usize = 250;
     const WINDOW: usize = 20;

@@ -87,7 +87,7 @@ async fn slow_subscribers_of_all_retained_messages_do_not_copy_them() {
 /// Case 108: a slow QoS 0 subscriber uses at most its memory limit (5 MiB), and its drops are
 /// reported.
 #[tokio::test]
-async fn a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_told() {
+async fn a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_reported() {
     const MESSAGES: usize = 6000;
     const PAYLOAD: usize = 10 * 1024;
     let _permit = acquire(Weight::Node);

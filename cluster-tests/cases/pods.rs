@@ -58,7 +58,7 @@ async fn assert_all_hear_all(trio: &Trio, nodes: &[usize]) {
 /// node that left the cluster refuses its old volume instead; see
 /// `cluster::membership::a_node_leaves_and_a_dead_one_is_forgotten`.
 #[tokio::test]
-async fn a_node_that_was_scaled_away_comes_back_with_its_old_volume_and_all_hear_all() {
+async fn a_scaled_down_node_rejoins_with_its_old_volume_and_all_nodes_route() {
     let mut trio = Trio::ready(Weight::Cluster);
     assert_all_hear_all(&trio, &[0, 1, 2]).await;
     assert!(trio.nodes[2].stop().success());

@@ -28,7 +28,7 @@ fn figures(nodes: &[Node], arguments: &str) -> Value {
 }
 
 #[test]
-fn each_scene_delivers_everything_once_across_nodes() {
+fn each_scenario_delivers_every_message_once_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |config| enable(config, "", ""));
     let grpc = grpc_address(&trio.nodes[2]);
     for scene in [

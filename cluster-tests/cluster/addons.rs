@@ -55,7 +55,7 @@ async fn sleepers(trio: &Trio, filter: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_once() {
+async fn events_of_all_nodes_are_reported_once_to_watchers_at_all_nodes_and_counted_once() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         config.mqtt = format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
     });
@@ -124,7 +124,7 @@ async fn events_of_all_nodes_are_told_once_to_watchers_at_all_nodes_and_counted_
 
 /// Clients connect and disconnect while the leadership of every shard rotates.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_are_told_and_counted_once_while_leadership_is_handed_over() {
+async fn events_are_reported_and_counted_once_while_leadership_is_handed_over() {
     let trio = Trio::ready(Weight::Cluster);
     let nodes: Vec<_> = trio.nodes.iter().collect();
     let counted = |name: &str| nodes.iter().map(|node| node.metric(name)).sum::<f64>();

@@ -299,7 +299,7 @@ fn records(data: &Path, name: &str) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
 
 /// A single node has no peer to restore its data from.
 #[tokio::test]
-async fn a_cluster_of_one_gives_up_its_data_only_when_told_so_and_begins_anew_then() {
+async fn a_single_node_discards_its_data_only_on_request_and_then_starts_empty() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
     let holder = Options::v5("holder").persistent();

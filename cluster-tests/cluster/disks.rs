@@ -131,7 +131,7 @@ fn tells_of_a_full_disk(said: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_full_disk_ends_the_node_with_the_reason_and_with_room_it_has_all_it_acknowledged() {
+async fn a_full_disk_stops_the_node_with_the_reason_and_loses_no_acknowledged_message() {
     let _permit = acquire(Weight::Cluster);
     let mut node = Node::new(Config { mqtt_port: ports::reserve(), more: NO_RESERVE.to_owned(), ..Config::default() });
     let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=48m", "tmpfs"], &node.data()) else { return };

@@ -145,7 +145,7 @@ async fn a_rolling_restart_loses_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_of_a_node_that_stops_are_told_and_resume_elsewhere_at_once() {
+async fn clients_of_a_stopping_node_are_notified_and_resume_elsewhere_at_once() {
     const CLIENTS: usize = 20;
     let mut trio = Trio::ready(Weight::Cluster);
     let mut watcher = Client::connect(trio.mqtt(1), &Options::v5("watcher").persistent()).await;
@@ -214,7 +214,7 @@ async fn publish_through(address: SocketAddr, number: usize, stop: Arc<AtomicBoo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_under_load_refuses_nobody_elsewhere_and_costs_each_group_one_election() {
+async fn a_stop_under_load_refuses_no_client_elsewhere_and_costs_each_group_one_election() {
     const CLIENTS: usize = 20;
     const LOAD: usize = 16;
     let mut trio = Trio::ready_with(Weight::Whole, |config| {
@@ -272,7 +272,7 @@ async fn a_stop_under_load_refuses_nobody_elsewhere_and_costs_each_group_one_ele
 }
 
 #[tokio::test]
-async fn a_node_waits_before_it_closes_and_hurries_when_told_again() {
+async fn a_second_signal_ends_the_shutdown_delay() {
     let more = "<shutdown><delay>60</delay><timeout>120</timeout></shutdown>".to_owned();
     let config = crate::harness::config::Config { more, ..Default::default() };
     let mut node = Node::ready(config);
@@ -289,7 +289,7 @@ async fn a_node_waits_before_it_closes_and_hurries_when_told_again() {
 }
 
 #[tokio::test]
-async fn what_is_unfinished_when_the_time_is_over_is_said() {
+async fn a_drain_speeds_up_to_meet_the_shutdown_timeout() {
     // The rate alone would take 20 s; the timeout makes it faster.
     let more = "<shutdown><clients-per-second>1</clients-per-second><timeout>6</timeout></shutdown>".to_owned();
     let config = crate::harness::config::Config { more, ..Default::default() };
@@ -349,7 +349,7 @@ async fn a_drained_node_has_no_clients_and_leads_nothing_until_it_is_undrained()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_request_nodes_part_with_what_they_have_beyond_their_share() {
+async fn a_rebalance_disconnects_the_clients_above_a_nodes_share() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
         config.more = "<shutdown><clients-per-second>50</clients-per-second></shutdown>".to_owned();
     });

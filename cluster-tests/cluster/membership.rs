@@ -181,7 +181,7 @@ async fn a_node_that_lost_its_disk_joins_again_under_its_name_and_counts_again()
 }
 
 #[test]
-fn two_nodes_with_one_name_are_told_in_both_logs_and_the_first_is_not_disturbed() {
+fn two_nodes_with_one_name_are_reported_in_both_logs_and_the_first_is_not_disturbed() {
     let trio = Trio::ready(Weight::Cluster);
     let home = tempfile::tempdir().expect("a directory");
     let mut config = Config { cluster: trio.nodes[1].config.cluster.clone(), ..Config::default() };
@@ -203,7 +203,7 @@ fn two_nodes_with_one_name_are_told_in_both_logs_and_the_first_is_not_disturbed(
 }
 
 #[test]
-fn settings_that_differ_are_told_in_both_logs_and_by_status() {
+fn settings_that_differ_are_reported_in_both_logs_and_by_status() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.nodes[2].config.addons = false;
     trio.start_all();
@@ -341,7 +341,7 @@ fn may_found_alone(home: &Path, name: &str, address: &str, port: u16, known: &[(
 /// With `expected-nodes` 1, a node bootstraps at once if every address of the name is its own. An
 /// unresponsive address may be a peer, so it waits.
 #[test]
-fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first() {
+fn a_node_bootstraps_at_once_only_if_dns_lists_no_other_node() {
     if !private_hosts() {
         leave_out("a mount namespace is not permitted here");
         return;
@@ -384,7 +384,7 @@ fn a_node_whose_name_has_nobody_else_founds_at_once_and_else_looks_around_first(
 }
 
 #[test]
-fn the_only_node_a_name_has_founds_without_waiting_for_others_and_one_that_is_named_beside_it_joins() {
+fn the_only_node_in_dns_bootstraps_and_a_second_one_joins() {
     if !private_hosts() {
         leave_out("a mount namespace is not permitted here");
         return;
@@ -413,7 +413,7 @@ fn the_only_node_a_name_has_founds_without_waiting_for_others_and_one_that_is_na
 }
 
 #[test]
-fn without_a_number_of_founders_a_node_found_by_dns_founds_nothing_and_says_so() {
+fn without_expected_nodes_a_dns_node_does_not_bootstrap_and_logs_why() {
     let _permit = acquire(Weight::Node);
     let mut config = found_by_dns("node1", "127.0.0.1", ports::reserve(), "<address>localhost</address>", "");
     config.cluster_xml = config.cluster_xml.map(|xml| xml.replace("<expected-nodes>3</expected-nodes>", ""));

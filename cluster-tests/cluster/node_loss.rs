@@ -26,7 +26,7 @@ pub async fn connect_soon(trio: &Trio, node: usize, options: &Options) -> Client
 
 /// Case 114.
 #[tokio::test]
-async fn clients_of_a_killed_node_are_told_once_and_resume_elsewhere() {
+async fn clients_of_a_killed_node_are_reported_once_and_resume_elsewhere() {
     let mut trio = Trio::ready(Weight::Cluster);
     let mut watcher = Client::connect(trio.mqtt(1), &Options::v5("watcher").persistent()).await;
     watcher.subscribe(events::FILTER, QoS::AtLeastOnce).await;

@@ -175,7 +175,7 @@ async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_
 /// Case 7: two nodes acknowledge while the third is paused. One of the two loses power and the
 /// other stays down, so the messages must come from the disk that lost power.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_two_nodes_acknowledged_is_on_the_disk_of_the_one_whose_power_fails() {
+async fn messages_acknowledged_by_two_nodes_survive_a_power_failure_of_one() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     let Some(mut disks) = disks(&trio) else { return };
     trio.start_all();

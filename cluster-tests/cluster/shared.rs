@@ -81,7 +81,7 @@ enum Leave {
 }
 
 #[tokio::test]
-async fn what_a_member_that_leaves_had_not_acknowledged_goes_to_others_at_once_in_order_and_without_dup() {
+async fn unacknowledged_messages_of_a_leaving_member_go_to_others_at_once_in_order_without_dup() {
     const MESSAGES: usize = 20;
     let mut trio = Trio::ready(Weight::Cluster);
     for leave in [Leave::Disconnect, Leave::Reset, Leave::Unsubscribe, Leave::Taken, Leave::Killed] {
@@ -261,7 +261,7 @@ async fn members_on_all_nodes_get_their_share() {
 }
 
 #[tokio::test]
-async fn a_slow_member_gets_no_more_than_its_window_and_holds_up_nobody() {
+async fn a_slow_member_gets_only_its_window_and_blocks_no_other_member() {
     const MESSAGES: usize = 200;
     const WINDOW: u16 = 5;
     let trio = Trio::ready(Weight::Cluster);
@@ -459,7 +459,7 @@ async fn a_member_on_another_node_gets_its_own_qos_and_retain() {
 /// A new dispatcher does not know which messages are in flight, and must not report them as
 /// expired.
 #[tokio::test]
-async fn what_a_member_has_does_not_expire_when_the_leader_of_its_shard_is_killed() {
+async fn in_flight_shared_messages_do_not_expire_when_the_shard_leader_is_killed() {
     const GROUPS: usize = 12;
     let mut trio = Trio::ready(Weight::Cluster);
     let mut told = Client::connect(trio.mqtt(2), &Options::v5("told")).await;

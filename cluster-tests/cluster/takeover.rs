@@ -57,7 +57,7 @@ async fn a_connection_on_another_node_takes_over() {
 }
 
 #[tokio::test]
-async fn who_is_banned_is_refused_by_every_node() {
+async fn a_banned_client_is_refused_by_every_node() {
     const BANS: &str =
         "<security><unstable-clients><takeovers>3</takeovers><ban><enabled>true</enabled></ban></unstable-clients></security>";
     let trio = Trio::ready_with(Weight::Cluster, |config| config.more += BANS);

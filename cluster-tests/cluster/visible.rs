@@ -39,7 +39,7 @@ async fn one_on_each(trio: &Trio, name: &str) -> Vec<Client> {
 
 /// Case 75: a PUBLISH on another node matches after SUBACK, and does not match after UNSUBACK.
 #[tokio::test]
-async fn what_is_published_anywhere_after_a_suback_matches_and_after_an_unsuback_does_not() {
+async fn a_publish_on_any_node_matches_after_suback_and_not_after_unsuback() {
     let trio = quiet_trio(Weight::Whole);
     let mut subscribers = one_on_each(&trio, "subscriber").await;
     let mut publishers = one_on_each(&trio, "publisher").await;
@@ -239,7 +239,7 @@ async fn a_node_that_was_stopped_knows_what_was_subscribed_before_it_reads_its_c
 /// The client sends PUBACK, closes the socket and reconnects at once. The message is not
 /// redelivered.
 #[tokio::test]
-async fn what_a_client_acknowledged_before_it_connected_anew_is_not_sent_again() {
+async fn messages_acknowledged_before_a_reconnect_are_not_resent() {
     let trio = quiet_trio(Weight::Cluster);
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
     let options = Options::v5("roams").persistent().manual_ack();
@@ -289,7 +289,7 @@ async fn a_disconnect_counts_before_the_connect_that_follows_it_elsewhere() {
 
 /// Clean Start removes the previous session's subscriptions on every node.
 #[tokio::test]
-async fn what_is_published_anywhere_after_a_clean_start_does_not_match_the_session_before() {
+async fn a_publish_on_any_node_after_a_clean_start_does_not_match_the_old_session() {
     let trio = quiet_trio(Weight::Cluster);
     let mut publishers = one_on_each(&trio, "publisher").await;
     let rounds = rounds(150);
@@ -309,7 +309,7 @@ async fn what_is_published_anywhere_after_a_clean_start_does_not_match_the_sessi
 
 /// [MQTT-4.6.0-5]: an older retained message never arrives after a newer live one, on any node.
 #[tokio::test]
-async fn what_is_published_anywhere_after_a_suback_comes_behind_the_retained_message_of_before() {
+async fn a_publish_on_any_node_after_suback_follows_the_earlier_retained_message() {
     let trio = quiet_trio(Weight::Cluster);
     let mut publishers = one_on_each(&trio, "publisher").await;
     for round in 0..rounds(90) {

@@ -80,7 +80,7 @@ async fn a_will_without_its_flag_is_refused() {
 
 /// [MQTT-3.1.3-9] of MQTT 3.1.1, [MQTT-3.1.3-8] of MQTT 5.0.
 #[tokio::test]
-async fn a_client_id_that_is_refused_is_told_and_closed() {
+async fn a_refused_client_id_gets_a_connack_and_is_closed() {
     let _permit = acquire(Weight::Node);
     let more = format!("<restrictions><max-client-id-length>{CLIENT_ID_MAX}</max-client-id-length></restrictions>");
     let node = Node::ready(Config { more, ..Config::default() });

@@ -23,7 +23,7 @@ pub fn config() -> Config {
 
 /// [MQTT-3.2.2-9] and the other CONNACK properties that announce restrictions.
 #[tokio::test]
-async fn connack_tells_what_is_not_served() {
+async fn connack_announces_the_unavailable_features() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(config());
     let client = Client::connect(node.mqtt(), &Options::v5("c")).await;

@@ -15,7 +15,7 @@ use crate::harness::repository;
 
 /// The tests that run the checks of `normative.py` and the transition scenarios.
 const NORMATIVE: &str = "cluster-tests/conformance/mod.rs::normative_statements_hold";
-const TRANSITIONS: &str = "cluster-tests/conformance/transitions/mod.rs::sessions_keep_every_promise_on_every_passage";
+const TRANSITIONS: &str = "cluster-tests/conformance/transitions/mod.rs::sessions_keep_every_guarantee_in_every_transition";
 
 /// A version of the standard, with the number of statements in its Appendix B.
 pub struct Version {

@@ -49,7 +49,7 @@ fn left_out() -> Vec<(String, String)> {
 }
 
 #[test]
-fn what_is_left_out_exists_and_has_a_reason() {
+fn every_skipped_check_exists_and_has_a_reason() {
     let listed = checks::listed();
     for (name, reason) in left_out() {
         assert!(listed.contains(&name), "{LEFT_OUT}: there is no check {name}");

@@ -154,7 +154,7 @@ async fn a_stop_saves_the_history_and_a_node_starts_if_it_is_damaged_or_cannot_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_timeline_tells_a_frozen_node_from_a_stopped_one_and_outlives_its_observers() {
+async fn the_timeline_distinguishes_a_frozen_node_from_a_stopped_one_and_outlives_its_observers() {
     let (mut trio, apis) = trio_with_api(3, "", |_| {});
     let _frozen = Client::connect(trio.mqtt(2), &Options::v5("frozen")).await;
     let _stopped = Client::connect(trio.mqtt(1), &Options::v5("stopped").persistent()).await;

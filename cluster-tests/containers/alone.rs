@@ -22,8 +22,8 @@ const NAME: &str = "nodes.slow.example";
 const FOUNDED: Duration = Duration::from_secs(4);
 
 #[test]
-fn a_pod_alone_is_alive_not_ready_and_founds_nothing_until_the_others_come_however_slow_names_are() {
-    let test = "a_pod_alone_is_alive_not_ready_and_founds_nothing_until_the_others_come_however_slow_names_are";
+fn a_lone_pod_is_live_but_not_ready_and_waits_for_peers_despite_slow_dns() {
+    let test = "a_lone_pod_is_live_but_not_ready_and_waits_for_peers_despite_slow_dns";
     let Some(mut pods) = Pods::new(test, "alone", Weight::Cluster) else { return };
     let gateway = format!("{}1", pods.prefix()).parse().expect("the bridge has the first address");
     let names = NameServer::start(gateway, NAME, LATE);

@@ -15,8 +15,8 @@ use crate::harness::{SOON, wait};
 const CLOSED: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_by_itself() {
-    let test = "a_pod_without_the_others_is_not_ready_lets_go_of_its_clients_and_heals_by_itself";
+async fn an_isolated_pod_is_not_ready_disconnects_its_clients_and_recovers() {
+    let test = "an_isolated_pod_is_not_ready_disconnects_its_clients_and_recovers";
     let Some(pods) = Pods::ready(test, "cut", Weight::Cluster, 3) else { return };
     // Join the second network only after discovery has used the first. No two pods share it.
     let own = OwnNetwork::join(&pods, 0);

@@ -53,9 +53,9 @@ fn the_image_is_small_has_no_shell_and_says_what_it_is() {
 }
 
 #[test]
-fn variables_that_are_wrong_are_told_before_anything_starts() {
+fn invalid_variables_are_reported_before_the_start() {
     let _permit = acquire(Weight::Node);
-    let Some(engine) = engine("variables_that_are_wrong_are_told_before_anything_starts") else { return };
+    let Some(engine) = engine("invalid_variables_are_reported_before_the_start") else { return };
     let cases: [(&[&str], &str); 4] = [
         (&["HIVEMQ_ALLOW_ALL_CLIENTS=false"], "which other machines can reach, but no authenticator"),
         (&["TROUPEMQ_CLUSTER=true", "HIVEMQ_DNS_DISCOVERY_ADDRESS=nodes"], "found 0 characters; allowed: 16 characters or more"),
@@ -84,9 +84,9 @@ fn variables_that_are_wrong_are_told_before_anything_starts() {
 }
 
 #[tokio::test]
-async fn a_container_needs_no_rights_tells_its_health_and_keeps_its_sessions() {
+async fn a_container_needs_no_privileges_reports_its_health_and_keeps_its_sessions() {
     let _permit = acquire(Weight::Node);
-    let test = "a_container_needs_no_rights_tells_its_health_and_keeps_its_sessions";
+    let test = "a_container_needs_no_privileges_reports_its_health_and_keeps_its_sessions";
     let Some(engine) = engine(test) else { return };
     let lone = Lone { engine, name: "lone" };
     engine.network(lone.name);

@@ -36,7 +36,7 @@ async fn the_birth_message_follows_the_old_will_across_nodes() {
 
 /// A node that lags would otherwise deliver the Will later, also to subscriptions that are made after the birth.
 #[tokio::test]
-async fn the_birth_message_waits_for_a_lagging_node_although_nobody_subscribes() {
+async fn the_birth_message_waits_for_a_lagging_node_even_without_subscribers() {
     let mut trio = Trio::ready(Weight::Cluster);
     let options = Options::v5("plug").persistent().will("state/plug", "Offline", 0);
     let _old = Client::connect(trio.mqtt(0), &options).await;

@@ -19,7 +19,7 @@ fn wait_for_log(node: &Node, text: &str) -> String {
 }
 
 #[tokio::test]
-async fn sighup_is_logged_and_disconnects_nobody() {
+async fn sighup_is_logged_and_disconnects_no_client() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
     let mut client = Client::connect(node.mqtt(), &Options::v5("client")).await;

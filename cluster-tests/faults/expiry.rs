@@ -160,7 +160,7 @@ async fn analyse(client: &mut Client, wanted: usize) -> Vec<(bool, Missed)> {
 /// are killed in turn. Each missed delivery is reported once, as expired or dropped, both to an
 /// online analyst and to one that connects later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn what_expires_or_is_dropped_while_leaders_are_killed_is_told_once() {
+async fn expiries_and_drops_during_leader_kills_are_reported_once() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         let is_small = config.cluster.as_ref().is_some_and(|cluster| cluster.node_name != "node3");
         let room = if is_small { QUEUE_SIZE } else { 100_000 };

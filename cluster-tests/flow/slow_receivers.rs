@@ -175,7 +175,7 @@ async fn a_flood_reaches_a_queue_that_discards_its_oldest_messages_or_whose_drop
 }
 
 #[tokio::test]
-async fn an_offline_session_with_room_ends_the_wait() {
+async fn an_offline_session_with_capacity_ends_the_wait() {
     let node = Node::ready(queues(SHORT));
     let away = Options::v5("away").persistent();
     subscriber(node.mqtt(), &away, "t").await.disconnect().await;
@@ -187,7 +187,7 @@ async fn an_offline_session_with_room_ends_the_wait() {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_a_lone_slow_clean_session_or_without_backpressure() {
+async fn publishers_do_not_wait_for_a_lone_slow_clean_session_or_without_backpressure() {
     for (mode, options) in [("auto", Options::v5("person")), ("off", Options::v5("worker").persistent())] {
         let node = Node::ready(queues(&format!("{SHORT}<backpressure>{mode}</backpressure>")));
         slow(node.mqtt(), options, "#", 200, usize::MAX).await;

@@ -32,7 +32,7 @@ fn element(server: &Server, more: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_service_decides_who_connects_and_with_which_permissions() {
+async fn the_service_decides_logins_and_permissions() {
     let _permit = acquire(Weight::Node);
     let server = Server::start(by_password).await;
     let node = Node::ready(config(&element(&server, "<authorization>Bearer s3cret</authorization>")));

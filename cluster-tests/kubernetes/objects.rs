@@ -147,7 +147,7 @@ fn guard(name: &str, policy: &Value, ports: &HashSet<&str>, cluster: Option<u16>
 }
 
 #[test]
-fn what_is_mounted_and_referred_to_is_there() {
+fn mounted_volumes_and_referenced_objects_exist() {
     on_all("volumes", |Rendered { name, manifest, .. }| {
         let spec = &manifest.pod()["spec"];
         let claims = list(&manifest.stateful_set()["spec"]["volumeClaimTemplates"]);
@@ -204,7 +204,7 @@ fn containers_may_do_no_more_than_they_must() {
 /// The formula in values.yaml mirrors the broker's shutdown: the delay, 2 s for leadership
 /// handover, client disconnects at the configured rate, and 4 s for the remaining steps.
 #[test]
-fn the_grace_period_is_enough_to_part_with_all_clients_at_the_rate() {
+fn the_grace_period_is_enough_to_drain_all_clients_at_the_rate() {
     on_all("grace", |Rendered { name, set, manifest }| {
         let stop = shutdown(manifest);
         let clients = set.map_or(20_000, |set| set.clients_per_node);

@@ -87,7 +87,7 @@ fn connections_to(port: u16) -> usize {
 }
 
 #[test]
-fn a_refusal_is_told_by_its_name() {
+fn a_refusal_is_reported_with_its_reason_code() {
     if interop_skipped("load") {
         return;
     }
@@ -105,7 +105,7 @@ fn a_refusal_is_told_by_its_name() {
 }
 
 #[test]
-fn nobody_there_gives_1_with_the_address() {
+fn an_unreachable_server_exits_with_1_and_names_the_address() {
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], ports::reserve()));
     for scene in ["connect --clients 1 --hold 0", "pubsub", "retained", "offline"] {
         let (code, json) = play(address, scene);
@@ -136,7 +136,7 @@ fn a_wrong_command_line_gives_2() {
 }
 
 #[test]
-fn too_few_files_are_raised_where_they_may_and_told_where_not() {
+fn a_low_open_file_limit_is_raised_or_reported() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let limited = |limit: &str| {

@@ -113,7 +113,7 @@ fn every_scene(server: SocketAddr, version: &str) {
 }
 
 #[test]
-fn every_scene_is_fine_with_a_node_and_leaves_nothing_behind() {
+fn every_scenario_passes_against_a_node_and_cleans_up() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for version in ["3.1.1", "5"] {
@@ -137,7 +137,7 @@ fn retained_messages_of_qos_0_all_come_however_many_there_are() {
 }
 
 #[test]
-fn every_scene_is_fine_with_mosquitto() {
+fn every_scenario_passes_against_mosquitto() {
     if interop_skipped("load") {
         return;
     }
@@ -150,7 +150,7 @@ fn every_scene_is_fine_with_mosquitto() {
 }
 
 #[test]
-fn an_interrupt_ends_a_scene_with_what_there_is() {
+fn an_interrupt_ends_a_scenario_with_partial_results() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let child =

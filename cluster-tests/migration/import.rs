@@ -348,7 +348,7 @@ fn a_difference_is_named_only_for_a_file_that_has_it() {
 }
 
 #[test]
-fn a_listener_that_admits_nobody_and_a_widened_option_get_a_warning() {
+fn a_listener_that_admits_no_client_and_a_widened_option_get_a_warning() {
     let site = Site::new();
     site.put("mosquitto.conf", "port 1883\n");
     assert_says(&site.try_shell(IMPORT), 0, &["mosquitto.conf:1: port: no client can log in"]);

@@ -71,7 +71,7 @@ async fn subscribe(client: &mut Client, filters: &[(&str, QoS)]) -> Result<(Vec<
 }
 
 #[tokio::test]
-async fn each_filter_that_is_denied_is_told_and_mqtt_3_1_is_closed() {
+async fn each_filter_that_is_denied_is_reported_and_mqtt_3_1_is_closed() {
     let _permit = acquire(Weight::Node);
     let files = files();
     let node = start(&files);
@@ -132,7 +132,7 @@ async fn ending(client: &mut Client, packet: Publish) -> (Option<ReasonCode>, Op
 }
 
 #[tokio::test]
-async fn a_publish_that_is_denied_is_told_by_its_acknowledgement_and_by_disconnect() {
+async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disconnect() {
     let _permit = acquire(Weight::Node);
     let files = files();
     let node = start(&files);

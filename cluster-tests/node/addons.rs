@@ -51,7 +51,7 @@ async fn a_message_without_subscriber_is_dead() {
 }
 
 #[tokio::test]
-async fn lifecycle_events_that_nobody_subscribed_are_dead_by_the_broker() {
+async fn lifecycle_events_without_subscribers_are_dead_with_broker_origin() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
@@ -75,7 +75,7 @@ async fn lifecycle_events_that_nobody_subscribed_are_dead_by_the_broker() {
 
 /// An offline session with a queue, two watchers, and a message that expires in the queue.
 #[tokio::test]
-async fn a_message_that_expires_in_a_queue_is_told() {
+async fn a_message_that_expires_in_a_queue_is_reported() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let sleeper = Options::v5("sleeper").persistent();

@@ -54,7 +54,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
 }
 
 #[tokio::test]
-async fn who_has_the_password_comes_in_and_nobody_else_in_every_version() {
+async fn only_the_correct_password_is_accepted_in_every_version() {
     let _permit = acquire(Weight::Node);
     // Hash the password with the command, as an operator would.
     let mut hash = Command::new(program())
@@ -105,7 +105,7 @@ async fn who_has_the_password_comes_in_and_nobody_else_in_every_version() {
 }
 
 #[tokio::test]
-async fn a_stranger_neither_takes_a_session_over_nor_is_seen() {
+async fn an_unauthenticated_client_causes_no_takeover_and_no_event() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);
@@ -129,7 +129,7 @@ async fn a_stranger_neither_takes_a_session_over_nor_is_seen() {
 }
 
 #[tokio::test]
-async fn what_a_client_does_is_what_its_role_allows() {
+async fn a_client_is_limited_to_the_permissions_of_its_role() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);
@@ -235,7 +235,7 @@ pub async fn try_log_in(node: &Node, client_id: &str, method: &str) -> ReasonCod
 }
 
 #[tokio::test]
-async fn scram_lets_in_who_proves_the_password_and_nobody_else() {
+async fn scram_accepts_only_a_valid_proof() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);
@@ -314,7 +314,7 @@ async fn a_client_authenticates_again_while_messages_go_on() {
 }
 
 #[tokio::test]
-async fn what_is_refused_without_a_verdict_is_counted_and_written_as_well() {
+async fn a_refusal_without_a_verdict_is_also_counted_and_logged() {
     let _permit = acquire(Weight::Node);
     let mut users = users();
     users.push(User::scram("dora", "pen", "device"));
@@ -406,7 +406,7 @@ async fn before_connack_nothing_but_auth_is_processed_and_not_for_ever() {
 }
 
 #[tokio::test]
-async fn changed_credentials_hold_for_who_comes_next_and_bad_ones_change_nothing() {
+async fn changed_credentials_apply_to_new_logins_and_invalid_ones_change_nothing() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);
@@ -467,7 +467,7 @@ async fn a_client_that_authenticates_again_loses_subscriptions_that_it_may_not_h
 }
 
 #[tokio::test]
-async fn a_node_without_usable_credentials_starts_and_refuses_everybody_until_there_are_some() {
+async fn a_node_without_usable_credentials_starts_and_refuses_all_clients_until_it_has_some() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&[], &[], "");
     let node = start(&files);
@@ -539,7 +539,7 @@ async fn a_certificate_stands_for_the_user_it_names_on_its_listener_alone() {
 
 /// Case 99.
 #[tokio::test]
-async fn those_who_try_again_and_again_are_held_off_and_nobody_else_is() {
+async fn repeated_login_failures_throttle_only_the_failing_user() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);

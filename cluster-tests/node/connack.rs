@@ -54,7 +54,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
 }
 
 #[tokio::test]
-async fn clients_that_find_no_room_are_sent_elsewhere_where_so_configured() {
+async fn clients_above_the_connection_limit_are_redirected_if_configured() {
     let _permit = acquire(Weight::Node);
     for (refuse, code, reference) in [
         ("never", ReasonCode::QuotaExceeded, None),

@@ -125,7 +125,7 @@ async fn dropped_of(strategy: &str, dropped: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_dropped_message_that_nobody_subscribed_is_dead() {
+async fn a_dropped_message_without_subscribers_is_dead() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(with_queue(1, "discard"));
     let mut sleeper = Client::connect(node.mqtt(), &Options::v5("sleeper").persistent()).await;
@@ -167,7 +167,7 @@ async fn a_message_above_a_clients_maximum_packet_size_is_dropped_for_it() {
 
 /// This includes a QoS 2 message that has moved into the chosen member's own queue.
 #[tokio::test]
-async fn what_is_too_large_for_the_only_member_of_a_shared_subscription_is_dropped_for_the_shared_subscription() {
+async fn a_message_too_large_for_the_only_member_is_dropped_for_the_shared_subscription() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;

@@ -63,7 +63,7 @@ async fn refused(address: std::net::SocketAddr, options: &Options) -> ReasonCode
 }
 
 #[tokio::test]
-async fn what_happens_to_clients_is_written_in_hivemqs_words() {
+async fn client_events_are_logged_in_hivemqs_format() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), &[("all", &["#"])], "");
     let mut node = Node::ready(config(&files));
@@ -204,7 +204,7 @@ async fn what_happens_to_clients_is_written_in_hivemqs_words() {
 
 /// Behind a proxy, each client is throttled and logged by its own address.
 #[tokio::test]
-async fn a_client_behind_a_proxy_is_judged_and_written_by_its_own_address() {
+async fn a_client_behind_a_proxy_is_throttled_and_logged_by_its_own_address() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), &[("all", &["#"])], "");
     let listeners = "<tcp-listener><port>0</port><name>proxied</name><bind-address>127.0.0.1</bind-address>\

@@ -145,7 +145,7 @@ async fn a_client_that_does_not_read_is_not_read() {
 
 /// Above `max-connections`, an MQTT 5 client is refused with Quota Exceeded, as in HiveMQ.
 #[tokio::test]
-async fn above_max_connections_a_client_is_told_quota_exceeded() {
+async fn above_max_connections_a_client_gets_quota_exceeded() {
     let _permit = acquire(Weight::Node);
     let more = "<restrictions><max-connections>2</max-connections></restrictions>".to_owned();
     let node = Node::ready(Config { more, ..Config::default() });
@@ -270,7 +270,7 @@ async fn the_longest_topics_match_wildcards_and_are_wills_and_shared() {
 
 /// Case 89: one client's retained messages must not break other clients.
 #[tokio::test]
-async fn strange_retained_messages_reach_who_can_take_them_and_close_nobody() {
+async fn unusual_retained_messages_reach_compatible_clients_and_close_no_connection() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("fuzzer")).await;

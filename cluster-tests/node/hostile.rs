@@ -69,7 +69,7 @@ async fn is_closed(stream: &mut (impl AsyncReadExt + Unpin)) -> bool {
 }
 
 #[tokio::test]
-async fn slow_lorises_are_cut_off_and_hold_up_nobody() {
+async fn slowloris_connections_are_closed_and_block_no_other_client() {
     const EACH: usize = 75;
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
@@ -362,7 +362,7 @@ async fn as_many_subscriptions_in_a_packet_as_there_are_identifiers_are_granted(
 
 /// The clients use a listener with a connect rate limit, as is the default.
 #[tokio::test]
-async fn clients_that_reconnect_in_a_tight_loop_hold_up_nobody() {
+async fn clients_that_reconnect_in_a_tight_loop_block_no_other_client() {
     let _permit = acquire(Weight::Node);
     let listeners = "<tcp-listener><port>0</port><bind-address>127.0.0.1</bind-address><connect-overload-protection>\
                      <connect-rate>50</connect-rate></connect-overload-protection></tcp-listener>"

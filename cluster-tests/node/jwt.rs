@@ -103,7 +103,7 @@ async fn refusal_at(address: SocketAddr, options: &Options) -> (ReasonCode, Opti
 }
 
 #[tokio::test]
-async fn a_token_lets_in_for_what_its_permissions_and_roles_say_and_passwords_go_on() {
+async fn a_token_grants_its_permissions_and_roles_and_passwords_still_work() {
     let _permit = acquire(Weight::Node);
     let issuer = Issuer::new("one");
     let keys = Keys::new(&[issuer.jwk()]);
@@ -138,7 +138,7 @@ async fn a_token_lets_in_for_what_its_permissions_and_roles_say_and_passwords_go
 }
 
 #[tokio::test]
-async fn who_is_refused_learns_why_where_that_helps_nobody_else() {
+async fn a_refused_client_gets_the_reason_only_if_it_is_safe_to_disclose() {
     let _permit = acquire(Weight::Node);
     let (issuer, stranger) = (Issuer::new("one"), Issuer::new("one"));
     let keys = Keys::new(&[issuer.jwk()]);
@@ -269,7 +269,7 @@ async fn a_connection_ends_when_its_token_expires_unless_another_one_comes_in_ti
 /// dropped and reported. Those of a shared subscription go to another member, even QoS 2 messages
 /// already assigned to it. Delivery resumes if the permissions are restored.
 #[tokio::test]
-async fn what_waits_for_a_client_goes_with_the_rights_that_a_new_token_takes_away() {
+async fn queued_messages_are_removed_when_a_new_token_revokes_their_permission() {
     let _permit = acquire(Weight::Node);
     let keys = Keys::new(&[Issuer::new("one").jwk()]);
     let node = start(&keys.element(""));
@@ -417,7 +417,7 @@ async fn seen(node: &Node, lifecycle: &mut Client) -> Vec<(String, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn no_password_no_token_and_no_key_is_ever_printed_served_told_or_stored() {
+async fn passwords_tokens_and_keys_are_never_printed_served_published_or_stored() {
     let _permit = acquire(Weight::Node);
     secrets_stay_inside("PASSWORD").await;
 }
@@ -552,7 +552,7 @@ async fn secrets_stay_inside(token_from: &str) {
 
 /// Runs the commands in `docs/authentication.md` unchanged.
 #[tokio::test]
-async fn the_tokens_of_the_documentation_let_in() {
+async fn the_tokens_of_the_documentation_are_accepted() {
     if interop_skipped("openssl and python3") {
         return;
     }

@@ -70,7 +70,7 @@ fn will(topic: &str, qos: QoS, retain: bool) -> Option<Will> {
 }
 
 #[tokio::test]
-async fn what_a_client_asks_beyond_a_limit_ends_its_connection_with_the_reason() {
+async fn a_packet_beyond_a_limit_ends_the_connection_with_the_reason() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(strict());
     let longest = "t".repeat(TOPIC_MAX);

@@ -157,7 +157,7 @@ async fn no_more_than_1000_messages_are_put_onto_sockets_that_are_not_writable()
 
 /// Case 86: all connections share one memory budget for incomplete packets.
 #[tokio::test]
-async fn incomplete_packets_of_all_connections_share_a_room_and_what_exceeds_it_is_closed() {
+async fn incomplete_packets_share_a_read_budget_and_connections_above_it_are_closed() {
     const ROOM: usize = 2 * MIB;
     const CONNECTIONS: usize = 50;
     let _permit = acquire(Weight::Node);

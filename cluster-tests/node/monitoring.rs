@@ -183,7 +183,7 @@ fn metrics_have_a_listener_of_their_own_where_the_file_says_so() {
 }
 
 #[test]
-fn a_port_for_metrics_that_is_taken_is_told_with_the_element() {
+fn a_metrics_port_in_use_is_reported_with_its_element() {
     let _permit = acquire(Weight::Node);
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port();
@@ -202,7 +202,7 @@ fn a_port_for_metrics_that_is_taken_is_told_with_the_element() {
 const MOST_BYTES: usize = 14_000_000;
 
 #[test]
-fn the_overload_level_is_told_with_its_cause_and_falls_when_that_is_over() {
+fn the_overload_level_is_reported_with_its_cause_and_falls_afterwards() {
     let _permit = acquire(Weight::Node);
     let memory = 30_000_000;
     let more = format!("<restrictions><max-incomplete-packet-memory>{memory}</max-incomplete-packet-memory></restrictions>");

@@ -94,7 +94,7 @@ async fn requests_may_carry_dup_and_are_answered() {
 
 /// The SUBACK of 3.1 has no failure code, so a forbidden request closes the connection.
 #[tokio::test]
-async fn what_is_restricted_closes_the_connection_without_a_word() {
+async fn a_restricted_feature_closes_the_connection_without_a_response() {
     let _permit = acquire(Weight::Node);
     let off = |name: &str| format!("<{name}><enabled>false</enabled></{name}>");
     let mqtt = off("wildcard-subscriptions")

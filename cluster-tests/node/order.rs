@@ -122,7 +122,7 @@ async fn a_backlog_comes_before_what_is_published_after_a_resume_that_keeps_no_s
 
 /// [MQTT-4.6.0-5]: an older retained message never arrives after a newer live one.
 #[tokio::test]
-async fn what_is_published_after_a_suback_comes_behind_the_retained_message_of_before() {
+async fn a_publish_after_suback_follows_the_earlier_retained_message() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;

@@ -92,7 +92,7 @@ async fn a_flood_of_connects_is_refused_in_part_and_others_are_served() {
 }
 
 #[tokio::test]
-async fn the_node_reads_no_more_bytes_than_it_is_told_and_everybody_gets_a_turn() {
+async fn the_node_keeps_the_incoming_bandwidth_limit_and_starves_no_client() {
     const RATE: usize = 100_000;
     const BYTES: usize = 300_000;
     let _permit = acquire(Weight::Node);
@@ -128,7 +128,7 @@ async fn the_node_reads_no_more_bytes_than_it_is_told_and_everybody_gets_a_turn(
 /// Credits (docs/monitoring.md): a heavy sender waits for the next tick, a light sender is served
 /// as usual, and nothing is lost.
 #[tokio::test]
-async fn who_sends_most_is_held_back_while_the_node_has_too_much_work() {
+async fn the_busiest_publisher_is_paused_during_overload() {
     const MESSAGES: usize = 6_000;
     const CREDITS: &str = "com_hivemq_overload_protection_credits_per_tick";
     const HELD: &str = "com_hivemq_overload_protection_clients_backpressure_active";
@@ -288,7 +288,7 @@ fn with_open_files(soft: usize, hard: usize) -> Node {
 /// Shells and systemd set a soft limit of 1,024 files. The descriptor table starts at 64 entries,
 /// and growing it stalls all threads.
 #[tokio::test]
-async fn a_node_has_room_for_as_many_clients_as_the_hard_limit_of_files_allows() {
+async fn a_node_accepts_as_many_clients_as_the_hard_open_file_limit_allows() {
     let _permit = acquire(Weight::Node);
     let node = with_open_files(100, 1000);
     let table = node.proc_file("status").lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse::<u32>().ok());
@@ -352,7 +352,7 @@ fn http_connections_that_stop_within_a_second_request_keep_no_probe_out() {
 /// enough of them for the close pacer to defer some. The node is paused meanwhile, so that it sees
 /// the DISCONNECT and the close together.
 #[tokio::test]
-async fn who_said_disconnect_has_no_will_published_though_writes_to_him_fail() {
+async fn disconnect_discards_the_will_even_if_writes_to_the_client_fail() {
     const CLIENTS: usize = 200;
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());

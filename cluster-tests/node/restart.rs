@@ -143,7 +143,7 @@ async fn a_will_is_published_when_its_node_was_killed() {
 /// A single node sends CONNACK before the flush only if the events have no subscriber. Here they
 /// have one.
 #[tokio::test]
-async fn connections_of_a_node_that_is_killed_are_all_told_to_begin_and_end() {
+async fn every_connection_of_a_killed_node_gets_a_connect_and_a_disconnect_event() {
     const CLIENTS: usize = 60;
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());

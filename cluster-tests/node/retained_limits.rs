@@ -83,7 +83,7 @@ async fn a_topic_beyond_the_limit_is_refused_and_those_that_are_there_can_change
 }
 
 #[tokio::test]
-async fn who_cannot_be_told_is_acknowledged_and_the_drop_is_signalled() {
+async fn a_publisher_that_cannot_be_rejected_is_acknowledged_and_the_drop_is_reported() {
     let _permit = acquire(Weight::Node);
     let node = limited("<max-messages>1</max-messages>");
     let mut live = Client::connect(node.mqtt(), &Options::v5("live")).await;
@@ -153,7 +153,7 @@ async fn bytes_are_limited_too_and_come_back() {
 }
 
 #[tokio::test]
-async fn the_room_of_an_expired_message_is_given_back_with_nobody_asking() {
+async fn an_expired_message_frees_its_quota_without_a_read() {
     let _permit = acquire(Weight::Node);
     let mut node = limited("<max-messages>2</max-messages>");
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;

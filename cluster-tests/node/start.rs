@@ -46,7 +46,7 @@ fn a_cluster_port_in_use_is_named() {
 }
 
 #[test]
-fn a_mistake_in_the_configuration_is_told_with_its_line() {
+fn a_mistake_in_the_configuration_is_reported_with_its_line() {
     let _permit = acquire(Weight::Node);
     let config = Config { mqtt: "<packets><max-packet-size>many</max-packet-size></packets>".to_owned(), ..Config::default() };
     let refusal = Node::new(config).refused();

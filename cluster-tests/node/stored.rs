@@ -109,7 +109,7 @@ async fn queued_messages_take_little_memory_and_come_in_order_after_a_kill() {
 }
 
 #[tokio::test]
-async fn what_is_queued_comes_also_where_nothing_is_on_disk() {
+async fn queued_messages_are_delivered_in_in_memory_mode() {
     let _permit = acquire(Weight::Node);
     let more = "<persistence><mode>in-memory</mode></persistence>".to_owned();
     let node = Node::ready(Config { more, ..config(1000, "discard") });

@@ -54,7 +54,7 @@ async fn a_client_that_takes_aliases_gets_them_and_no_other_does() {
 /// MQTT 5 section 3.3.2.3.4: a resend on a new connection has its full topic, even if it had an
 /// alias before.
 #[tokio::test]
-async fn what_is_sent_again_on_a_new_connection_carries_its_topic() {
+async fn a_message_resent_on_a_new_connection_carries_its_topic() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for (id, qos) in [("one", QoS::AtLeastOnce), ("two", QoS::ExactlyOnce)] {

@@ -45,7 +45,7 @@ async fn refusal(node: &Node, options: &Options) -> (ReasonCode, Option<String>)
 }
 
 #[tokio::test]
-async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned() {
+async fn a_flapping_client_is_banned_until_it_is_unbanned() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { more: BANS.to_owned(), ..Config::default() });
     assert_eq!(operator(&node, &["ban", "list"]), ("no bans\n".to_owned(), Some(0)));
@@ -84,7 +84,7 @@ async fn a_client_that_connects_again_and_again_is_kept_out_until_it_is_pardoned
 /// The connect that triggers the ban takes effect: it is accepted, has its events, and its will is
 /// published as for any server-side disconnect. Later connects are refused without any effect.
 #[tokio::test]
-async fn what_is_told_of_a_client_that_is_banned_is_what_it_was_told() {
+async fn the_lifecycle_event_of_a_banned_client_has_its_disconnect_reason() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { more: BANS.to_owned(), ..Config::default() });
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
@@ -108,7 +108,7 @@ async fn what_is_told_of_a_client_that_is_banned_is_what_it_was_told() {
 }
 
 #[tokio::test]
-async fn several_that_fight_over_one_client_id_are_told_of_and_parted() {
+async fn repeated_takeovers_of_one_client_id_are_reported_and_banned() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { more: BANS.to_owned(), ..Config::default() });
     let options = Options::v5("wanted").persistent();
@@ -133,7 +133,7 @@ async fn several_that_fight_over_one_client_id_are_told_of_and_parted() {
 }
 
 #[tokio::test]
-async fn without_bans_a_restless_client_is_told_of_and_served() {
+async fn without_bans_a_flapping_client_is_reported_and_served() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for _ in 0..16 {

@@ -61,7 +61,7 @@ async fn a_queue_is_limited_in_bytes_under_each_strategy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reject_refuses_publishers_on_every_node_until_the_queue_has_room() {
+async fn reject_refuses_publishers_on_every_node_until_the_queue_has_capacity() {
     let trio = Trio::ready_with(Weight::Cluster, |config| limit(config, "reject", ""));
     leave_subscribed(trio.mqtt(0), "away", "t/#").await;
     leave_subscribed(trio.mqtt(0), "member", "$share/g/shared").await;

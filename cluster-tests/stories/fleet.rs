@@ -23,7 +23,7 @@ fn record(driver: &str, number: usize) -> String {
 }
 
 #[tokio::test]
-async fn every_record_is_delivered_or_told_dropped_and_none_is_both_or_neither() {
+async fn every_record_is_either_delivered_or_reported_as_dropped() {
     let _permit = acquire(Weight::Node);
     let story = Story::start("fleet");
     let trucks = story.by("TCP Listener with TLS").await;

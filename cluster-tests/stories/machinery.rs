@@ -100,7 +100,7 @@ async fn play(story: &Story, internet: SocketAddr, leased_line: SocketAddr) {
 }
 
 #[tokio::test]
-async fn the_stream_of_events_answers_the_questions_of_the_machine_builder_and_a_customer_sees_its_own() {
+async fn the_machine_builder_sees_all_lifecycle_events_and_a_customer_only_its_own() {
     let _permit = acquire(Weight::Node);
     let story = Story::start("connected-machinery");
     let internet = story.by("TCP Listener with TLS").await;

@@ -85,7 +85,7 @@ async fn watcher(node: &Node) -> Client {
 
 /// Case 94.
 #[tokio::test]
-async fn every_transport_carries_mqtt_and_tells_where_the_client_is() {
+async fn every_transport_carries_mqtt_and_reports_the_client_address() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let node = start(&pki, "OPTIONAL");
@@ -129,7 +129,7 @@ async fn every_transport_carries_mqtt_and_tells_where_the_client_is() {
 }
 
 #[tokio::test]
-async fn a_required_certificate_is_in_the_lifecycle_event_and_nobody_comes_in_without() {
+async fn a_required_certificate_is_enforced_and_appears_in_the_lifecycle_event() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let node = start(&pki, "REQUIRED");
@@ -210,7 +210,7 @@ async fn a_renewed_certificate_is_taken_up_and_no_connection_is_lost() {
 
 /// Case 94.
 #[tokio::test]
-async fn silent_and_half_done_handshakes_hold_up_nobody() {
+async fn idle_and_incomplete_handshakes_block_no_other_client() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let node = Node::ready(config(&pki, "NONE", Duration::from_secs(3)));
@@ -237,7 +237,7 @@ async fn silent_and_half_done_handshakes_hold_up_nobody() {
 
 /// Case 94.
 #[tokio::test]
-async fn a_listener_that_is_not_told_to_believe_proxies_believes_none() {
+async fn a_listener_without_proxy_protocol_refuses_a_proxy_header() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let way = Way { header: V1.to_vec(), ..Way::default() };

@@ -128,7 +128,7 @@ async fn errors_say_what_to_do() {
 }
 
 #[tokio::test]
-async fn what_is_not_understood_is_answered_and_ends_nothing() {
+async fn an_invalid_request_gets_an_error_and_the_server_continues() {
     use std::io::{Read, Write};
     let directory = tempfile::tempdir().unwrap();
     let _open = open(directory.path());

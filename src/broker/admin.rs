@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_gives_up_data_is_told_what_comes_of_it_or_what_to_do() {
+    fn accept_loss_reports_its_result_or_the_next_step() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let loss = |accepted: &[&str], led: &[&str], waiting: &[&str], hopeless: &[&str]| Loss {
             accepted: names(accepted),
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_that_cannot_end_or_leaves_nobody_to_serve_is_refused() {
+    fn a_drain_that_cannot_finish_or_leaves_no_serving_node_is_refused() {
         let member = |id, draining| MemberStatus { id, alive: true, connected: true, draining, ..MemberStatus::default() };
         let away = |id| MemberStatus { id, alive: false, ..MemberStatus::default() };
         for (hears, members, expected) in [

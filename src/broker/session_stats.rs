@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn few_sessions_are_counted_at_each_look() {
+    fn few_sessions_are_counted_in_each_scan() {
         let mut session_stats = SessionStats::default();
         for now_ms in [0, 1, 2] {
             assert_eq!(scanned(&mut session_stats, &[(0, 10), (1, 20), (2, BUDGET - 30)], now_ms), [0, 1, 2]);

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_says_is_told_in_a_line() {
+    fn the_health_response_is_summarized_in_one_line() {
         let waiting = r#"{"status":"DOWN","details":{"draining":false},"components":{
             "cluster":{"status":"DOWN","details":{"waiting-for":"a majority"}},
             "mqtt":{"status":"DOWN","components":{"tcp-listener-1883":{"status":"DOWN"},"websocket-listener-8000":{"status":"UP"}}}}}"#;

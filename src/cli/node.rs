@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_is_understood_and_a_ban_must_be_named() {
+    fn commands_are_parsed_and_ban_remove_needs_a_target() {
         let pardon = |client_id: Option<&str>, address: Option<&str>| {
             let (client_id, address) = (client_id.map(ToOwned::to_owned), address.map(ToOwned::to_owned));
             Some(admin::Command::Pardon { client_id, address })

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_could_fill_the_node_it_takes_one_word_more() {
+    fn recovering_a_node_without_peers_needs_lose_all() {
         for (others, alone) in [(vec![], true), (vec!["b".to_owned(), "c".to_owned()], false)] {
             let dir = tempfile::tempdir().unwrap();
             {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_an_error_and_is_not_made() {
+    fn a_missing_directory_is_an_error_and_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
         let nowhere = dir.path().join("nowhere");
         let (mut out, mut err) = (Vec::new(), Vec::new());

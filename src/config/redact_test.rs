@@ -122,7 +122,7 @@ fn nothing_that_a_placeholder_put_there_appears_in_a_message() {
 }
 
 #[test]
-fn what_is_hidden_is_reported_by_its_place() {
+fn a_redacted_value_is_reported_by_its_location() {
     let secret =
         |content: &str| config(&format!("<hivemq>\n<cluster>\n<secret>{content}</secret></cluster></hivemq>"), "").join("\n");
     let cases = [

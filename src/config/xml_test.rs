@@ -42,7 +42,7 @@ fn text_is_trimmed_and_unescaped() {
 }
 
 #[test]
-fn what_is_not_well_formed_is_refused_with_its_line() {
+fn malformed_xml_is_refused_with_its_line() {
     let cases = [
         ("", "c.xml:1: not well-formed XML at column 1: no root element"),
         ("\n\n", "c.xml:3: "),

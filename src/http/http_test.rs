@@ -125,7 +125,7 @@ async fn statuses_and_codes_follow_what_is_ready() {
 }
 
 #[actix_web::test]
-async fn readiness_tells_the_components_and_what_is_awaited_since_when() {
+async fn readiness_lists_the_components_and_each_wait_with_its_start() {
     let (_, body) = get_json(Fixture::waiting(), "/api/v1/health/readiness").await;
     let node = |name: &str, alive| serde_json::json!({ "name": name, "address": format!("{name}:7800"), "alive": alive });
     let expected = serde_json::json!({
@@ -163,7 +163,7 @@ async fn readiness_tells_the_components_and_what_is_awaited_since_when() {
 }
 
 #[actix_web::test]
-async fn each_component_tells_since_when_it_is_what_it_is() {
+async fn each_component_reports_when_its_state_began() {
     let mut fixture = Fixture::draining();
     fixture.mqtt.waiting = Some(Waiting { what: "its listeners to be bound".to_owned(), since_ms: 7 });
     fixture.load = LoadHealth { level: 3, cause: Some("lag of an event loop"), since_ms: 8 };

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn readiness_is_told_in_words_with_what_is_awaited() {
+    fn the_page_shows_readiness_and_the_reason_for_waiting() {
         let metrics = Metrics::new().unwrap();
         assert!(render(&metrics, &Fixture::ready()).contains("Ready for clients"));
         let waiting = render(&metrics, &Fixture::waiting());

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_pass_is_told_from_what_stays() {
+    fn transient_failures_are_distinguished_from_permanent_ones() {
         let refused = |code| Failure::Refused { address: "host:1883".into(), code, reason: String::new() };
         assert_eq!(refused(ReasonCode::ServerBusy).to_string(), "host:1883 refused the client: Server busy (0x89)",);
         assert!(refused(ReasonCode::ConnectionRateExceeded).is_transient());

@@ -111,7 +111,7 @@ injected_fault_tests! {
 }
 
 #[test]
-fn every_planted_fault_has_a_test() {
+fn every_injected_fault_has_a_test() {
     assert_eq!(TESTED.iter().collect::<BTreeSet<_>>(), InjectedFault::ALL.iter().collect());
 }
 

@@ -144,7 +144,7 @@ fn the_incarnation_grows_with_each_start_whatever_the_clock_says() {
 }
 
 #[test]
-fn cluster_id_and_promise_are_kept_and_the_cluster_id_cannot_change() {
+fn cluster_id_and_bootstrap_vote_are_kept_and_the_cluster_id_cannot_change() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     storage.set_bootstrap_vote(Some("node-0")).unwrap();
@@ -161,7 +161,7 @@ fn cluster_id_and_promise_are_kept_and_the_cluster_id_cannot_change() {
 }
 
 #[test]
-fn a_promise_gives_a_vote_only_in_the_cluster_its_founder_founded() {
+fn a_bootstrap_vote_allows_voting_only_in_the_cluster_of_its_bootstrap_node() {
     for (promised, founded, may_vote) in [(true, true, true), (true, false, false), (false, false, false), (false, true, false)] {
         let dir = tempfile::tempdir().unwrap();
         let storage = open(dir.path());

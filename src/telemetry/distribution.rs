@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_set_is_shown_as_prometheus_wants_it() {
+    fn a_distribution_is_rendered_in_the_prometheus_format() {
         let registry = Registry::new();
         let label = Some(("queue", &["session", "shared"][..]));
         let queues = Distribution::register(&registry, ("queues", "Queues."), &[0.0, 10.0], label).unwrap();

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_event_an_interval_passes_and_tells_how_many_did_not() {
+    fn one_event_per_interval_passes_with_the_count_of_suppressed_ones() {
         let limit = RateLimited::new(Duration::from_secs(10));
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);

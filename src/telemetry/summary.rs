@@ -230,7 +230,7 @@ mod tests {
     use crate::histogram::SECONDS;
 
     #[test]
-    fn a_size_is_told_to_a_sixteenth() {
+    fn a_size_estimate_is_within_a_sixteenth() {
         for bytes in (0..4096).chain([65_535, 1_000_000, 268_435_460]) {
             let estimate = size(bucket(bytes));
             let off = (estimate - as_float(bytes as u64)).abs();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn looks_and_tallies_have_their_quantiles() {
+    fn samples_and_histograms_have_their_quantiles() {
         let mut samples = Samples::default();
         (0..130).for_each(|value| samples.observe(f64::from(value)));
         let values = samples.values();

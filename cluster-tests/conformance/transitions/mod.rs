@@ -41,7 +41,7 @@ const TRANSITIONS: [Transition; 5] =
     [Transition::SameConnection, Transition::Reconnect, Transition::OtherNode, Transition::NodeKilled, Transition::AllKilled];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_keep_every_promise_on_every_passage() {
+async fn sessions_keep_every_guarantee_in_every_transition() {
     let mut trio = Trio::ready(Weight::Cluster);
     let mut failures = Vec::new();
     for transition in TRANSITIONS {

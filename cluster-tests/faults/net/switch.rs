@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn links_lose_and_double_as_many_as_they_are_told_to_and_only_in_their_direction() {
+    fn links_lose_and_duplicate_packets_at_the_configured_rate_in_one_direction() {
         assert!(table(Quality::CUT).fate(0, 1, 100, Instant::now()).is_empty());
         assert_eq!(table(Quality::CUT).fate(1, 0, 100, Instant::now()), [Duration::ZERO]);
         let quality = Quality { lost_per_mille: 300, doubled_per_mille: 100, ..Quality::default() };

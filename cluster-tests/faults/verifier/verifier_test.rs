@@ -158,7 +158,7 @@ fn pair(qos: QoS) -> Story {
 }
 
 #[test]
-fn what_was_acknowledged_and_has_not_come_is_lost() {
+fn an_acknowledged_message_that_never_arrives_is_lost() {
     pair(QoS::AtLeastOnce).published("p", 2, "p/0", 1).delivered("s", 1, "p/0", 1).is_right();
     pair(QoS::AtLeastOnce).published("p", 2, "p/0", 1).breaks(Rule::Lost);
     let unacknowledged = pair(QoS::AtLeastOnce).sent("p", 2, message("p/0", QoS::AtLeastOnce, 1, false));
@@ -203,7 +203,7 @@ fn a_group_loses_what_comes_to_none_of_its_members_and_gets_qos_2_once() {
 }
 
 #[test]
-fn what_comes_more_often_than_it_was_sent_comes_twice() {
+fn a_message_delivered_more_often_than_sent_is_a_duplicate() {
     let once = pair(QoS::ExactlyOnce).published_2("p", 2, "p/0", 1).delivered_2("s", 1, "p/0", 1);
     once.is_right();
     once.delivered_2("s", 1, "p/0", 2).breaks(Rule::Twice);
@@ -277,7 +277,7 @@ fn the_identifiers_of_a_store_subscriber_end_with_its_connection() {
 }
 
 #[test]
-fn answers_have_questions() {
+fn an_acknowledgement_needs_a_matching_packet_id() {
     let connected = Story::default().connected("p", 1, false);
     connected.clone().got("p", 1, puback(7)).breaks(Rule::PacketIdentifier);
     connected.clone().got("p", 1, pubrel(7)).breaks(Rule::PacketIdentifier);
@@ -348,7 +348,7 @@ fn numbered(attempt: u32) -> Options {
 }
 
 #[test]
-fn every_connection_is_told_once_and_in_turn() {
+fn every_connection_is_reported_once_and_in_order() {
     let lived = Story::default()
         .connected("w", 1, false)
         .connected_as(&numbered(0), 2, false)

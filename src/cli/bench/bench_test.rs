@@ -15,7 +15,7 @@ fn plan(arguments: &[&str]) -> Result<Plan, String> {
 }
 
 #[test]
-fn every_scene_can_be_had_without_options() {
+fn every_scenario_runs_without_options() {
     for scene in ["connect", "pubsub", "fanout", "fanin", "shared", "retained", "offline", "failover"] {
         let plan = plan(&[scene]).unwrap();
         assert_eq!(plan.name(), scene);
@@ -53,7 +53,7 @@ fn options_become_the_plan() {
 }
 
 #[test]
-fn what_does_not_go_together_is_refused_with_a_hint() {
+fn conflicting_options_are_refused_with_a_hint() {
     let table: [(&[&str], &str); 15] = [
         (&["connect", "--burst", "--rate", "5"], "cannot be used with"),
         (&["connect", "--clean", "--session-expiry", "5"], "cannot be used with"),
@@ -78,7 +78,7 @@ fn what_does_not_go_together_is_refused_with_a_hint() {
 }
 
 #[test]
-fn a_scene_that_cannot_begin_says_why() {
+fn a_scenario_that_cannot_start_reports_why() {
     let run_bench = |arguments: &[&str]| {
         let cli = Cli::try_parse_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();
         let Command::Bench(arguments) = cli.command else { panic!() };
@@ -99,7 +99,7 @@ fn a_scene_that_cannot_begin_says_why() {
 }
 
 #[test]
-fn the_kubemq_scenes_are_part_of_bench_and_check_their_options() {
+fn the_kubemq_scenarios_are_part_of_bench_and_check_their_options() {
     let check = |arguments: &[&str]| {
         let matches =
             crate::cli::program::definition().try_get_matches_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();

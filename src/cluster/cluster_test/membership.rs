@@ -50,7 +50,7 @@ async fn with_a_lost_disk(plan: &Plan) -> (TestNode, TestNode) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_voter_elects_nobody_who_lacks_what_was_acknowledged() {
+async fn an_empty_voter_elects_no_candidate_that_lacks_acknowledged_entries() {
     log();
     let plan = Plan::new(3, Mode::File);
     let (empty, stale) = with_a_lost_disk(&plan).await;
@@ -94,7 +94,7 @@ async fn an_empty_voter_elects_nobody_who_lacks_what_was_acknowledged() {
 
 /// Two disks are lost, and the bootstrap candidate fails after it has the other node's vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_voter_that_promised_itself_to_a_founder_has_no_vote_in_the_old_cluster() {
+async fn an_empty_replica_with_a_bootstrap_vote_has_no_vote_in_the_old_cluster() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
@@ -172,7 +172,7 @@ async fn a_node_that_returns_with_applied_entries_that_were_given_up_fails_and_n
 
 /// Every node's data was set aside, so no node knows the members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_nobody_knows_the_members_there_is_nothing_to_go_on_from() {
+async fn a_cluster_cannot_resume_if_no_node_knows_the_members() {
     log();
     let plan = Plan::new(3, Mode::File);
     let nodes = plan.start_all().await;
@@ -269,7 +269,7 @@ async fn nothing_is_given_up_in_a_cluster_that_has_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_members_left_half_done_is_finished_by_whoever_leads() {
+async fn the_next_leader_finishes_an_interrupted_membership_change() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
@@ -377,7 +377,7 @@ async fn a_node_that_leaves_is_in_no_group_and_its_directory_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_leaves_who_is_needed_for_a_majority() {
+async fn a_node_needed_for_a_majority_cannot_leave() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let mut nodes = plan.start_all().await;
@@ -403,7 +403,7 @@ async fn nobody_leaves_who_is_needed_for_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_to_be_forgotten_without_a_majority_is_not_said_to_be_alive() {
+async fn removing_a_dead_node_without_a_majority_reports_the_missing_voters() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let mut nodes = plan.start_all().await;
@@ -459,7 +459,7 @@ async fn leadership_goes_where_an_operator_wants_it_and_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_seven_nodes_five_vote_and_a_learner_takes_the_place_of_one_that_leaves() {
+async fn five_of_seven_nodes_vote_and_a_learner_replaces_a_leaving_voter() {
     log();
     let plan = Plan::new(7, Mode::InMemory);
     let mut nodes = plan.start_all().await;
@@ -485,7 +485,7 @@ async fn of_seven_nodes_five_vote_and_a_learner_takes_the_place_of_one_that_leav
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_that_differ_are_told_on_both_nodes() {
+async fn settings_that_differ_are_reported_on_both_nodes() {
     log();
     let plan = Plan::new(2, Mode::InMemory);
     let settings = |node, value: &str| ClusterSettings {

@@ -132,7 +132,7 @@ impl Wired {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_that_cannot_talk_is_heard_through_the_third() {
+async fn a_partitioned_pair_is_relayed_through_the_third_node() {
     log();
     let wired = Wired::start().await;
     wired.serves_on_without_a_pair(|wired| wired.each_wire_between(0, 1, Wire::cut)).await;
@@ -140,7 +140,7 @@ async fn a_pair_that_cannot_talk_is_heard_through_the_third() {
 
 /// The pair's handshakes run end to end through the relay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_with_tls_is_heard_through_the_third() {
+async fn a_pair_with_tls_is_relayed_through_the_third_node() {
     log();
     let directory = tempfile::tempdir().unwrap();
     let ca = Ca::new("ca");
@@ -162,7 +162,7 @@ async fn a_pair_with_tls_is_heard_through_the_third() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_that_is_refused_is_not_dead_and_is_heard_through_the_third() {
+async fn a_pair_with_refused_connections_stays_alive_and_is_relayed_through_the_third_node() {
     log();
     let wired = Wired::start().await;
     // Each pair once, so that one of each is `meta`'s leader.
@@ -185,7 +185,7 @@ async fn a_pair_that_is_refused_is_not_dead_and_is_heard_through_the_third() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_of_which_one_does_not_hear_the_other_is_heard_through_the_third() {
+async fn a_pair_with_a_one_way_partition_is_relayed_through_the_third_node() {
     log();
     let wired = Wired::start().await;
     // What 0 sends to 1 does not arrive.

@@ -141,7 +141,7 @@ async fn all_stopped_and_started_come_back_by_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_node_is_filled_again_and_founds_no_second_cluster() {
+async fn an_empty_replica_is_refilled_and_bootstraps_no_second_cluster() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
@@ -160,7 +160,7 @@ async fn an_emptied_node_is_filled_again_and_founds_no_second_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_majority_founds_without_the_late_one_which_joins() {
+async fn a_majority_bootstraps_and_the_late_node_joins() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let first = plan.start(0).await;

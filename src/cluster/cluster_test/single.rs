@@ -11,7 +11,7 @@ use crate::storage::Mode;
 use super::kit::{Plan, SHARDS, log, retain};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_founds_at_once_and_serves() {
+async fn a_single_node_bootstraps_at_once_and_serves() {
     log();
     let plan = Plan::new(1, Mode::InMemory);
     let node = plan.start(0).await;

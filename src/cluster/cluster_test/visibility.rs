@@ -21,7 +21,7 @@ pub fn has(node: &TestNode, topic: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_acknowledged_as_effective_is_applied_on_every_node() {
+async fn a_command_acknowledged_as_effective_is_applied_on_every_node() {
     log();
     let plan = Plan::new(3, Mode::File);
     let nodes = plan.start_all().await;
@@ -50,7 +50,7 @@ async fn many_at_once_are_acknowledged_and_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_alone_waits_for_nobody() {
+async fn a_single_node_waits_for_no_peer() {
     log();
     let plan = Plan::new(1, Mode::InMemory);
     let nodes = plan.start_all().await;

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_leaders_in_one_term_only_the_later_is_followed() {
+    fn only_the_later_of_two_leaders_in_one_term_is_followed() {
         let (own, deposed, later) = (3, 1, 2);
         let voted_for = |node| TermReport { leader: LeaderId { term: 7, node }, voters: vec![vec![1, 2, 3]] };
         let mut term_reports = TermReports::default();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_of_the_other_voters_must_have_told() {
+    fn enough_other_voters_must_report_their_term() {
         let cases: [(&[NodeId], &[NodeId], bool); 8] = [
             (&[1, 9], &[1], true),
             (&[1, 2, 9], &[1], false),

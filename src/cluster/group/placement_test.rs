@@ -89,7 +89,7 @@ fn a_demoted_voter_is_replaced_from_the_zone_with_the_fewest_voters() {
 }
 
 #[test]
-fn a_dead_voter_is_the_first_to_make_room() {
+fn a_dead_voter_is_replaced_first() {
     for dead in 0..3 {
         let placed = placement(1, &Candidates { voters: nodes(0..6), dead: [dead].into(), ..candidates("aaabbc") });
         assert!(!placed.contains(&dead), "{placed:?}");

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_drains_stands_only_where_nobody_else_can_be_elected() {
+    fn a_draining_node_is_a_candidate_only_if_no_other_can_be_elected() {
         let three: BTreeSet<NodeId> = [1, 2, 3].into();
         let drains = |voter| voter == 2;
         assert_eq!(candidates(4, &three, 1, &ends(&[(2, 5, 9), (3, 5, 9)]), drains), [3, 2]);

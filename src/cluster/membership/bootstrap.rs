@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promise_is_kept_only_on_the_founders_own_word() {
+    fn only_the_bootstrap_node_can_confirm_a_bootstrap_vote() {
         let soon = Duration::ZERO;
         let late = BOOTSTRAP_NODE_WAIT;
         let cases = [

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_waits_for_a_peer_it_never_heard() {
+    fn a_new_leader_waits_for_a_peer_that_never_responded() {
         let silent = PeerView { connected: false, silent_ms: None, ..peer() };
         assert_eq!(classify(Some(&silent), 7, || true, 2999, 3000), Liveness::Alive);
         assert_eq!(classify(Some(&silent), 7, || true, 3001, 3000), Liveness::Silent);

@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_alone_from_when_it_is_told_until_others_come() {
+    fn a_node_counts_as_alone_until_the_next_membership_entry() {
         let members = |index| Entry { payload: EntryPayload::Membership(openraft::Membership::default()), ..entry(index) };
         let mut membership = Membership::default();
         assert!(!membership.follow(&[entry(4)]), "nobody said so");

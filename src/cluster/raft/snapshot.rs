@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_later_is_not_seen() {
+    async fn a_reader_does_not_see_later_writes() {
         let records: Vec<_> = (0..20).map(|key| (key, CHUNK_BYTES / 2)).collect();
         let store = store(&records);
         let mut reader = ChunkReader::open(Arc::clone(&store)).await;

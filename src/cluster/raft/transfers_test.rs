@@ -78,7 +78,7 @@ async fn a_whole_snapshot_ends_what_a_sender_that_died_had_begun() {
 }
 
 #[tokio::test]
-async fn what_is_given_up_leaves_the_disk_and_the_present_state_as_it_was() {
+async fn an_abandoned_transfer_is_deleted_and_leaves_the_state_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let (transfers, storage) = transfers(Mode::File, dir.path());
     let state = storage.state(0).unwrap();

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_leader_stamped_is_followed() {
+    fn the_clock_follows_the_timestamps_of_another_leader() {
         let clock = ShardClock::default();
         let ahead_ms = clock.now_ms() + 3_600_000;
         clock.follow(ahead_ms);

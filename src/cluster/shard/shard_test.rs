@@ -209,7 +209,7 @@ async fn full() -> Rig {
 }
 
 #[tokio::test]
-async fn what_is_queued_leaves_memory_when_it_is_written() {
+async fn queued_messages_leave_memory_once_written() {
     let mut rig = full().await;
     assert_eq!(rig.store.writes.load(Ordering::Relaxed), 1, "what was applied is written together");
     let look = rig.shard.state.read().look("c", 0, 10);
@@ -280,7 +280,7 @@ async fn a_message_that_comes_and_goes_is_never_written() {
 /// The changes of a write that failed are lost to a later one: it must not say that the store has
 /// them.
 #[tokio::test]
-async fn after_a_write_that_failed_nothing_is_written_or_told() {
+async fn after_a_write_that_failed_nothing_is_written_or_reported() {
     let mut rig = full().await;
     let stored = rig.store.applied().unwrap();
     rig.store.full.store(true, Ordering::Relaxed);
@@ -297,7 +297,7 @@ async fn after_a_write_that_failed_nothing_is_written_or_told() {
 /// The message that must be dropped cannot be read, so neither its drop event nor any later result
 /// is published.
 #[tokio::test]
-async fn nothing_that_was_applied_without_a_message_it_needed_is_written_or_told() {
+async fn state_applied_without_a_needed_message_is_not_written_or_reported() {
     let mut rig = full().await;
     rig.store.broken.store(true, Ordering::Relaxed);
     let writes = rig.store.writes.load(Ordering::Relaxed);

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_long_ago_does_not_count() {
+    fn old_failure_reports_do_not_count() {
         let failure_reports = FailureReports::default();
         failure_reports.record(2, 1, LogEnds::new());
         assert_eq!(failure_reports.of(1).len(), 1);

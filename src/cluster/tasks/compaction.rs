@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_being_cut_does_not_move_with_what_is_appended_meanwhile() {
+    fn the_compaction_target_does_not_move_with_later_appends() {
         let mut seen = Seen { bytes: CUT_BYTES, last: 100, cut_bytes: Some(0), ..Seen::default() };
         assert_eq!(seen.next_cut(CUT_BYTES - 1, 100), None, "too little");
         assert_eq!(seen.next_cut(CUT_BYTES, 100), Some((100, CUT_BYTES)));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_earlier_processes_left_is_cut_once() {
+    fn entries_from_earlier_processes_are_compacted_once() {
         let mut seen = Seen::default();
         assert_eq!(seen.next_cut(10, 90), None, "not looked at before");
         (seen.bytes, seen.last) = (10, 90);

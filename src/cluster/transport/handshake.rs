@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_version_in_common_is_known_to_both_and_none_in_common_is_told_to_both() {
+    async fn both_sides_learn_the_common_version_or_that_there_is_none() {
         for (dialer, acceptor, common) in
             [((2, 3), (2, 2), Some(2)), ((2, 2), (2, 3), Some(2)), ((2, 9), (3, 8), Some(8)), ((2, 2), (3, 3), None)]
         {

@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_connection_brings_after_the_one_that_followed_it_is_not_taken() {
+    async fn messages_on_a_superseded_connection_are_refused() {
         let transport = Transport::new("a", "a:1", 1, 1, "", Duration::from_secs(60), None);
         let peer = Peer::new(2, "b", "b:1");
         let tickets = Arc::<Tickets>::default();
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_that_only_stand_there_keep_nobody_out() {
+    fn idle_handshakes_do_not_block_new_peers() {
         let all = Arc::<Mutex<Handshakes>>::default();
         let mut here: Vec<Handshake> = (0..HANDSHAKES_MAX).map(|_| Handshake::enter(&all)).collect();
         assert!(here.iter().all(|pending| !pending.cancel.is_cancelled()));

@@ -104,7 +104,7 @@ async fn nodes_with_certificates_meet_and_everything_passes_both_ways() {
 }
 
 #[tokio::test]
-async fn a_plain_node_and_one_with_tls_tell_each_other_why_they_do_not_talk() {
+async fn a_plain_node_and_a_tls_node_both_report_the_mismatch() {
     let rig = Rig::new();
     let (plain, secure) = (node("a", None), rig.node("b"));
     let (dialed, accepted) = meet(&plain, &secure).await;
@@ -233,7 +233,7 @@ async fn a_release_without_tls_is_dialed_without_where_that_is_allowed() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_or_nonsense_is_given_up() {
+async fn a_silent_or_invalid_handshake_is_abandoned() {
     let rig = Rig::new();
     let mut settings = rig.settings("a", &rig.ca.node(&["a"], 1));
     settings.files.handshake_timeout_ms = 200;
@@ -270,7 +270,7 @@ async fn who_says_nothing_or_nonsense_is_given_up() {
 }
 
 #[tokio::test]
-async fn changed_files_serve_new_connections_and_broken_ones_are_told_of_once() {
+async fn changed_files_serve_new_connections_and_broken_ones_are_reported_once() {
     let rig = Rig::new();
     let (a, b) = (rig.node("a"), rig.node("b"));
     let names = |dialed: &Dialed| dialed.as_ref().ok().and_then(|(stream, _)| stream.peer_names());
@@ -317,7 +317,7 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_told_of_once() 
 }
 
 #[test]
-fn the_end_of_the_own_certificate_is_told() {
+fn the_expiry_of_the_nodes_certificate_is_logged() {
     let rig = Rig::new();
     let (far, past) = (rig.ca.node(&["a"], 1), rig.ca.expired_node(&["b"]));
     let now_s = i64::try_from(wall_ms() / 1_000).unwrap();

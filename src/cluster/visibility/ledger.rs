@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_applied_everywhere_or_has_nobody_to_wait_for_does_not_wait() {
+    fn an_index_applied_everywhere_or_without_peers_does_not_wait() {
         let mut ledger = waiting(&[]);
         ledger.applied(2, 5);
         ledger.applied(3, 6);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_said_before_it_began_anew_counts_no_more() {
+    fn the_applied_index_of_a_restarted_peer_is_forgotten() {
         let mut ledger = waiting(&[]);
         ledger.applied(2, 9);
         ledger.applied(3, 9);

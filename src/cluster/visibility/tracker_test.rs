@@ -259,7 +259,7 @@ fn a_node_that_withdraws_is_excluded_at_once_and_returns_if_it_keeps_up() {
 }
 
 #[test]
-fn a_lag_that_delays_nobody_may_last_longer_unless_the_node_leads() {
+fn a_lag_that_delays_no_client_may_last_longer_unless_the_node_leads() {
     for (id, limits_ms) in [(2, 2_400..=2_800), (0, 1_300..=1_700)] {
         let mut world = World::serving(3);
         (world.subscribes, world.node(id).is_applying) = (false, false);
@@ -292,7 +292,7 @@ fn a_node_that_the_majority_needs_keeps_its_lease_while_it_lags() {
 }
 
 #[test]
-fn a_lag_of_a_second_and_slow_disks_on_all_nodes_pause_nobody() {
+fn a_lag_of_a_second_and_slow_disks_on_all_nodes_pause_no_node() {
     let mut world = World::serving(3);
     world.nodes.iter_mut().for_each(|node| node.is_disk_slow = true);
     for id in [0, 1, 2, 2, 2] {

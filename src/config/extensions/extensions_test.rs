@@ -90,7 +90,7 @@ fn any_other_extension_is_named_as_not_running() {
 }
 
 #[test]
-fn allow_all_lets_everybody_in_unless_the_file_or_the_environment_forbids_it() {
+fn allow_all_admits_every_client_unless_the_file_or_the_environment_forbids_it() {
     let files = [("hivemq-allow-all-extension/a.jar", "")];
     let config = Installation::new(OPEN, &files).load(&[]).unwrap();
     assert!(config.loaded.settings.security.allow_anonymous && warnings(&config).contains("everybody is let in"));

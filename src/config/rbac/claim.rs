@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_makes_the_whole_claim_so() {
+    fn an_invalid_permission_invalidates_the_whole_claim() {
         use ClaimError as E;
         let many: Vec<_> = (0..=PERMISSIONS_MAX).map(|_| json!({"topic": "a"})).collect();
         let table = [

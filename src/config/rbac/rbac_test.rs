@@ -119,7 +119,7 @@ fn a_hash_no_password_fits_is_valid_and_warned_of() {
 }
 
 #[test]
-fn what_is_valid_and_never_applies_is_warned_of() {
+fn a_valid_permission_that_never_applies_gets_a_warning() {
     let role = |permission: &str| {
         let permissions = format!("<permissions><permission>{permission}</permission></permissions>");
         file(

@@ -146,7 +146,7 @@ fn the_rest_api_has_the_port_of_the_image_unless_the_file_speaks_of_it() {
 }
 
 #[test]
-fn what_has_no_effect_is_reported_and_never_shown() {
+fn a_variable_without_effect_is_reported_without_its_value() {
     for (name, level) in [
         ("HIVEMQ_LICENSE", Level::Info),
         ("HIVEMQ_CONTROL_CENTER_USER", Level::Warning),

@@ -70,7 +70,7 @@ fn stores_of_keytool_and_openssl_are_read() {
 }
 
 #[test]
-fn what_is_no_key_store_is_refused_with_what_to_do() {
+fn an_invalid_key_store_is_refused_with_a_hint() {
     let directory = TempDir::new().unwrap();
     let ca = Ca::new("ca");
     let (server, other) = (ca.server(), ca.server());

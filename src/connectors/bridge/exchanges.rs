@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_waits_for_order_and_for_room() {
+    fn a_message_waits_for_order_and_for_capacity() {
         let mut exchanges = two_sent();
         assert_eq!(exchanges.step(Some(2), QoS::AtMostOnce, 20), Step::Wait);
         assert_eq!(exchanges.step(Some(2), QoS::ExactlyOnce, 1), Step::Wait);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_that_fill_together_stay_within_the_limit_and_leave_room_for_another() {
+    fn queues_that_fill_together_stay_within_the_limit_and_leave_capacity_for_another() {
         let mut queues = [0; 10];
         for turn in 0..9000 {
             let usage = Usage { waiting: queues[turn % 10], node: queues.iter().sum(), ..Usage::default() };

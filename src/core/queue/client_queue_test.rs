@@ -164,7 +164,7 @@ fn the_qos0_limit_is_checked_before_so_that_one_message_may_overshoot() {
 }
 
 #[test]
-fn expired_messages_are_told_apart_and_cost_no_turn() {
+fn expired_messages_are_returned_separately_and_use_no_quota() {
     let mut queue = ClientQueue::new();
     queue.push(delivery(1, QoS::AtLeastOnce, Some(1)), false, 0, &LIMITS);
     queue.push(delivery(2, QoS::AtLeastOnce, None), false, 0, &LIMITS);

@@ -155,7 +155,7 @@ fn no_member_gets_more_than_its_window() {
 }
 
 #[test]
-fn what_a_lost_member_had_goes_to_others_at_once_and_first() {
+fn entries_of_a_lost_member_go_to_others_at_once_and_first() {
     let mut dispatcher = group(&[(1, 2), (2, 2)], 6);
     assert_eq!(dispatch(&mut dispatcher), [(1, 1), (2, 2), (3, 1), (4, 2)]);
     assert_eq!(dispatcher.set_members(&members(&[(2, 4)])), [1, 3]);
@@ -297,7 +297,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_entry_is_done_once_whoever_comes_and_goes(ops in prop::collection::vec(op_strategy(), 1..200)) {
+    fn every_entry_completes_once_under_any_membership_changes(ops in prop::collection::vec(op_strategy(), 1..200)) {
         let (mut dispatcher, mut world) = (Dispatcher::new(), World::default());
         for op in ops {
             match op {

@@ -134,7 +134,7 @@ impl World {
 }
 
 #[test]
-fn where_nothing_is_discarded_or_expires_nothing_is_lent() {
+fn nothing_is_reserved_without_discards_or_expiry() {
     let mut world = World::new(10, false, &[4]);
     world.arrive(6);
     assert_eq!((world.held.len(), world.asks), (4, 0));
@@ -195,7 +195,7 @@ fn the_oldest_that_no_member_has_is_discarded() {
 }
 
 #[test]
-fn what_members_do_not_take_is_given_back_where_the_oldest_is_discarded() {
+fn unused_reservations_are_released_under_discard_oldest() {
     for (discard_oldest, limit, progressing, stalled) in
         [(true, 400, 100, 0), (true, 60, 0, 0), (false, 400, SURPLUS_MAX, SURPLUS_MAX)]
     {
@@ -217,7 +217,7 @@ fn what_members_do_not_take_is_given_back_where_the_oldest_is_discarded() {
 }
 
 #[test]
-fn while_no_member_is_there_nothing_is_lent() {
+fn nothing_is_reserved_without_members() {
     let mut world = World::new(100, false, &[4]).expiring();
     world.arrive(3);
     world.settle();
@@ -236,7 +236,7 @@ fn while_no_member_is_there_nothing_is_lent() {
 }
 
 #[test]
-fn what_another_dispatcher_was_lent_is_asked_for_anew() {
+fn the_reservation_of_another_dispatcher_is_requested_again() {
     let mut world = World::new(100, false, &[4]);
     world.window = PrefetchWindow::default();
     world = world.expiring();

@@ -485,7 +485,7 @@ proptest! {
 }
 
 #[test]
-fn whether_anybody_hears_dollar_topics_follows_every_way_to_subscribe() {
+fn has_dollar_filters_tracks_every_kind_of_subscription() {
     let table = Table::new();
     let (client, options) = (ByteString::from("c"), options(1));
     let filter = |share: Option<&str>, filter: &str| SubscriptionFilter { share: share.map(Into::into), filter: filter.into() };

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_in_a_namespace_is_not_told_of_in_it_again() {
+    fn a_topic_in_a_namespace_is_not_reported_in_it_again() {
         for (topic, told) in
             [("a", false), ("$dropped/a", true), ("$dead/$dropped/a", true), ("$expired/a", false), ("a/$dropped/b", false)]
         {

@@ -21,7 +21,7 @@ fn after_a_heartbeat(steps: &[Step]) -> (Verdict, ClosedBy, Option<u8>, Option<f
 }
 
 #[test]
-fn each_ending_gets_its_verdict_and_no_invented_code() {
+fn each_kind_of_close_gets_its_verdict_and_no_invented_code() {
     let timeout = |code| (Verdict::BrokerKeepAliveTimeout, ClosedBy::Broker, code, Some(15.0));
     assert_eq!(after_a_heartbeat(&[(25, Down, b"\xE0\x01\x8D"), (25, Up, FIN)]), timeout(Some(0x8D)));
     assert_eq!(after_a_heartbeat(&[(25, Down, FIN)]), timeout(None));
@@ -40,7 +40,7 @@ fn each_ending_gets_its_verdict_and_no_invented_code() {
 }
 
 #[test]
-fn a_capture_of_the_clients_side_alone_does_not_tell_who_closed() {
+fn a_capture_of_only_the_clients_side_leaves_the_closing_side_unknown() {
     let mut connection = Connection::new(1, 0, Limits { timeline_len: 0 });
     for (at, bytes) in [(0, CONNECT), (10, PINGREQ)] {
         connection.push(Event::seen(at * SECOND, Up, Kind::Packet(summarize(bytes, Some(5)))));

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_range_is_kept_at_the_border_and_nothing_gives_zeros() {
+    fn values_out_of_range_are_clamped_and_no_samples_give_zeros() {
         let mut latency = Latency::new();
         assert_eq!(latency.times(), Times::default());
         latency.record(0);

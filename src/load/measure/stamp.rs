@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_short_is_not_ours_or_no_packet() {
+    fn a_short_packet_is_foreign_or_malformed() {
         let foreign = [0x30, 5, 0, 1, b'a', b'x', b'y'];
         let frame = codec::frame(&foreign, 100).unwrap().unwrap();
         assert_eq!(read(frame, &foreign, 24), Ok((None, None)));

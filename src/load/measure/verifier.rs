@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_told_from_the_others() {
+    fn each_fault_is_distinguished_from_the_others() {
         let table: [(&[u64], _); 8] = [
             (&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9], (0, 0, 0)),
             (&[0, 1, 2, 3, 4, 5, 6, 7, 8], (0, 0, 0)),

@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_is_refused_in_words() {
+    fn an_inconsistent_plan_is_refused_with_a_reason() {
         assert_eq!(checked(Scene::Flow(flow())), Ok(()));
         let table = [
             (FlowPlan { payload_bytes: 23, ..flow() }, "24 bytes or more"),

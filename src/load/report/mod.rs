@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn table_and_json_tell_the_same() {
+    fn table_and_json_have_the_same_figures() {
         let mut outcome = Outcome { scene: "pubsub", ..Outcome::default() };
         outcome.add("messages_per_s", "messages", "per second", 47_600.0);
         outcome.times.push(("latency", "latency", Times { count: 3, p99: 1.5, ..Times::default() }));

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn publishers_and_subscribers_of_different_threads_are_judged_together() {
+    fn publishers_and_subscribers_of_different_threads_are_verified_together() {
         let publisher = Records { sent: HashMap::from([(7, all_sent(3))]), ..Records::default() };
         let subscriber = Records { ordered: vec![(7, verifiers(&[0, 2])), (7, verifiers(&[0, 1, 2, 2]))], ..Records::default() };
         let verdict = Records::verify([subscriber, publisher]);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_a_group_hear_for_each_other_and_subscribers_of_retained_messages_do_not() {
+    fn group_members_are_verified_together_and_retained_subscribers_separately() {
         let sent = || HashMap::from([(0, all_sent(4))]);
         let members = [&[0, 2][..], &[1, 3, 3]].map(|came| Records {
             sent: sent(),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn each_qos_is_accused_of_what_it_must_not_do() {
+    fn each_qos_reports_only_violations_of_its_guarantee() {
         let verdict = Verdict { lost: 1, duplicates: 1, out_of_order: 1, ..Verdict::default() };
         let faults = |qos, ordered| {
             let mut outcome = Outcome::default();

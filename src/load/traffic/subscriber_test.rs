@@ -55,7 +55,7 @@ fn a_qos_2_message_that_comes_again_before_its_pubrel_is_the_same() {
 }
 
 #[test]
-fn what_is_not_of_this_run_is_acknowledged_and_not_counted() {
+fn a_message_of_another_run_is_acknowledged_and_not_counted() {
     let (thread, mut subscriber) = (thread(), subscriber());
     for packet in
         [publish(QoS::AtLeastOnce, 8, 3, 0, 1), publish(QoS::AtLeastOnce, 7, 9, 0, 2), publish(QoS::AtLeastOnce, 7, 0, 0, 3)]
@@ -75,7 +75,7 @@ fn a_refused_subscription_ends_it() {
 }
 
 #[test]
-fn publishers_that_wait_for_receipts_are_told() {
+fn publishers_that_wait_for_receipts_are_notified() {
     let (thread, mut subscriber) = (thread(), subscriber());
     let controls: Arc<[Arc<Control>]> = (0..5).map(|_| Arc::new(Control::default())).collect();
     subscriber.waiting = Some((0, Arc::clone(&controls)));

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_comes_in_the_order_of_messages_with_its_stage() {
+    fn outstanding_messages_are_listed_in_order_with_their_stage() {
         let mut window = Window::new(2);
         window.take(0, 0);
         window.take(1, 0);

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_is_counted_to_the_nanosecond() {
+    fn the_due_count_is_exact_to_the_nanosecond() {
         let schedule = Schedule { start_ns: 500, first_ns: 100.0, interval_ns: 1_000.0 };
         for (now, due) in [(0, 0), (599, 0), (600, 1), (1_599, 1), (1_600, 2), (100_600, 101)] {
             assert_eq!(schedule.due_count(now), due, "{now}");

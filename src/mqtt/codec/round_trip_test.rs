@@ -115,7 +115,7 @@ fn payload_sizes_around_each_length_of_the_remaining_length_survive() {
 }
 
 #[test]
-fn what_a_packet_or_version_cannot_hold_is_not_written() {
+fn fields_that_a_packet_or_version_cannot_hold_are_not_encoded() {
     let refusal = |reason_code| {
         Packet::Connack(Box::new(Connack { session_present: false, reason_code, properties: ConnackProperties::default() }))
     };

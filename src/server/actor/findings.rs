@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_nodes_saw_counts_once() {
+    fn a_replicated_incident_counts_once_across_nodes() {
         let node = |own, replicated| {
             let (findings, incident) = (Findings::default(), Incident::new(Kind::Dropped, "full", "t", 1));
             (0..own).for_each(|_| findings.record("c", incident));

@@ -57,7 +57,7 @@ fn a_disconnect_event_is_the_one_of_the_seed() {
 }
 
 #[test]
-fn what_is_not_known_is_left_out() {
+fn unknown_fields_are_omitted() {
     let facts = ConnectionFacts {
         client_ip: None,
         node_ip: None,

@@ -90,7 +90,7 @@ fn the_namespace_prefaces_the_original_topic() {
 }
 
 #[test]
-fn what_the_original_carries_is_kept() {
+fn the_original_payload_and_properties_are_kept() {
     for (signal, prefix) in each_event("a") {
         let made = published(&signal);
         assert_eq!(made.payload, Bytes::from_static(b"\x00payload\xff"), "{prefix}");
@@ -235,7 +235,7 @@ fn client_and_shared_subscription_are_both_present_for_qos0_not_writable_or_inte
 }
 
 #[test]
-fn dead_tells_who_published() {
+fn a_dead_message_names_its_origin() {
     let table: [(Origin, &[(&str, &str)]); 3] = [
         (Origin::Client("pub-1".into()), &[("hmq-dead-origin", "client"), ("hmq-dead-client", "pub-1")]),
         (Origin::Extension, &[("hmq-dead-origin", "extension")]),
@@ -300,7 +300,7 @@ fn every_chain_of_events_ends_after_three_messages() {
 }
 
 #[test]
-fn what_is_not_published_again_is_counted() {
+fn a_message_that_is_not_republished_is_counted() {
     let table = [
         (expired("$expired/a"), [AddonCounter::Expired, AddonCounter::ExpiredTopicExpired]),
         (dropped("$dropped/a"), [AddonCounter::Dropped, AddonCounter::DroppedTopicDropped]),
@@ -424,7 +424,7 @@ fn counted(metrics: &Metrics) -> Vec<String> {
 /// Counting without rendering must give the same result. Otherwise the counters would depend on the
 /// subscribers.
 #[test]
-fn what_is_counted_without_rendering_is_what_rendering_counts() {
+fn counters_are_the_same_with_and_without_rendering() {
     let connected = LifecycleEvent::Connected { user_properties: Vec::new() };
     let (at_ms, facts, rendered) = (AT_MS, Arc::new(facts()), RenderedOnce::default());
     let lifecycle = Signal::Lifecycle(Box::new(Lifecycle { event: connected, at_ms, facts, rendered }));

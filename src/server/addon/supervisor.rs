@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn lifecycle_events_that_nobody_hears_are_counted_as_if_they_had_been_published() {
+    fn lifecycle_events_without_subscribers_are_counted_as_if_published() {
         let client = |client_id: &str| Lifecycle {
             event: LifecycleEvent::Connected { user_properties: Vec::new() },
             at_ms: 0,
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_a_shard_publishes_wills_are_counted() {
+    fn only_wills_among_a_shards_publishes_are_counted_as_wills() {
         let metrics = Arc::new(Metrics::new().unwrap());
         let renderer = AddonRenderer::new(all_on(), Arc::clone(&metrics));
         let (by_client, republished) =

@@ -220,7 +220,7 @@ fn hanging_messages_are_dropped_while_the_others_keep_coming() {
 }
 
 #[test]
-fn deadlines_that_are_missed_by_chance_delay_neither_good_messages_nor_drops() {
+fn randomly_missed_deadlines_delay_neither_good_messages_nor_drops() {
     let mut dropped = 0;
     let run = run(30_000, 10, |batch, run| {
         dropped = if run.now_ms < 300_000 { run.dropped.len() } else { dropped };

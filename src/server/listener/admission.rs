@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_limit_everybody_comes_in() {
+    fn without_a_limit_every_connection_is_admitted() {
         let metrics = Metrics::new().unwrap();
         let admission = Admission::new("l".to_owned(), None);
         assert!((0..10_000).all(|_| matches!(admission.admit(&metrics.own), Admitted::Now)));
@@ -206,7 +206,7 @@ mod tests {
     ];
 
     #[actix_rt::test]
-    async fn a_client_of_mqtt_5_is_told_connection_rate_exceeded() {
+    async fn an_mqtt_5_client_gets_connection_rate_exceeded() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (prefix, answered) in PREFIXES {
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_wait_are_let_in_one_after_the_other_and_the_others_told_at_once() {
+    fn waiting_connections_are_admitted_in_order_and_the_rest_refused_at_once() {
         let bucket = rate(100.0, 2.0);
         let waits: Vec<_> = (0..8).map(|_| bucket.take(ms(50), ms(45))).collect();
         let expected = [Some(0), Some(0), Some(10), Some(20), Some(30), Some(40), None, None];

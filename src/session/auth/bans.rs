@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ban_keeps_out_who_it_names_until_it_ends() {
+    fn a_ban_refuses_its_target_until_it_expires() {
         let mut bans = Bans::default();
         bans.add(client("c"), ban(0, 1_000));
         bans.add(BanTarget::Address("192.0.2.1".into()), ban(0, 2_000));

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_that_decides_decides_and_nobody_is_a_refusal_unless_allowed() {
+    fn the_first_decision_wins_and_no_decision_refuses_unless_anonymous_is_allowed() {
         const DENIED: Result<(), ReasonCode> = Err(ReasonCode::NotAuthorized);
         let table = [
             ("A", false, Ok(())),
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_method_nobody_serves_is_refused_and_one_that_is_served_is_never_anonymous() {
+    fn an_unsupported_method_is_refused_and_a_supported_one_is_never_anonymous() {
         assert_eq!(outcome("PA", true, Some("X")), Err(ReasonCode::BadAuthenticationMethod));
         assert_eq!(outcome("P", true, Some("P")), Err(ReasonCode::NotAuthorized));
         assert_eq!(outcome("PA", true, Some("P")), Ok(()));

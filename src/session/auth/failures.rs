@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_that_fails_again_and_again_is_not_looked_at_until_a_second_has_passed() {
+    fn a_user_that_keeps_failing_is_blocked_for_a_second() {
         let mut failures = Failures::default();
         for n in 0..5 {
             assert!(!failures.is_blocked(1, 0), "{n}");
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_hears_its_refusals_late_once_there_are_many() {
+    fn refusals_to_an_address_are_delayed_after_many_failures() {
         let mut failures = Failures::default();
         let waits: Vec<u64> = (0..120).map(|_| failures.failed(9, None, 50)).collect();
         assert!(waits[..10].iter().all(|wait| *wait == 0));

@@ -115,7 +115,7 @@ fn user_names_and_passwords() {
 }
 
 #[test]
-fn a_file_of_no_use_denies_everybody_until_another_takes_its_place() {
+fn an_unusable_file_denies_all_clients_until_it_is_replaced() {
     let rbac = FileRbac::new(settings(), None, &[7; 32]);
     let alice = request(Some("alice"), Some("pw-alice"));
     assert_eq!(outcome(&rbac, &alice), Err(ReasonCode::NotAuthorized));

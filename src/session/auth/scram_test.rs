@@ -112,7 +112,7 @@ fn a_client_without_a_first_message_is_asked_for_it_once() {
 }
 
 #[test]
-fn what_is_no_first_message_is_refused() {
+fn a_malformed_first_message_is_refused() {
     for message in [
         "",
         "n",
@@ -140,7 +140,7 @@ fn what_is_no_first_message_is_refused() {
 }
 
 #[test]
-fn what_is_not_the_proof_is_refused() {
+fn an_invalid_proof_is_refused() {
     let wrong = |from: &str, to: &str| FINAL.replace(from, to);
     for message in [
         String::new(),
@@ -168,7 +168,7 @@ fn what_is_not_the_proof_is_refused() {
 }
 
 #[test]
-fn a_name_nobody_has_is_challenged_like_any_other_and_fails_with_the_proof() {
+fn an_unknown_user_is_challenged_like_any_other_and_fails_at_the_proof() {
     let ask = |name: &str| challenged(step(begin(Mechanism::Sha256), &format!("n,,n={name},r=abc")));
     let (first, _) = ask("nobody");
     let (again, exchange) = ask("nobody");
@@ -183,7 +183,7 @@ fn a_name_nobody_has_is_challenged_like_any_other_and_fails_with_the_proof() {
 
 proptest! {
     #[test]
-    fn whatever_comes_is_answered_and_never_accepted(messages in prop::collection::vec("(n,,n=|,r=|c=biws|,p=|=2C|[a-z=,]{0,3}|\\PC{0,9}){0,9}", 1..4)) {
+    fn arbitrary_input_is_answered_and_never_accepted(messages in prop::collection::vec("(n,,n=|,r=|c=biws|,p=|=2C|[a-z=,]{0,3}|\\PC{0,9}){0,9}", 1..4)) {
         let mut exchange = Some(begin(Mechanism::Sha256));
         for message in messages {
             let Some(now) = exchange.take() else { break };

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_connects_too_often_within_the_window_is_told_once_for_so_many_connects() {
+    fn a_flapping_client_is_reported_once_per_threshold_of_connects() {
         let mut unstable = Unstable::new(LIMITS);
         let address = ByteString::from("192.0.2.1");
         for round in 0..3 {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_bounded_and_keeps_who_connects() {
+    fn the_table_is_bounded_and_keeps_active_clients() {
         let mut unstable = Unstable::new(LIMITS);
         let mut detections = 0;
         for n in 0..(ENTRIES_MAX as u64 * 3) {

@@ -111,7 +111,7 @@ fn the_name_that_was_proved_outweighs_the_one_that_was_claimed() {
 }
 
 #[test]
-fn a_refusal_is_told_in_the_words_of_the_version_and_what_came_behind_is_forgotten() {
+fn a_refusal_uses_the_code_of_the_version_and_discards_pipelined_packets() {
     use ReasonCode as C;
     let table = [
         (C::NotAuthorized, "CONNACK 87", "CONNACK 87"),
@@ -135,7 +135,7 @@ fn a_refusal_is_told_in_the_words_of_the_version_and_what_came_behind_is_forgott
 }
 
 #[test]
-fn what_a_client_sends_behind_its_connect_waits_until_it_is_let_in() {
+fn packets_after_connect_wait_until_the_client_is_accepted() {
     let mut rig = Rig::new(settings());
     rig.ask(connect(V3));
     assert!(rig.publish(publish("t", Q0, 0)).is_empty());
@@ -168,7 +168,7 @@ fn an_exchange_of_several_steps_ends_in_a_connack_that_names_the_method() {
 }
 
 #[test]
-fn a_verdict_that_nobody_waits_for_changes_nothing() {
+fn an_unexpected_verdict_changes_nothing() {
     let mut rig = Rig::new(settings());
     rig.ask(enhanced());
     rig.authenticated(go_on("one"));
@@ -361,7 +361,7 @@ fn a_re_authentication_has_its_time_beside_the_keep_alive() {
 }
 
 #[test]
-fn what_may_be_published_is_what_the_role_allows() {
+fn publishing_is_limited_by_the_role() {
     for version in [V3, V5] {
         let ends = ended_by_server(version, ReasonCode::NotAuthorized);
         let acks: HashMap<u8, &str> = HashMap::from([(0, ""), (1, "PUBACK 1 87"), (2, "PUBREC 1 87")]);
@@ -378,7 +378,7 @@ fn what_may_be_published_is_what_the_role_allows() {
 }
 
 #[test]
-fn what_may_be_subscribed_to_is_what_the_role_allows() {
+fn subscribing_is_limited_by_the_role() {
     let subscribe = |filters| Packet::Subscribe(Box::new(subscribe(7, filters)));
     for version in [V3, V5] {
         let mut rig = connected_as(version, limited("a/+", Activity::Subscribe));
@@ -417,7 +417,7 @@ fn timeout(rig: &mut Rig) -> Vec<Effect> {
 }
 
 #[test]
-fn a_client_whose_proof_expires_is_told_and_closed_with_its_will() {
+fn a_client_whose_credentials_expire_is_disconnected_with_its_will() {
     for version in VERSIONS {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { keep_alive: 0, will: Some(will()), ..connect(version) });

@@ -187,7 +187,7 @@ fn acknowledgements_leave_in_the_order_of_arrival() {
 }
 
 #[test]
-fn a_failure_is_told_to_mqtt_5_and_ends_mqtt_3() {
+fn a_failure_is_reported_to_mqtt_5_and_ends_mqtt_3() {
     for (qos, name) in [(Q1, "PUBACK"), (Q2, "PUBREC")] {
         let mut rig = Rig::of(V5);
         rig.publish(publish("t", qos, 1));
@@ -206,7 +206,7 @@ fn a_failure_is_told_to_mqtt_5_and_ends_mqtt_3() {
 }
 
 #[test]
-fn a_publish_that_is_not_authorized_is_told_and_ends_the_connection() {
+fn a_publish_that_is_not_authorized_is_reported_and_ends_the_connection() {
     let code = ReasonCode::NotAuthorized;
     for (qos, ack) in [(Q0, None), (Q1, Some("PUBACK 1 87")), (Q2, Some("PUBREC 1 87"))] {
         let mut rig = Rig::of(V5);

@@ -151,7 +151,7 @@ fn unsuback_says_what_existed_in_the_order_of_the_filters() {
 }
 
 #[test]
-fn what_is_no_filter_is_answered_without_asking() {
+fn an_invalid_filter_is_answered_without_an_unsubscribe_request() {
     let mut rig = Rig::of(V5);
     assert_eq!(briefs(&cancel(&mut rig, &["a", "b+", "c"])), ["unsubscribe a,c as 1"]);
     assert_eq!(briefs(&rig.unsubscribed(1, &[false, true])), ["UNSUBACK 8 11 8f 00"]);
@@ -172,7 +172,7 @@ fn reading_stops_while_too_many_answers_are_awaited() {
 }
 
 #[test]
-fn what_is_no_filter_or_too_long_a_one_cannot_be_unsubscribed() {
+fn an_invalid_or_too_long_filter_cannot_be_unsubscribed() {
     let short = SessionSettings { max_topic_length: 5, ..settings() };
     for wrong in ["a+", "longer"] {
         let mut rig = Rig::connected(short.clone(), connect(V5));

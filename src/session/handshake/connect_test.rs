@@ -53,7 +53,7 @@ fn a_registration_of_unknown_outcome_is_answered_with_nothing_but_the_end() {
 }
 
 #[test]
-fn the_registration_carries_who_connects() {
+fn the_registration_carries_the_user_name_and_user_properties() {
     let mut wanted = connect(V5);
     wanted.username = Some(ByteString::from_static("user"));
     wanted.properties.user_properties = vec![("a".into(), "b".into())];
@@ -63,7 +63,7 @@ fn the_registration_carries_who_connects() {
 }
 
 #[test]
-fn session_expiry_is_capped_and_a_cut_is_told() {
+fn session_expiry_is_capped_and_connack_announces_the_cap() {
     use ProtocolVersion::{V3_1, V3_1_1, V5};
     let table = [
         // version, clean start, asked, maximum, in force, in CONNACK
@@ -150,7 +150,7 @@ fn connack_leaves_the_defaults_out() {
 }
 
 #[test]
-fn connack_tells_every_restriction() {
+fn connack_announces_every_restriction() {
     let restricted = SessionSettings {
         server_receive_maximum: 7,
         topic_alias_max: 3,
@@ -183,7 +183,7 @@ fn connack_tells_every_restriction() {
 }
 
 #[test]
-fn session_present_is_told_to_all_that_know_it() {
+fn session_present_is_set_in_every_version_that_has_it() {
     for (version, want) in [(ProtocolVersion::V3_1, false), (V3, true), (V5, true)] {
         let mut rig = Rig::new(settings());
         rig.connect(persistent(version));
@@ -254,7 +254,7 @@ fn a_good_will_is_registered_with_its_capped_expiry_and_delay() {
 }
 
 #[test]
-fn a_refused_registration_is_told_and_closed_without_an_end() {
+fn a_refused_registration_sends_connack_and_closes_without_deregistration() {
     use ReasonCode as C;
     let table = [
         (C::NotAuthorized, "CONNACK 87", "CONNACK 87"),
@@ -281,7 +281,7 @@ fn a_refused_registration_is_told_and_closed_without_an_end() {
 }
 
 #[test]
-fn what_comes_before_connect_closes_without_an_answer() {
+fn a_packet_before_connect_closes_without_an_answer() {
     let packets = [
         Packet::Pingreq,
         Packet::Publish(Box::new(publish("t", Q0, 0))),

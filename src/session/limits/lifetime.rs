@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wall_clock_decides_and_is_looked_at_when_it_may_be_over() {
+    fn expiry_follows_the_wall_clock_and_is_checked_at_the_deadline() {
         assert_eq!(Lifetime::of(&Principal::anonymous(), at(0, 0)), None);
         let lifetime = until(50_000, at(7, 20_000));
         assert_eq!(lifetime.deadline_ms(), 30_007);

@@ -124,7 +124,7 @@ fn deliveries_go_on_while_messages_wait() {
 }
 
 #[test]
-fn the_keep_alive_stands_still_while_nobody_listens() {
+fn the_keep_alive_is_suspended_while_reads_are_paused() {
     let mut rig = Rig::of(V5);
     sub(&mut rig, 1);
     rig.publish(publish("t", Q0, 0));

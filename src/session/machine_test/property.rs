@@ -313,7 +313,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_sequence_keeps_the_promises(
+    fn any_sequence_keeps_the_invariants(
         version in prop_oneof![Just(ProtocolVersion::V3_1), Just(V3), Just(V5)],
         outlives in any::<bool>(),
         enhanced in any::<bool>(),

@@ -189,7 +189,7 @@ fn subscribe_row(filter: &str, change: fn(&mut Subscribe)) -> Packet {
 }
 
 #[test]
-fn what_ends_a_connection_is_told_mqtt_5_and_closes_mqtt_3() {
+fn a_violation_sends_disconnect_to_mqtt_5_and_closes_mqtt_3() {
     let all: [(&str, fn(&mut SessionSettings), Packet, u8); 17] = [
         ("QoS", |s| s.max_qos = Q0, publish_row(|_| ()), 0x9B),
         ("retain", |s| s.retained_messages = false, publish_row(|p| p.retain = true), 0x9A),
@@ -227,7 +227,7 @@ fn what_ends_a_connection_is_told_mqtt_5_and_closes_mqtt_3() {
 }
 
 #[test]
-fn what_only_mqtt_5_can_do_wrong() {
+fn violations_specific_to_mqtt_5_get_their_reason_code() {
     let all: [(&str, fn(&mut SessionSettings), Packet, u8); 11] = [
         ("response topic with wildcard", |_| (), publish_row(|p| p.properties.response_topic = Some("+".into())), 0x90),
         ("response topic empty", |_| (), publish_row(|p| p.properties.response_topic = Some("".into())), 0x90),
@@ -292,7 +292,7 @@ fn with_utf8_validation_properties_and_payloads_may_hold_any_text() {
 
 /// Section 3.1.2.11.6: it is sent only if requested and configured.
 #[test]
-fn response_information_goes_to_those_who_ask() {
+fn response_information_is_sent_only_on_request() {
     let template = || Some("responses/${{clientid}}/".into());
     // template, asked, client id, Maximum Packet Size, answer
     let table = [
@@ -438,7 +438,7 @@ fn answers_of_mqtt_3_1_are_those_of_its_time() {
 }
 
 #[test]
-fn what_is_subscribed_above_the_maximum_qos_is_granted_less_in_all_versions() {
+fn a_subscription_above_the_maximum_qos_is_downgraded_in_all_versions() {
     let maximum: [(QoS, u8); 3] = [(Q0, 0), (Q1, 1), (Q2, 2)];
     for version in VERSIONS {
         for (max_qos, granted) in maximum {

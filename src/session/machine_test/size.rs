@@ -89,7 +89,7 @@ fn mqtt_3_has_no_maximum_packet_size() {
 }
 
 #[test]
-fn what_no_packet_can_hold_is_dropped_for_every_version() {
+fn a_message_above_the_protocol_size_limit_is_dropped_for_every_version() {
     for version in VERSIONS {
         let payload = Bytes::from(vec![0; 268_435_455]);
         let message = Arc::new(Message { payload, ..message("t", Q1) });
@@ -170,7 +170,7 @@ fn a_refusing_connack_stays_within_the_limit() {
 }
 
 #[test]
-fn a_client_too_small_for_its_connack_is_let_go() {
+fn a_client_whose_maximum_packet_size_is_below_its_connack_is_closed() {
     let mut rig = Rig::new(settings());
     rig.connect(taking(5));
     rig.packet(Packet::Pingreq);

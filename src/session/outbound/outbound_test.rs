@@ -43,7 +43,7 @@ fn completed(source: Source) -> Effect {
 }
 
 #[test]
-fn qos_0_is_sent_and_only_queues_are_told() {
+fn qos_0_is_sent_and_only_queues_are_notified() {
     for version in VERSIONS {
         let mut rig = Rig::of(version);
         assert_eq!(briefs(&sent(&mut rig, delivery(Q0, Source::Local))), ["PUBLISH t q0"]);
@@ -210,7 +210,7 @@ fn a_failing_pubrec_completes_the_delivery() {
 }
 
 #[test]
-fn acknowledgements_of_nothing_are_let_pass() {
+fn acknowledgements_of_unknown_packet_ids_are_tolerated() {
     for version in VERSIONS {
         let mut rig = Rig::of(version);
         assert!(rig.packet(puback(5)).is_empty());

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_did_not_leave_sets_nothing() {
+    fn an_unsent_packet_sets_no_alias() {
         let mut aliases = aliases(1);
         assert_eq!(send(&mut aliases, &["topic/1"]), [Choice::None]);
         assert_eq!(aliases.choose("topic/1"), Choice::Set(1));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_no_more_makes_way_for_what_is() {
+    fn aliases_of_idle_topics_are_reassigned_to_active_ones() {
         let mut aliases = aliases(2);
         send(&mut aliases, &["old/topic/1", "old/topic/2"].repeat(20));
         let choices = send(&mut aliases, &["new/topic/1", "new/topic/2"].repeat(20));

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_before_its_content_is_looked_at() {
+    fn a_newer_format_is_refused_before_its_content_is_parsed() {
         let dir = tempfile::tempdir().unwrap();
         let file = IdentityFile::in_directory(dir.path());
         fs::write(file.path(), "troupemq-data 9 00000000\nwhatever").unwrap();

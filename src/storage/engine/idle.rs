@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_load_left_is_written_out_once_it_ended() {
+    fn a_flush_is_due_once_writes_stop() {
         let mut idle = IdleDetector::default();
         let polls = [2, 4, 1, 3, 3, 3, 3].map(|mib| idle.poll(mib * FLUSH_BYTES_MIN));
         assert_eq!(polls, [false, false, false, false, true, false, false]);

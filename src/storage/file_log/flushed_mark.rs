@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_due_on_the_disk_within_a_second_until_it_is_there() {
+    fn a_written_mark_is_due_for_sync_within_a_second() {
         let dir = tempfile::tempdir().unwrap();
         let mut mark = FlushedMark::create(dir.path(), 7).unwrap();
         assert_eq!(mark.sync_due_in(), None);

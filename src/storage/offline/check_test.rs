@@ -74,7 +74,7 @@ fn undamaged_data_is_counted_and_left_as_it_is() {
 }
 
 #[test]
-fn damage_in_both_databases_is_told_with_file_and_place_at_once() {
+fn damage_in_both_databases_is_reported_with_file_and_offset_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     filled(&data, false);
@@ -89,7 +89,7 @@ fn damage_in_both_databases_is_told_with_file_and_place_at_once() {
 }
 
 #[test]
-fn all_damaged_entries_and_records_of_tables_are_told() {
+fn all_damaged_entries_and_records_of_tables_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     filled(&data, true);

@@ -15,7 +15,7 @@ fn filled(path: &Path) {
 }
 
 #[test]
-fn data_is_set_aside_whole_and_the_node_stays_who_it_is_but_for_its_vote() {
+fn data_is_set_aside_whole_and_the_node_keeps_its_identity_but_not_its_vote() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
     let planned = plan(dir.path(), IdentityPolicy::Stays, 77).unwrap();
@@ -51,7 +51,7 @@ fn data_is_set_aside_whole_and_the_node_stays_who_it_is_but_for_its_vote() {
 }
 
 #[test]
-fn a_node_that_has_nobody_to_fill_it_is_known_and_can_begin_anew() {
+fn a_node_without_peers_is_detected_and_can_start_as_new() {
     for (others, alone) in [(None, false), (Some(vec![]), true), (Some(vec!["node-2".to_owned()]), false)] {
         let dir = tempfile::tempdir().unwrap();
         filled(dir.path());
@@ -95,7 +95,7 @@ fn interrupted_anywhere_it_is_run_again_and_nothing_is_deleted() {
 }
 
 #[test]
-fn a_node_that_no_longer_knows_who_it_is_starts_as_with_an_empty_directory() {
+fn a_node_without_a_valid_identity_starts_as_with_an_empty_directory() {
     for damage in [|path: &Path| fs::write(path, "x"), |path: &Path| fs::remove_file(path)] {
         let dir = tempfile::tempdir().unwrap();
         filled(dir.path());

@@ -33,7 +33,7 @@ fn keys(dir: &Path) -> Option<usize> {
 }
 
 #[test]
-fn what_the_engine_alone_does_with_a_damaged_journal() {
+fn the_bare_engine_truncates_or_refuses_a_damaged_journal() {
     let middle = 10;
     // Offset in the batch, the batch, and how many of the 20 keys remain.
     let cases = [
@@ -56,7 +56,7 @@ fn what_the_engine_alone_does_with_a_damaged_journal() {
 }
 
 #[test]
-fn what_the_engine_alone_does_with_a_cut_journal() {
+fn the_bare_engine_loses_the_tail_of_a_truncated_journal() {
     for by in [1, 40, 90] {
         let dir = tempfile::tempdir().unwrap();
         let (path, bytes, starts) = running(dir.path());
@@ -70,7 +70,7 @@ fn what_the_engine_alone_does_with_a_cut_journal() {
 }
 
 #[test]
-fn what_the_engine_alone_does_without_one_of_its_files() {
+fn the_bare_engine_opens_empty_or_fails_without_one_of_its_files() {
     for (file, expected) in [("0.jnl", Some(0)), ("keyspaces/1/current", Some(0)), ("version", None)] {
         let dir = tempfile::tempdir().unwrap();
         running(dir.path());

@@ -26,7 +26,7 @@ fn entries_are_readable_when_append_returns_and_reported_in_order() {
 }
 
 #[test]
-fn what_nobody_misses_is_told_at_once_and_written_before_anything_that_follows() {
+fn a_deferred_append_is_acknowledged_at_once_and_written_before_later_entries() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let (log, other) = (storage.log(1).unwrap(), storage.log(2).unwrap());
@@ -147,7 +147,7 @@ fn many_groups_share_flushes() {
 }
 
 #[test]
-fn what_was_reported_flushed_is_in_a_copy_taken_while_running() {
+fn entries_reported_as_flushed_are_in_a_copy_taken_while_running() {
     let dir = tempfile::tempdir().unwrap();
     let copies = tempfile::tempdir().unwrap();
     let storage = open(dir.path());

@@ -95,7 +95,7 @@ fn a_few_large_records_are_worth_a_compaction_and_a_few_small_ones_are_not() {
 }
 
 #[test]
-fn what_a_load_left_in_memory_is_written_out_once_it_ended() {
+fn buffered_writes_are_flushed_once_the_load_ends() {
     const LEFT: u64 = 60;
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());

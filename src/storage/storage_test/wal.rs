@@ -82,7 +82,7 @@ fn a_quiet_group_does_not_keep_the_segments_of_a_busy_one() {
 }
 
 #[test]
-fn damage_is_told_from_a_torn_write_and_names_its_file() {
+fn damage_is_distinguished_from_a_torn_write_and_names_its_file() {
     fn flip(path: &Path, at: usize) {
         let mut bytes = fs::read(path).unwrap();
         bytes[at] ^= 1;

@@ -88,7 +88,7 @@ fn a_file_that_is_removed_or_moved_is_made_anew() {
 }
 
 #[test]
-fn what_cannot_be_written_is_counted_and_told_once_it_can() {
+fn unwritable_events_are_counted_and_reported_once_writing_resumes() {
     let folder = tempfile::tempdir().unwrap();
     let blocked = folder.path().join("log");
     fs::write(&blocked, "a file where the folder is to be").unwrap();
@@ -110,7 +110,7 @@ fn what_cannot_be_written_is_counted_and_told_once_it_can() {
 }
 
 #[test]
-fn a_disk_that_hangs_costs_lines_and_nobody_waits() {
+fn a_hanging_disk_drops_lines_and_blocks_no_caller() {
     let folder = tempfile::tempdir().unwrap();
     // Writes to a FIFO that is never read block forever.
     let fifo = folder.path().join("event.log");

@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_a_secret_is_not_written_whatever_stands_there() {
+    fn secrets_are_redacted_in_every_field() {
         let who = ClientInfo { client_id: Some("token1"), ip: Some("192.0.2.1") };
         let receiver = Receiver::Client("token1".into());
         let table = [

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_rings_once_after_each_turn() {
+    async fn deferred_wakes_notify_once_per_scheduler_pass() {
         let notifier = Arc::new(Notifier::default());
         for _ in 0..2 {
             notifier.wake_deferred();
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn it_rings_where_the_runtime_stops_or_there_is_none() {
+    fn a_deferred_wake_notifies_if_the_runtime_stops_or_is_absent() {
         let notifier = Arc::new(Notifier::default());
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async { notifier.wake_deferred() });
         assert!(was_woken(&notifier));

@@ -47,7 +47,7 @@ fn commands_are_numbered_from_one_in_order() {
 }
 
 #[test]
-fn a_batch_need_not_be_flushed_where_all_who_wait_say_so() {
+fn a_batch_needs_no_flush_if_all_its_waiters_are_volatile() {
     let waiter = |is_volatile: bool| {
         let waiter = Waiter::new(oneshot::channel().0, None);
         if is_volatile { waiter.of_volatile() } else { waiter }
@@ -133,7 +133,7 @@ fn the_window_makes_later_commands_go_together() {
 }
 
 #[test]
-fn what_a_snapshot_skipped_is_unknown() {
+fn a_command_skipped_by_a_snapshot_has_an_unknown_result() {
     let mut pending = pending();
     let mut a = push(&mut pending, 0);
     send(&mut pending);
@@ -336,7 +336,7 @@ fn behind_a_message_that_is_given_up_nothing_of_its_connection_goes_in() {
 }
 
 #[test]
-fn a_lane_breaks_with_the_first_failure_of_any_kind() {
+fn a_publish_sequence_breaks_at_the_first_failure_of_any_kind() {
     // Unknown after it was sent, skipped by a snapshot, void with its incarnation.
     let fail: [fn(&mut Pending) -> Replies; 3] =
         [|pending| pending.give_up(GIVE_UP_MS), |pending| pending.complete(Vec::new(), 1, 0), |pending| pending.renew(101)];

@@ -49,7 +49,7 @@ fn tokens_are_checked_as_the_file_says() {
 }
 
 #[test]
-fn what_is_wrong_with_tokens_keys_is_reported_at_its_line_before_the_start() {
+fn invalid_token_keys_are_reported_with_their_line_before_the_start() {
     let keys = "<public-key-file>FIXTURES/rsa.pem</public-key-file>";
     let table = [
         (String::new(), "jwt>: there is no key; add <secret>"),

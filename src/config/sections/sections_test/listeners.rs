@@ -101,7 +101,7 @@ fn ports_may_clash_across_sections_and_ephemeral_ones_never() {
 }
 
 #[test]
-fn open_listeners_need_leave_to_let_anonymous_clients_in() {
+fn open_listeners_need_an_explicit_setting_to_admit_anonymous_clients() {
     for address in [
         "<bind-address>0.0.0.0</bind-address>",
         "<bind-address>192.168.1.2</bind-address>",
@@ -186,7 +186,7 @@ fn metrics_have_a_listener_of_their_own_where_the_file_says_so() {
 }
 
 #[test]
-fn a_listener_is_protected_from_connects_unless_it_is_told_not_to_be() {
+fn connect_overload_protection_is_on_unless_disabled() {
     let cases = [
         ("", Some((500.0, 1000.0))),
         ("<connect-overload-protection/>", Some((500.0, 1000.0))),

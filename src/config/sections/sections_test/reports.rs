@@ -71,7 +71,7 @@ fn schema_attributes_are_tolerated_and_others_warned_of() {
 }
 
 #[test]
-fn what_has_no_effect_says_so() {
+fn a_setting_without_effect_is_reported() {
     let cases = [
         ("security/control-center-audit-log/enabled", "true", "security/control-center-audit-log", Level::Warning),
         ("overload-protection/enabled", "false", "overload-protection/enabled", Level::Warning),

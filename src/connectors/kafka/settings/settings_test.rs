@@ -126,7 +126,7 @@ fn mistakes_and_unsupported_features_are_errors_that_print_no_secret() {
 }
 
 #[test]
-fn what_has_no_effect_or_may_loop_is_a_warning() {
+fn a_mapping_that_has_no_effect_or_may_loop_gets_a_warning() {
     let to = |topic: &str| format!("<mqtt-topics><mqtt-topic>{topic}</mqtt-topic></mqtt-topics>");
     for (text, expected) in [
         (mappings(&[outbound("My.Mapping", "#", "t")], &[]), "HiveMQ would refuse this id"),

@@ -56,7 +56,7 @@ fn both(bench: Bench, check: impl Fn(&mut Bench)) {
 }
 
 #[test]
-fn what_was_assigned_and_not_sent_goes_back_in_order_when_the_member_leaves() {
+fn assigned_unsent_messages_return_in_order_when_the_member_leaves() {
     for session_expiry_s in [0, 100] {
         let mut bench = Bench::new();
         join(&mut bench, "c", MEMBER, session_expiry_s);
@@ -79,7 +79,7 @@ fn what_was_assigned_and_not_sent_goes_back_in_order_when_the_member_leaves() {
 }
 
 #[test]
-fn what_was_begun_with_a_member_stays_with_it_when_it_comes_again() {
+fn in_flight_messages_stay_with_a_member_that_reconnects() {
     let mut bench = Bench::new();
     join(&mut bench, "c", MEMBER, 100);
     for topic in ["t/1", "t/2", "t/3"] {
@@ -109,7 +109,7 @@ fn what_was_begun_with_a_member_stays_with_it_when_it_comes_again() {
 }
 
 #[test]
-fn what_a_members_own_queue_loses_of_a_group_is_the_groups_loss() {
+fn a_shared_message_dropped_from_a_members_queue_is_reported_for_the_group() {
     let of_group = Receiver::SharedSubscription("$share/g/t/+".into());
     let receivers = |events: &[Event]| -> Vec<(String, Receiver)> {
         let reported = events.iter().filter_map(|event| {
@@ -161,7 +161,7 @@ fn what_a_members_own_queue_loses_of_a_group_is_the_groups_loss() {
 }
 
 #[test]
-fn of_a_member_whose_node_died_only_what_cannot_have_been_sent_goes_back() {
+fn only_certainly_unsent_messages_return_when_a_members_node_dies() {
     let mut bench = Bench::new();
     join(&mut bench, "c", MEMBER, 100);
     for number in 0..60 {

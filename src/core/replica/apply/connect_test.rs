@@ -56,7 +56,7 @@ fn lifecycle_events_are_raised_only_where_wanted() {
 }
 
 #[test]
-fn lifecycle_events_that_nobody_hears_are_told_and_not_kept() {
+fn lifecycle_events_without_subscribers_are_reported_and_not_stored() {
     let mut bench = Bench::new();
     let unheard = |command: Command| command.bypassing_outbox(Command::UNHEARD_SINCE);
     let mut end = disconnect("c", FIRST, true);
@@ -281,7 +281,7 @@ fn a_lost_node_ends_its_connections_once_in_client_order() {
 }
 
 #[test]
-fn what_may_have_been_sent_counts_as_sent_where_the_end_was_not_reported() {
+fn possibly_sent_messages_count_as_sent_without_a_disconnect_report() {
     let mut bench = Bench::new();
     bench.connect(ConnectCommand { queue_limit: 1000, ..connect("c", FIRST) });
     for _ in 0..60 {
@@ -412,7 +412,7 @@ fn a_resumed_session_keeps_queue_and_identifiers_and_takes_new_limits() {
 }
 
 #[test]
-fn a_connection_that_did_not_settle_is_not_taken_over() {
+fn a_connection_without_a_takeover_flush_is_not_taken_over() {
     let settled = |connection, settled| ConnectCommand { take_over: TakeOver::Settled(settled), ..connect("c", connection) };
     let mut bench = Bench::new();
     assert!(matches!(bench.connect(settled(FIRST, None)).0, Outcome::Connected(_)), "nothing to take over");
@@ -427,7 +427,7 @@ fn a_connection_that_did_not_settle_is_not_taken_over() {
 }
 
 #[test]
-fn a_connection_whose_node_did_not_answer_is_told_as_lost_and_not_as_taken_over() {
+fn a_connection_whose_node_did_not_answer_is_reported_as_lost_and_not_as_taken_over() {
     let lost = |connection, lost| ConnectCommand { take_over: TakeOver::Lost(lost), ..connect("c", connection) };
     for clean_start in [false, true] {
         let mut bench = Bench::new();

@@ -147,7 +147,7 @@ fn a_body_is_stored_once_for_all_queues_and_goes_with_the_last() {
 }
 
 #[test]
-fn a_message_that_nobody_keeps_leaves_nothing() {
+fn a_message_without_receivers_leaves_no_payload() {
     let (mut bench, mut stored) = (bench(), BTreeMap::new());
     for command in parts(Command::Enqueue { message: large("t", LARGE), targets: vec![to_session("nobody")] }) {
         bench.run(command);
@@ -170,7 +170,7 @@ fn a_session_begun_anew_meanwhile_does_not_get_what_it_does_not_subscribe_to() {
 }
 
 #[test]
-fn what_a_dead_or_restarted_node_had_under_way_goes() {
+fn partial_uploads_of_a_dead_or_restarted_node_are_removed() {
     let ends: [fn(&mut Bench); 3] = [
         |bench| drop(bench.run(Command::NodeDown { node: 1, incarnation: 5 })),
         |bench| drop(bench.run_from(1, 6, Command::Expire { limit: 1 })),

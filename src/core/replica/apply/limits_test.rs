@@ -52,7 +52,7 @@ fn a_queue_drops_what_exceeds_its_bytes_and_takes_any_message_when_empty() {
 }
 
 #[test]
-fn discard_oldest_makes_room_in_bytes_but_spares_messages_in_flight() {
+fn discard_oldest_frees_bytes_but_spares_messages_in_flight() {
     let mut bench = bench(true, false);
     let sizes = [("a", 300), ("b", 300), ("c", 300), ("d", 700), ("e", 5000), ("f", 500)];
     let expected = ["", "", "", "drop a, drop b", "drop c, drop d", "drop e"];

@@ -55,7 +55,7 @@ fn a_full_queue_discards_the_new_message_or_the_oldest() {
 }
 
 #[test]
-fn what_may_be_in_flight_is_not_discarded() {
+fn messages_that_may_be_in_flight_are_not_discarded() {
     // A connected client: the first 50 may be in flight.
     let mut bench = online(52, true);
     for _ in 0..53 {
@@ -83,7 +83,7 @@ fn what_may_be_in_flight_is_not_discarded() {
 }
 
 #[test]
-fn of_a_client_that_takes_few_messages_at_a_time_only_those_may_be_in_flight() {
+fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
     let mut bench = Bench::new();
     let command = ConnectCommand { queue_limit: 5, discard_oldest: true, ..connect("c", FIRST) };
     bench.run(Command::connect(command.clone(), 2, 3));
@@ -109,7 +109,7 @@ fn of_a_client_that_takes_few_messages_at_a_time_only_those_may_be_in_flight() {
 }
 
 #[test]
-fn what_a_client_takes_is_told_to_those_only_who_can_read_it() {
+fn a_small_window_is_encoded_only_from_cluster_version_3() {
     let since = |window, level| Command::connect(connect("c", FIRST), window, level).since();
     assert_eq!((since(2, 3), since(2, 2), since(IN_FLIGHT_MAX, 3), since(usize::MAX, 3)), (3, 2, 2, 2));
 }
@@ -145,7 +145,7 @@ fn a_session_that_is_gone_takes_no_messages() {
 }
 
 #[test]
-fn a_queue_that_grew_is_told_once_for_each_entry_of_the_log() {
+fn a_queue_that_grew_is_reported_once_for_each_entry_of_the_log() {
     let mut bench = online(10, false);
     let enqueue = Command::Enqueue { message: message("t"), targets: vec![to_session("c"), to_session("c")] };
     let applied = bench.apply_from(1, 1, vec![enqueue.clone(), enqueue]);
@@ -200,7 +200,7 @@ fn queued_messages_expire_in_order_and_no_more_at_a_time_than_allowed() {
 }
 
 #[test]
-fn what_may_be_in_flight_expires_only_when_the_client_is_gone() {
+fn messages_that_may_be_in_flight_expire_only_after_the_client_disconnects() {
     let mut bench = online(100, false);
     let now_ms = bench.now_ms;
     for n in 0..52 {
@@ -287,7 +287,7 @@ fn reserved(through: u64, fill: impl Fn(&mut Bench, &GroupId)) -> [Bench; 2] {
 }
 
 #[test]
-fn what_the_dispatcher_of_a_shared_subscription_was_lent_is_not_discarded() {
+fn messages_reserved_by_a_shared_subscription_dispatcher_are_not_discarded() {
     let enqueue = |bench: &mut Bench, id: &GroupId, topic: &str| {
         outbox_of(&bench.run(Command::Enqueue { message: message(topic), targets: vec![to_group(id, 3, true)] }).1)
     };
@@ -315,7 +315,7 @@ fn what_the_dispatcher_of_a_shared_subscription_was_lent_is_not_discarded() {
 }
 
 #[test]
-fn what_the_dispatcher_of_a_shared_subscription_was_lent_expires_once_it_is_given_back() {
+fn messages_reserved_by_a_shared_subscription_dispatcher_expire_once_released() {
     let fill = |bench: &mut Bench, id: &GroupId| {
         for (topic, after_s) in [("a", Some(1)), ("b", None), ("c", Some(2)), ("d", Some(3))] {
             let message = expiring(topic, after_s, bench.now_ms);

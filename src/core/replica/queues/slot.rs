@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_tells_the_facts_of_its_entry() {
+    fn a_slot_returns_the_metadata_of_its_entry() {
         for seq in [1, SEQ_MAX] {
             for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
                 for (retained_origin, has_message) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_after_pubrec_is_the_same_wherever_the_message_was() {
+    fn a_slot_after_pubrec_is_the_same_for_a_stub_and_a_whole_entry() {
         let (mut whole, mut stub) = (Slot::new(entry(3)), Slot::stub_of(&entry(3), entry(3).size_bytes()));
         whole.forget_message();
         stub.forget_message();

@@ -94,7 +94,7 @@ fn topics_of_65_535_levels_are_stored_found_and_dropped() {
 }
 
 #[test]
-fn a_match_looks_only_at_what_it_can_find() {
+fn a_match_skips_ranges_that_cannot_match() {
     let mut tree = RetainedTree::new();
     for site in 0..100 {
         for device in 0..100 {

@@ -56,7 +56,7 @@ fn a_message_leaves_memory_only_once_its_record_is_written() {
 }
 
 #[test]
-fn the_first_of_a_connected_sessions_queue_stay_while_there_is_room() {
+fn the_head_of_a_connected_sessions_queue_stays_in_memory_within_the_budget() {
     let (mut bench, disk) = bench(BUDGET_BYTES, 1000, false);
     enqueue(&mut bench, 100..300);
     disk.write(&mut bench.state);
@@ -203,7 +203,7 @@ fn many_of_a_queue_in_one_entry_of_the_log_are_read_in_ranges() {
 
 /// A new queue restarts its numbering, while entries of the old one may still be on disk.
 #[test]
-fn what_was_read_ahead_is_not_taken_for_that_of_a_later_queue() {
+fn entries_read_ahead_are_not_used_for_a_later_queue() {
     let (mut bench, disk) = bench(0, 2, true);
     offline(&mut bench);
     enqueue(&mut bench, 0..2);
@@ -277,7 +277,7 @@ fn a_state_is_loaded_without_its_messages() {
 
 /// A 3 MiB message, in parts, for `c` and a shared subscription.
 #[test]
-fn the_bytes_of_a_large_message_leave_memory_with_the_last_message_and_are_shared_while_somebody_has_them() {
+fn a_large_payload_is_shared_while_in_use_and_leaves_memory_with_its_last_message() {
     use crate::replica::command::PartCommand;
     use crate::replica::large_payload::{Cut, PART_BYTES, cut};
     use bytes::Bytes;

@@ -86,7 +86,7 @@ fn a_killed_node_is_followed_until_it_leads_again() {
 }
 
 #[test]
-fn a_silent_node_is_dated_from_when_it_was_last_heard() {
+fn a_silent_node_is_dated_from_its_last_message() {
     let mut bench = Bench::new(1);
     bench.at(1_000, |view| view.leaders[1].1 = Some(2));
     bench.sends_samples = false;

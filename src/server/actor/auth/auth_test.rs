@@ -46,7 +46,7 @@ async fn outcome(service: &Arc<AuthService>, user: &str, password: &str, address
 }
 
 #[actix_rt::test]
-async fn a_user_that_keeps_failing_is_turned_away_unseen_and_nobody_else_is() {
+async fn only_a_user_that_keeps_failing_is_refused_without_a_check() {
     let service = service();
     let here = [192, 0, 2, 1];
     for _ in 0..5 {
@@ -124,7 +124,7 @@ impl Authenticator for RefuseAll {
 }
 
 #[actix_rt::test]
-async fn who_fails_by_a_method_or_by_its_user_name_is_turned_away_as_well() {
+async fn failures_by_method_or_by_user_name_are_throttled_too() {
     let of = |client_id: &str| Request { client_id: client_id.into(), ..Request::default() };
     let by_method = |client_id: &str, _| Request { method: Some("SCRAM-SHA-256".into()), ..of(client_id) };
     let by_user_name = |client_id: &str, n: usize| Request { user_name: Some(format!("ey{n}.e30.AAAA").into()), ..of(client_id) };

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_client_gets_the_room_and_nothing_that_was_in_it() {
+    fn a_reused_buffer_keeps_its_capacity_and_is_empty() {
         give_back_output(BytesMut::from(&b"another's message"[..]));
         let lent = output();
         assert!(lent.is_empty() && lent.capacity() > 0);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn the_room_of_a_large_packet_is_not_kept_however_little_is_left_of_it() {
+    fn the_buffer_of_a_large_packet_is_not_reused() {
         let mut large = BytesMut::zeroed(4 * OUTPUT_BYTES_MAX);
         large.advance(large.len() - 1);
         give_back_output(large);

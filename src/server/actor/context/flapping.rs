@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn who_fights_is_kept_out_by_client_id_and_by_address_where_that_is_wanted() {
+    fn repeated_takeovers_ban_the_client_id_and_optionally_the_address() {
         let now_ms = clock::wall_ms();
         // (ban duration, ban addresses, banned?) for `c` from a third address, and for another
         // client from the first and from the third.
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_without_settings_keeps_nobody_out() {
+    fn a_detector_without_settings_bans_no_client() {
         let guard = FlappingDetector::default();
         assert_eq!((guard.ban_reason("c", None), guard.bans().len(), guard.bans_len()), (None, 0, 0));
         assert!(!guard.unban(&BanTarget::ClientId("c".into())));

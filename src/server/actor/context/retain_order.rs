@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_waits_for_the_last_before_it_and_nothing_is_kept() {
+    fn a_message_waits_for_its_predecessor_and_leaves_no_state() {
         let order = RetainOrder::default();
         assert!(order.follow(&message("t", "p")).is_none());
         let first = order.enter(&message("t", "p")).unwrap();

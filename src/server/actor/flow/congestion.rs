@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slow_receiver_among_several_slows_nobody() {
+    fn one_slow_receiver_among_several_slows_no_publisher() {
         let congestion = Congestion::default();
         assert!(!congestion.is_any());
         congestion.set(1, true);

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_spent_his_credits_has_new_ones_in_the_next_tick() {
+    fn spent_credits_are_renewed_in_the_next_tick() {
         let credits = Credits::default();
         let (mut busy, mut quiet) = (Spent::default(), Spent::default());
         for _ in 0..5_000 {

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_that_does_not_come_counts_too() {
+    fn an_overdue_sample_counts_as_lag() {
         let lag = Lag { mean_us: AtomicU64::new(20_000), due_ms: AtomicU64::new(1_000) };
         for (now_ms, mean_ms) in [(500, 20), (1_000, 20), (1_150, 20), (2_000, 100), (11_000, 1_000)] {
             assert_eq!(lag.mean(now_ms), Duration::from_millis(mean_ms), "{now_ms}");

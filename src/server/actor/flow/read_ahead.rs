@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn one_connection_leaves_room_for_the_next() {
+    fn one_connection_leaves_budget_for_the_next() {
         let budget = Arc::new(ReadBudget::new(1 << 20));
         let [mut one, next] = [(); 2].map(|()| ReadAhead::new(Arc::clone(&budget), &[]));
         while one.has_room() {

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_packet_stays_and_owns_little() {
+    fn bytes_after_a_packet_are_kept_and_use_little_budget() {
         let budget = Arc::new(ReadBudget::new(MAX));
         let mut partial = PartialPacket::new(Arc::clone(&budget));
         let (first, second) = (publish_of(1_000_000), publish_of(10));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn all_connections_share_the_room() {
+    fn all_connections_share_the_budget() {
         let budget = Arc::new(ReadBudget::new(10_000));
         let packet = publish_of(100_000);
         let mut first = PartialPacket::new(Arc::clone(&budget));

@@ -29,7 +29,7 @@ fn a_small_queue_is_never_overfilled_and_never_blocked_while_empty() {
 }
 
 #[test]
-fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_room() {
+fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_capacity() {
     for (other_fill, has_session, is_waiting) in [(0, true, true), (USABLE, true, true), (0, false, true), (0, true, false)] {
         let is_released = other_fill == 0 && has_session && is_waiting;
         let route = Arc::new(ClientRoute::new("other".into(), 0, RouteState { connection: None, persistent: has_session }));
@@ -50,7 +50,7 @@ fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_
 }
 
 #[test]
-fn publishers_resume_in_order_as_far_as_there_is_room() {
+fn publishers_resume_in_order_up_to_the_free_capacity() {
     let (windows, counter) = (ReceiverWindows::default(), AtomicU32::new(0));
     let usage = Usage(&counter);
     assert_eq!(windows.verdict(usage, UNIT, false, false, || None), None);

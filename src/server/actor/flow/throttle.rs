@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_used_can_be_taken_again() {
+    fn returned_tokens_can_be_taken_again() {
         let throttle = Throttle::new(1_000).unwrap();
         let mut taken = 0;
         while throttle.turns(0) > 0 {

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_actor_is_woken_once_for_all_that_came_since_it_looked() {
+    fn an_actor_is_woken_once_for_all_items_since_its_last_poll() {
         let (mailbox, task) = (Mailbox::new(Arc::new(Inbox::default())), Arc::new(Task::default()));
         let woken = || task.woken.load(Ordering::Relaxed);
         mailbox.post(0);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn inboxes_are_crowded_from_the_first_item_too_many_until_each_of_them_is_emptied() {
+    fn inbox_pressure_lasts_from_the_first_excess_item_until_every_inbox_is_drained() {
         let pressure = InboxPressure::new(2);
         let [one, other] = [(); 2].map(|()| Mailbox::new(Arc::new(Inbox::default())));
         let post = |mailbox: &Mailbox<()>, count: usize| {

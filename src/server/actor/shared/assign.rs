@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_hands_entries_over_is_known_to_all_members() {
+    fn the_assign_command_matches_the_cluster_version() {
         let group = GroupId { share: "g".into(), filter: "t".into() };
         for version in [2, 3] {
             let command = assign(group.clone(), Vec::new(), version);

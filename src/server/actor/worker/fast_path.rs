@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passes_and_what_the_queue_hands_out_share_one_window() {
+    fn the_fast_path_and_the_queue_share_one_window() {
         let path = FastPath::default();
         let pass = |qos| path.pass(qos, 100, 0);
         path.handed_out();

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_is_found_by_number_and_what_is_gone_is_passed_over() {
+    fn fetched_entries_are_found_by_sequence_and_missing_ones_are_skipped() {
         let mut fetched = Fetched::default();
         assert!(fetched.begin(1, 3) && !fetched.begin(1, 3));
         assert!(fetched.end(Ok(entries(&[3, 4, 6, 9]))));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_of_another_queue_of_the_same_name_is_dropped() {
+    fn entries_fetched_for_another_queue_of_the_same_name_are_dropped() {
         let mut fetched = Fetched::default();
         assert!(fetched.begin(1, 1));
         assert!(fetched.end(Ok(entries(&[1, 2]))));

@@ -62,7 +62,7 @@ mod tests {
     use crate::actor::fixture::{local, message};
 
     #[test]
-    fn a_payload_in_many_queues_on_several_arbiters_counts_once_until_the_last_lets_go() {
+    fn a_payload_in_many_queues_on_several_arbiters_counts_once_until_the_last_removes_it() {
         const PAYLOAD: usize = 100_000;
         let local = local();
         let memory = local.node().memory();

@@ -108,7 +108,7 @@ fn headers_are_read_to_their_last_byte_and_no_further_however_they_are_split() {
 }
 
 #[test]
-fn what_begins_like_something_else_has_no_header() {
+fn a_stream_of_another_protocol_has_no_header() {
     for bytes in
         [&b"\x10"[..], b"\x10\x0F\0\x04MQTT", b"\x16\x03\x01", b"GET / HTTP/1.1", b"PUT", b"PROXZ", b"\r\n\r\r", b"P\x10"]
     {

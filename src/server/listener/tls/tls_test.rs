@@ -141,7 +141,7 @@ async fn clients_show_certificates_as_the_mode_says() {
 }
 
 #[actix_rt::test]
-async fn a_certificate_tells_its_common_name_and_its_dns_and_ip_names() {
+async fn a_certificate_yields_its_common_name_and_its_dns_and_ip_names() {
     let rig = Rig::new(ClientAuthentication::Optional);
     let cases: [(Option<&str>, &[&str], &[&str]); 4] = [
         (Some("device 1"), &["a.example", "192.0.2.7", "2001:db8::7"], &["a.example", "192.0.2.7", "2001:db8::7"]),
@@ -234,7 +234,7 @@ async fn a_revoked_client_is_out_also_with_a_session_from_before() {
 }
 
 #[actix_rt::test]
-async fn another_ca_lets_in_its_clients_and_no_others() {
+async fn a_replaced_ca_admits_only_its_own_clients() {
     let rig = Rig::new(ClientAuthentication::Required);
     let (current, mut reloader) = rig.start();
     let other = Ca::new("other");

@@ -107,7 +107,7 @@ fn frames_that_no_client_may_send_are_refused() {
 }
 
 #[test]
-fn what_came_before_an_error_counts_and_nothing_behind_it() {
+fn only_the_payload_before_an_error_is_decoded() {
     let stream = [frame(FIN | BINARY, b"good"), frame(FIN | TEXT, b"bad"), frame(FIN | BINARY, b"late")].concat();
     for chunk in [1, 7, usize::MAX] {
         let (mut decoder, mut payload) = (Decoder::default(), Vec::new());

@@ -68,7 +68,7 @@ async fn a_text_frame_ends_the_stream_with_its_status() {
 }
 
 #[actix_rt::test]
-async fn what_came_before_a_bad_frame_is_handed_on_and_answered() {
+async fn data_before_a_bad_frame_is_delivered_and_answered() {
     let (mut transport, mut client) = pair(1000);
     client.write_all(&[client_frame(0x82, b"good"), client_frame(0x81, b"bad")].concat()).await.unwrap();
     assert_eq!(read(&mut transport).await.unwrap(), b"good");
@@ -83,7 +83,7 @@ async fn what_came_before_a_bad_frame_is_handed_on_and_answered() {
 }
 
 #[actix_rt::test]
-async fn shutting_down_says_goodbye_once_and_reads_on() {
+async fn shutdown_sends_one_close_frame_and_keeps_reading() {
     let (mut transport, mut client) = pair(1000);
     for _ in 0..2 {
         poll_fn(|cx| transport.poll_shutdown(cx)).await.unwrap();

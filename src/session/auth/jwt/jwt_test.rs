@@ -146,7 +146,7 @@ fn a_set_is_searched_by_the_name_of_the_key_and_as_a_whole_without_one() {
 }
 
 #[test]
-fn nobody_signs_with_nothing_or_with_a_public_key() {
+fn unsigned_tokens_and_tokens_signed_with_a_public_key_are_refused() {
     let claims = json!({"sub": "root", "exp": NOW_S + 3600});
     let everything: Vec<Key> = [secret(), fixtures(&["rsa.pem", "p256.pem", "ed25519.pem"])].concat();
     for alg in ["none", "None", "NONE", "", "HS1", "hs256"] {
@@ -191,7 +191,7 @@ fn nobody_signs_with_nothing_or_with_a_public_key() {
 }
 
 #[test]
-fn what_is_no_token_is_somebody_elses_or_refused_as_such() {
+fn a_non_token_is_passed_to_the_next_authenticator_or_refused() {
     let jwt = Jwt::new(JwtSettings { method: Some("JWT".to_owned()), ..settings() }, secret(), None);
     let good = hour(json!({"sub": "ann"}));
     let long = format!("{good}{}", "A".repeat(token::TOKEN_LEN_MAX));
@@ -313,7 +313,7 @@ fn issuer_audience_and_other_claims_are_what_is_configured() {
 }
 
 #[test]
-fn the_user_is_who_the_token_names_and_a_name_nobody_vouches_for_is_none() {
+fn the_user_name_comes_only_from_the_token() {
     let user = |settings: JwtSettings, claims: Value| {
         let finish_authentication = ask(settings, secret(), &request(&hour(claims)));
         finish_authentication.map(|principal| principal.user_name().map(ByteString::to_string))
@@ -357,7 +357,7 @@ fn files() -> FileRbac {
 }
 
 #[test]
-fn what_a_client_may_do_stands_in_its_token_or_in_the_roles_that_it_names() {
+fn permissions_come_from_the_token_or_from_its_roles() {
     let may = |without: WithoutPermissions, rbac: Option<FileRbac>, mut claims: Value| {
         let settings = JwtSettings { without_permissions: without, ..settings() };
         claims.as_object_mut().unwrap().entry("sub").or_insert(json!("ann"));
@@ -404,7 +404,7 @@ fn what_a_client_may_do_stands_in_its_token_or_in_the_roles_that_it_names() {
 }
 
 #[test]
-fn other_keys_judge_from_then_on_and_public_ones_beside_the_arbiter() {
+fn replaced_keys_apply_at_once_and_public_keys_verify_off_the_arbiter() {
     let jwt = Jwt::new(settings(), fixtures(&["rsa.pem"]), None);
     let asked = |name: &str| jwt.begin(&request(kept(name)), &String::new);
     assert!(matches!(asked("RS256"), Answer::Compute(_)));
