@@ -62,7 +62,7 @@ fn every_counter_is_in_the_page() {
 
 /// Checks the table parser, so that the tests above cannot pass vacuously.
 #[test]
-fn a_row_without_proof_is_found_out() {
+fn a_row_without_proof_is_detected() {
     let page = "x\n## Statements\n| HiveMQ documentation | TroupeMQ | Tests |\n| --- | --- | --- |\n| A. | B. | `a/b.rs::c`, `d.rs::e` |\n";
     let rows = rows(page);
     assert_eq!((rows.len(), rows[0].sentence, rows[0].done), (1, "A.", "B."));

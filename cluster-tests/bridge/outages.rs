@@ -57,7 +57,7 @@ async fn a_message_that_the_remote_broker_refuses_is_dropped_alone() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_one_log_line_and_a_reload_mends_it() {
+async fn a_wrong_password_is_one_log_line_and_a_reload_fixes_it() {
     let remote = Mosquitto::new("password_file passwords", "");
     let (node, extension) = start(remote.port(), &login("not-the-password"), &topic("t", "PUB", ""), "");
     let mut far = subscriber(remote.address, "t").await;

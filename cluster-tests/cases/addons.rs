@@ -13,7 +13,7 @@ use crate::harness::permit::{Weight, acquire};
 /// Case 121: each namespace appears at most once in a topic, and the chain ends without
 /// subscribers.
 #[tokio::test]
-async fn messages_on_add_on_topics_do_not_go_round_in_circles() {
+async fn messages_on_add_on_topics_do_not_loop() {
     const QUEUE: usize = 10;
     let _permit = acquire(Weight::Node);
     let node = node_with(&queue_of(QUEUE));

@@ -134,24 +134,24 @@ const TESTS: &[(u16, Where)] = &[
             "cluster::power::messages_acknowledged_by_two_nodes_survive_a_power_failure_of_one",
         ]),
     ),
-    (8, Tests(&["cluster::damage::a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_peers"])),
+    (8, Tests(&["cluster::damage::a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_peers"])),
     (9, Tests(&["faults::cases::two_or_three_nodes_that_restart_together_come_back_with_what_they_had"])),
     (11, Tests(&["cluster::numbered::qos_1_publishes_acknowledged_while_nodes_are_killed_all_arrive"])),
     (
         12,
         Tests(&[
-            "cluster::bootstrap::nodes_that_do_not_list_themselves_found_one_cluster",
-            "faults::partitions::nodes_that_cannot_reach_each_other_found_no_cluster_each",
+            "cluster::bootstrap::nodes_that_do_not_list_themselves_bootstrap_one_cluster",
+            "faults::partitions::partitioned_nodes_do_not_bootstrap_separate_clusters",
         ]),
     ),
-    (14, Tests(&["faults::partitions::a_node_that_was_cut_off_is_one_of_three_again"])),
+    (14, Tests(&["faults::partitions::a_node_that_was_cut_off_rejoins"])),
     (16, Tests(&["faults::partitions::the_loss_of_a_node_makes_no_other_refuse_and_the_loss_of_two_makes_the_third"])),
     (17, Tests(&["faults::partitions::blips_of_all_links_leave_the_same_views_on_all_nodes"])),
     (18, Tests(&["cases::pods::a_scaled_down_node_rejoins_with_its_old_volume_and_all_nodes_route"])),
     (19, Tests(&["cases::pods::a_sigterm_takes_neither_a_membership_nor_what_is_queued"])),
     (20, Tests(&["cases::pods::a_node_that_cannot_join_is_never_ready_and_becomes_so_by_itself_once_it_can"])),
     (21, Tests(&["cases::pods::a_client_that_changes_nodes_while_they_restart_has_one_session_without_a_gap"])),
-    (25, Tests(&["cases::pods::a_drain_parts_with_clients_at_its_rate_and_can_be_ended_half_way"])),
+    (25, Tests(&["cases::pods::a_drain_disconnects_clients_at_its_rate_and_can_be_cancelled"])),
     // `cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load` also covers this,
     // but needs the previous release's binary. The cluster crate tests mixed versions without it.
     (26, Tests(&["cluster::upgrade::directories_of_the_release_before_are_served"])),
@@ -168,7 +168,7 @@ const TESTS: &[(u16, Where)] = &[
     (57, Tests(&["cluster::retained::retained_qos_0_messages_stay_over_a_stop_and_over_a_kill_after_a_moment"])),
     (63, Tests(&["faults::wills::all_wills_of_a_node_that_is_killed_or_stopped_come_once"])),
     (69, Tests(&["cluster::shared::after_most_members_were_cut_off_all_messages_reach_those_that_are_left"])),
-    (72, Tests(&["cluster::shared::no_member_comes_back_from_the_dead_when_nodes_restart"])),
+    (72, Tests(&["cluster::shared::no_removed_member_reappears_when_nodes_restart"])),
     (74, Tests(&["cluster::shared::members_share_what_the_broker_publishes_on_all_nodes"])),
     (75, Tests(&["cluster::visible::a_publish_on_any_node_matches_after_suback_and_not_after_unsuback"])),
     (100, Tests(&["faults::cases::a_storm_of_clients_that_give_up_and_retry_converges"])),
@@ -254,7 +254,7 @@ const TESTS: &[(u16, Where)] = &[
         114,
         Tests(&[
             "cases::lifecycle::each_end_has_one_event_with_a_reason_of_its_own",
-            "node::takeover::every_way_to_go_has_its_event",
+            "node::takeover::every_kind_of_disconnect_has_its_event",
             "cluster::node_loss::clients_of_a_killed_node_are_reported_once_and_resume_elsewhere",
         ]),
     ),
@@ -262,7 +262,7 @@ const TESTS: &[(u16, Where)] = &[
     (116, Tests(&["cases::statistics::connections_that_never_become_clients_are_not_counted_as_clients_and_end_in_time"])),
     (117, Tests(&["cases::statistics::gauges_come_back_after_churn"])),
     (119, Tests(&["cases::statistics::the_gauge_of_queued_messages_rises_before_the_first_drop"])),
-    (121, Tests(&["cases::addons::messages_on_add_on_topics_do_not_go_round_in_circles"])),
+    (121, Tests(&["cases::addons::messages_on_add_on_topics_do_not_loop"])),
 ];
 
 #[test]

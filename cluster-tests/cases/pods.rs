@@ -223,7 +223,7 @@ async fn a_client_that_changes_nodes_while_they_restart_has_one_session_without_
 
 /// Case 25: a drain disconnects clients at the configured rate and refuses new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drain_parts_with_clients_at_its_rate_and_can_be_ended_half_way() {
+async fn a_drain_disconnects_clients_at_its_rate_and_can_be_cancelled() {
     const CLIENTS: usize = 60;
     const RATE: usize = 10;
     let trio = Trio::ready_with(Weight::Cluster, |config| {

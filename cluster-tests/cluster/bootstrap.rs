@@ -15,7 +15,7 @@ fn assert_one_cluster(trio: &Trio) {
 }
 
 #[test]
-fn three_nodes_started_at_once_found_one_cluster() {
+fn three_nodes_started_at_once_bootstrap_one_cluster() {
     let trio = Trio::ready(Weight::Cluster);
     assert_one_cluster(&trio);
     for node in &trio.nodes {
@@ -24,7 +24,7 @@ fn three_nodes_started_at_once_found_one_cluster() {
 }
 
 #[tokio::test]
-async fn three_nodes_started_one_by_one_found_one_cluster() {
+async fn three_nodes_started_one_by_one_bootstrap_one_cluster() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.nodes[2].launch();
     let first = &trio.nodes[2];
@@ -78,7 +78,7 @@ fn a_node_with_another_number_of_shards_is_refused() {
 
 /// Case 12: two nodes that each list only the other must not bootstrap two clusters.
 #[test]
-fn nodes_that_do_not_list_themselves_found_one_cluster() {
+fn nodes_that_do_not_list_themselves_bootstrap_one_cluster() {
     let mut trio = Trio::new(Weight::Cluster, |config| {
         if let Some(cluster) = &mut config.cluster {
             cluster.all_ports.retain(|port| *port != cluster.port);

@@ -176,7 +176,7 @@ fn is_state_current(file: &str) -> bool {
 
 /// Case 8.
 #[tokio::test]
-async fn a_damaged_node_says_so_does_not_vote_on_it_and_is_filled_again_by_its_peers() {
+async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_peers() {
     let mut trio = Trio::ready(Weight::Cluster);
     let mut client = Client::connect(trio.mqtt(0), &holder()).await;
     client.subscribe("held", QoS::AtLeastOnce).await;

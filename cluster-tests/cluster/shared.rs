@@ -320,7 +320,7 @@ async fn after_most_members_were_cut_off_all_messages_reach_those_that_are_left(
 
 /// Case 72.
 #[tokio::test]
-async fn no_member_comes_back_from_the_dead_when_nodes_restart() {
+async fn no_removed_member_reappears_when_nodes_restart() {
     const MEMBERS: usize = 6;
     const MESSAGES: usize = 600;
     let mut trio = Trio::ready(Weight::Cluster);

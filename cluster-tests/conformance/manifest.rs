@@ -231,7 +231,7 @@ fn cited(directory: &Path, found: &mut impl FnMut(&Path, &str)) {
 
 /// Checks the parser, so that the tests above cannot pass vacuously.
 #[test]
-fn a_list_with_a_gap_is_found_out() {
+fn a_list_with_a_gap_is_detected() {
     let good = "# c\nMQTT-1.2.3-1 both\n    It is so.\n    normative: a MQTT-1.2.3-2/b\n    observed\nMQTT-1.2.3-2 client\n    Theirs.\n";
     let statements = parse(good, "5").expect("well-formed");
     assert_eq!(statements[0].normative, ["5/MQTT-1.2.3-1/a", "5/MQTT-1.2.3-2/b", "5/MQTT-1.2.3-1/observed"]);

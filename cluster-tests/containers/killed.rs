@@ -7,8 +7,8 @@ use super::sleepers::Sleepers;
 use crate::harness::permit::Weight;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn all_killed_at_once_come_back_by_themselves_and_an_empty_volume_is_filled_again() {
-    let test = "all_killed_at_once_come_back_by_themselves_and_an_empty_volume_is_filled_again";
+async fn pods_killed_at_once_recover_and_an_empty_volume_is_refilled() {
+    let test = "pods_killed_at_once_recover_and_an_empty_volume_is_refilled";
     let Some(pods) = Pods::ready(test, "killed", Weight::Cluster, 3) else { return };
     let servers = |pods: &Pods| -> Vec<SocketAddr> { (0..3).map(|index| pods.mqtt(index)).collect() };
     let cluster = pods.cluster_id(0).expect("a cluster");

@@ -38,7 +38,7 @@ async fn refuses(trio: &Trio, node: usize, what: &str) {
 
 /// Case 14. `TROUPEMQ_CUT_ROUNDS` sets the number of rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_cut_off_is_one_of_three_again() {
+async fn a_node_that_was_cut_off_rejoins() {
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("cut-node", 1, shape)) else { return };
     let trio = &islands.trio;
     let options = Options::v5("roams").persistent();
@@ -215,7 +215,7 @@ async fn a_slow_link_that_loses_packets_changes_nothing_but_time() {
 /// Case 12: nodes that cannot find each other do not bootstrap, and an empty node joins those that
 /// have data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_cannot_reach_each_other_found_no_cluster_each() {
+async fn partitioned_nodes_do_not_bootstrap_separate_clusters() {
     let Some(mut islands) = tokio::task::block_in_place(|| Islands::new("founding", 5, shape)) else { return };
     islands.net.cut_all();
     islands.trio.nodes.iter_mut().for_each(crate::harness::node::Node::launch);

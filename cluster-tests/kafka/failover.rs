@@ -198,7 +198,7 @@ async fn tansu_may_be_killed_and_come_back_empty() {
 }
 
 #[test]
-fn nodes_whose_files_differ_say_so() {
+fn nodes_whose_files_differ_log_the_difference() {
     let mock = Mock::new(1, &[("one", 1), ("other", 1)]);
     let [one, other] =
         ["one", "other"].map(|topic| extension(&kafka_file(&mock.servers, "", &to_kafka("out", &["n"], topic, ""), "")));

@@ -18,7 +18,7 @@ use super::sets::SETS;
 use super::tools::{NAMESPACE, RELEASE, Tools, chart, succeeded, tools};
 
 #[test]
-fn helm_finds_nothing_to_say_about_the_chart() {
+fn helm_lint_passes_without_warnings() {
     let Some(tools) = tools("helm lint") else { return };
     let _permit = acquire(Weight::Node);
     for set in SETS {

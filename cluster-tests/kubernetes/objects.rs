@@ -237,7 +237,7 @@ fn liveness_never_asks_whether_the_node_is_ready() {
 
 /// `expected-nodes` must reach pods without data before `replicas` does, without a restart.
 #[test]
-fn pods_found_a_cluster_only_with_a_majority_of_all_replicas() {
+fn pods_bootstrap_only_with_a_majority_of_all_replicas() {
     on_all("founders", |Rendered { name, manifest, .. }| {
         let set = manifest.stateful_set();
         let env = list(&manifest.container()["env"]);

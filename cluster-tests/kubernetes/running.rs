@@ -146,7 +146,7 @@ impl Pods {
 /// Follows docs/kubernetes.md: starts one pod, then three, adds a fourth, removes it, and restarts
 /// one.
 #[tokio::test]
-async fn pods_found_a_cluster_grow_and_shrink_as_the_guide_says() {
+async fn pods_bootstrap_grow_and_shrink_as_documented() {
     let _permit = acquire(Weight::Cluster);
     let Some(mut pods) = pods("pods of the chart", MONITORING) else { return };
     let founders = number(&pods.manifest.stateful_set()["spec"]["replicas"]) as usize;

@@ -30,7 +30,7 @@ fn a_server_that_loses_what_it_acknowledged_gives_1() {
 }
 
 #[test]
-fn a_server_that_ends_gives_1_and_says_so() {
+fn a_server_that_stops_gives_exit_status_1_and_the_reason() {
     if interop_skipped("load") {
         return;
     }
@@ -50,7 +50,7 @@ fn a_server_that_ends_gives_1_and_says_so() {
 
 /// Refused clients retry, as real devices do.
 #[test]
-fn clients_that_are_turned_away_come_back_until_they_are_in() {
+fn refused_clients_retry_until_they_connect() {
     let _permit = acquire(Weight::Node);
     let port = ports::reserve();
     let listeners = format!(

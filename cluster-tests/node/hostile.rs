@@ -265,7 +265,7 @@ async fn a_publisher_that_never_reads_its_acknowledgements_is_not_read() {
 /// Sends every packet one byte per write. Over WebSocket, each byte is a fragment, with pings in
 /// between.
 #[tokio::test]
-async fn a_session_byte_by_byte_is_a_session() {
+async fn a_session_works_when_sent_byte_by_byte() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let node = Node::ready(config(&pki, "NONE", SOON));

@@ -423,7 +423,7 @@ async fn passwords_tokens_and_keys_are_never_printed_served_published_or_stored(
 }
 
 #[tokio::test]
-async fn nor_is_a_token_that_stands_in_place_of_the_user_name() {
+async fn a_token_in_the_user_name_is_never_printed_served_published_or_stored() {
     let _permit = acquire(Weight::Node);
     secrets_stay_inside("USER_NAME").await;
 }

@@ -162,7 +162,7 @@ async fn a_silent_client_is_closed_after_one_and_a_half_keep_alives_and_never_be
 }
 
 #[tokio::test]
-async fn messages_to_a_client_are_no_sign_of_life_of_it() {
+async fn messages_to_a_client_do_not_reset_its_keep_alive() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;

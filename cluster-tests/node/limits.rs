@@ -184,7 +184,7 @@ async fn limits_are_announced_to_mqtt_5_clients() {
 
 /// [MQTT-3.3.4-9]. MQTT 3 has no such limit.
 #[tokio::test]
-async fn more_unacknowledged_messages_than_the_broker_announced_are_an_offence_in_mqtt_5() {
+async fn exceeding_the_receive_maximum_disconnects_an_mqtt_5_client() {
     const RECEIVE_MAXIMUM: u16 = 3;
     let _permit = acquire(Weight::Node);
     let mqtt = format!("<receive-maximum><server-receive-maximum>{RECEIVE_MAXIMUM}</server-receive-maximum></receive-maximum>");

@@ -47,7 +47,7 @@ async fn a_bad_packet_ends_its_connection_with_the_reason_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_bad_beginning_is_closed() {
+async fn a_bad_first_packet_closes_the_connection() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let beginnings: &[(&str, &[u8])] = &[

@@ -160,7 +160,7 @@ fn metrics_address(node: &Node) -> (SocketAddr, String) {
 /// Matches HiveMQ's Prometheus extension, which has its own port (9399) and path. The test uses a
 /// free port.
 #[test]
-fn metrics_have_a_listener_of_their_own_where_the_file_says_so() {
+fn metrics_have_their_own_listener_if_configured() {
     let _permit = acquire(Weight::Node);
     let listeners = "<prometheus><port>0</port><metric-path>/broker</metric-path></prometheus>\
                      <health-api><enabled>true</enabled><listeners><http><port>0</port></http></listeners></health-api>";

@@ -320,7 +320,7 @@ async fn more_sockets_than_there_are_files_for_leave_the_storage_its_own() {
 }
 
 #[test]
-fn a_node_with_too_few_files_says_so_and_does_not_start() {
+fn a_node_with_a_too_low_open_file_limit_refuses_to_start() {
     let _permit = acquire(Weight::Node);
     let refusal = limited_to(20, 20).refused();
     assert!(refusal.stderr.contains("the open file limit is 20") && refusal.stderr.contains("ulimit -Hn"), "{}", refusal.stderr);

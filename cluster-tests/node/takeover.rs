@@ -75,7 +75,7 @@ async fn lifecycle_events_have_the_fields_of_their_connection() {
 
 /// Case 114.
 #[tokio::test]
-async fn every_way_to_go_has_its_event() {
+async fn every_kind_of_disconnect_has_its_event() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;

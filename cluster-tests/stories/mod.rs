@@ -19,7 +19,7 @@ const EXAMPLES: [&str; 4] = ["connected-machinery", "fleet", "smart-car", "smart
 
 /// Creates the required files first, with `certificate.sh` or otherwise.
 #[test]
-fn every_example_passes_the_check_without_a_word() {
+fn every_example_passes_the_check_without_a_warning() {
     let there = std::fs::read_dir(kit::examples()).expect("examples").filter_map(|entry| {
         let entry = entry.expect("an entry");
         // The other folders belong to optional features, whose own tests run them.

@@ -47,7 +47,7 @@ fn with_bans(config: &mut Config) {
 }
 
 #[tokio::test]
-async fn all_of_them_survive_a_kill_of_all_nodes_and_a_restore_into_another_cluster() {
+async fn access_records_survive_a_kill_of_all_nodes_and_a_restore_into_another_cluster() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         enable(config);
         with_bans(config);

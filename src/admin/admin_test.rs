@@ -108,7 +108,7 @@ async fn the_socket_is_its_users_alone_and_replaces_one_left_behind() {
 }
 
 #[tokio::test]
-async fn a_directory_with_a_long_path_will_do() {
+async fn a_directory_with_a_long_path_works() {
     let directory = tempfile::tempdir().unwrap();
     let deep = directory.path().join("d".repeat(100)).join("e".repeat(100));
     std::fs::create_dir_all(&deep).unwrap();

@@ -285,7 +285,7 @@ fn an_acknowledgement_needs_a_matching_packet_id() {
 }
 
 #[test]
-fn dup_is_said_where_a_message_was_sent_before_and_only_there() {
+fn dup_is_set_exactly_on_resent_messages() {
     let open = pair(QoS::AtLeastOnce).published("p", 2, "p/0", 1);
     open.clone().got("s", 1, message("p/0", QoS::AtLeastOnce, 1, true)).breaks(Rule::Dup);
     let next = open.got("s", 1, message("p/0", QoS::AtLeastOnce, 1, false)).dropped("s", 1).connected("s", 3, true);
@@ -295,7 +295,7 @@ fn dup_is_said_where_a_message_was_sent_before_and_only_there() {
 }
 
 #[test]
-fn session_present_says_what_there_is() {
+fn session_present_must_match_the_stored_session() {
     let once = Story::default().connected("c", 1, false).dropped("c", 1);
     once.clone().connected("c", 2, true).is_right();
     once.clone().connected("c", 2, false).breaks(Rule::SessionPresent);

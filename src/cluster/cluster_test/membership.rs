@@ -215,7 +215,7 @@ async fn a_cluster_cannot_resume_if_no_node_knows_the_members() {
 /// One of four is away; one more loses its disk while it leads a group, which waits for the one
 /// that is away. All are killed and started again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn votes_that_an_emptied_replica_has_again_outlive_a_restart_of_all() {
+async fn votes_regained_by_an_empty_replica_survive_a_cluster_restart() {
     log();
     let plan = Plan::new(4, Mode::File);
     let mut nodes = plan.start_all().await;
@@ -345,7 +345,7 @@ async fn a_node_that_moved_is_found_at_its_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_leaves_is_in_no_group_and_its_directory_says_so() {
+async fn a_node_that_leaves_is_in_no_group_and_its_directory_records_that() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;

@@ -260,7 +260,7 @@ async fn no_leader_changes_while_one_link_is_slow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_a_majority_says_so_and_takes_no_clients_at_once() {
+async fn a_node_without_a_majority_reports_it_and_refuses_clients_at_once() {
     log();
     let wired = Wired::start().await;
     wired.each_wire_of(0, Wire::cut);

@@ -109,7 +109,7 @@ async fn a_takeover_closes_the_connection_on_the_other_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_expires_in_time_without_anybody_asking() {
+async fn a_session_expires_in_time_without_a_request() {
     log();
     let plan = Plan::new(1, Mode::InMemory);
     let node = plan.start(0).await;

@@ -21,7 +21,7 @@ fn alive(node: &TestNode) -> BTreeSet<NodeId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_found_one_cluster_and_serve_on_each() {
+async fn three_nodes_bootstrap_one_cluster_and_each_serves() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let nodes = plan.start_all().await;
@@ -123,7 +123,7 @@ async fn the_lease_of_a_leader_whose_process_is_gone_is_not_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_stopped_and_started_come_back_by_themselves() {
+async fn a_restarted_cluster_recovers_by_itself() {
     log();
     let plan = Plan::new(3, Mode::File);
     let nodes = plan.start_all().await;
@@ -260,7 +260,7 @@ async fn a_stopping_node_hands_leadership_over_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_spread_when_all_is_calm() {
+async fn leadership_is_spread_in_a_stable_cluster() {
     log();
     let plan = Plan::new(2, Mode::InMemory);
     let nodes = plan.start_all().await;

@@ -65,7 +65,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_level_is_not_raised_while_a_member_is_away_that_may_go_back() {
+async fn the_cluster_version_is_not_raised_while_an_absent_member_may_roll_back() {
     super::kit::log();
     let plan = Plan::new(3, Mode::File);
     let raised = |node, max| ClusterSettings { protocol: Protocol { max, raise_after_ms: 12_000 }, ..plan.settings(node) };

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_lasts_from_the_last_word_of_the_old_leader_until_the_new_one_is_followed() {
+    fn a_failover_lasts_from_the_last_message_of_the_old_leader_until_the_new_one_is_followed() {
         let behind = LeaderView { caught_up: false, ..led_by(2, 2_400) };
         let cases = [
             // The start of a node.

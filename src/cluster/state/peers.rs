@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_both_name_can_differ() {
+    fn only_settings_that_both_nodes_report_can_differ() {
         let here = info(&[("a", "1"), ("b", "2"), ("new", "x")]);
         let there = info(&[("a", "1"), ("b", "3"), ("old", "y")]);
         assert_eq!(here.differences(&there), [("b".to_owned(), "2".to_owned(), "3".to_owned())]);

@@ -74,7 +74,7 @@ fn pieces_that_do_not_fit_end_the_connection() {
 }
 
 #[test]
-fn so_many_bytes_may_wait_and_no_more() {
+fn waiting_bytes_are_bounded() {
     let mut bulk = Bulk::default();
     let mut message = publish("p", LARGE);
     message.take_payload();

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_word_of_a_peer_does_not_take_back_a_newer_one() {
+    fn an_older_applied_index_does_not_replace_a_newer_one() {
         let mut ledger = waiting(&[5]);
         ledger.applied(2, 5);
         ledger.applied(2, 3);

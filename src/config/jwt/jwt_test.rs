@@ -77,7 +77,7 @@ fn a_secret_ends_where_its_line_ends_and_may_stand_in_base64() {
 }
 
 #[test]
-fn a_file_that_is_of_no_use_is_reported_with_what_to_do() {
+fn an_unusable_key_file_is_reported_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();
     let put = |text: &str| {
         let path = folder.path().join("file");

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn to_be_compared_with_a_name_may_be_anything() {
+    fn a_name_used_only_for_comparison_may_contain_any_character() {
         let table = [("${{clientid}}", "a/+"), ("u:${{username}}", "u:$x#"), ("fixed", "fixed"), ("", "")];
         for (text, expected) in table {
             let template = Template::parse(text, &mut Vec::new());

@@ -98,7 +98,7 @@ fn udp_is_treated_as_tcp_and_reported() {
 }
 
 #[test]
-fn clients_without_credentials_come_in_only_where_neither_file_nor_variable_says_no() {
+fn anonymous_clients_are_admitted_unless_the_file_or_the_variable_forbids_it() {
     let anonymous = |word: &str| format!("<security><allow-anonymous><enabled>{word}</enabled></allow-anonymous></security>");
     let (yes, no) = (anonymous("true"), anonymous("false"));
     let cases = [

@@ -116,7 +116,7 @@ fn nothing_behind_the_number_given_is_handed_out() {
 }
 
 #[test]
-fn the_number_that_so_many_entries_come_to_is_known_ahead() {
+fn reach_predicts_the_sequence_after_a_number_of_entries() {
     let mut dispatcher = group(&[(1, 2)], 5);
     let reach = |dispatcher: &Dispatcher| [0, 1, 3, 5, 6, 9].map(|count| dispatcher.reach(count));
     assert_eq!(reach(&dispatcher), [0, 1, 3, 5, 6, 9]);

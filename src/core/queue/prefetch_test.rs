@@ -152,7 +152,7 @@ fn nothing_is_reserved_without_discards_or_expiry() {
 }
 
 #[test]
-fn a_command_does_for_many_messages_and_none_waits_for_it() {
+fn one_reservation_covers_many_messages_and_rarely_delays_them() {
     for (discard_oldest, messages_a_command_min) in [(false, 60), (true, 60)] {
         let mut world = World::new(1_000, discard_oldest, &[32, 32]).expiring();
         world.arrive(1);
@@ -181,7 +181,7 @@ fn a_command_does_for_many_messages_and_none_waits_for_it() {
 }
 
 #[test]
-fn the_oldest_that_no_member_has_is_discarded() {
+fn the_oldest_message_not_in_flight_is_discarded() {
     let mut world = World::new(5, true, &[1]);
     world.arrive(1);
     world.settle();

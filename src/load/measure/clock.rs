@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_begins_while_measuring_counts() {
+    fn only_operations_started_during_the_measurement_count() {
         let clock = Clock::new();
         assert!(!clock.counts(clock.now_ns()));
         let begin = clock.begin();

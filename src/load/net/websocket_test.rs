@@ -151,7 +151,7 @@ async fn at_most_one_frame_is_buffered_for_a_server_that_does_not_read() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_upgrade_to_mqtt_is_refused_in_words() {
+async fn a_response_that_is_no_mqtt_upgrade_is_refused_with_a_reason() {
     for (status, accept, protocol, expected) in [
         ("404 Not Found", None, "mqtt", "404"),
         (SWITCHING, Some("other"), "mqtt", "Sec-WebSocket-Accept"),

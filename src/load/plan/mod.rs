@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shape_says_how_many_it_takes() {
+    fn every_shape_has_its_publisher_subscriber_and_copy_counts() {
         let table = [
             (Shape::Pairs { pairs: 5 }, (5, 5, 1)),
             (Shape::FanOut { publishers: 1, subscribers: 9 }, (1, 9, 9)),

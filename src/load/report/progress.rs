@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_has_what_happens_and_leaves_out_what_does_not() {
+    fn the_progress_line_omits_zero_figures() {
         let slice = Slice { connected: 1000, received: 47_600.4, p99_ms: 1.25, max_ms: 12.0, ..Slice::default() };
         assert_eq!(
             line("measuring", &slice, 3_200_000_000),

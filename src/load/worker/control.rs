@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_writes_or_has_no_keep_alive_does_not_ping() {
+    fn a_connection_that_writes_or_has_no_keep_alive_does_not_ping() {
         let (busy, never) = (Control::default(), Control::default());
         for _ in 0..100 {
             busy.note_written();

@@ -91,7 +91,7 @@ async fn read(transport: &mut Box<dyn Transport>) -> io::Result<Vec<u8>> {
 }
 
 #[actix_rt::test]
-async fn every_kind_of_listener_believes_a_proxy_and_takes_clients_without_one() {
+async fn every_kind_of_listener_accepts_clients_with_and_without_a_proxy_header() {
     let cases: [(&str, &[u8], Option<&str>, bool, Option<&str>); 4] = [
         ("no header", b"", None, false, None),
         ("v1", V1, Some(PROXIED), false, None),

@@ -115,7 +115,7 @@ fn activity_qos_retain_and_share_must_fit_too() {
 }
 
 #[test]
-fn any_permission_will_do_and_without_one_nothing_is_allowed() {
+fn any_matching_permission_suffices_and_without_one_nothing_is_allowed() {
     let one = Permission { qos: [true, false, false], ..permission("t") };
     let two = Permission { qos: [false, true, false], ..permission("t") };
     let who = principal(vec![one, two]);

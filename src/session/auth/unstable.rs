@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn takeovers_are_a_fight_before_connects_are_too_many() {
+    fn repeated_takeovers_are_detected_before_flapping() {
         let mut unstable = Unstable::new(LIMITS);
         let addresses: Vec<ByteString> = (1..=6).map(|n| ByteString::from(format!("192.0.2.{n}"))).collect();
         assert_eq!(unstable.connected(1, Some(&*addresses[0]), false, 0), None);

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_time_overflow_nothing() {
+    fn extreme_times_do_not_overflow() {
         assert_eq!(until(u64::MAX, at(5, 1)).deadline_ms(), 600_005);
         assert_eq!(until(u64::MAX, at(u64::MAX, 1)).deadline_ms(), u64::MAX);
         assert_eq!(until(0, at(5, 1)).deadline_ms(), 5);

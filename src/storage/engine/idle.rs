@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_left_alone_and_a_trickle_is_no_load() {
+    fn small_buffers_are_not_flushed_and_slow_growth_counts_as_idle() {
         let mut idle = IdleDetector::default();
         assert!((0..10).all(|_| !idle.poll(FLUSH_BYTES_MIN - 1)));
         assert!(idle.poll(FLUSH_BYTES_MIN + GROWTH_BYTES_MAX / 2));

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_written_leaves_the_tail() {
+    fn only_written_entries_leave_the_tail() {
         let mut log = LogIndex::default();
         log.append(&entries(0..10)).unwrap();
         log.written(0, 4, 0);

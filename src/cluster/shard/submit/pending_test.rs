@@ -288,7 +288,7 @@ fn a_large_payload_is_given_up_only_when_nothing_moves_and_what_was_sent_of_it_i
 }
 
 #[test]
-fn so_many_large_bytes_may_wait_and_no_more() {
+fn waiting_large_payloads_are_bounded_in_bytes() {
     let mut pending = pending();
     let payload = Bytes::from(vec![0; 200 * 1024 * 1024]);
     let push = |pending: &mut Pending| {

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn little_waits_for_the_proposal_in_flight_and_much_goes_beside_it() {
+    fn small_batches_wait_for_the_proposal_in_flight_and_large_ones_do_not() {
         let due = |batches: &[Batch]| [0, 1, 2].map(|in_flight| is_due(&batches.iter().cloned().collect(), in_flight, false));
         assert_eq!(due(&[]), [false, false, false]);
         assert_eq!(due(&[batch(1, 63)]), [true, false, false]);

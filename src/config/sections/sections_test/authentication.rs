@@ -49,7 +49,7 @@ fn file_rbac_is_on_where_its_folder_lies_or_its_element_stands() {
 }
 
 #[test]
-fn credentials_of_no_use_are_reported_and_leave_the_start_alone() {
+fn unusable_credentials_are_reported_and_do_not_prevent_the_start() {
     let home = tempfile::tempdir().unwrap();
     extension(home.path(), "<file-rbac>\n<users/></file-rbac>");
     let loaded = load_in(home.path(), &file(""), &|_| None).unwrap();
@@ -90,7 +90,7 @@ fn an_authenticator_makes_a_listener_that_others_reach_a_safe_one() {
 }
 
 #[test]
-fn certificates_stand_for_users_where_the_file_says_so() {
+fn certificates_identify_users_if_configured() {
     let outcome = |inside: &str| check_text(&file(&nest("security/authentication/client-certificate", inside)));
     let name = |inside: &str| outcome(inside).settings.unwrap().security.authentication.client_certificate;
     assert_eq!(name(""), Some(CertificateName::CommonName));

@@ -160,7 +160,7 @@ fn an_https_listener_of_the_control_center_is_a_warning_and_opens_no_port() {
 }
 
 #[test]
-fn metrics_have_a_listener_of_their_own_where_the_file_says_so() {
+fn metrics_have_their_own_listener_if_configured() {
     let of = |xml: &str| {
         let outcome = check_text(&file(xml));
         assert!(outcome.warnings.is_empty(), "{:?}", outcome.warnings);

@@ -278,7 +278,7 @@ fn a_certificate_that_the_other_nodes_will_refuse_is_warned_of() {
 }
 
 #[test]
-fn the_block_of_the_documentation_is_one() {
+fn the_documented_tls_block_is_valid() {
     const TEXT: &str = include_str!("../../../../docs/node-tls.md");
     let example = TEXT.split("```xml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let block = &example[example.find("<tls>").unwrap()..example.find("</tcp>").unwrap()];

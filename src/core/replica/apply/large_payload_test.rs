@@ -112,7 +112,7 @@ fn a_payload_that_several_messages_of_a_command_share_travels_once() {
 }
 
 #[test]
-fn a_body_is_stored_once_for_all_queues_and_goes_with_the_last() {
+fn a_large_payload_is_stored_once_for_all_queues_and_freed_with_the_last() {
     let (mut bench, mut stored) = (bench(), BTreeMap::new());
     for command in parts(enqueue("t")) {
         bench.run(command);

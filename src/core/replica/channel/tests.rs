@@ -408,7 +408,7 @@ fn an_events_channel_is_listed_until_it_is_idle_for_a_day() {
 }
 
 #[test]
-fn a_large_body_travels_in_parts_and_is_stored_once() {
+fn a_large_payload_travels_in_parts_and_is_stored_once() {
     let mut rig = Rig { restarts: false, ..Rig::new() };
     let content = content(&"x".repeat(INLINE_BYTES_MAX + 1));
     let append =

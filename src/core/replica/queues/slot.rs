@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cooled_entry_is_a_stub_of_itself() {
+    fn an_evicted_entry_becomes_its_stub() {
         for message in [entry(3).message, Some(crate::replica::testing::message("t"))] {
             let entry = QueueEntry { message, ..entry(3) };
             let mut slot = Slot::new(entry.clone());

@@ -59,7 +59,7 @@ async fn only_a_user_that_keeps_failing_is_refused_without_a_check() {
 }
 
 #[actix_rt::test]
-async fn so_many_are_under_way_and_no_more() {
+async fn logins_in_progress_are_bounded() {
     let service = service();
     let request = request("u", "right");
     let logins: Vec<Login> = (0..IN_PROGRESS_MAX).map(|_| service.open(&request, None).expect("room")).collect();

@@ -84,7 +84,7 @@ mod tests {
     use crate::config::jwt::KeySources;
 
     #[test]
-    fn a_changed_set_is_taken_and_one_that_is_of_no_use_changes_nothing() {
+    fn a_changed_key_set_is_loaded_and_an_unusable_one_changes_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let jwks = folder.path().join("jwks.json");
         // A new inode each time, so the test does not depend on file timestamps.

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_its_share_is_what_others_could_take() {
+    fn the_excess_is_the_number_of_clients_above_the_nodes_share() {
         assert_eq!(excess(&[(1, 90), (2, 0), (3, 0)], 1), 60);
         assert_eq!(excess(&[(1, 31), (2, 30), (3, 30)], 1), 0);
         assert_eq!(excess(&[(1, 32), (2, 30), (3, 29)], 1), 1);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_level_of_all_nodes_counts_while_they_say_so() {
+    fn the_highest_level_of_all_nodes_counts_while_they_report_it() {
         let credits = Credits::default();
         credits.set_peer_level(2, 7, 1_000);
         credits.set_peer_level(3, 6, 1_000);

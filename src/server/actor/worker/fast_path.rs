@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_passes_that_is_large_or_one_of_many_or_finds_it_closed() {
+    fn the_fast_path_refuses_large_messages_backlogs_and_all_when_closed() {
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
             let path = FastPath::default();
             assert!(!path.pass(qos, 100, 0));

@@ -68,7 +68,7 @@ mod tests {
 
     /// Runs a virtual clock in 1 ms steps. Ticks are up to 40 ms late, as on a busy thread.
     #[test]
-    fn a_connection_is_closed_within_a_quarter_second_after_its_patience_and_never_before() {
+    fn a_connection_is_closed_within_a_quarter_second_after_its_timeout_and_never_before() {
         let mut connections: Vec<Connection> = (1..=200_u64)
             .map(|n| Connection {
                 timeout_ms: 1500 * (1 + n % 5),

@@ -216,7 +216,7 @@ async fn new_handshakes_get_a_changed_certificate_and_old_connections_go_on() {
 }
 
 #[actix_rt::test]
-async fn a_revoked_client_is_out_also_with_a_session_from_before() {
+async fn a_revoked_client_cannot_resume_its_tls_session() {
     let mut rig = Rig::new(ClientAuthentication::Required);
     rig.settings.crls = vec![put(rig.directory.path(), "crl.pem", rig.ca.revocation_list(&[5]))];
     let (current, mut reloader) = rig.start();

@@ -415,7 +415,7 @@ fn replaced_keys_apply_at_once_and_public_keys_verify_off_the_arbiter() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_makes_it_fail(text in "\\PC{0,40}", header in "\\PC{0,30}", payload in "\\PC{0,30}") {
+    fn arbitrary_tokens_cause_no_panic(text in "\\PC{0,40}", header in "\\PC{0,30}", payload in "\\PC{0,30}") {
         let [header, payload] = [header, payload].map(|part| URL_SAFE_NO_PAD.encode(part));
         let keys = [secret(), fixtures(&["p256.pem"])].concat();
         for shown in [text.clone(), format!("{header}.{payload}.{header}"), signed(&json!(text), &json!(payload), SECRET.as_bytes())] {
