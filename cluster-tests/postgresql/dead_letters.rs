@@ -1,13 +1,11 @@
 //! Rows that the server refuses.
 
-use troupemq_mqtt::QoS;
-
 use super::server::Postgres;
 use super::{publish_each, section, sink};
-use crate::harness::client::{Client, Options, publish, user_property};
+use crate::harness::client::user_property;
 use crate::harness::permit::{Weight, acquire};
 use crate::mongodb::connector::{self, node_with};
-use crate::mongodb::watch_dropped;
+use crate::mongodb::{publish_all, watch_dropped};
 
 const TABLE: &str = "
     CREATE EXTENSION ltree;
@@ -120,13 +118,7 @@ async fn refused_rows_in_later_statements_of_a_batch_leave_each_other_row_once_a
     let _permit = acquire(Weight::Node);
     let Some(postgres) = Postgres::ready() else { return };
     let node = node_with(section(&postgres.url(), &sink("t", "t", &[("n", "${payload}")])));
-    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    for n in 0..MESSAGES {
-        let packet_id = publisher.start_publish(publish("t", n.to_string().as_bytes(), QoS::AtLeastOnce)).await.unwrap();
-        if n % 10 == 9 {
-            publisher.answer(packet_id.unwrap()).await.unwrap();
-        }
-    }
+    publish_all(&node, "t", (0..MESSAGES).map(|n| n.to_string())).await;
     // The table is created afterwards, so that one batch has all the messages.
     postgres.sql("CREATE TABLE t (id serial, n int CHECK (n NOT IN (1500, 3000))); GRANT ALL ON t, t_id_seq TO broker");
     let expected: Vec<String> = (0..MESSAGES).filter(|n| ![1_500, 3_000].contains(n)).map(|n| n.to_string()).collect();
