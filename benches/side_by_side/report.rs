@@ -1,4 +1,4 @@
-//! Writes `RESULTS.md`, the plot, the table for the README, and every reading as JSON lines.
+//! Writes `RESULTS.md`, the plot, and every reading as JSON lines. The targets are only printed.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -26,7 +26,6 @@ use crate::{Failure, table};
 /// The scene that is plotted.
 const DRAWN: &str = "connect";
 const READINGS: &str = "side_by_side.json";
-const README_TABLE: &str = "readme-table.md";
 
 pub struct Report<'a> {
     settings: &'a Settings,
@@ -132,9 +131,11 @@ impl<'a> Report<'a> {
         }
         let text = self.markdown(took);
         fs::write(kept.join("RESULTS.md"), &text)?;
-        fs::write(self.directory.join(README_TABLE), table::for_readme(&self.results))?;
-        println!("{text}\nSaved RESULTS.md in {}.", kept.display());
-        println!("Saved {README_TABLE} and {READINGS} in {}.", self.directory.display());
+        println!("{text}");
+        if !self.settings.quick {
+            println!("{}", table::targets(&self.results));
+        }
+        println!("Saved RESULTS.md in {}, and {READINGS} in {}.", kept.display(), self.directory.display());
         let checks = self.limits.check(&self.results);
         if !checks.is_empty() {
             let counts = self.directory.join(LIMITS_FILE);
@@ -165,12 +166,12 @@ impl<'a> Report<'a> {
             "Against the best peer",
             "Server CPU time per connect or message, unless the row names another figure. The ratio is TroupeMQ's figure \
              divided by the best peer's, so lower is better.",
-            table::against_peers(&self.results, with_verdicts),
+            table::against_peers(&self.results),
         );
         section(
             "Variants of the persistent storm",
             "TroupeMQ alone, divided by its own figure on one node without a subscriber. For rates, higher is better.",
-            table::against_baseline(&self.results, with_verdicts),
+            table::against_baseline(&self.results),
         );
         section(
             "Instructions",

@@ -8,38 +8,43 @@ use crate::goals::{AGAINST_BASELINE, AGAINST_PEERS, Goal};
 use crate::instructions::Check;
 use crate::results::{Results, Row, ratio};
 
-const TARGET_COLUMNS: [&str; 4] = ["Ratio:", "Target:", "Goal:", "Reached"];
-
-/// TroupeMQ and the best peer in each row of the summary, with the targets.
-pub fn against_peers(results: &Results<'_>, with_verdicts: bool) -> String {
+/// TroupeMQ and the best peer in each row of the summary.
+pub fn against_peers(results: &Results<'_>) -> String {
     let line = |goal: &Goal| {
         let row = results.row(goal.scene, goal.figure)?;
-        Some([comparison(goal, row), targets(goal, row.ratio(), with_verdicts)].concat())
-    };
-    table(
-        &[["Scenario", "TroupeMQ:", "Best peer", "Its figure:"], TARGET_COLUMNS].concat(),
-        AGAINST_PEERS.iter().filter_map(line),
-    )
-}
-
-/// The same rows without the targets.
-pub fn for_readme(results: &Results<'_>) -> String {
-    let line = |goal: &Goal| {
-        let row = results.row(goal.scene, goal.figure)?;
-        row.ratio().is_some().then(|| [comparison(goal, row), vec![ratio_cell(row.ratio())]].concat())
+        Some([comparison(goal, row), vec![ratio_cell(row.ratio())]].concat())
     };
     table(&["Scenario", "TroupeMQ:", "Best peer", "Its figure:", "Ratio:"], AGAINST_PEERS.iter().filter_map(line))
 }
 
-pub fn against_baseline(results: &Results<'_>, with_verdicts: bool) -> String {
+pub fn against_baseline(results: &Results<'_>) -> String {
     let line = |goal: &Goal| {
-        let row = results.row(goal.scene, goal.figure)?;
-        let baseline = results.row(row.scene.baseline?, goal.figure.on_one_node()).and_then(Row::ours);
-        let cells = vec![goal.title.to_owned(), with_unit(row.ours(), goal.figure), with_unit(baseline, goal.figure)];
-        Some([cells, targets(goal, ratio(row.ours(), baseline), with_verdicts)].concat())
+        let (ours, baseline) = with_baseline(results, goal)?;
+        let figures = [ours, baseline].map(|value| with_unit(value, goal.figure));
+        Some([&[goal.title.to_owned()][..], &figures, &[ratio_cell(ratio(ours, baseline))]].concat())
     };
-    let head = [&["Scenario", "Measured:", "One node, no subscriber:"][..], &TARGET_COLUMNS].concat();
-    table(&head, AGAINST_BASELINE.iter().filter_map(line))
+    table(&["Scenario", "Measured:", "One node, no subscriber:", "Ratio:"], AGAINST_BASELINE.iter().filter_map(line))
+}
+
+/// The ratios of both tables that have a target.
+pub fn targets(results: &Results<'_>) -> String {
+    let to_peers = AGAINST_PEERS.iter().filter_map(|goal| Some((goal, results.row(goal.scene, goal.figure)?.ratio()?)));
+    let to_baseline = AGAINST_BASELINE.iter().filter_map(|goal| {
+        let (ours, baseline) = with_baseline(results, goal)?;
+        Some((goal, ratio(ours, baseline)?))
+    });
+    let line = |(goal, ratio): (&Goal, f64)| {
+        let (target, desired) = goal.bounds?;
+        let ratios = [ratio, target, desired].map(|ratio| ratio_cell(Some(ratio)));
+        Some([&[goal.title.to_owned()][..], &ratios, &[goal.verdict(ratio).to_owned()]].concat())
+    };
+    table(&["Scenario", "Ratio:", "Target:", "Goal:", "Reached"], to_peers.chain(to_baseline).filter_map(line))
+}
+
+/// TroupeMQ's figure in a variant, and in the scene that it varies.
+fn with_baseline(results: &Results<'_>, goal: &Goal) -> Option<(Option<f64>, Option<f64>)> {
+    let row = results.row(goal.scene, goal.figure)?;
+    Some((row.ours(), results.row(row.scene.baseline?, goal.figure.on_one_node()).and_then(Row::ours)))
 }
 
 pub fn instructions(checks: &[Check], with_verdicts: bool) -> String {
@@ -75,12 +80,6 @@ fn comparison(goal: &Goal, row: &Row<'_>) -> Vec<String> {
         best.map_or("-".to_owned(), |(peer, _)| peer.label.clone()),
         cell(best.map(|(_, value)| value), row.ratio().is_some_and(|ratio| ratio > 1.0)),
     ]
-}
-
-fn targets(goal: &Goal, ratio: Option<f64>, with_verdict: bool) -> Vec<String> {
-    let (target, desired) = goal.bounds.map(|(target, goal)| (format!("{target:.2}"), format!("{goal:.2}"))).unwrap_or_default();
-    let verdict = ratio.filter(|_| with_verdict).map_or("", |ratio| goal.verdict(ratio));
-    vec![ratio_cell(ratio), target, desired, verdict.to_owned()]
 }
 
 fn ratio_cell(ratio: Option<f64>) -> String {
