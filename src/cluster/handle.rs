@@ -309,11 +309,11 @@ impl Cluster {
     }
 
     /// Like `submit_nowait`, for a small command that nothing waits for. It shares the entry of this node's next
-    /// command, or is sent after 20 ms.
+    /// command, or is sent after `hold_ms`. With 0, the command may have any size.
     #[doc(hidden)]
-    pub fn submit_with_next(&self, shard: ShardId, command: Command) -> Result<(), SubmitError> {
+    pub fn submit_with_next(&self, shard: ShardId, command: Command, hold_ms: u64) -> Result<(), SubmitError> {
         let (shard, _) = self.shard(shard).ok_or(SubmitError::Unavailable)?;
-        shard.submitter.submit_with_next(command)
+        if hold_ms == 0 { shard.submitter.submit_nowait(command) } else { shard.submitter.submit_with_next(command, hold_ms) }
     }
 
     /// Reads the local replica of a shard under its lock, so `f` must be short. Returns `None` if

@@ -32,8 +32,6 @@ const LEADERLESS_MS: u64 = 5_000;
 /// The interval of link and timeout checks and, below, the delay before a refused send is retried.
 const TICK: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(10);
-/// See `submit_with_next`.
-const HOLD_MS: u64 = 20;
 
 static TOO_LARGE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -141,9 +139,9 @@ impl Submitter {
         self.push(command, None, |_, _| 0)
     }
 
-    /// Like `submit_nowait`, but the command waits up to 20 ms for others to share its entry.
-    pub(crate) fn submit_with_next(&self, command: Command) -> Result<(), SubmitError> {
-        self.push(Cut::Small(command), None, |_, _| HOLD_MS)
+    /// Like `submit_nowait`, but the command waits up to `hold_ms` for others to share its entry.
+    pub(crate) fn submit_with_next(&self, command: Command, hold_ms: u64) -> Result<(), SubmitError> {
+        self.push(Cut::Small(command), None, |_, _| hold_ms)
     }
 
     /// Wakes the sender only if it has something to do. Under load, most pushes find the window full.

@@ -10,7 +10,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
-use crate::actor::worker::short_queue;
+use crate::actor::worker::ack_delay;
 use crate::cluster::Cluster;
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, TakeOver, WillRecord};
@@ -29,14 +29,6 @@ static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
 /// The client id for a client that sent none. It is unique because the connection reference is.
 pub(super) fn assigned_client_id(connection: ConnectionRef) -> String {
     format!("tmq_{:x}_{:x}_{:x}", connection.node & 0xFFFF_FFFF, connection.incarnation, connection.connection)
-}
-
-/// Whether a session's entries take so little of its window and its limits that their removal can wait.
-fn is_queue_short(state: &State, identity: &Identity, window: u16) -> bool {
-    state.session(identity.client()).is_some_and(|session| {
-        session.queue.entries.len() * 2 < session.window().min(window.into())
-            && short_queue::is_short(state, &session.queue, &session.queue_head)
-    })
 }
 
 impl Client {
@@ -384,12 +376,11 @@ impl Client {
         let Some(cluster) = self.local.node().cluster() else { return };
         let received: Vec<u64> = steps.iter().filter(|(_, s)| *s == QueueStep::Received).map(|(seq, _)| *seq).collect();
         let expired = steps.iter().rfind(|(_, step)| *step == QueueStep::Expired).map(|(seq, _)| *seq);
-        let may_wait = steps.iter().all(|(_, step)| *step == QueueStep::Completed)
-            && cluster.read(identity.shard, |state| is_queue_short(state, identity, self.window)).unwrap_or(false);
+        let delay = |state: &State| Some(ack_delay::of_session(state, state.session(identity.client())?, self.window, &steps));
+        let delay_ms = cluster.read(identity.shard, delay).flatten().unwrap_or(0);
         let command = Command::Acknowledge { client: identity.client().clone(), connection: self.connection, steps };
         if received.is_empty() && expired.is_none() {
-            let submit = if may_wait { Cluster::submit_with_next } else { Cluster::submit_nowait };
-            if submit(cluster, identity.shard, command).is_err() {
+            if cluster.submit_with_next(identity.shard, command, delay_ms).is_err() {
                 // Not stored, so the messages count as unacknowledged and are sent again on the
                 // next connection.
                 self.unavailable();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::GroupItem;
-use crate::cluster::{Cluster, PeerMessage, SubmitError};
+use crate::cluster::PeerMessage;
 use crate::mqtt::GroupId;
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, ConnectionRef, ShardId};
+use crate::replica::{Command, ConnectionRef};
 
 /// Reports entries that a local member has finished to the dispatcher, on any node.
 pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
@@ -75,19 +75,14 @@ pub fn done(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
 
 pub(super) fn submit_steps(node: &ServerContext, group: &GroupId, steps: Vec<(u64, QueueStep)>) {
     if !steps.is_empty() {
-        submit_steps_by(Cluster::submit_nowait, node, group, steps);
+        submit_steps_within(0, node, group, steps);
     }
 }
 
-pub(super) fn submit_steps_by(
-    submit: fn(&Cluster, ShardId, Command) -> Result<(), SubmitError>,
-    node: &ServerContext,
-    group: &GroupId,
-    steps: Vec<(u64, QueueStep)>,
-) {
+pub(super) fn submit_steps_within(delay_ms: u64, node: &ServerContext, group: &GroupId, steps: Vec<(u64, QueueStep)>) {
     let Some(cluster) = node.cluster() else { return };
     let command = Command::AcknowledgeShared { group: group.clone(), steps };
-    if submit(cluster, node.shard_of_group(group), command).is_err() {
+    if cluster.submit_with_next(node.shard_of_group(group), command, delay_ms).is_err() {
         tracing::debug!(group = %group.full(), "acknowledged entries could not be stored and may be delivered again");
     }
 }

@@ -1,5 +1,6 @@
 //! The parts that run on each arbiter: its hub, the queues of its connections, and its timers.
 
+pub(crate) mod ack_delay;
 pub(crate) mod close_pacer;
 mod fast_path;
 pub(crate) mod fetch;
@@ -12,5 +13,4 @@ pub mod paused_reads;
 pub(crate) mod presence;
 pub mod queue;
 pub(crate) mod retained;
-pub(crate) mod short_queue;
 pub mod timers;
