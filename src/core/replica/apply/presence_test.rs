@@ -210,8 +210,8 @@ proptest! {
     fn a_table_ends_equal_to_the_sessions(steps in prop::collection::vec(step(), 0..80), is_one in any::<bool>()) {
         let (mut bench, disk, client) = (watched(PLENTY), Disk::default(), is_one.then(|| ByteString::from("0")));
         let (mut cursor, mut table) = (PresenceCursor::new(client.clone(), Start::Snapshot), BTreeMap::<ByteString, Presence>::new());
-        // Only a repeated snapshot or a replaced state repeats a version.
-        let mut seen = BTreeSet::new();
+        // Only a repeated snapshot, or a state that is replaced during a scan, repeats a version.
+        let (mut seen, mut has_more) = (BTreeSet::new(), false);
         for (number, step) in (1..).zip(steps.into_iter().map(Some).chain([None])) {
             let mut states = Vec::new();
             match step {
@@ -227,9 +227,11 @@ proptest! {
                     disk.write(&mut bench.state);
                     bench.state = disk.load(0);
                     bench.state.keep_presence(Some(PLENTY));
-                    seen.clear();
+                    if has_more {
+                        seen.clear();
+                    }
                 }
-                Some(Step::Read(max)) => states = page(&bench, &mut cursor, max).0,
+                Some(Step::Read(max)) => (states, has_more) = page(&bench, &mut cursor, max),
                 Some(Step::Subscribe) => {
                     cursor.restart();
                     seen.clear();
