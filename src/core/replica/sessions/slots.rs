@@ -8,18 +8,19 @@ const CHUNK_SLOTS: u32 = u32::BITS;
 
 #[derive(Debug)]
 pub(super) struct Slots<T> {
-    chunks: Vec<Option<Box<Chunk<T>>>>,
+    chunks: Vec<Option<Chunk<T>>>,
     /// The indexes in `chunks` that have room. The lowest is filled first, so that the others can become empty.
     open: BTreeSet<u32>,
     /// An empty chunk, so that a value which comes and goes does not allocate each time.
-    spare: Option<Box<Chunk<T>>>,
+    spare: Option<Chunk<T>>,
 }
 
 #[derive(Debug)]
 struct Chunk<T> {
     /// One bit for each value that is `Some`.
     used: u32,
-    values: [Option<T>; CHUNK_SLOTS as usize],
+    /// A slice, because a boxed array is built on the stack and then copied.
+    values: Box<[Option<T>]>,
 }
 
 impl<T> Default for Slots<T> {
@@ -47,7 +48,7 @@ impl<T> Slots<T> {
     /// Returns the value's slot, which is the lowest free one.
     pub(super) fn insert(&mut self, value: T) -> u32 {
         let number = self.open.first().copied().unwrap_or_else(|| self.add_chunk());
-        let empty = || Box::new(Chunk { used: 0, values: [const { None }; CHUNK_SLOTS as usize] });
+        let empty = || Chunk { used: 0, values: (0..CHUNK_SLOTS).map(|_| None).collect() };
         let chunk = self.chunks[number as usize].get_or_insert_with(|| self.spare.take().unwrap_or_else(empty));
         let index = chunk.used.trailing_ones();
         chunk.values[index as usize] = Some(value);
