@@ -323,7 +323,7 @@ impl Machine for Shard {
         }
         // All nodes see this, but only the leader logs it.
         if let Some(owner) = filling.filter(|_| self.leads()) {
-            warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped when it is full");
+            warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped or refused when it is full");
         }
         let Unpublished { applied: Applied { answers, events }, index, origins, connect_index } =
             std::mem::take(&mut *self.unpublished.lock());
