@@ -47,6 +47,10 @@ impl RateLimited {
         is_admitted
     }
 
+    pub(crate) fn has_suppressed(&self) -> bool {
+        self.suppressed.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn take_suppressed(&self) -> u64 {
         self.suppressed.swap(0, Ordering::Relaxed)
     }
@@ -54,7 +58,7 @@ impl RateLimited {
     /// Whether the whole burst is available, and no suppressed event is unreported.
     pub(crate) fn is_idle(&self, now: Instant) -> bool {
         let now_ns = self.origin.get().map_or(0, |origin| nanos(now.saturating_duration_since(*origin)));
-        self.due_ns.load(Ordering::Relaxed) <= now_ns && self.suppressed.load(Ordering::Relaxed) == 0
+        self.due_ns.load(Ordering::Relaxed) <= now_ns && !self.has_suppressed()
     }
 }
 

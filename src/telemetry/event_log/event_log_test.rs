@@ -185,6 +185,23 @@ fn after_a_flood_the_summary_is_written_and_drops_get_lines_again_without_anothe
 }
 
 #[test]
+fn the_lines_of_a_flood_are_written_without_a_flush_or_another_event() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = EventLogFiles { file_bytes_max: u64::MAX, ..settings(folder.path()) };
+    let log = EventLog::start(files, counter(), clock, |_| false).unwrap();
+    let (began, mut dropped) = (Instant::now(), 0);
+    while log.0.as_ref().unwrap().shared.pending.lock().flood_lines == 0 {
+        assert!(began.elapsed() < LONG, "no line of a flood");
+        drop_messages(&log, "flood", DropReason::ClientMessageQueueFull, 100);
+        dropped += 100;
+    }
+    while <[u64; 2]>::from(listed_and_left_out(folder.path())).iter().sum::<u64>() < dropped {
+        assert!(began.elapsed() < LONG, "lines are missing");
+        thread::park_timeout(BATCH_DELAY);
+    }
+}
+
+#[test]
 fn a_log_that_is_off_takes_everything() {
     let log = EventLog::default();
     assert!(!log.is_on());

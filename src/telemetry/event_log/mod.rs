@@ -79,6 +79,8 @@ struct Shared {
 struct Pending {
     text: String,
     lines: u64,
+    /// Lines of a flood of drops. They do not wake the writer, which takes them with the next summary.
+    flood_lines: u64,
     /// Lost lines that the log has not reported yet.
     lost: u64,
     /// Each sender is dropped once the current `text` is written.
@@ -88,6 +90,10 @@ struct Pending {
 }
 
 impl Pending {
+    fn wakes_writer(&self) -> bool {
+        self.lines > self.flood_lines
+    }
+
     fn is_urgent(&self) -> bool {
         self.text.len() >= BATCH_BYTES || !self.flushes.is_empty() || self.closed
     }
@@ -116,17 +122,19 @@ impl EventLog {
 
     /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
-        if self.0.as_ref().is_some_and(|handle| !is_for_slow_receiver(event) || handle.shared.drops.allows(Instant::now())) {
-            self.push(|out, now_ms, is_secret| line::write(out, now_ms, is_secret, event));
+        let Some(handle) = &self.0 else { return };
+        let (drops, is_limited) = (&handle.shared.drops, is_for_slow_receiver(event));
+        if !is_limited || drops.allows(Instant::now()) {
+            self.push(is_limited && drops.has_suppressed(), |out, now_ms, is_secret| line::write(out, now_ms, is_secret, event));
         }
     }
 
     /// Like [`Self::record`], for an event of a service: `Client ID: x, IP: y <name>, key: value`.
     pub fn record_fields(&self, name: &'static str, who: ClientInfo<'_>, fields: &[(&'static str, &str)]) {
-        self.push(|out, now_ms, is_secret| line::write_fields(out, now_ms, is_secret, name, &who, fields));
+        self.push(false, |out, now_ms, is_secret| line::write_fields(out, now_ms, is_secret, name, &who, fields));
     }
 
-    fn push(&self, write: impl FnOnce(&mut String, u64, IsSecret)) {
+    fn push(&self, is_of_flood: bool, write: impl FnOnce(&mut String, u64, IsSecret)) {
         let Some(handle) = &self.0 else { return };
         let mut line = String::with_capacity(192);
         write(&mut line, (handle.clock)(), handle.is_secret);
@@ -138,8 +146,10 @@ impl EventLog {
         }
         let before = pending.text.len();
         pending.text.push_str(&line);
+        let is_first = !is_of_flood && !pending.wakes_writer();
         pending.lines += 1;
-        let should_wake = before == 0 || (before < BATCH_BYTES && pending.text.len() >= BATCH_BYTES);
+        pending.flood_lines += u64::from(is_of_flood);
+        let should_wake = is_first || (before < BATCH_BYTES && pending.text.len() >= BATCH_BYTES);
         drop(pending);
         if should_wake {
             handle.shared.changed.notify_one();
@@ -209,8 +219,8 @@ fn write_all(shared: &Shared, mut files: Files, lost_total: &IntCounter, clock: 
 /// after it.
 fn take(shared: &Shared, spare: String, summary_at: Instant) -> Pending {
     let mut pending = shared.pending.lock();
-    while pending.text.is_empty() && !pending.is_urgent() {
-        if shared.drops.is_idle(Instant::now()) {
+    while !pending.wakes_writer() && !pending.is_urgent() {
+        if pending.text.is_empty() && shared.drops.is_idle(Instant::now()) {
             shared.changed.wait(&mut pending);
         } else if shared.changed.wait_until(&mut pending, summary_at).timed_out() {
             break;
