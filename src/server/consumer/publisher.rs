@@ -113,7 +113,7 @@ impl Publisher {
             let wait = {
                 let _routing = (message.retain || has_certificate).then(|| node.live.routing_retained.read());
                 let matches = publish::matches(node, &message);
-                let offer = Some(Offer { node, has_turn: self.turn > 0, behind: &[] });
+                let offer = Some(Offer { node, has_turn: self.turn > 0, behind: &[], now_ms: clock::wall_ms() });
                 match admit(node, &message, &matches, Request { can_reject: true, exchange: None, offer }) {
                     Admission::Accept(reserved) => {
                         let routed = publish::route(node, &message, &matches, reserved, Some(&self.sequence));

@@ -365,6 +365,12 @@ impl State {
         self.head.last_at_ms
     }
 
+    /// Like `last_at_ms`, on this node's wall clock. The replica has everything that was committed before then.
+    #[doc(hidden)]
+    pub fn last_at_local_ms(&self) -> u64 {
+        self.head.last_at_ms.saturating_add_signed(self.to_local_ms())
+    }
+
     /// The skew that a node last stored with `Command::ClockSkew`.
     pub fn clock_skew_ms(&self, node: NodeId) -> i64 {
         self.clock_skews.get(&node).copied().unwrap_or(0)

@@ -140,7 +140,7 @@ impl Client {
             self.identity.as_ref().is_some_and(|identity| retained_limits::can_reject(identity.facts.protocol, message.qos));
         let exchange = self.identity.as_ref().map(|identity| identity.client()).zip(request.receive);
         let matches = self.local.matches(self.connection.connection, message);
-        let offer = position.map(|(has_turn, behind)| Offer { node, has_turn, behind });
+        let offer = position.map(|(has_turn, behind)| Offer { node, has_turn, behind, now_ms: self.now.wall_ms });
         let has_certificate = sparkplug::has_certificate(node, message);
         let mut published = match (admit(node, message, &matches, Request { can_reject, exchange, offer }), exchange) {
             (Admission::Accept(reserved), None) if publish::post_directly(node, message, &matches, &reserved) => {

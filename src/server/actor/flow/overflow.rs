@@ -11,8 +11,8 @@ use crate::routing::RouteState;
 pub(crate) const READ_INTERVAL_MS: u64 = 20;
 /// A reading of an in-memory queue counts for this long after it was requested.
 pub(crate) const VALID_MS: u64 = 100;
-/// A commit confirms that the local replica is current. It is repeated after this time, and the replica's
-/// readings count for twice as long after it was requested.
+/// Any applied entry confirms that the local replica was current when that entry was made. After this time without
+/// one, the node commits its own. The replica's readings count for twice as long after a confirmation.
 pub(crate) const CONFIRM_MS: u64 = 250;
 /// Messages that are further apart on average are no flood. The readings would cost more than they save.
 const FLOOD_GAP_MS: u64 = 5;
@@ -23,6 +23,11 @@ const MESSAGES_MIN: u32 = 500;
 /// A queue begins to overflow when at most this part of it is free. Once full, it is refilled when this part
 /// is free, because each refill of a replicated queue costs commits.
 const FREE_PART: u32 = 16;
+
+/// The latest of the confirmations, by the wall clock. One in the future is from before a step of the clock.
+pub(crate) fn last_confirmed_ms(times_ms: [u64; 2], now_ms: u64) -> u64 {
+    times_ms.into_iter().filter(|at_ms| *at_ms <= now_ms).max().unwrap_or(0)
+}
 
 /// A reading of a queue that discards new messages when it is full.
 #[derive(Debug, Clone)]
@@ -135,6 +140,13 @@ mod tests {
         assert_eq!(sent(&mut overflow, RouteState { connection: Some((1, 1, 2)), ..OWNER }, 1_000), FLOOD);
         overflow.record(None, 20);
         assert_eq!(sent(&mut overflow, OWNER, 1_000), FLOOD);
+    }
+
+    #[test]
+    fn the_latest_confirmation_counts_unless_it_lies_in_the_future() {
+        for (times_ms, expected) in [([700, 900], 900), ([1_000, 900], 1_000), ([700, 1_001], 700), ([5_000, 1_001], 0)] {
+            assert_eq!(last_confirmed_ms(times_ms, 1_000), expected, "{times_ms:?}");
+        }
     }
 
     #[test]

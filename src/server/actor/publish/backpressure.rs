@@ -34,6 +34,8 @@ pub(crate) struct Offer<'a> {
     pub(crate) has_turn: bool,
     /// The receivers that earlier messages of the publisher wait for.
     pub(crate) behind: &'a [ReceiverKey],
+    /// The wall clock.
+    pub(crate) now_ms: u64,
 }
 
 /// Counts a message against its receivers' windows and returns those that have no place for it, or returns what it must wait for.
@@ -67,13 +69,13 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
     let groups: SmallVec<[_; 2]> = groups.map(|(index, found)| (index, windows.group(&found.group))).collect();
     let receivers = clients.chain(groups.iter().map(|(index, counter)| (*index, Usage(counter), stored)));
 
-    let (now_ms, needs_shard) = (LazyCell::new(clock::wall_ms), LazyCell::new(|| has_report_subscriber(node, message)));
+    let needs_shard = LazyCell::new(|| has_report_subscriber(node, message));
     let droppable = |index: usize| {
         let client = matches.clients.get(index).map(|found| found.route.state());
         // The shard that consumes an outbox finds the receivers itself. And only a shard's report survives the loss
         // of this node, so a subscriber of the report needs that.
         let must_send = via_outbox || (client.is_none_or(|state| state.persistent) && *needs_shard);
-        (!must_send).then(|| (client.unwrap_or_default(), *now_ms))
+        (!must_send).then(|| (client.unwrap_or_default(), offer.now_ms))
     };
     let (mut full, mut slow, mut lagging, mut overflowing) = (Vec::new(), None, 0, Overflowing::default());
     let is_shared = matches.clients.len() + matches.groups.len() > 1;
@@ -89,7 +91,7 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
             Verdict::Ignore => lagging += 1,
             Verdict::Drop => {
                 lagging += 1;
-                overflowing.push(index, *now_ms);
+                overflowing.push(index, offer.now_ms);
             }
         }
     });

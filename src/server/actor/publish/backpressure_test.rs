@@ -41,7 +41,7 @@ fn an_early_drop_for_a_client_is_counted_without_an_allocation() {
         let (node, message) = (local.node(), qos_1());
         let matches = Matches { clients: vec![client(1), client(2)], groups: Vec::new(), any: true };
         overflow(node, &matches, 1);
-        let offer = Offer { node, has_turn: false, behind: &[] };
+        let offer = Offer { node, has_turn: false, behind: &[], now_ms: 0 };
         let publish = || check(offer, &message, &matches, false).unwrap().report(node, &message, &matches, &[1]);
         // The first drop is logged.
         publish();
@@ -61,7 +61,7 @@ fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
         any: true,
     };
     [1, 3, 6].into_iter().for_each(|index| overflow(node, &matches, index));
-    let offer = Offer { node, has_turn: false, behind: &[] };
+    let offer = Offer { node, has_turn: false, behind: &[], now_ms: 0 };
     let overflowing = check(offer, &message, &matches, false).unwrap();
     assert_eq!((0..7).filter(|index| overflowing.has(*index)).collect::<Vec<_>>(), [1, 3, 6]);
     let used: Vec<_> = all(node, &matches).map(|(receiver, _)| receiver.usage().used() / unit(node)).collect();
@@ -73,4 +73,23 @@ fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
 
     let via_outbox = check(offer, &message, &matches, true).unwrap();
     assert!((0..7).all(|index| !via_outbox.has(index)));
+}
+
+#[test]
+fn a_message_has_a_single_client_only_if_all_other_receivers_overflow() {
+    let group = GroupMatch { group: GroupId { share: "g".into(), filter: "t".into() }, qos: QoS::AtLeastOnce };
+    let matches = Matches { clients: vec![client(1), client(2), client(3)], groups: vec![group], any: true };
+    for (left_out, expected) in [
+        (&[1, 2, 3][..], Some(0)),
+        (&[0, 2, 3], Some(1)),
+        (&[0, 1, 3], Some(2)),
+        (&[0, 1, 2], None),
+        (&[0, 3], None),
+        (&[], None),
+    ] {
+        let mut overflowing = Overflowing::default();
+        left_out.iter().for_each(|index| overflowing.push(*index, 0));
+        let only = overflowing.only_client(&matches).map(std::ptr::from_ref);
+        assert_eq!(only, expected.map(|index: usize| std::ptr::from_ref(&matches.clients[index])), "{left_out:?}");
+    }
 }

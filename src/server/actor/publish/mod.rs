@@ -102,15 +102,17 @@ pub(crate) fn route(
 
 /// Routes a message that goes to one local connection and is not stored, as most do. Returns false for any other.
 pub(crate) fn post_directly(node: &ServerContext, message: &Arc<Message>, matches: &Matches, reserved: &Reservations) -> bool {
-    if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
+    if let Some(only) = reserved.overflowing.only_client(matches)
         && reserved.retained.is_none()
-        && !reserved.overflowing.has(0)
         && !topic_name::is_reserved(&message.topic)
         && let Some(connection) = unstored_connection(message, only).filter(|connection| node.is_local(*connection))
         && let Some(hub) = node.hub_of(connection.2)
     {
         let targets = LocalTargets::from_buf([local_target(message, only, connection.2)]);
         hub.post(HubItem::Publish { message: Arc::clone(message), targets });
+        if !reserved.overflowing.is_empty() {
+            reserved.overflowing.report(node, message, matches, &[]);
+        }
         return true;
     }
     false

@@ -49,7 +49,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         let (requested_ms, owner, is_replicated) = (clock::wall_ms(), receiver.state(), receiver.shard(&node).is_some());
         let (last, mut occupancy) = (report.last, None);
         let catch_up = if last.is_overflowing {
-            seen > 0 || requested_ms.abs_diff(confirmed_ms) >= overflow::CONFIRM_MS
+            confirmed_ms = overflow::last_confirmed_ms([confirmed_ms, probe::last_entry_ms(&node, &receiver)], requested_ms);
+            seen > 0 || requested_ms - confirmed_ms >= overflow::CONFIRM_MS
         } else {
             !last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS)
         };

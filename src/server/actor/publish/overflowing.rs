@@ -9,7 +9,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::context::signal_bus::BusItem;
 use crate::mqtt::Message;
 use crate::replica::{NodeId, consumer};
-use crate::routing::Matches;
+use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::Namespace;
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
@@ -28,6 +28,20 @@ impl Overflowing {
 
     pub(super) fn has(&self, index: usize) -> bool {
         self.receivers.binary_search(&index).is_ok()
+    }
+
+    /// The only receiver that gets the message, if that is a client.
+    #[inline]
+    pub(super) fn only_client<'a>(&self, matches: &'a Matches) -> Option<&'a ClientMatch> {
+        if matches.clients.len() + matches.groups.len() != self.receivers.len() + 1 {
+            return None;
+        }
+        // The first gap in the ascending indexes.
+        matches.clients.get(self.receivers.iter().zip(0..).take_while(|(left_out, index)| *left_out == index).count())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.receivers.is_empty()
     }
 
     /// Reports the drops. A peer that gets the message for another client offers it to all of its clients.

@@ -188,6 +188,11 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
     node.cluster()?.read(receiver.shard(node)?, read)?
 }
 
+/// When the last entry of the local replica of a receiver's shard was made, by the wall clock. 0 if it has none.
+pub(super) fn last_entry_ms(node: &ServerContext, receiver: &Watched) -> u64 {
+    receiver.shard(node).and_then(|shard| node.cluster()?.read(shard, State::last_at_local_ms)).unwrap_or(0)
+}
+
 /// The limit of a receiver's queue, if the queue discards each new message beyond it.
 pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Option<u32> {
     let head = |state: &State| {
