@@ -105,41 +105,37 @@ pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
 
 /// A healthy subscriber beside a watcher of `#` that takes 40 messages a second, compared with one alone.
 pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 3 } else { 1 });
+    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 2 } else { 1 });
     let (program, nodes) = (run.program, trio.mqtt());
-    // Single runs at full speed vary by a third on a virtual machine.
-    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", if run.scale == 1 { 7 } else { 1 })] {
-        let flood = |warm_up: u32| loads::flood(program, &nodes, &format!("fanin --warm-up {warm_up} {rate}"), seconds);
-        let beside_watcher = |is_persistent| {
+    // Single runs at full speed vary by a third on a virtual machine, so many short ones alternate.
+    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", if run.scale == 1 { 20 } else { 1 })] {
+        let flood = |warm_up: &str| loads::flood(program, &nodes, &format!("fanin --warm-up {warm_up} {rate}"), seconds);
+        for (kind, is_persistent) in [("clean", false), ("persistent", true)] {
             let mut watcher = Client::connect(nodes[nodes.len() - 1], "watcher", is_persistent);
-            watcher.subscribe("#");
-            let result = thread::scope(|scope| {
-                // The warm-up covers the watcher's grace.
-                let flooding = scope.spawn(|| flood(4));
-                while !flooding.is_finished() {
-                    watcher.receive(1, |_, _| {});
-                    thread::sleep(Duration::from_millis(25));
-                }
-                flooding.join().unwrap()
-            });
+            // In the runs without it, the watcher has no subscription and acknowledges nothing.
+            let mut measure = |is_watched, warm_up| {
+                watcher.set_subscribed("#", is_watched);
+                thread::scope(|scope| {
+                    let flooding = scope.spawn(|| flood(warm_up));
+                    while is_watched && !flooding.is_finished() {
+                        watcher.receive(1, |_, _| {});
+                        thread::sleep(Duration::from_millis(25));
+                    }
+                    flooding.join().unwrap()
+                })
+            };
+            // This run uses up the watcher's grace.
+            let (mut sums, mut lost) = ([0.0; 2], measure(true, "2")?.1);
+            for is_watched in [true, false, false, true].into_iter().cycle().take(2 * pairs) {
+                let (received, missing) = measure(is_watched, "500ms")?;
+                sums[usize::from(is_watched)] += received;
+                lost += missing;
+            }
             // Clean Start ends the watcher's session.
             Client::connect(nodes[0], "watcher", false).disconnect();
-            result
-        };
-        // Each run without a watcher is paired with the runs before and after it, whose order alternates.
-        let mut results = [Vec::new(), Vec::new()];
-        for pair in 0..pairs {
-            let is_persistent = pair % 2 == 1;
-            let (before, (alone, _), after) = (beside_watcher(is_persistent)?, flood(2)?, beside_watcher(!is_persistent)?);
-            for (is_persistent, (beside, lost)) in [(is_persistent, before), (!is_persistent, after)] {
-                results[usize::from(is_persistent)].push((beside / alone, beside, lost));
-            }
-        }
-        for (kind, mut results) in ["clean", "persistent"].into_iter().zip(results) {
-            results.sort_by(|a, b| a.0.total_cmp(&b.0));
-            let ((ratio, beside, _), lost) = (results[pairs / 2], results.iter().map(|result| result.2).sum::<f64>());
-            let median = if pairs > 1 { format!(" (median of {pairs} pairs)") } else { String::new() };
-            let value = format!("{beside:.0}/s, {:.0} % of the rate without it{median}, {lost} lost", 100.0 * ratio);
+            let (beside, ratio) = (sums[1] / pairs as f64, sums[1] / sums[0]);
+            let mean = if pairs > 1 { format!(" (means of {pairs} runs each)") } else { String::new() };
+            let value = format!("{beside:.0}/s, {:.0} % of the rate without it{mean}, {lost} lost", 100.0 * ratio);
             run.add(&format!("{load} beside a slow {kind} watcher"), value, "90 %, 0 lost", ratio >= 0.9 && lost == 0.0);
         }
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::runtime::{self, Runtime};
 use tokio::time::timeout;
 use troupemq::load::{self, Session, Target, TargetPlan, encode};
-use troupemq::mqtt::packet::Publish;
+use troupemq::mqtt::packet::{Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest, Unsubscribe};
 use troupemq::mqtt::{Packet, QoS, codec};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,6 +46,23 @@ impl Client {
 
     pub fn subscribe(&mut self, filter: &str) {
         self.runtime.block_on(self.client.subscribe(filter, QoS::AtLeastOnce)).expect("a subscription");
+    }
+
+    /// Subscribes or unsubscribes while messages arrive. `receive` skips the answer.
+    #[allow(dead_code, reason = "shared with another benchmark")]
+    pub fn set_subscribed(&mut self, filter: &str, is_subscribed: bool) {
+        let (packet_id, user_properties) = (NonZeroU16::MIN, Vec::new());
+        let packet = if is_subscribed {
+            let retain_handling = RetainHandling::DoNotSend;
+            let options =
+                SubscriptionOptions { qos: QoS::AtLeastOnce, no_local: false, retain_as_published: false, retain_handling };
+            let filters = vec![SubscriptionRequest { filter: filter.into(), options }];
+            Packet::Subscribe(Box::new(Subscribe { packet_id, subscription_identifier: None, user_properties, filters }))
+        } else {
+            Packet::Unsubscribe(Box::new(Unsubscribe { packet_id, user_properties, filters: vec![filter.into()] }))
+        };
+        self.out.extend_from_slice(&encode(&packet, self.client.version));
+        self.flush();
     }
 
     /// Sends a QoS 1 message as soon as the window has room.
@@ -119,6 +136,8 @@ impl Client {
                 self.out.extend_from_slice(&[0x40, 2, id[0], id[1]]);
                 *publish
             }
+            Packet::Suback(ack) if !ack.reason_codes.iter().any(|code| code.is_error()) => self.next_publish(),
+            Packet::Unsuback(_) => self.next_publish(),
             other => panic!("{other:?} instead of PUBLISH"),
         }
     }
