@@ -8,6 +8,7 @@
 
 mod config;
 mod decode;
+mod mosquitto;
 mod proxy;
 mod session;
 mod topic_match;
@@ -17,11 +18,14 @@ mod replay_test;
 
 pub use config::config;
 pub use decode::{decode_v3_1, decode_v3_1_1, decode_v5};
+pub use mosquitto::mosquitto;
 pub use proxy::proxy;
 pub use session::session;
 pub use topic_match::topic_match;
 pub use troupemq_core::draw::Draw;
-pub use troupemq_lab::fuzz::reassembly;
+pub use troupemq_http::admin::fuzz::user_import;
+pub use troupemq_http::backup::fuzz::backup;
+pub use troupemq_lab::fuzz::{capture, reassembly};
 
 pub use crate::cluster::fuzz::peer_frame;
 pub use crate::listener::websocket::fuzz::websocket;

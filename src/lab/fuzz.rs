@@ -1,6 +1,11 @@
-//! The `reassembly` fuzz target.
+//! The `capture` and `reassembly` fuzz targets.
 
-use crate::analyze::analyze;
+use std::io::Read;
+
+use flate2::Compression;
+use flate2::read::GzEncoder;
+
+use crate::analyze::{Summary, analyze};
 use crate::capture::link::{ACK, SYN, Segment};
 use crate::capture::{Flows, KeyLog};
 use crate::diagnosis::{Limits, Report};
@@ -8,6 +13,37 @@ use crate::event::{Event, Kind};
 use crate::wire::Packet;
 
 const LIMITS: Limits = Limits { timeline_len: usize::MAX };
+
+/// Analyses `data` as a file. Then checks that its gzip form, which has a valid checksum whatever
+/// the mutation, gives the same result.
+///
+/// # Panics
+/// If the results differ, exceed the size of the file, or contain control characters.
+pub fn capture(data: &[u8]) {
+    let (summary, reports) = analysis(data);
+    assert!(reports.iter().all(|report| !report.contains(|c: char| c.is_control() && c != '\n')), "{reports:?}");
+    if summary.gzip {
+        return;
+    }
+    let len = data.len() as u64;
+    assert!(summary.error.as_ref().is_none_or(|damage| damage.offset <= len && !damage.cause.is_empty()), "{summary:?}");
+    if summary.format != Some("recording") {
+        // A frame takes at least 16 bytes of the file, and opens at most one connection.
+        assert!(summary.records <= len / 16 && reports.len() as u64 <= summary.records, "{summary:?}");
+    }
+    let (unpacked, same_reports) = analysis(GzEncoder::new(data, Compression::none()));
+    assert_eq!((unpacked.records, unpacked.warnings, unpacked.error), (summary.records, summary.warnings, summary.error));
+    assert_eq!(same_reports, reports);
+}
+
+/// Returns the reports as sorted texts.
+fn analysis(file: impl Read) -> (Summary, Vec<String>) {
+    let mut reports: Vec<Report> = Vec::new();
+    let summary = analyze(file, &[], &KeyLog::default(), LIMITS, &mut reports);
+    let mut texts: Vec<String> = reports.iter().map(ToString::to_string).collect();
+    texts.sort_unstable();
+    (summary, texts)
+}
 
 /// Reads `data` as a file and as a script of segments. Then checks that reordered and repeated
 /// segments of one stream give the same packets as segments in order.

@@ -7,6 +7,8 @@
 mod access;
 mod bridges;
 mod differences;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzz;
 mod interfaces;
 mod leftover;
 mod limits;

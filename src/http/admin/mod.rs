@@ -26,6 +26,9 @@ mod subscriptions;
 mod traces;
 pub(crate) mod users;
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub use users::import::fuzz;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,13 +17,13 @@ use troupemq_core::replica::backup::{Counts, Item, Part};
 use super::error::BackupError;
 
 const MAGIC: &[u8; 16] = b"TroupeMQ backup\n";
-const END: &[u8; 8] = b"\nend\0\0\0\n";
+pub(super) const END: &[u8; 8] = b"\nend\0\0\0\n";
 const VERSION: u16 = 1;
 pub(super) const HEADER_BYTES: u64 = 26;
 const FRAME_HEAD_BYTES: u64 = 5;
 const COUNTS_BYTES: u64 = 56;
 const DIGEST_BYTES: u64 = 32;
-const TRAILER_BYTES: u64 = COUNTS_BYTES + DIGEST_BYTES + END.len() as u64;
+pub(super) const TRAILER_BYTES: u64 = COUNTS_BYTES + DIGEST_BYTES + END.len() as u64;
 /// The largest MQTT packet, with room for the item's other fields.
 const FRAME_BYTES_MAX: u32 = 257 * 1024 * 1024;
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -10,6 +10,8 @@ mod error;
 mod export;
 mod file;
 mod folder;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzz;
 #[doc(hidden)]
 pub mod in_memory;
 mod job;

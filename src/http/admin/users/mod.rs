@@ -1,7 +1,7 @@
 //! Manages the built-in users, roles and revoked certificates, which are records of the access table.
 
 mod certificates;
-mod import;
+pub(super) mod import;
 mod offline;
 mod roles;
 mod user;

@@ -13,8 +13,8 @@ use crate::admin::users::roles;
 use crate::admin::users::user::{Change, Secret};
 
 /// The problems that an error names. They must fit its length.
-const PROBLEMS_NAMED_MAX: usize = 10;
-const WARNINGS_MAX: usize = 20;
+pub(super) const PROBLEMS_NAMED_MAX: usize = 10;
+pub(super) const WARNINGS_MAX: usize = 20;
 const NAME_BYTES_SHOWN: usize = 40;
 /// The lines that are searched for the format.
 pub(super) const HEAD_LINES: usize = 50;

@@ -7,6 +7,8 @@ mod csv;
 mod file;
 #[cfg(test)]
 mod file_test;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzz;
 
 use std::collections::HashSet;
 use std::num::NonZeroU32;
