@@ -56,3 +56,47 @@ pub(crate) fn instant(ms: u64) -> String {
     let _ = write!(text, "{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", at.date());
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use troupemq_mqtt::{Origin, QoS};
+    use troupemq_server::consumer::new_message;
+
+    use super::*;
+
+    fn properties(change: impl FnOnce(&mut Message)) -> Value {
+        let mut message = new_message("a", "".into(), QoS::AtMostOnce, Origin::Broker);
+        change(&mut message);
+        serde_json::to_value(Properties::of(&message)).unwrap()
+    }
+
+    #[test]
+    fn a_property_appears_only_if_it_is_set_even_to_zero_or_empty() {
+        let pairs = vec![("b".into(), "1".into()), ("a".into(), "2".into()), ("b".into(), "3".into())];
+        let listed = json!([{"name": "b", "value": "1"}, {"name": "a", "value": "2"}, {"name": "b", "value": "3"}]);
+        for (found, expected) in [
+            (properties(|_| {}), Value::Null),
+            (properties(|message| message.user_properties = pairs), json!({"userProperties": listed})),
+            (properties(|message| message.content_type = Some("".into())), json!({"contentType": ""})),
+            (properties(|message| message.correlation_data = Some(vec![0xFB, 0xFF].into())), json!({"correlationData": "+/8="})),
+            (properties(|message| message.response_topic = Some("r/1".into())), json!({"responseTopic": "r/1"})),
+            (properties(|message| message.payload_format_indicator = Some(false)), json!({"payloadFormatIndicator": 0})),
+            (properties(|message| message.message_expiry_interval = Some(60)), json!({"messageExpiryInterval": 60})),
+        ] {
+            assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn a_time_is_rfc_3339_with_three_decimals() {
+        for (ms, expected) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (1_709_251_199_999, "2024-02-29T23:59:59.999Z"),
+            (1_772_357_400_005, "2026-03-01T09:30:00.005Z"),
+            (253_402_300_799_999, "9999-12-31T23:59:59.999Z"),
+        ] {
+            assert_eq!(instant(ms), expected);
+        }
+    }
+}

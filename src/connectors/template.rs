@@ -135,3 +135,41 @@ fn compact(json: &[u8]) -> Vec<u8> {
     }
     out
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text_at(json: &[u8], path: &str) -> Result<Option<String>, &'static str> {
+        let found = Json::new(json).text_at(&steps(path, '.').unwrap()).map_err(|NotJson| "not JSON")?;
+        Ok(found.map(|text| String::from_utf8(text).unwrap()))
+    }
+
+    #[test]
+    fn a_path_selects_text_without_escapes_or_json_without_whitespace() {
+        for (json, path, expected) in [
+            (r#"{"a":"\u00e9\n\"\ud83d\ude00"}"#, "a", Some("é\n\"\u{1F600}")),
+            (r#"{"a":""}"#, "a", Some("")),
+            (r#"{"a":"null"}"#, "a", Some("null")),
+            ("{\"a\":\t[ 1,\r\n\"b c\", null ]}", "a", Some(r#"[1,"b c",null]"#)),
+            (r#"{"b":{"a":1},"a":false}"#, "a", Some("false")),
+            ("[[], [0, -0.10]]", "[1][1]", Some("-0.10")),
+            (r#"{"A":1}"#, "a", None),
+            (r#"{"0":1}"#, "[0]", None),
+            ("[1]", "0", None),
+            ("[1]", "[1]", None),
+            ("[]", "[0]", None),
+            ("{}", "a", None),
+            ("7", "a", None),
+        ] {
+            assert_eq!(text_at(json.as_bytes(), path), Ok(expected.map(str::to_owned)), "{path} in {json}");
+        }
+    }
+
+    #[test]
+    fn invalid_json_is_an_error_even_if_the_fault_follows_the_value() {
+        for json in [&b""[..], b"{\"a\":1", b"{\"a\":1,}", b"{\"a\":1}{}", b"{\"a\":1,\"b\":01}", b"{\"a\":1,\"b\":\"\xFF\"}"] {
+            assert_eq!(text_at(json, "a"), Err("not JSON"), "{}", json.escape_ascii());
+        }
+    }
+}

@@ -56,3 +56,61 @@ fn is_in_properties(message: &Message) -> bool {
     let pairs = message.user_properties.iter().flat_map(|(name, value)| [name, value]);
     pairs.chain(&message.content_type).chain(&message.response_topic).any(|text| has_discouraged(text))
 }
+
+#[cfg(test)]
+mod tests {
+    use troupemq_mqtt::{Origin, QoS};
+    use troupemq_server::consumer::new_message;
+
+    use super::*;
+
+    fn message(topic: &str) -> Message {
+        new_message(topic, "\n".into(), QoS::AtLeastOnce, Origin::Broker)
+    }
+
+    #[test]
+    fn each_error_code_has_its_documented_kind() {
+        for code in (0x80..=0xFF).filter_map(ReasonCode::from_byte) {
+            let (is_final, cause) = match code {
+                ReasonCode::PacketTooLarge
+                | ReasonCode::MalformedPacket
+                | ReasonCode::TopicNameInvalid
+                | ReasonCode::PayloadFormatInvalid => (true, Cause::Refused),
+                // It is final in a PUBACK or PUBREC, but not in a DISCONNECT.
+                ReasonCode::NotAuthorized => (true, Cause::Unclear),
+                ReasonCode::QuotaExceeded
+                | ReasonCode::ServerBusy
+                | ReasonCode::ServerUnavailable
+                | ReasonCode::MessageRateTooHigh => (false, Cause::Busy),
+                ReasonCode::ServerShuttingDown | ReasonCode::SessionTakenOver => (false, Cause::Outage),
+                _ => (false, Cause::Unclear),
+            };
+            assert_eq!((rejection(code).is_some(), cause_of(code)), (is_final, cause), "{code:?}");
+        }
+    }
+
+    #[test]
+    fn a_control_character_counts_in_the_topic_and_in_the_properties_of_mqtt_5() {
+        for (message, in_v3, in_v5) in [
+            (message("a/é b"), false, false),
+            (message("a\nb"), true, true),
+            (Message { content_type: Some("\u{7F}".into()), ..message("a") }, false, true),
+            (Message { response_topic: Some("\u{FFFF}".into()), ..message("a") }, false, true),
+            (Message { user_properties: vec![("\t".into(), "v".into())], ..message("a") }, false, true),
+            (Message { user_properties: vec![("k".into(), "\t".into())], ..message("a") }, false, true),
+        ] {
+            let found = [ProtocolVersion::V3_1_1, ProtocolVersion::V5].map(|version| Discouraged::new(version).is_in(&message));
+            assert_eq!(found, [in_v3, in_v5], "{message:?}");
+        }
+    }
+
+    #[test]
+    fn an_accepted_control_character_ends_the_check_only_for_its_place() {
+        let (in_topic, in_property) = (message("a\n"), Message { content_type: Some("\n".into()), ..message("a") });
+        for (accepted, expected) in [(&message("a"), [true, true]), (&in_topic, [false, true]), (&in_property, [true, false])] {
+            let mut discouraged = Discouraged::new(ProtocolVersion::V5);
+            discouraged.accepted(accepted);
+            assert_eq!([discouraged.is_in(&in_topic), discouraged.is_in(&in_property)], expected, "{accepted:?}");
+        }
+    }
+}

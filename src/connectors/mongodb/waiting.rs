@@ -111,3 +111,63 @@ impl Waiting {
 fn key(target: usize, id: Option<&RawBson>) -> Option<Key> {
     Some((target, xxh3_128(RawDocumentBuf::from_iter([(cstr!("_id"), id?.as_raw_bson_ref())]).as_bytes())))
 }
+
+#[cfg(test)]
+mod tests {
+    use troupemq_mqtt::{Origin, QoS};
+    use troupemq_server::consumer::new_message;
+
+    use super::*;
+
+    fn message() -> troupemq_mqtt::Message {
+        new_message("a", "".into(), QoS::AtLeastOnce, Origin::Broker)
+    }
+
+    fn at(message: &troupemq_mqtt::Message, position: u64) -> Reception<'_> {
+        Reception {
+            message,
+            queue: "q",
+            position: Some(position),
+            stored_at_ms: 0,
+            nanos: 0,
+            lacks_entry: false,
+            precedes_sink: false,
+        }
+    }
+
+    #[test]
+    fn a_retry_writes_only_the_documents_that_are_not_stored() {
+        let (message, mut waiting) = (message(), Waiting::default());
+        let batch = [at(&message, 5), at(&message, 6)];
+        assert!(!waiting.is_finished(&batch[1], 0));
+        for attempts in 1..=2 {
+            waiting.update(&batch, vec![(1, Document::new(1, None, None)), (1, Document::new(2, None, None))]);
+            assert_eq!(batch.map(|reception| waiting.attempts(&reception)), [Some(0), Some(attempts)]);
+            assert_eq!([0, 1, 2].map(|target| waiting.is_finished(&batch[1], target)), [true, false, false]);
+        }
+        waiting.update(&batch, Vec::new());
+        assert_eq!(waiting.attempts(&batch[1]), Some(0));
+        assert_eq!(waiting.attempts(&Reception { position: None, ..batch[1] }), None);
+    }
+
+    #[test]
+    fn retries_end_when_a_later_document_with_the_same_id_is_stored_in_the_same_collection() {
+        let (message, id) = (message(), RawBson::Int32(1));
+        let (refused, failed) = (at(&message, 5), at(&message, 6));
+        for (position, target, stored_id, ends) in [(7, 0, 1, true), (4, 0, 1, false), (7, 1, 1, false), (7, 0, 2, false)] {
+            let mut waiting = Waiting::default();
+            waiting.watch(0, Some(&id));
+            let documents =
+                vec![(0, Document::new(0, Some(&id), Some("validator".into()))), (1, Document::new(0, Some(&id), None))];
+            waiting.update(&[refused, failed], documents);
+            waiting.stored(&at(&message, position), target, Some(&RawBson::Int32(stored_id)));
+            assert_eq!(
+                waiting.superseded(&refused, 0).as_deref(),
+                ends.then_some("validator"),
+                "{position} {target} {stored_id}"
+            );
+            assert!(!waiting.is_finished(&refused, 0), "a refused document still needs its dead letter");
+            assert_eq!(waiting.is_finished(&failed, 0), ends, "{position} {target} {stored_id}");
+        }
+    }
+}

@@ -66,3 +66,62 @@ impl<'a> Envelope<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+    use troupemq_mqtt::{Message, Origin, QoS};
+    use troupemq_server::consumer::{DeliveryId, new_message};
+
+    use super::*;
+
+    fn item(queue: &str, position: u64, payload: &[u8], received_at_ms: u64) -> Item {
+        let message = new_message("sensors/7", payload.to_vec().into(), QoS::AtLeastOnce, Origin::Broker);
+        Item { id: DeliveryId { queue: queue.into(), position }, message: Arc::new(Message { received_at_ms, ..message }) }
+    }
+
+    fn body(batch: &[Item]) -> Value {
+        serde_json::from_slice(&encode(batch).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_body_has_the_documented_fields_and_the_time_of_its_first_message() {
+        let first = item("c/webhook-readings/1", 17, b"21.5", 1_772_357_400_125);
+        let expected = json!({"type": "mqtt.messages", "timestamp": "2026-03-01T09:30:00.125Z", "data": [{
+            "id": "c/webhook-readings/1/17", "topic": "sensors/7", "payload": "21.5", "payloadEncoding": "text",
+            "receivedAt": "2026-03-01T09:30:00.125Z", "qos": 1, "retain": false,
+        }]});
+        assert_eq!(body(std::slice::from_ref(&first)), expected);
+
+        let both = body(&[first, item("c/webhook-readings/1", 18, b"", 1_772_357_401_000)]);
+        assert_eq!(both["timestamp"], "2026-03-01T09:30:00.125Z");
+        assert_eq!(both["data"][1]["receivedAt"], "2026-03-01T09:30:01.000Z");
+    }
+
+    #[test]
+    fn a_payload_is_base64_unless_it_is_utf8() {
+        for (payload, text, encoding) in [
+            (&b""[..], "", "text"),
+            (b"\0\"\xC3\xA9", "\0\"é", "text"),
+            (b"\xC3", "ww==", "base64"),
+            (b"\xFB\xFF", "+/8=", "base64"),
+        ] {
+            let found = body(&[item("q", 1, payload, 0)]);
+            assert_eq!(found["data"][0]["payload"], text);
+            assert_eq!(found["data"][0]["payloadEncoding"], encoding);
+        }
+    }
+
+    #[test]
+    fn the_id_repeats_for_the_same_batch_and_differs_for_any_other() {
+        let of = |queue: &str, positions: &[u64]| id(&positions.iter().map(|at| item(queue, *at, b"", 0)).collect::<Vec<_>>());
+        assert_eq!(of("q", &[1, 2]), of("q", &[1, 2]));
+        let ids = HashSet::from([of("q", &[1]), of("q", &[2]), of("q", &[1, 2]), of("q", &[12]), of("q1", &[2]), of("r", &[1])]);
+        assert_eq!(ids.len(), 6);
+        // Standard Webhooks separates the signed parts with full stops.
+        assert!(ids.iter().all(|id| !id.contains('.')));
+    }
+}

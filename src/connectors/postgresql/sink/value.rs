@@ -47,3 +47,33 @@ pub(super) fn parse(text: &str) -> Option<Vec<Part>> {
     };
     template::split(text, is_column_placeholder).into_iter().map(part).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_split_into_text_and_the_documented_placeholders() {
+        let (text, field) = (|text: &str| Part::Text(text.into()), |name: &str| Step::Field(name.into()));
+        for (value, expected) in [
+            ("", vec![]),
+            ("${topic}${topic[0]}/${topic[12]}", vec![Part::Topic, Part::Level(0), text("/"), Part::Level(12)]),
+            ("é${payload}é", vec![text("é"), Part::Payload, text("é")]),
+            ("${payload.a.b}", vec![Part::Field(vec![field("a"), field("b")])]),
+            ("${payload.list[0]}", vec![Part::Field(vec![field("list"), Step::Index(0)])]),
+            ("${payload[3]}", vec![Part::Field(vec![Step::Index(3)])]),
+            ("${received_at}${client_id}", vec![Part::ReceivedAt, Part::ClientId]),
+            ("${qos}${retain}${properties}", vec![Part::Qos, Part::Retain, Part::Properties]),
+            ("${payloads} ${TOPIC} ${topic", vec![text("${payloads} ${TOPIC} ${topic")]),
+        ] {
+            assert_eq!(parse(value), Some(expected), "{value}");
+        }
+    }
+
+    #[test]
+    fn a_malformed_placeholder_is_refused() {
+        for name in ["topic[]", "topic[-1]", "topic[1", "topic[0][1]", "topic.a", "payload.", "payload.a..b", "payload[x]"] {
+            assert_eq!(parse(&format!("${{qos}} ${{{name}}}")), None, "{name}");
+        }
+    }
+}
