@@ -93,3 +93,60 @@ pub(super) fn queue_message(channel: &str, message: &QueueMessage) -> proto::Que
         ..proto::QueueMessage::default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::patterns::queue::Policy;
+
+    fn queued(body: &'static str) -> QueueMessage {
+        QueueMessage {
+            content: Arc::new(Content { body: body.into(), ..Content::default() }),
+            sequence: 7,
+            sent_at_ms: 1_772_357_400_125,
+            receive_count: 2,
+            expires_at_ms: 0,
+            delayed_to_ms: 3,
+            rerouted_from: None,
+            policy: Policy::default(),
+        }
+    }
+
+    /// The test suite of RFC 1321. The second digest begins with a zero.
+    #[test]
+    fn the_md5_of_a_body_has_32_hex_digits() {
+        for (body, digest) in [
+            ("", "d41d8cd98f00b204e9800998ecf8427e"),
+            ("a", "0cc175b9c0f1b6a831c399e269772661"),
+            ("abc", "900150983cd24fb0d6963f7d28e17f72"),
+        ] {
+            assert_eq!(queue_message("q", &queued(body)).attributes.unwrap().md5_of_body, digest);
+        }
+    }
+
+    #[test]
+    fn attributes_have_nanoseconds_and_name_the_previous_queue() {
+        let plain = queue_message("q", &queued("")).attributes.unwrap();
+        assert_eq!((plain.timestamp, plain.expiration_at, plain.delayed_to), (1_772_357_400_125_000_000, 0, 3_000_000));
+        assert_eq!((plain.sequence, plain.receive_count, plain.re_routed), (7, 2, false));
+        let moved = queue_message("dead", &QueueMessage { rerouted_from: Some("q".into()), ..queued("") }).attributes.unwrap();
+        assert_eq!((moved.re_routed, moved.re_routed_from_queue.as_str()), (true, "q"));
+    }
+
+    #[test]
+    fn a_number_beyond_its_field_saturates() {
+        assert_eq!(
+            [9_223_372_036_854, 9_223_372_036_855, u64::MAX].map(nanoseconds),
+            [9_223_372_036_854_000_000, i64::MAX, i64::MAX]
+        );
+        assert_eq!([0_u32, 1 << 31, u32::MAX].map(small), [0, i32::MAX, i32::MAX]);
+    }
+
+    #[test]
+    fn of_tags_with_the_same_name_the_last_counts() {
+        let tags = tags_out(&[("a".into(), "1".into()), ("b".into(), "2".into()), ("a".into(), "3".into())]);
+        assert_eq!(tags, BTreeMap::from([("a".to_owned(), "3".to_owned()), ("b".to_owned(), "2".to_owned())]));
+    }
+}

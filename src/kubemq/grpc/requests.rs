@@ -139,3 +139,57 @@ pub(super) async fn respond(mut access: Access, response: proto::Response) -> Re
     access.service.operations.rpc.respond(&response.reply_channel, answer);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn query() -> proto::Request {
+        proto::Request {
+            request_type_data: RequestType::Query.into(),
+            client_id: "c".into(),
+            channel: "svc.status".into(),
+            body: "b".into(),
+            timeout: 1,
+            ..proto::Request::default()
+        }
+    }
+
+    #[test]
+    fn an_invalid_request_is_refused_with_a_text_that_names_the_field() {
+        for (request, expected) in [
+            (proto::Request { client_id: String::new(), ..query() }, "invalid clientID"),
+            (proto::Request { channel: "svc.*".into(), ..query() }, "no wildcards"),
+            (proto::Request { timeout: 0, ..query() }, "timeout"),
+            (proto::Request { timeout: -1, ..query() }, "timeout"),
+            (proto::Request { body: "".into(), ..query() }, "invalid request, cannot be empty"),
+            (proto::Request { request_type_data: 0, ..query() }, "request type"),
+            (proto::Request { request_type_data: 3, ..query() }, "request type"),
+            (proto::Request { cache_key: "k".into(), cache_ttl: 0, ..query() }, "cache ttl"),
+            (proto::Request { cache_key: "k".into(), cache_ttl: -1, ..query() }, "cache ttl"),
+        ] {
+            let error = check(request).unwrap_err().to_string();
+            assert!(error.contains(expected), "{expected}: {error}");
+        }
+    }
+
+    #[test]
+    fn only_a_query_with_a_key_is_cached() {
+        for (kind, key, expected) in [
+            (RequestType::Query, "k", (Pattern::Queries, "k", 60)),
+            (RequestType::Query, "", (Pattern::Queries, "", 0)),
+            (RequestType::Command, "k", (Pattern::Commands, "", 0)),
+        ] {
+            let request = proto::Request { request_type_data: kind.into(), cache_key: key.into(), cache_ttl: 60, ..query() };
+            let (pattern, checked) = check(request).unwrap();
+            assert_eq!((pattern, &*checked.cache_key, checked.cache_ttl_s), expected);
+        }
+    }
+
+    #[test]
+    fn a_request_keeps_its_id_or_gets_a_new_one() {
+        let id = |id: &str| check(proto::Request { request_id: id.into(), ..query() }).unwrap().1.id.to_string();
+        assert_eq!(id("r1"), "r1");
+        assert_ne!(id(""), id(""));
+    }
+}

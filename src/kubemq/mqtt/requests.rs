@@ -83,3 +83,49 @@ fn one_line(text: &str) -> ByteString {
     let text = text.get(..text.floor_char_boundary(u16::MAX.into())).unwrap_or_default();
     text.replace(|c: char| channel::is_blank(c) && (c.is_control() || !c.is_whitespace()), " ").into()
 }
+
+#[cfg(test)]
+mod tests {
+    use troupemq_mqtt::{Origin, QoS};
+    use troupemq_server::consumer::new_message;
+
+    use super::*;
+
+    #[test]
+    fn a_request_waits_for_the_configured_time_or_a_shorter_expiry() {
+        for (expiry_s, timeout_ms) in
+            [(None, 30_000), (Some(1), 1_000), (Some(29), 29_000), (Some(31), 30_000), (Some(u32::MAX), 30_000)]
+        {
+            let mut message = new_message("queries/svc/status", "b".into(), QoS::AtLeastOnce, Origin::Client("c".into()));
+            message.message_expiry_interval = expiry_s;
+            let request = request_of(&message.topic, &message, Duration::from_secs(30));
+            assert_eq!((&*request.channel, &*request.client_id, request.timeout_ms), ("svc.status", "c", timeout_ms));
+        }
+    }
+
+    #[test]
+    fn a_reply_has_the_documented_user_properties() {
+        for (pattern, executed, error, metadata, expected) in [
+            (Pattern::Commands, true, "", "m", "kubemq-executed=true"),
+            (Pattern::Commands, false, "no", "", "kubemq-executed=false kubemq-error=no"),
+            (Pattern::Queries, true, "", "", "k=v"),
+            (Pattern::Queries, true, "", "m", "kubemq-metadata=m k=v"),
+            (Pattern::Queries, false, "no", "m", "kubemq-executed=false kubemq-error=no kubemq-metadata=m k=v"),
+        ] {
+            let tags = vec![("k".into(), "v".into())];
+            let response = Response { executed, error: error.into(), metadata: metadata.into(), tags, ..Response::default() };
+            let found: Vec<String> =
+                reply(pattern, response).tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            assert_eq!(found.join(" "), expected);
+        }
+    }
+
+    /// MQTT 5 section 1.5.4.
+    #[test]
+    fn an_error_text_becomes_a_valid_mqtt_string() {
+        for (text, expected) in [("a\r\n\tb", "a   b"), ("\0\u{7F}\u{85}\u{FDD0}\u{FFFF}", "     "), ("é \u{A0}", "é \u{A0}")] {
+            assert_eq!(&*one_line(text), expected);
+        }
+        assert_eq!(["a", "é"].map(|letter| one_line(&letter.repeat(65_536)).len()), [65_535, 65_534]);
+    }
+}

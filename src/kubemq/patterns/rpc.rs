@@ -239,3 +239,62 @@ impl Rpc {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use troupemq_mqtt::Origin;
+
+    use super::*;
+
+    /// In bincode's standard format, a length precedes each string and list, and 0xFB a 16-bit number.
+    const REQUEST: &[u8] = b"\x01i\x01c\x03a.b\x01m\x01\x01k\x01v\x01b\x01s\x01r\xFB\xE8\x03\x01q\x05";
+
+    fn request() -> Request {
+        Request {
+            id: "i".into(),
+            client_id: "c".into(),
+            channel: "a.b".into(),
+            metadata: "m".into(),
+            tags: vec![("k".into(), "v".into())],
+            body: "b".into(),
+            span: "s".into(),
+            reply_channel: "r".into(),
+            timeout_ms: 1000,
+            cache_key: "q".into(),
+            cache_ttl_s: 5,
+        }
+    }
+
+    #[test]
+    fn the_encodings_between_nodes_do_not_change() {
+        assert_eq!(&encode(&request())[..], REQUEST);
+        let Request { client_id, metadata, tags, body, span, .. } = request();
+        let response = Response {
+            client_id,
+            metadata,
+            tags,
+            body,
+            span,
+            timestamp_ns: 3,
+            executed: true,
+            error: "e".into(),
+            cache_hit: false,
+        };
+        let bytes: &[u8] = b"\x01c\x01m\x01\x01k\x01v\x01b\x01s\x06\x01\x01e\0";
+        assert_eq!(&encode(&response)[..], bytes);
+        assert_eq!(decode::<Response>(bytes), Some(response));
+    }
+
+    #[test]
+    fn only_a_whole_request_from_the_broker_reaches_a_responder() {
+        let received =
+            |payload: &'static [u8], from: Origin| request_of(&new_message("t", payload.into(), QoS::AtMostOnce, from));
+        assert_eq!(received(REQUEST, origin(GRPC_ORIGIN)), Some(request()));
+        for from in [Origin::Client(GRPC_ORIGIN.into()), origin("other"), Origin::Broker] {
+            assert_eq!(received(REQUEST, from), None);
+        }
+        for len in 0..REQUEST.len() {
+            assert_eq!(received(&REQUEST[..len], origin(GRPC_ORIGIN)), None, "{len}");
+        }
+    }
+}

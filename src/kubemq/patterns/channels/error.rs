@@ -140,3 +140,32 @@ impl From<SubmitError> for ChannelError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_0x97_and_only_a_failure_of_the_cluster_is_transient() {
+        for (error, code, is_transient) in [
+            (ChannelError::MessageTooLarge { bytes: 2, max: 1 }, 0x97, false),
+            (ChannelError::TooManyWaiting(1), 0x97, false),
+            (ChannelError::StorageFull("disk"), 0x97, false),
+            (ChannelError::of_refusal(Refusal::TooManyChannels, 1), 0x97, false),
+            (ChannelError::of_refusal(Refusal::TooManyMembers, 1), 0x97, false),
+            (ChannelError::of_refusal(Refusal::QueueFull, 1), 0x97, false),
+            (ChannelError::NotUpgraded, 0x80, false),
+            (ChannelError::from(SubmitError::Unavailable), 0x80, true),
+            (ChannelError::from(SubmitError::Overloaded), 0x80, true),
+            (ChannelError::from(SubmitError::Unknown), 0x80, true),
+        ] {
+            assert_eq!((error.reason_code().byte(), error.is_transient()), (code, is_transient), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_a_command_that_may_be_applied_has_an_unknown_outcome() {
+        let errors = [SubmitError::Unavailable, SubmitError::Overloaded, SubmitError::Unknown];
+        assert_eq!(errors.map(|error| ChannelError::from(error) == ChannelError::OutcomeUnknown), [false, false, true]);
+    }
+}

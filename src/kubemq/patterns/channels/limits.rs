@@ -68,3 +68,17 @@ impl ChannelLimits {
         if messages == 0 { limit } else { messages.min(limit) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receive_is_cut_to_the_configured_limit_and_to_4096() {
+        assert_eq!([0, 1, 1024, 1025, u32::MAX].map(|asked| ChannelLimits::default().batch(asked)), [1024, 1, 1024, 1024, 1024]);
+        for (receive_messages_max, expected) in [(0, 1), (1, 1), (4096, 4096), (4097, 4096)] {
+            let limits = ChannelLimits { receive_messages_max, ..ChannelLimits::default() };
+            assert_eq!([limits.batch(0), limits.batch(u32::MAX)], [expected; 2], "{receive_messages_max}");
+        }
+    }
+}
