@@ -221,3 +221,24 @@ fn answer(status: Status, body: &impl Serialize) -> HttpResponse {
     };
     HttpResponse::build(code).insert_header((CACHE_CONTROL, HeaderValue::from_static("no-store"))).json(body)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_is_degraded_if_space_is_low_here_or_used_up_on_any_node() {
+        assert_eq!(disk_component(None)["status"], "UP");
+        for (state, full_nodes, status, text) in [
+            (DiskState::Ok, vec![], "UP", "ok"),
+            (DiskState::Ok, vec!["b".to_owned()], "DEGRADED", "ok"),
+            (DiskState::Low, vec![], "DEGRADED", "low"),
+            (DiskState::Full, vec!["a".to_owned()], "DEGRADED", "full"),
+        ] {
+            let disk = DiskHealth { state, size_bytes: 9, free_bytes: 3, reserve_bytes: 2, available_bytes: 1, full_nodes };
+            let found = disk_component(Some(&disk));
+            assert_eq!(found["status"], status, "{disk:?}");
+            assert_eq!(found["details"]["state"], text);
+        }
+    }
+}

@@ -198,3 +198,32 @@ pub(crate) async fn export(node: &ServerContext) -> Result<Vec<Ban>, ApiError> {
 pub(crate) async fn restore(node: &ServerContext, bans: Vec<Ban>) -> Result<usize, ApiError> {
     ask_own(node, &Request::RestoreBans(bans)).await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ban_names_either_a_client_id_or_a_valid_address() {
+        for (client_id, address, expected) in [
+            (None, None, "either"),
+            (Some("c"), Some("192.0.2.7"), "either"),
+            (Some(""), None, "'clientId' is empty"),
+            (None, Some(""), "'address' is invalid"),
+            (None, Some("example.com"), "'address' is invalid"),
+            (None, Some("192.0.2.0/33"), "'address' is invalid"),
+            (None, Some("2001:db8::/129"), "'address' is invalid"),
+        ] {
+            let error = BanTarget::new(client_id.map(str::to_owned), address).unwrap_err();
+            assert!(error.contains(expected), "{client_id:?} {address:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn spellings_of_one_address_are_one_ban_and_a_client_id_is_another() {
+        let key = |address: &str| BanTarget::new(None, Some(address)).unwrap().key();
+        assert_eq!(key("2001:DB8:0:0::1"), key("2001:db8::1"));
+        assert_ne!(key("192.0.2.0/24"), key("192.0.2.0/25"));
+        assert_ne!(key("192.0.2.7"), BanTarget::new(Some("192.0.2.7".to_owned()), None).unwrap().key());
+    }
+}

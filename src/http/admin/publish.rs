@@ -109,3 +109,73 @@ pub(super) fn text(field: &str, text: String) -> Result<ByteString, ApiError> {
         Ok(text.into())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::LazyLock;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    static DEFAULTS: LazyLock<SessionSettings> =
+        LazyLock::new(|| troupemq_server::settings::session(&troupemq_config::embedded_default().unwrap().settings));
+
+    /// Checks a request under low limits, with a bridge for `$bridged/#`.
+    fn checked(request: Value) -> Result<Message, ApiError> {
+        let limits = SessionSettings {
+            max_topic_length: 10,
+            max_packet_size_bytes: 20,
+            max_qos: QoS::AtLeastOnce,
+            retained_messages: false,
+            message_expiry_max_s: Some(60),
+            ..DEFAULTS.clone()
+        };
+        let bridged = BridgedTopics::default();
+        bridged.replace(vec!["$bridged/#".to_owned()]);
+        message(serde_json::from_value(request).unwrap(), &limits, &bridged)
+    }
+
+    #[test]
+    fn an_invalid_message_is_refused_with_the_name_of_the_field() {
+        for (field, value) in [
+            ("topic", json!("")),
+            ("topic", json!("a/+")),
+            ("topic", json!("a\nb")),
+            ("topic", json!("$SYS/a")),
+            ("topic", json!("éééééa")),
+            ("qos", json!(2)),
+            ("qos", json!(3)),
+            ("retain", json!(true)),
+            ("payload", json!("not base64")),
+            ("correlationData", json!("A")),
+            ("correlationData", json!(STANDARD.encode(vec![0_u8; 65_536]))),
+            ("contentType", json!("a".repeat(65_536))),
+            ("responseTopic", json!("a/#")),
+            ("userProperties", json!([{"name": "\0", "value": "v"}])),
+            ("userProperties", json!([{"name": "k", "value": "\u{FFFE}"}])),
+        ] {
+            let mut request = json!({"topic": "a", "payloadEncoding": "base64"});
+            request[field] = value;
+            let error = checked(request).unwrap_err().to_string();
+            assert!(error.contains(&format!("'{field}'")), "{field}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_message_within_the_limits_is_decoded() {
+        let request = json!({"topic": "$bridged/a", "qos": 1, "payload": "+/8=", "payloadEncoding": "base64"});
+        assert_eq!(checked(request).unwrap().payload.to_vec(), b"\xFB\xFF");
+        assert_eq!(checked(json!({"topic": "a", "payload": "+/8="})).unwrap().payload.to_vec(), b"+/8=");
+        let error = checked(json!({"topic": "a", "payload": "a".repeat(20)})).unwrap_err().to_string();
+        assert!(error.contains("max-packet-size"), "{error}");
+    }
+
+    #[test]
+    fn the_configured_maximum_limits_the_expiry() {
+        for (asked, expected) in [(None, 60), (Some(59), 59), (Some(61), 60)] {
+            let found = checked(json!({"topic": "a", "messageExpiryInterval": asked})).unwrap();
+            assert_eq!(found.message_expiry_interval, Some(expected));
+        }
+    }
+}

@@ -141,3 +141,48 @@ impl ResponseError for ApiError {
         response.json(Errors { errors: vec![Problem { title: self.title.clone(), detail: self.detail.clone() }] })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use actix_web::body::MessageBody;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_error_has_its_documented_status_and_headers() {
+        for (error, status) in [
+            (ApiError::missing_query("a"), 400),
+            (ApiError::missing_body(), 400),
+            (ApiError::invalid_path("a", "why"), 400),
+            (ApiError::invalid("why"), 400),
+            (ApiError::unauthorized("why"), 401),
+            (ApiError::forbidden("why"), 403),
+            (ApiError::not_found("a"), 404),
+            (ApiError::conflict("why"), 409),
+            (ApiError::cursor_gone(), 410),
+            (ApiError::too_large("why"), 413),
+            (ApiError::throttled(7), 429),
+            (ApiError::not_active(), 503),
+            (ApiError::from(SubmitError::Unavailable), 503),
+        ] {
+            let response = error.error_response();
+            let text = |name: &str| response.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
+            assert_eq!(response.status().as_u16(), status, "{error}");
+            assert_eq!(text("retry-after").as_deref(), (status == 429).then_some("7"), "{error}");
+            assert_eq!(text("www-authenticate").is_some_and(|value| value.starts_with("Bearer ")), status == 401, "{error}");
+        }
+    }
+
+    #[test]
+    fn the_body_is_a_list_of_titles_and_details() {
+        let body = ApiError::invalid_query("limit", "why").error_response().into_body().try_into_bytes().unwrap();
+        let expected = json!({"errors": [{"title": "Parameter invalid", "detail": "Query parameter 'limit' is invalid: why"}]});
+        assert_eq!(serde_json::from_slice::<Value>(&body).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_long_detail_is_cut_at_a_character_boundary() {
+        assert_eq!(ApiError::invalid("€".repeat(DETAIL_BYTES_MAX)).to_string(), "€".repeat(DETAIL_BYTES_MAX / 3));
+    }
+}

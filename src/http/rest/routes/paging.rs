@@ -75,3 +75,54 @@ pub(super) fn page<T>(request: &HttpRequest, limit: usize, Listing { items, next
     };
     Json(Page { links: next.map(link), ..Page::of(items) })
 }
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+    use actix_web::web::Query;
+
+    use super::*;
+
+    #[test]
+    fn sizes_have_the_documented_defaults_and_ranges() {
+        for (query, expected) in
+            [("", Some(100)), ("limit=0", None), ("limit=1", Some(1)), ("limit=2500", Some(2500)), ("limit=2501", None)]
+        {
+            assert_eq!(Query::<Limit>::from_query(query).unwrap().get().ok(), expected, "{query}");
+        }
+        for (query, expected) in [
+            ("", Some(1024)),
+            ("maxPayloadBytes=0", Some(0)),
+            ("maxPayloadBytes=1048576", Some(1_048_576)),
+            ("maxPayloadBytes=1048577", None),
+        ] {
+            assert_eq!(Query::<Preview>::from_query(query).unwrap().get().ok(), expected, "{query}");
+        }
+        let error = within("limit", 49, 50..=2500).unwrap_err();
+        assert_eq!(error.to_string(), "Query parameter 'limit' is invalid: it must be between 50 and 2500");
+    }
+
+    #[test]
+    fn an_empty_cursor_is_the_first_page_and_a_changed_one_is_refused() {
+        let read = |query: &str| Query::<After>::from_query(query).unwrap().get();
+        let cursor = Cursor::after("a/b");
+        assert_eq!([read(""), read("cursor=")], [Ok(None), Ok(None)]);
+        assert!(read(&format!("cursor={cursor}A")).is_err());
+        assert_eq!(read(&format!("cursor={cursor}")), Ok(Some(cursor)));
+    }
+
+    #[test]
+    fn the_next_link_replaces_the_position_and_keeps_the_other_parameters() {
+        let link = |uri: &str, next: Option<Cursor>| {
+            let request = TestRequest::with_uri(uri).to_http_request();
+            page(&request, 50, Listing { items: vec![1], next }).into_inner().links.map(|links| links.next)
+        };
+        let cursor = Cursor::after("k");
+        for (uri, others) in
+            [("/a", ""), ("/a?limit=7&cursor=old", ""), ("/a?topic=x%2F%23&cursor=old&&limits=1", "&topic=x%2F%23&limits=1")]
+        {
+            assert_eq!(link(uri, Some(cursor.clone())), Some(format!("/a?cursor={cursor}&limit=50{others}")));
+            assert_eq!(link(uri, None), None);
+        }
+    }
+}

@@ -156,3 +156,62 @@ impl Sliding {
         aggregate.result(&totals, event)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use troupemq_mqtt::QoS;
+
+    use super::*;
+    use crate::sse::event::test_message;
+
+    fn event(payload: &[u8]) -> Arc<Event> {
+        Arc::new(Event::new(Arc::new(test_message("a", payload, 0)), QoS::AtLeastOnce, false))
+    }
+
+    fn aggregate(function: Function) -> Aggregate {
+        Aggregate { function, field: JsonPath::parse("$.v") }
+    }
+
+    #[test]
+    fn a_period_starts_with_its_first_message_and_carries_nothing_over() {
+        let (count, mut window) = (aggregate(Function::Count), Tumbling::default());
+        assert_eq!(window.ends_ms(), None);
+        for start_ms in [300, 5_050] {
+            window.add(&count, event(b""), 1000, start_ms);
+            window.add(&count, event(b""), 1000, start_ms + 999);
+            assert!(window.close(&count, start_ms + 999).is_none());
+            assert_eq!(window.close(&count, start_ms + 1000).unwrap().1.to_vec(), b"2");
+            assert_eq!(window.ends_ms(), None);
+        }
+    }
+
+    #[test]
+    fn numeric_functions_leave_out_other_values_and_give_no_result_without_numbers() {
+        let payloads = [r#"{"v":-4}"#, r#"{"v":-1}"#, r#"{"v":null}"#, "text", r#"{"w":1}"#];
+        for (function, expected) in [
+            (Function::Sum, [None, None, Some(-5.0), Some(-1.0), None]),
+            (Function::Average, [None, None, Some(-2.5), Some(-1.0), None]),
+            (Function::Min, [None, None, Some(-4.0), Some(-1.0), None]),
+            (Function::Max, [None, None, Some(-1.0), Some(-1.0), None]),
+        ] {
+            let mut window = Sliding::default();
+            let results = payloads.map(|payload| window.add(&aggregate(function), &event(payload.as_bytes()), 3));
+            let numbers = results.map(|result| result.map(|json| serde_json::from_slice::<f64>(&json).unwrap()));
+            assert_eq!(numbers, expected, "{function:?}");
+        }
+    }
+
+    #[test]
+    fn an_array_holds_about_one_mebibyte() {
+        let (array, large) = (aggregate(Function::Array), event(&vec![b'x'; 600 * 1024]));
+        let mut tumbling = Tumbling::default();
+        for (mono_ms, ends_ms) in [(0, 1000), (5, 5)] {
+            tumbling.add(&array, Arc::clone(&large), 1000, mono_ms);
+            assert_eq!(tumbling.ends_ms(), Some(ends_ms));
+        }
+        let mut sliding = Sliding::default();
+        assert_eq!(sliding.add(&array, &large, 2), None);
+        let result = sliding.add(&array, &large, 2).unwrap();
+        assert_eq!(serde_json::from_slice::<Vec<String>>(&result).unwrap().len(), 1);
+    }
+}
