@@ -32,3 +32,27 @@ pub(crate) fn parse(text: &str) -> Result<Micros, String> {
     let duration = seconds.or_else(|| humantime::parse_duration(text).ok());
     duration.map(micros).ok_or_else(|| format!("{text:?} is not a time; write it as 500ms, 10s or 2m"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::SECOND;
+
+    #[test]
+    fn a_time_has_a_unit_or_is_in_seconds() {
+        let century = 100 * 365 * 86_400 * SECOND;
+        for (text, expected) in [
+            ("0", 0),
+            ("1.5", 1_500_000),
+            ("500ms", 500_000),
+            ("10s", 10 * SECOND),
+            ("2m", 120 * SECOND),
+            ("99999999999999", century),
+        ] {
+            assert_eq!(parse(text), Ok(expected), "{text}");
+        }
+        for text in ["", "-1", "-1s", "NaN", "inf", "10x", "ms"] {
+            assert!(parse(text).unwrap_err().contains("is not a time"), "{text}");
+        }
+    }
+}

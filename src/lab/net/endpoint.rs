@@ -54,3 +54,45 @@ impl fmt::Display for Endpoint {
         write!(f, "{scheme}{}{}", self.authority(), self.websocket.as_deref().unwrap_or_default())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_gets_the_port_and_path_of_its_scheme() {
+        for (text, host, port, tls, path, shown) in [
+            ("broker:1", "broker", 1, false, None, "broker:1"),
+            ("tcp://broker", "broker", 1883, false, None, "broker:1883"),
+            ("tls://broker", "broker", 8883, true, None, "tls://broker:8883"),
+            ("ws://broker", "broker", 80, false, Some("/mqtt"), "ws://broker:80/mqtt"),
+            ("wss://broker/a:b", "broker", 443, true, Some("/a:b"), "wss://broker:443/a:b"),
+            ("ws://192.0.2.7:65535/", "192.0.2.7", 65535, false, Some("/"), "ws://192.0.2.7:65535/"),
+            ("[::1]", "::1", 1883, false, None, "[::1]:1883"),
+            ("tls://[::1]:9", "::1", 9, true, None, "tls://[::1]:9"),
+        ] {
+            let endpoint: Endpoint = text.parse().unwrap();
+            assert_eq!(endpoint, Endpoint { host: host.into(), port, tls, websocket: path.map(str::to_owned) });
+            assert_eq!(endpoint.to_string(), shown);
+            assert_eq!(shown.parse::<Endpoint>(), Ok(endpoint));
+        }
+    }
+
+    #[test]
+    fn an_invalid_address_is_refused_with_the_part_to_correct() {
+        for (text, expected) in [
+            ("http://broker", "scheme"),
+            ("broker:65536", "port"),
+            ("broker:", "port"),
+            ("tcp://broker/mqtt", "path"),
+            ("", "HOST:PORT"),
+            ("1883", "HOST:PORT"),
+            (":1883", "HOST:PORT"),
+            ("::1:1883", "HOST:PORT"),
+            ("user@broker:1883", "HOST:PORT"),
+        ] {
+            let error = text.parse::<Endpoint>().unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -165,3 +165,89 @@ fn matches_glob(pattern: &str, text: &str) -> bool {
     let middle = text.strip_suffix(tail).and_then(|text| text.strip_prefix(parts.next()?));
     middle.and_then(|text| parts.try_fold(text, |text, part| Some(text.split_once(part)?.1))).is_some()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::SECOND;
+
+    fn toxic(text: &str) -> Toxic {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn each_action_has_its_value_and_directions() {
+        for (text, action, up_and_down) in [
+            ("drop", Action::Drop, [true, true]),
+            ("up:drop_pingreq", Action::Drop, [true, false]),
+            ("down:delay=200ms,jitter=50ms", Action::Delay(200_000), [false, true]),
+            ("bandwidth=10k", Action::Bandwidth(10_000), [true, true]),
+            ("bandwidth=2m", Action::Bandwidth(2_000_000), [true, true]),
+            ("disconnect", Action::Disconnect(0x80), [false, true]),
+            ("both:disconnect=0x8B", Action::Disconnect(0x8B), [true, true]),
+        ] {
+            let found = toxic(text);
+            let directions = [Direction::Up, Direction::Down].map(|direction| found.selects(direction, None));
+            assert_eq!((found.action, directions), (action, up_and_down), "{text}");
+        }
+        assert_eq!(toxic("drop,type=publish+puback").types, [PacketType::Publish, PacketType::Puback]);
+    }
+
+    #[test]
+    fn a_star_in_a_client_id_matches_any_text() {
+        for (pattern, client_id, expected) in [
+            ("sensor-*", Some("sensor-"), true),
+            ("sensor-*", Some("a-sensor-1"), false),
+            ("Car", Some("Car"), true),
+            ("Car", Some("car"), false),
+            ("car", Some("car-1"), false),
+            ("a*b*c", Some("a-c-b-c"), true),
+            ("a*b*c", Some("ac"), false),
+            ("a*a", Some("a"), false),
+            ("*", Some(""), true),
+            ("*", None, false),
+        ] {
+            assert_eq!(
+                toxic(&format!("drop,client={pattern}")).selects(Direction::Up, client_id),
+                expected,
+                "{pattern} {client_id:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_schedule_includes_its_start_and_excludes_its_end() {
+        let periodic = "drop,after=5s,for=2s,every=10s";
+        for (text, elapsed_us, is_on, next_s) in [
+            ("drop", 0, true, None),
+            ("drop,for=2s", 2 * SECOND, false, None),
+            (periodic, 5 * SECOND - 1, false, Some(5)),
+            (periodic, 5 * SECOND, true, Some(7)),
+            (periodic, 7 * SECOND - 1, true, Some(7)),
+            (periodic, 7 * SECOND, false, Some(15)),
+            (periodic, 15 * SECOND, true, Some(17)),
+        ] {
+            assert_eq!(toxic(text).schedule(elapsed_us), (is_on, next_s.map(|s: Micros| s * SECOND)), "{text} at {elapsed_us}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_with_its_name() {
+        for (text, expected) in [
+            ("", "unknown action"),
+            ("reset=1", "unknown action"),
+            ("bandwidth=4295m", "bandwidth"),
+            ("disconnect=0x100", "Reason Code"),
+            ("drop,probability=101%", "probability"),
+            ("drop,probability=NaN", "probability"),
+            ("drop,count=-1", "count"),
+            ("drop,jitter=1s", "jitter with delay"),
+            ("drop,for=0s,every=0s", "shorter"),
+            ("drop_publish,type=puback", "twice"),
+            ("up:drop,type=publish+connack", "never sends CONNACK"),
+        ] {
+            let error = text.parse::<Toxic>().unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -217,3 +217,57 @@ impl<'a> Cursor<'a> {
         self.take(len)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// MQTT 5 section 1.5.5.
+    #[test]
+    fn a_remaining_length_has_one_to_four_bytes() {
+        for (bytes, remaining) in [
+            (&b"\x30\0"[..], 0),
+            (b"\x30\x7F", 127),
+            (b"\x30\x80\x01", 128),
+            (b"\x30\xFF\x7F", 16_383),
+            (b"\x30\x80\x80\x01", 16_384),
+            (b"\x30\x80\x80\x80\x01", 2_097_152),
+            (b"\x30\xFF\xFF\xFF\x7F", 268_435_455),
+        ] {
+            assert_eq!(header(bytes), Header::Complete { header_len: bytes.len(), total_len: bytes.len() + remaining });
+            assert_eq!(header(&bytes[..bytes.len() - 1]), Header::Incomplete);
+        }
+        assert_eq!(header(b"\x30\x80\x80\x80\x80"), Header::Invalid);
+    }
+
+    #[test]
+    fn a_summary_has_the_fields_of_the_protocol_version_and_marks_malformed_packets() {
+        let with_will = b"\x10\x18\0\x04MQTT\x05\x86\0\x3C\0\0\x01c\0\0\x01w\0\x01p\0\x01u";
+        for (bytes, level, expected) in [
+            (&with_will[..], None, r#"CONNECT mqtt=5.0 keep_alive=60 client_id="c" user="u""#),
+            (b"\x10\x0F\0\x06MQIsdp\x03\x02\0\x0A\0\x01c", None, r#"CONNECT mqtt=3.1 keep_alive=10 client_id="c""#),
+            (b"\x32\x09\0\x03a/b\0\x07hi", None, r#"PUBLISH topic="a/b" qos=1 bytes=11 id=7"#),
+            (b"\x82\x09\0\x01\0\0\x03a/+\0", Some(5), r#"SUBSCRIBE topic="a/+" id=1"#),
+            (b"\x82\x08\0\x01\0\x03a/+\0", Some(4), r#"SUBSCRIBE topic="a/+" id=1"#),
+            (b"\x82\x08\0\x01\0\x03a/+\0", None, "SUBSCRIBE id=1"),
+            // The rest of this packet is missing, and the next one is too short for its type.
+            (b"\x40\x02\0", None, "PUBACK"),
+            (b"\x40\x01\0", None, "PUBACK [malformed]"),
+            (b"\x60\x02\0\x01", None, "PUBREL id=1 [malformed]"),
+            (b"\x36\x05\0\x01a\0\x01", None, r#"PUBLISH topic="a" qos=3 bytes=7 id=1 [malformed]"#),
+            (b"\xC0\x01\0", None, "PINGREQ [malformed]"),
+        ] {
+            assert_eq!(summarize(bytes, level).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn connack_and_disconnect_give_the_facts_for_a_diagnosis() {
+        // Receive Maximum, Server Keep Alive, Assigned Client Identifier.
+        let connack = summarize(b"\x20\x0D\0\0\x0A\x21\0\x14\x13\0\x05\x12\0\x01x", Some(5));
+        assert_eq!((connack.keep_alive, connack.client_id.as_deref(), connack.malformed), (Some(5), Some("x"), false));
+        for (bytes, level, code) in [(&b"\xE0\0"[..], 5, Some(0)), (b"\xE0\0", 4, None), (b"\xE0\x01\x8D", 5, Some(0x8D))] {
+            assert_eq!(summarize(bytes, Some(level)).reason_code, code);
+        }
+    }
+}

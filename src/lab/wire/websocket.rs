@@ -195,3 +195,71 @@ fn unmasked(payload: &[u8], mask: Option<[u8; 4]>, offset: u64) -> impl Iterator
     mask.rotate_left((offset % 4) as usize);
     payload.iter().enumerate().map(move |(index, byte)| byte ^ mask[index % 4])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The masked example of RFC 6455 section 5.7, as a binary frame.
+    const MASKED_HELLO: &[u8] = b"\x82\x85\x37\xFA\x21\x3D\x7F\x9F\x4D\x51\x58";
+
+    /// The payload, with control frames by name.
+    fn decoded(frames: &mut Frames, input: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
+        let mut found = Vec::new();
+        frames.push(input, &mut |part| match part {
+            Part::Data(bytes) => found.extend_from_slice(bytes),
+            Part::Control { closes, .. } => found.extend(if closes { "<close>" } else { "<control>" }.bytes()),
+        })?;
+        Ok(found)
+    }
+
+    #[test]
+    fn a_frame_has_the_shortest_length_field_and_a_masked_payload() {
+        assert_eq!(binary_frame(b"Hello", Some([0x37, 0xFA, 0x21, 0x3D])), MASKED_HELLO);
+        for (len, header) in [
+            (125, &b"\x82\x7D"[..]),
+            (126, b"\x82\x7E\0\x7E"),
+            (65_535, b"\x82\x7E\xFF\xFF"),
+            (65_536, b"\x82\x7F\0\0\0\0\0\x01\0\0"),
+        ] {
+            let payload = vec![7_u8; len];
+            let frame = binary_frame(&payload, None);
+            assert_eq!(&frame[..frame.len() - len], header);
+            assert_eq!(decoded(&mut Frames::default(), &frame), Ok(payload));
+        }
+    }
+
+    /// The compressed frames are the examples of RFC 7692 section 7.2.3.
+    #[test]
+    fn frames_decode_at_any_segment_size() {
+        for (input, expected) in [
+            (MASKED_HELLO, "Hello"),
+            (b"\x02\x03Hel\x89\0\x80\x02lo\x88\x02\x03\xE8", "Hel<control>lo<close>"),
+            (b"\x42\x03\xF2\x48\xCD\x80\x04\xC9\xC9\x07\0", "Hello"),
+            (b"\xC2\x07\xF2\x48\xCD\xC9\xC9\x07\0\xC2\x05\xF2\0\x11\0\0\x82\x01!", "HelloHello!"),
+        ] {
+            for size in 1..=input.len() {
+                let mut frames = Frames::default();
+                let found: Vec<u8> = input.chunks(size).flat_map(|chunk| decoded(&mut frames, chunk).unwrap()).collect();
+                assert_eq!(found, expected.as_bytes(), "{expected} in segments of {size}");
+                assert!(frames.at_boundary());
+            }
+        }
+    }
+
+    #[test]
+    fn text_reserved_bits_and_long_control_frames_are_returned_undecoded() {
+        for input in [&b"\x81\x01t"[..], b"\x83\0rest", b"\xA2\0", b"\x8B\0", b"\x89\x7E\0\x7E"] {
+            assert_eq!(decoded(&mut Frames::default(), input), Err(input.to_vec()));
+        }
+    }
+
+    #[test]
+    fn a_gap_within_a_payload_keeps_the_position_in_the_mask() {
+        let mut frames = Frames::default();
+        assert_eq!(decoded(&mut frames, &MASKED_HELLO[..7]).unwrap(), b"H");
+        assert!(!frames.skip(5));
+        assert!(frames.skip(2));
+        assert_eq!(decoded(&mut frames, &MASKED_HELLO[9..]).unwrap(), b"lo");
+    }
+}
