@@ -74,9 +74,10 @@ fn find_header(text: &str) -> Option<Header> {
 pub(super) fn read(text: &str, is_unicode: bool, roles: &HashSet<String>, problems: &mut Problems) -> Option<Contents> {
     let header = find_header(text)?;
     let mut contents = Contents::default();
+    let used: Vec<String> = header.positions.iter().flatten().map(|at| title(&header.cells[*at])).collect();
     for (at, cell) in header.cells.iter().enumerate().filter(|(at, cell)| !cell.trim().is_empty() && !header.has(*at)) {
         let shown = &cell[..cell.floor_char_boundary(40)];
-        if header.positions.iter().flatten().any(|used| title(&header.cells[*used]) == title(cell)) {
+        if used.contains(&title(cell)) {
             problems.add(header.line, format_args!("column {} repeats the title {shown:?}; remove one of them", at + 1));
         }
         contents.warnings.push(format!("the column {shown:?} is ignored"));
