@@ -5,6 +5,10 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 CARGO ?= cargo
+# For `make run` and `make cluster`: `all`, or a list of kafka, mongodb, postgresql and grpc. Not read from the environment.
+FEATURES :=
+# The config.xml of `make run`. Not read from the environment.
+CONFIG :=
 DATA ?= data
 CLUSTER_DATA ?= data-cluster
 TARGET ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
@@ -30,33 +34,47 @@ JAVASCRIPT := cluster-tests/interop/javascript
 # Servers and clients from conda-forge, as program:package. Each gets a folder here.
 TEST_PROGRAMS := .peers
 PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3
-# A program that the tests call, and the Debian package that has it.
+# Schedules the tests. Without it, `cargo test` runs them.
+NEXTEST_PACKAGE := cargo-nextest=0.9.132
+# The set-up scripts. Tests link this Makefile into another folder.
+SETUP := $(dir $(realpath $(firstword $(MAKEFILE_LIST))))config/setup
+CHECK_TOOLS = CARGO="$(CARGO)" "$(SETUP)/tools.sh"
+CONDA_INSTALL = "$(SETUP)/conda.sh"
+# Each tool is listed with the Debian packages that have it. jemalloc and ring need these; librdkafka and OpenSSL need Kafka's too.
+BUILD_TOOLS := cargo cc:gcc,libc6-dev make:make
+KAFKA_TOOLS := c++:g++ perl:perl
+PYTHON_TOOLS := python3:python3 python3-venv:python3-venv
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
-INTEROP_COMMANDS := curl:curl node:nodejs npm:npm chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark \
+INTEROP_COMMANDS := curl:curl git:git chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark \
   dumpcap:wireshark-common editcap:wireshark-common haproxy:haproxy keytool:default-jre-headless openssl:openssl initdb:postgresql
 # For the tests in namespaces and on file systems of their own, and for the release archive.
 SYSTEM_COMMANDS := ip:iproute2 nft:nftables nsenter:util-linux unshare:util-linux setpriv:util-linux mount:mount mkfs.ext4:e2fsprogs readelf:binutils
-# playwright-core and eslint need Node.js 20.19. If the system's is older, conda-forge's goes first on the PATH.
-NODE_PACKAGE := nodejs=22
-export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH)
-CONDA = command -v micromamba || command -v mamba || command -v conda
+# playwright-core and eslint need Node.js 20.19. Without one that recent, conda-forge's goes first on the PATH.
+NODE_PACKAGE := nodejs=22.22.3
+export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PROGRAMS)/cargo-nextest/bin
 
-.PHONY: help build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  fixture test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale
+.PHONY: help build-tools build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
+  fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-build: ## Build the optimised program: target/release/troupemq
+build-tools:
+	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS)
+
+build: build-tools ## Build the optimised program with every feature: target/release/troupemq
 	$(CARGO) build --release --bin troupemq
 
+QUICK_BUILD = CARGO="$(CARGO)" BUILD_TOOLS="$(BUILD_TOOLS)" KAFKA_TOOLS="$(KAFKA_TOOLS)" "$(SETUP)/quick_build.sh" "$(FEATURES)"
 build-fast:
-	$(CARGO) build --profile fast --bin troupemq
+	@$(QUICK_BUILD) $(if $(CONFIG),"$(CONFIG)")
 
-run: build-fast ## Start one node on this machine, data in ./data
-	exec target/fast/troupemq start --data $(DATA)
+run: build-fast ## Start one node on this machine, data in ./data; takes CONFIG=file and FEATURES=all
+	exec target/fast/troupemq start --data $(DATA)$(if $(CONFIG), --config "$(CONFIG)")
 
-cluster: build-fast ## Start three nodes on this machine; Ctrl-C stops them
+cluster: ## Start three nodes on this machine; Ctrl-C stops them
+	$(if $(CONFIG),$(error make cluster takes no CONFIG; edit config/cluster/node1.xml, node2.xml and node3.xml))
+	@$(QUICK_BUILD) config/cluster/node[123].xml
 	@DATA=$(CLUSTER_DATA) exec config/cluster/run.sh target/fast/troupemq
 
 dist: build ## Make a release archive in target/dist
@@ -68,6 +86,10 @@ release: ## Set VERSION=1.2.3 in every file, date the changelog, commit and tag;
 
 test-release:
 	@python3 -B config/dist/release_test.py --quiet
+
+.PHONY: test-setup
+test-setup:
+	@python3 -B config/setup/setup_test.py --quiet
 
 # Needs no registry: builds the Dockerfile's last stage from the local binary and libraries.
 image: build ## Make a container image of the optimised program, called troupemq
@@ -82,7 +104,7 @@ HAS_NEXTEST = $(CARGO) nextest --version >/dev/null 2>&1
 PACKAGE = $(patsubst troupemq-root,troupemq,troupemq-$(CRATE))
 SMOKE_TEST := install::the_binary_keeps_a_queued_message_across_a_crash
 
-test-build:
+test-build: build-tools
 	$(CARGO) build --workspace --bins --tests
 
 check: test-build ## Run the unit tests of CRATE=server and one black-box smoke test
@@ -240,7 +262,7 @@ sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 1
 	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
 
 # The second clippy run checks the production build, which has no simulator or test hooks.
-lint: $(LINT)/.done licences test-release ## Check the format and the licences, and run the linters
+lint: $(LINT)/.done licences test-release test-setup ## Check the format and the licences, and run the linters
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	$(CARGO) clippy --workspace --lib --bins -- -D warnings
@@ -252,7 +274,7 @@ licences: ## Check the licences of the dependencies
 	@CARGO="$(CARGO)" python3 .ci/lint/licences.py
 
 $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-lock.json .ci/lint/eslint.config.mjs
-	@$(MAKE) -s test-node test-python TEST_COMMANDS='node:nodejs npm:npm'
+	@$(MAKE) -s test-python test-node
 	@echo "lint needs: ruff, mypy, shellcheck, eslint and typescript in $(LINT)"
 	@rm -rf $(LINT) && python3 -m venv $(LINT) && cp $^ $(LINT)
 	@cd $(LINT) && bin/pip install -q --disable-pip-version-check -r requirements.txt && npm ci --silent --no-audit --no-fund
@@ -268,12 +290,8 @@ reference: ## Generate the configuration and command reference in docs/
 # An mdbook on the PATH is used as it is. The build fails on a broken link, and on a page that docs/SUMMARY.md lacks.
 .PHONY: docs
 docs: ## Build the manual as a searchable site in target/docs/site
-	@package=mdbook=0.5.2; folder=$(CURDIR)/$(TEST_PROGRAMS)/mdbook; PATH="$$PATH:$$folder/bin"; \
-	if ! command -v mdbook >/dev/null; then \
-	  conda=$$($(CONDA)) || { echo "docs: mdbook is missing; install it (cargo install mdbook --locked) or micromamba" >&2; exit 1; }; \
-	  echo "docs needs: $$package in $(TEST_PROGRAMS)"; \
-	  $$conda create -q -y -p $$folder --override-channels -c conda-forge $$package >/dev/null || { rm -rf $$folder; exit 1; }; \
-	fi; \
+	@folder=$(CURDIR)/$(TEST_PROGRAMS)/mdbook; PATH="$$PATH:$$folder/bin"; \
+	command -v mdbook >/dev/null || $(CONDA_INSTALL) $$folder mdbook=0.5.2; \
 	python3 docs/build_site.py
 
 fmt: ## Format the source
@@ -286,67 +304,46 @@ clean: ## Remove what was built; data is kept
 # Installs third-party clients and tools. TROUPEMQ_SKIP_INTEROP=1 skips them and their tests.
 ifeq ($(TROUPEMQ_SKIP_INTEROP),1)
 test-needs:
+	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS) python3:python3
 	@echo "test needs: left out, as TROUPEMQ_SKIP_INTEROP=1 says"
 else
-test-needs: TEST_COMMANDS += $(INTEROP_COMMANDS) $(SYSTEM_COMMANDS)
-test-needs: test-commands $(VENV_DONE) $(NODE)/.done $(KUBE_DONE) test-peers
+test-needs: TEST_COMMANDS += $(BUILD_TOOLS) $(KAFKA_TOOLS) $(PYTHON_TOOLS) $(INTEROP_COMMANDS) $(SYSTEM_COMMANDS)
+test-needs: export HINT := TROUPEMQ_SKIP_INTEROP=1 skips the tests that need third-party programs.
+test-needs: test-commands $(VENV_DONE) $(NODE)/.done $(KUBE_DONE) test-peers test-nextest
 endif
 
-# A program on the PATH is used as it is. Without one and without conda, its tests are skipped, except in CI.
+# A program on the PATH is used as it is. If one cannot be installed, its tests are skipped, except in CI.
 test-peers:
 	@mkdir -p $(TEST_PROGRAMS); rm -f $(TEST_PROGRAMS)/*.skipped; \
 	for need in $(PEER_PACKAGES); do \
 	  program=$${need%%:*}; package=$${need##*:}; folder=$(CURDIR)/$(TEST_PROGRAMS)/$${package%%=*}; \
 	  if [ $$program = mongod ] && [ -n "$(TROUPEMQ_TEST_MONGODB_URI)$(TROUPEMQ_MONGOD)" ]; then continue; fi; \
 	  if [ -x $$folder/bin/$$program ] || command -v $$program >/dev/null; then continue; fi; \
-	  if conda=$$($(CONDA)); then \
-	    echo "test needs: $$package in $(TEST_PROGRAMS)"; \
-	    $$conda create -q -y -p $$folder --override-channels -c conda-forge $$package >/dev/null || { rm -rf $$folder; exit 1; }; \
-	  else \
-	    echo "The tests that need $$program are skipped: install it or micromamba (see docs/testing.md)" | tee $$folder.skipped >&2; \
+	  if ! $(CONDA_INSTALL) $$folder $$package; then \
+	    echo "The tests that need $$program are skipped: it could not be installed (see docs/testing.md)" | tee $$folder.skipped >&2; \
 	    [ -z "$(CI)" ]; \
 	  fi; \
 	done
 
-test-node: test-commands
-	@if node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 100 + +minor < 2019 ? 1 : 0)'; then exit 0; fi; \
-	conda=$$($(CONDA)) || { echo "test needs: Node.js $$(node --version) is too old; install 20.19 or later, or micromamba" >&2; exit 1; }; \
-	echo "test needs: $(NODE_PACKAGE) in $(TEST_PROGRAMS)"; \
-	$$conda create -q -y -p $(CURDIR)/$(TEST_PROGRAMS)/nodejs --override-channels -c conda-forge $(NODE_PACKAGE) >/dev/null
+test-nextest:
+	@$(HAS_NEXTEST) || $(CONDA_INSTALL) $(TEST_PROGRAMS)/cargo-nextest $(NEXTEST_PACKAGE) || echo "test needs: cargo test will run the tests" >&2
 
-# Debian packages the module `ensurepip` separately. No program has that name, so `test-commands` always finds it missing.
+test-node:
+	@if command -v npm >/dev/null && [[ $$(node --version 2>/dev/null) =~ ^v([0-9]+)\.([0-9]+) ]] && \
+	  ((BASH_REMATCH[1] * 100 + BASH_REMATCH[2] >= 2019)); then exit 0; fi; \
+	$(CONDA_INSTALL) $(TEST_PROGRAMS)/nodejs $(NODE_PACKAGE) || { echo "test needs: install Node.js 20.19 or later, with npm" >&2; exit 1; }
+
 test-python:
-	@python3 -c 'import ensurepip' 2>/dev/null || $(MAKE) -s test-commands TEST_COMMANDS=ensurepip:python3-venv
+	@$(CHECK_TOOLS) $(PYTHON_TOOLS)
 
 # Under systemd, the Docker package starts an engine with machine-wide firewall rules, so the owner must install it there.
 CONTAINER_COMMANDS := dockerd:docker.io docker:docker.io iptables:iptables docker-compose:docker-compose
 container-needs: test-commands
 	@if [ "$$(id -u)" != 0 ] || [ -d /run/systemd/system ] || ! command -v apt-get >/dev/null; then exit 0; fi; \
-	packages=; \
-	for need in $(CONTAINER_COMMANDS); do \
-	  PATH="$$PATH:/usr/sbin" command -v "$${need%%:*}" >/dev/null || packages="$$packages $${need##*:}"; \
-	done; \
-	if [ -z "$$packages" ]; then exit 0; fi; \
-	echo "container needs: installing$$packages"; \
-	export DEBIAN_FRONTEND=noninteractive; \
-	{ apt-get update -q && apt-get install -y -q --no-install-recommends $$packages; } >.apt.log 2>&1 </dev/null || \
-	  echo "container needs: apt-get could not install$$packages (see .apt.log); what needs them will be skipped"
+	$(CHECK_TOOLS) $(CONTAINER_COMMANDS) || echo "container needs: the tests that need these tools will be skipped"
 
-# Debian keeps the programs of the PostgreSQL server off the PATH.
 test-commands:
-	@missing=; packages=; folders=$$(printf ':%s' /usr/sbin /usr/lib/postgresql/*/bin); \
-	for need in $(TEST_COMMANDS); do \
-	  PATH="$$PATH$$folders" command -v "$${need%%:*}" >/dev/null || { missing="$$missing $${need%%:*}"; packages="$$packages $${need##*:}"; }; \
-	done; \
-	if [ -z "$$missing" ]; then exit 0; fi; \
-	if [ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then \
-	  echo "test needs: missing:$$missing; install the packages$$packages (or set TROUPEMQ_SKIP_INTEROP=1)" >&2; exit 1; \
-	fi; \
-	echo "test needs: installing$$packages, for:$$missing"; \
-	export DEBIAN_FRONTEND=noninteractive; \
-	{ apt-get update -q && apt-get install -y -q --no-install-recommends $$packages; } >.apt.log 2>&1 </dev/null || \
-	  { tail -20 .apt.log >&2; echo "test needs: apt-get could not install$$packages" >&2; exit 1; }; \
-	rm -f .apt.log
+	@$(CHECK_TOOLS) $(TEST_COMMANDS)
 
 $(VENV_DONE): | test-python
 	@echo "test needs: Python packages $(PYTHON_PACKAGES) in $(VENV)"
@@ -357,7 +354,7 @@ $(VENV_DONE): | test-python
 	@touch "$@"
 
 # If these tools are unavailable, only the manifest checks are skipped, and they say so.
-$(KUBE_DONE): cluster-tests/kubernetes/tools.sh
+$(KUBE_DONE): cluster-tests/kubernetes/tools.sh | test-python
 	@echo "test needs: helm, kubectl and $(KUBE_PACKAGES) in $(KUBE)"
 	@rm -rf $(KUBE); mkdir $(KUBE)
 	@{ python3 -m venv $(KUBE) && $(KUBE)/bin/pip install -q --disable-pip-version-check $(KUBE_PACKAGES) && \
