@@ -17,11 +17,7 @@ provide() {
       return
     fi
   fi
-  if ! command -v micromamba >/dev/null; then
-    echo "install $program $oldest or later, or micromamba (https://mamba.readthedocs.io), which fetches it from conda-forge" >&2
-    exit 1
-  fi
-  micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$directory/$program" "$package"
+  "$(dirname "$0")/../../config/setup/conda.sh" "$directory/$program" "$package"
   ln -sf "../$program/bin/$program" "$directory/bin/$program"
 }
 

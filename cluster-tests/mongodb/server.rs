@@ -59,7 +59,7 @@ impl Mongo {
         }
         let Some(program) = mongod() else {
             assert!(std::env::var_os("CI").is_none(), "no mongod: run `make test-needs`, or set TROUPEMQ_MONGOD");
-            eprintln!("skipped: this test starts mongod; install MongoDB or micromamba, or set TROUPEMQ_MONGOD");
+            eprintln!("skipped: this test starts mongod; run `make test-needs`, or set TROUPEMQ_MONGOD");
             return None;
         };
         let (port, home) = (ports::reserve(), tempfile::tempdir().unwrap());
