@@ -128,9 +128,13 @@ impl SimClient {
         !self.profile.topics.is_empty()
     }
 
+    pub fn connects_once(&self) -> bool {
+        matches!(self.profile.role, Role::OneShot | Role::Guest)
+    }
+
     /// Whether its only connection has ended.
     pub fn is_gone(&self) -> bool {
-        matches!(self.profile.role, Role::OneShot | Role::Guest) && self.accepted > 0 && self.connection.is_none()
+        self.connects_once() && self.accepted > 0 && self.connection.is_none()
     }
 
     /// The node that it is connected to.

@@ -10,7 +10,6 @@ use super::degradation::Traffic;
 use super::network::Firewall;
 use super::node::{SHARDS, SimNode, ZONES};
 use super::oracle::Ending;
-use super::workload::Role;
 use super::world::World;
 
 /// Average time between the faults of the mixed scenario.
@@ -485,7 +484,7 @@ impl World {
                 continue;
             }
             let how = [Ending::Disconnect, Ending::Abort, Ending::Takeover, Ending::Takeover][self.rng.random_range(0..4)];
-            let stays_away = self.clients[client].profile.role == Role::OneShot;
+            let stays_away = self.clients[client].connects_once();
             let how = if stays_away && how == Ending::Takeover { Ending::Abort } else { how };
             self.clients[client].leave(how, self.now_ms, &mut self.oracle);
             let longest = if how == Ending::Takeover { 20 } else { 10_000 };
