@@ -103,6 +103,19 @@ async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_on_one_no
     a_flood_is_dropped_early(&[&Node::ready(Config::default())]).await;
 }
 
+/// The messages go directly to the one receiver that is left.
+#[tokio::test]
+async fn the_publishers_node_counts_its_drops_beside_one_local_subscriber() {
+    let node = Node::ready(Config::default());
+    let mut healthy = Client::connect(node.mqtt(), &Options::v5("healthy")).await;
+    healthy.subscribe("t", AtMostOnce).await;
+    let nodes = [&node];
+    tokio::select! {
+        () = a_flood_is_dropped_early(&nodes) => {}
+        () = async { while healthy.step(SOON * 3).await.is_ok() {} } => panic!("the healthy subscriber gets no messages"),
+    }
+}
+
 #[tokio::test]
 async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |_| {});
