@@ -8,15 +8,11 @@ use troupemq_session::kubemq::Pattern;
 use super::access::Permissions;
 use super::checks::{self, Failure};
 use super::convert::nanoseconds;
+use crate::patterns::Operations;
 use crate::patterns::channels::ChannelInfo;
 use crate::patterns::rpc::{Request, Response};
-use crate::patterns::{Operations, registered};
 
 pub(super) const CHANNEL: &str = "kubemq.cluster.internal.requests";
-
-fn type_name(pattern: Pattern) -> &'static str {
-    if pattern == Pattern::Store { "events_store" } else { pattern.prefix() }
-}
 
 /// A failure is a response that is not executed.
 pub(super) async fn serve(operations: &Operations, permissions: &Permissions, request: &Request) -> Response {
@@ -29,7 +25,7 @@ pub(super) async fn serve(operations: &Operations, permissions: &Permissions, re
 
 async fn execute(operations: &Operations, permissions: &Permissions, request: &Request) -> Result<Bytes, Failure> {
     let tag = |name: &str| request.tags.iter().find(|(known, _)| known == name).map_or("", |(_, value)| &**value);
-    let pattern = Pattern::ALL.into_iter().find(|pattern| type_name(*pattern) == tag("channel_type"));
+    let pattern = Pattern::of_channel_type(tag("channel_type"));
     let pattern =
         pattern.ok_or(Failure::Other("the tag channel_type must be events, events_store, queues, commands or queries"))?;
     let (channels, name) = (&operations.channels, tag("channel"));
@@ -38,17 +34,17 @@ async fn execute(operations: &Operations, permissions: &Permissions, request: &R
         "create-channel" => {
             check_name()?;
             permissions.write(pattern, name).or_else(|_| permissions.read(pattern, name, ""))?;
-            channels.create(registered(pattern), name).await?;
+            channels.create(pattern, name).await?;
             Ok(Bytes::new())
         }
         "delete-channel" => {
             check_name()?;
             permissions.write(pattern, name).and_then(|()| permissions.read(pattern, name, ""))?;
-            channels.delete(registered(pattern), name).await?;
+            channels.delete(pattern, name).await?;
             Ok(Bytes::new())
         }
         "list-channels" => {
-            let found = channels.list(registered(pattern), tag("channel_search")).await?;
+            let found = channels.list(pattern, tag("channel_search")).await?;
             let visible = found.iter().filter(|info| permissions.sees(pattern, &info.name));
             let entries: Vec<String> = visible.map(|info| entry(pattern, info).to_string()).collect();
             Ok(format!("[{}]", entries.join(",")).into())
@@ -62,7 +58,7 @@ fn entry(pattern: Pattern, info: &ChannelInfo) -> Value {
     let side = |messages: u64, volume: u64, [waiting, expired, delayed, responses]: [u64; 4]| json!({ "messages": messages, "volume": volume, "waiting": waiting, "expired": expired, "delayed": delayed, "responses": responses });
     json!({
         "name": info.name,
-        "type": type_name(pattern),
+        "type": pattern.channel_type(),
         "lastActivity": info.last_activity_ms,
         "isActive": info.is_active,
         "incoming": side(traffic.incoming_messages, traffic.incoming_bytes, [info.waiting, info.expired, info.delayed, traffic.responses]),

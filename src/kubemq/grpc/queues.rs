@@ -13,7 +13,7 @@ use super::multicast::{Multicast, copies, is_multicast};
 use super::pipeline::Submit;
 use super::proto;
 use crate::patterns::Operations;
-use crate::patterns::channels::{self, ChannelInfo};
+use crate::patterns::channels::ChannelInfo;
 use crate::patterns::queue::{Policy, Receive, Sent};
 
 /// The most bytes of messages in one response. SDKs accept 4 MiB, which must also hold the attributes.
@@ -238,8 +238,7 @@ pub(super) async fn purge(
 
 pub(super) async fn info(mut access: Access, request: proto::QueuesInfoRequest) -> Result<proto::QueuesInfoResponse, Status> {
     let permissions = access.login("").await?;
-    let found =
-        access.service.operations.channels.list(channels::Pattern::Queues, &request.queue_name).await.map_err(Failure::from)?;
+    let found = access.service.operations.channels.list(Pattern::Queues, &request.queue_name).await.map_err(Failure::from)?;
     let describe = |info: &ChannelInfo| proto::QueueInfo {
         name: info.name.to_string(),
         messages: signed(info.messages),

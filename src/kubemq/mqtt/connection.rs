@@ -19,7 +19,6 @@ use super::metrics::{Operation, Status};
 use super::{Front, content_of, requests};
 use crate::patterns::channels::{ChannelError, Traffic};
 use crate::patterns::queue::Policy;
-use crate::patterns::registered;
 
 /// A connection and the node's shared state. It is cheap to clone.
 #[derive(Clone)]
@@ -136,7 +135,7 @@ impl PatternConnection for Connection {
     fn store_once(&mut self, pattern: Pattern, message: &Arc<Message>, exchange: &Exchange) -> Answer {
         let (channels, name) = (&self.session.front.operations.channels, channel::of(&message.topic));
         let sequence = self.sequence.get_or_insert_default();
-        let stored = channels.store_once((registered(pattern), &name), content_of(message), exchange, sequence);
+        let stored = channels.store_once((pattern, &name), content_of(message), exchange, sequence);
         self.when_stored((pattern, message), stored, |error| match error {
             ChannelError::UnknownTransaction => ReasonCode::SessionTakenOver,
             error if error.is_transient() => ReasonCode::ServerBusy,

@@ -26,7 +26,7 @@ use super::leases::Leases;
 use super::message_of;
 use super::metrics::{MqttMetrics, Operation, Status};
 use super::prefetch::Prefetch;
-use crate::patterns::channels::{self, ChannelError, Content};
+use crate::patterns::channels::{ChannelError, Content};
 use crate::patterns::queue::{Receive, Settlement, Transaction};
 use crate::patterns::store::{EventId, Progress};
 
@@ -282,7 +282,7 @@ impl Feeds {
 
     async fn feed_queue(self: Rc<Self>, window: Rc<Window>, started: oneshot::Sender<ReasonCode>) {
         let (operations, name) = (&self.session.front.operations, window.subscribed.channel());
-        let created = operations.channels.create(channels::Pattern::Queues, &name).await;
+        let created = operations.channels.create(Pattern::Queues, &name).await;
         if self.answer(&window, started, created).is_none() {
             return;
         }

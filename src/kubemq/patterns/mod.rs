@@ -43,19 +43,14 @@ impl Operations {
 
     /// Adds to the statistics of an events, commands or queries channel.
     pub fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
-        self.channels.count(registered(pattern), channel, traffic);
+        self.channels.count(pattern, channel, traffic);
     }
 }
 
-/// A pattern of the grammar as the channel registry names it.
-pub fn registered(pattern: Pattern) -> channels::Pattern {
-    match pattern {
-        Pattern::Events => channels::Pattern::Events,
-        Pattern::Store => channels::Pattern::Store,
-        Pattern::Queues => channels::Pattern::Queues,
-        Pattern::Commands => channels::Pattern::Commands,
-        Pattern::Queries => channels::Pattern::Queries,
-    }
+/// Returns its argument: the grammar and the channel registry have the same type. This is a released name.
+#[doc(hidden)]
+pub fn registered(pattern: Pattern) -> Pattern {
+    pattern
 }
 
 /// A random id for a message or a request, in the form that KubeMQ's SDKs use.

@@ -26,7 +26,6 @@ use troupemq_session::kubemq::{GRPC_ORIGIN, Pattern, channel};
 use super::cache::Cache;
 use super::channels::{Channels, Traffic};
 use super::pending::PendingRequests;
-use super::registered;
 use crate::settings::KubeMqSettings;
 
 const RESPONSE_SERVICE: &str = "kubemq.response";
@@ -183,13 +182,13 @@ impl Rpc {
         let message = new_message(topic(pattern, &request.channel), encode(&request), QoS::AtMostOnce, origin(GRPC_ORIGIN));
         // A request that reaches no responder times out.
         drop(self.client.publish(&Arc::new(message)));
-        self.channels.count(registered(pattern), &request.channel, Traffic::incoming(request.body.len()));
+        self.channels.count(pattern, &request.channel, Traffic::incoming(request.body.len()));
         let (rpc, Request { channel, cache_key, cache_ttl_s, .. }) = (self.clone(), request);
         Ok(async move {
             let response = tokio::time::timeout_at(deadline, response).await;
             drop(pending);
             let mut response = response.ok().and_then(Result::ok).ok_or(RpcError::Timeout)?;
-            rpc.channels.count(registered(pattern), &channel, Traffic::response());
+            rpc.channels.count(pattern, &channel, Traffic::response());
             if pattern == Pattern::Commands {
                 (response.body, response.metadata) = Default::default();
             } else if response.executed && !cache_key.is_empty() {
@@ -217,7 +216,7 @@ impl Rpc {
     ) -> Result<LiveSubscription, SubscribeError> {
         let subscription = super::subscribe(&self.client, &topic(pattern, channel), group, bytes_max).await?;
         if !channel.contains(['*', '>']) {
-            self.channels.count(registered(pattern), channel, Traffic::default());
+            self.channels.count(pattern, channel, Traffic::default());
         }
         Ok(subscription)
     }

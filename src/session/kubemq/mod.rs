@@ -17,6 +17,7 @@ pub use publish::{Destination, Publication, USER_PROPERTIES_MAX, USER_PROPERTY_B
 #[doc(hidden)]
 pub use subscriptions::marker;
 pub use subscriptions::{Stored, Subscriptions, is_marker};
+pub use troupemq_core::replica::channel::Pattern;
 
 use bytestring::ByteString;
 
@@ -38,35 +39,6 @@ pub const METADATA_PROPERTY: &str = "kubemq-metadata";
 pub const ENCODED_PROPERTY: &str = "kubemq-encoded";
 
 const REPLY_PREFIX: &str = "$reply/";
-
-/// A messaging pattern. Each has its own namespace of channels.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Pattern {
-    Events,
-    Store,
-    Queues,
-    Commands,
-    Queries,
-}
-
-impl Pattern {
-    pub const ALL: [Self; 5] = [Self::Events, Self::Store, Self::Queues, Self::Commands, Self::Queries];
-
-    /// The first level of the pattern's topics.
-    pub fn prefix(self) -> &'static str {
-        match self {
-            Self::Events => "events",
-            Self::Store => "store",
-            Self::Queues => "queues",
-            Self::Commands => "commands",
-            Self::Queries => "queries",
-        }
-    }
-
-    pub fn is_rpc(self) -> bool {
-        matches!(self, Self::Commands | Self::Queries)
-    }
-}
 
 /// The pattern of a topic without a prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

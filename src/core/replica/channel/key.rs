@@ -42,6 +42,11 @@ impl Pattern {
     pub fn is_stored(self) -> bool {
         matches!(self, Self::Store | Self::Queues)
     }
+
+    /// Whether the pattern's messages are requests that get a response.
+    pub fn is_rpc(self) -> bool {
+        matches!(self, Self::Commands | Self::Queries)
+    }
 }
 
 /// Identifies a channel in the cluster.
