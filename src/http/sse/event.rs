@@ -11,6 +11,7 @@ use serde::Serialize;
 use time::OffsetDateTime;
 use time::macros::format_description;
 use troupemq_mqtt::{Message, QoS};
+use troupemq_server::consumer::Properties;
 
 /// A payload of this size is encoded once, and all streams share the result.
 const SHARED_BYTES_MIN: usize = 4096;
@@ -191,49 +192,11 @@ fn envelope_end(out: &mut Vec<u8>, event: &Event, qos: QoS, replay: Option<bool>
         _ = write!(out, ",\"replay\":{replay}");
     }
     _ = write!(out, ",\"retain\":{}", event.retain);
-    let properties = Mqtt5::of(&event.message, wall_ms);
-    if properties != Mqtt5::default() {
+    if let Some(properties) = Properties::with_expiry(&event.message, event.message.remaining_expiry_s(wall_ms)) {
         out.extend(b",\"mqtt5\":");
         json(out, &properties);
     }
     out.push(b'}');
-}
-
-#[derive(Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Mqtt5<'a> {
-    /// A list, because names may repeat and their order matters.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    user_properties: Vec<UserProperty<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    content_type: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    correlation_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    response_topic: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_format_indicator: Option<u8>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_expiry_interval: Option<u32>,
-}
-
-#[derive(PartialEq, Serialize)]
-struct UserProperty<'a> {
-    name: &'a str,
-    value: &'a str,
-}
-
-impl<'a> Mqtt5<'a> {
-    fn of(message: &'a Message, wall_ms: u64) -> Self {
-        Self {
-            user_properties: message.user_properties.iter().map(|(name, value)| UserProperty { name, value }).collect(),
-            content_type: message.content_type.as_deref(),
-            correlation_data: message.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
-            response_topic: message.response_topic.as_deref(),
-            payload_format_indicator: message.payload_format_indicator.map(u8::from),
-            message_expiry_interval: message.remaining_expiry_s(wall_ms),
-        }
-    }
 }
 
 /// A QoS 1 message without properties.

@@ -22,6 +22,7 @@ mod live;
 mod metrics;
 mod orphans;
 mod postponed;
+mod properties;
 mod publisher;
 mod reader;
 mod registry;
@@ -35,6 +36,8 @@ pub use durable::{Consumer, ConsumerSpec, SpecError};
 #[doc(hidden)]
 pub use left_out::LeftOut;
 pub use live::{LiveSubscription, SubscribeError};
+#[doc(hidden)]
+pub use properties::Properties;
 pub use publisher::{PublishError, Publisher, Receipt, new_message, origin, source_of};
 pub(crate) use registry::Registry;
 #[doc(hidden)]
