@@ -1,9 +1,10 @@
 //! Starts the authenticators of `<mosquitto-access>`, and reloads their files.
 
-use std::os::unix::fs::MetadataExt;
 use std::sync::Weak;
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{io, thread};
+
+use troupemq_server::reload::{self, FileState};
 
 use crate::actor::auth::AuthService;
 use crate::auth::Authenticator;
@@ -13,8 +14,8 @@ use crate::config::settings::ListenerSettings;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The inode, length and change time of each file of a policy.
-type FileStates = [Option<(u64, u64, i64, i64)>; 2];
+/// The state of each file of a policy.
+type FileStates = [Option<FileState>; 2];
 
 /// The policies of `<mosquitto-access>`, with the state of their files.
 pub(super) struct Policies(Vec<Watched>);
@@ -60,7 +61,7 @@ impl Policies {
         thread::Builder::new().name("mosquitto-files".to_owned()).spawn(move || {
             let mut requests = 0;
             while self.0.iter().any(|watched| watched.policy.is_in_use()) {
-                let signalled = troupemq_server::reload::wait_for_request(&mut requests, POLL_INTERVAL);
+                let signalled = reload::wait_for_request(&mut requests, POLL_INTERVAL);
                 for watched in &mut self.0 {
                     match (watched.policy.policy().reload_on_sighup_only, signalled) {
                         (true, true) => watched.reload(&service),
@@ -120,8 +121,5 @@ impl Watched {
 }
 
 fn states(policy: &Policy) -> FileStates {
-    [&policy.password_file, &policy.acl_file].map(|path| {
-        let metadata = fs::metadata(path.as_ref()?).ok()?;
-        Some((metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec()))
-    })
+    [&policy.password_file, &policy.acl_file].map(|path| FileState::at(path.as_ref()?))
 }

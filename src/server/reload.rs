@@ -1,6 +1,9 @@
-//! Lets SIGHUP end the wait of the tasks that poll files for changes. The signal belongs to the
-//! process, so this state does too.
+//! Polls files for changes, and lets SIGHUP end the wait between two checks. The signal belongs to
+//! the process, so this state does too.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -30,4 +33,40 @@ pub fn wait_for_request(seen: &mut u64, period: Duration) -> bool {
 /// Waits for `period`, or until [`request`] is called.
 pub async fn next_check(period: Duration) {
     let _ = tokio::time::timeout(period, REQUESTED.notified()).await;
+}
+
+/// Runs `check` on a blocking thread after each [`next_check`], until the future is dropped or
+/// `check` panics.
+#[doc(hidden)]
+pub async fn poll(period: Duration, mut check: impl FnMut() + Send + 'static) {
+    loop {
+        next_check(period).await;
+        let checked = tokio::task::spawn_blocking(move || {
+            check();
+            check
+        });
+        let Ok(back) = checked.await else { return };
+        check = back;
+    }
+}
+
+/// File metadata that changes when the content or the permissions do. Symbolic links are followed,
+/// so a swapped Kubernetes secret is detected.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct FileState {
+    modified: (i64, i64),
+    changed: (i64, i64),
+    len: u64,
+    inode: u64,
+}
+
+impl FileState {
+    /// `None` if the metadata cannot be read.
+    pub fn at(path: &Path) -> Option<Self> {
+        let metadata = fs::metadata(path).ok()?;
+        let modified = (metadata.mtime(), metadata.mtime_nsec());
+        let changed = (metadata.ctime(), metadata.ctime_nsec());
+        Some(Self { modified, changed, len: metadata.len(), inode: metadata.ino() })
+    }
 }

@@ -23,30 +23,19 @@ impl ResolvesServerCert for Certificate {
 
 /// Loads the files, and watches them until `stop` is cancelled.
 pub(super) fn server_config(settings: TlsSettings, stop: CancellationToken) -> Result<ServerConfig, TlsError> {
-    let (reloader, mut config) = Reloader::start(Arc::new(settings))?;
+    let (mut reloader, mut config) = Reloader::start(Arc::new(settings))?;
     let certificate = Arc::new(Certificate(RwLock::new(Arc::clone(&config.cert_resolver))));
     config.cert_resolver = certificate.clone();
     // actix-web adds those of HTTP.
     config.alpn_protocols.clear();
-    tokio::spawn(stop.run_until_cancelled_owned(watch(reloader, certificate)));
-    Ok(config)
-}
-
-async fn watch(mut reloader: Reloader, certificate: Arc<Certificate>) {
-    loop {
-        troupemq_server::reload::next_check(PERIOD).await;
-        let checked = tokio::task::spawn_blocking(move || (reloader.check(), reloader));
-        let Ok((outcome, back)) = checked.await else { return };
-        reloader = back;
-        match outcome {
-            None => {}
-            Some(Ok(config)) => {
-                *certificate.0.write() = config.cert_resolver;
-                tracing::info!("reloaded the REST API's certificate; its trust store and revocation lists need a restart");
-            }
-            Some(Err(error)) => {
-                tracing::error!(%error, "cannot load the REST API's changed TLS files; keeping the previous ones")
-            }
+    let check = move || match reloader.check() {
+        None => {}
+        Some(Ok(changed)) => {
+            *certificate.0.write() = changed.cert_resolver;
+            tracing::info!("reloaded the REST API's certificate; its trust store and revocation lists need a restart");
         }
-    }
+        Some(Err(error)) => tracing::error!(%error, "cannot load the REST API's changed TLS files; keeping the previous ones"),
+    };
+    tokio::spawn(stop.run_until_cancelled_owned(troupemq_server::reload::poll(PERIOD, check)));
+    Ok(config)
 }

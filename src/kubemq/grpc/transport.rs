@@ -160,30 +160,22 @@ impl Tls {
     fn start(context: &ServiceContext, settings: troupemq_config::settings::TlsSettings) -> Result<Arc<Self>, StartError> {
         let handshake_timeout =
             Some(settings.handshake_timeout_ms).filter(|ms| *ms > 0).map_or(OPEN_TIMEOUT, Duration::from_millis);
-        let (reloader, config) =
+        let (mut reloader, config) =
             Reloader::start(Arc::new(settings)).map_err(|error| StartError(format!("cannot load <kubemq/grpc/tls>: {error}")))?;
         let tls = Arc::new(Self { acceptor: RwLock::new(Self::acceptor(config)), handshake_timeout });
         let (followed, stopping) = (Arc::clone(&tls), context.stopping());
-        context.spawn(async move { stopping.run_until_cancelled(followed.follow(reloader)).await });
-        Ok(tls)
-    }
-
-    async fn follow(&self, mut reloader: Reloader) {
-        loop {
-            sleep(PERIOD).await;
-            let Ok((checked, back)) = tokio::task::spawn_blocking(move || (reloader.check(), reloader)).await else { return };
-            reloader = back;
-            match checked {
-                None => {}
-                Some(Ok(config)) => {
-                    *self.acceptor.write() = Self::acceptor(config);
-                    tracing::info!("reloaded the TLS files of the gRPC port for new handshakes");
-                }
-                Some(Err(error)) => {
-                    tracing::error!(%error, "cannot load the changed TLS files of the gRPC port; keeping the previous ones");
-                }
+        let check = move || match reloader.check() {
+            None => {}
+            Some(Ok(config)) => {
+                *followed.acceptor.write() = Self::acceptor(config);
+                tracing::info!("reloaded the TLS files of the gRPC port for new handshakes");
             }
-        }
+            Some(Err(error)) => {
+                tracing::error!(%error, "cannot load the changed TLS files of the gRPC port; keeping the previous ones");
+            }
+        };
+        context.spawn(async move { stopping.run_until_cancelled(troupemq_server::reload::poll(PERIOD, check)).await });
+        Ok(tls)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use super::AuthService;
 use crate::actor::mailbox::clock;
 use crate::auth::FileRbac;
 use crate::config::rbac::{self, Credentials};
+use crate::reload::{self, FileState};
 use crate::telemetry::utc::Utc;
 
 /// The archive folder, inside the extension's folder.
@@ -27,16 +28,6 @@ pub struct CredentialsReloader {
     in_force: Option<Vec<u8>>,
     /// Notifies the connected clients of a reload.
     service: Option<Arc<AuthService>>,
-}
-
-/// File metadata that changes when the content or the permissions do. Symbolic links are followed,
-/// so a swapped Kubernetes secret is detected.
-#[derive(PartialEq, Eq)]
-pub(super) struct FileState {
-    modified: (i64, i64),
-    changed: (i64, i64),
-    len: u64,
-    inode: u64,
 }
 
 /// The result of checking the file.
@@ -117,27 +108,10 @@ impl CredentialsReloader {
     }
 }
 
-impl FileState {
-    pub(super) fn at(path: &Path) -> Option<Self> {
-        let metadata = fs::metadata(path).ok()?;
-        let modified = (metadata.mtime(), metadata.mtime_nsec());
-        let changed = (metadata.ctime(), metadata.ctime_nsec());
-        Some(Self { modified, changed, len: metadata.len(), inode: metadata.ino() })
-    }
-}
-
 /// Checks the file at the reload interval until the future is dropped.
 pub async fn run(mut reloader: CredentialsReloader) {
     let period = Duration::from_secs(reloader.rbac.settings().reload_interval_s.into());
-    loop {
-        crate::reload::next_check(period).await;
-        let checked = actix_rt::task::spawn_blocking(move || {
-            _ = reloader.check();
-            reloader
-        });
-        let Ok(back) = checked.await else { return };
-        reloader = back;
-    }
+    reload::poll(period, move || _ = reloader.check()).await;
 }
 
 /// Archives a replaced file, readable only by its owner. It never overwrites: further files in the

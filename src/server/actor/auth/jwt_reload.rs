@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use crate::auth::{FileRbac, Jwt};
 use crate::config::jwt::{self, Finding, JwtSettings};
-
-use super::credentials_reload::FileState;
+use crate::reload::{self, FileState};
 
 /// The JWT authenticator, and the last seen state of its key files.
 pub struct JwtKeyReloader {
@@ -65,15 +64,7 @@ fn log_errors(findings: &[Finding], what: &str) {
 /// Checks the files at the reload interval until the future is dropped.
 pub async fn run(mut reloader: JwtKeyReloader) {
     let period = Duration::from_secs(reloader.jwt.settings().reload_interval_s.into());
-    loop {
-        crate::reload::next_check(period).await;
-        let checked = actix_rt::task::spawn_blocking(move || {
-            reloader.check();
-            reloader
-        });
-        let Ok(back) = checked.await else { return };
-        reloader = back;
-    }
+    reload::poll(period, move || reloader.check()).await;
 }
 
 #[cfg(test)]

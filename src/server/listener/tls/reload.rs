@@ -62,27 +62,13 @@ impl Reloader {
 /// Checks every `period` until the listener stops. An unusable file is logged once, and the
 /// previous configuration stays in use.
 pub async fn watch(listener: String, mut reloader: Reloader, current: Arc<Acceptor>, period: Duration, stop: CancellationToken) {
-    loop {
-        tokio::select! {
-            () = crate::reload::next_check(period) => {}
-            () = stop.cancelled() => return,
+    let check = move || match reloader.check() {
+        None => {}
+        Some(Ok(config)) => {
+            current.replace(config);
+            tracing::info!(listener, "reloaded the TLS files for new handshakes");
         }
-        // File reads and key derivation would block the arbiter.
-        let checked = actix_rt::task::spawn_blocking(move || {
-            let outcome = reloader.check();
-            (reloader, outcome)
-        });
-        let Ok((back, outcome)) = checked.await else { return };
-        reloader = back;
-        match outcome {
-            None => {}
-            Some(Ok(config)) => {
-                current.replace(config);
-                tracing::info!(listener, "reloaded the TLS files for new handshakes");
-            }
-            Some(Err(error)) => {
-                tracing::error!(listener, %error, "cannot load the changed TLS files; keeping the previous ones");
-            }
-        }
-    }
+        Some(Err(error)) => tracing::error!(listener, %error, "cannot load the changed TLS files; keeping the previous ones"),
+    };
+    stop.run_until_cancelled(crate::reload::poll(period, check)).await;
 }
