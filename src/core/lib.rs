@@ -10,6 +10,8 @@
 
 use troupemq_mqtt as mqtt;
 
+#[doc(hidden)]
+pub mod bounded_cache;
 mod compat;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod draw;

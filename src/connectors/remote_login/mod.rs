@@ -1,7 +1,6 @@
 //! Logins that another system decides: a web service or a database. This module has what they share: the cache, the
 //! queue of requests with its adaptive limit, and the health.
 
-mod cache;
 mod concurrency;
 mod grant;
 mod pending;
@@ -17,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 use troupemq_config::{Rule, View};
+use troupemq_core::bounded_cache::BoundedCache;
 use troupemq_server::actor::auth::remote::RemoteAnswer;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::Reporter;
@@ -24,7 +24,6 @@ use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_session::auth::{FileRbac, Refusal, Request, Verdict};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
-use cache::{Cache, Key};
 use concurrency::Concurrency;
 pub(crate) use grant::{Decision, Grant};
 use pending::{Answer, Outcome, Pending};
@@ -36,6 +35,10 @@ const LOGIN_MAX: Duration = Duration::from_secs(28);
 const RECOVERY: Duration = Duration::from_secs(10);
 /// The memory of a cache entry, beside twice the size of its answer.
 const ENTRY_BYTES: usize = 256;
+const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// A keyed hash of a request.
+type Key = [u8; 32];
 
 static OVERLOADED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -110,6 +113,7 @@ impl Started {
 pub(crate) struct RemoteLogins<B> {
     pub backend: B,
     timeout: Duration,
+    cache_ttl_ms: u64,
     started: OnceLock<Started>,
     /// The source of the roles that an answer names.
     rbac: Option<FileRbac>,
@@ -133,7 +137,8 @@ enum Health {
 }
 
 struct State {
-    cache: Cache<Arc<Grant>>,
+    /// Accepted logins.
+    cache: BoundedCache<Key, Arc<Grant>>,
     pending: Pending,
 }
 
@@ -174,10 +179,11 @@ impl<B: Backend> RemoteLogins<B> {
         let logins = IntCounterVec::new(options, &["result"]).map_err(|error| StartError(error.to_string()))?;
         let [cache_hits, ..] =
             ["cached", "allow", "deny", "ignore", "unavailable"].map(|result| logins.with_label_values(&[result]));
-        let cache = Cache::new(limits.cache_ttl_ms, limits.cache_len_max);
+        let cache = BoundedCache::new(limits.cache_len_max, CACHE_BYTES_MAX);
         Ok(Arc::new(Self {
             backend,
             timeout: limits.timeout,
+            cache_ttl_ms: limits.cache_ttl_ms,
             started: OnceLock::new(),
             rbac,
             is_local,
@@ -256,7 +262,7 @@ impl<B: Backend> RemoteLogins<B> {
         self.report(&answer);
         let mut state = self.state.lock();
         if let Ok((Decision::Allow(grant), bytes)) = &answer {
-            state.cache.put(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms);
+            state.cache.insert(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms, self.cache_ttl_ms);
         }
         state.pending.finish(&key, answer.map(|(decision, _)| decision).map_err(|_| Refusal::UNAVAILABLE), began.elapsed());
         drop(state);

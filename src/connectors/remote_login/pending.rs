@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
 use troupemq_session::auth::Refusal;
 
-use super::cache::Key;
+use super::Key;
 use super::concurrency::Concurrency;
 use super::grant::Decision;
 

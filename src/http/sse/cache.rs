@@ -1,94 +1,74 @@
 //! The last message of each topic. When the cache is full, the least recently used topic goes.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use troupemq_core::bounded_cache::BoundedCache;
 use troupemq_mqtt::topic_filter;
 
 use super::event::Event;
 
 pub(super) struct Cache {
-    entries: HashMap<ByteString, Entry>,
-    /// Topics by the turn of their last use.
-    by_use: BTreeMap<u64, ByteString>,
+    entries: BoundedCache<ByteString, Entry>,
     turn: u64,
-    bytes: usize,
-    len_max: usize,
-    bytes_max: usize,
 }
 
 struct Entry {
     event: Arc<Event>,
     /// Orders the messages that were received in the same millisecond.
     stored_turn: u64,
-    used_turn: u64,
 }
 
 impl Cache {
     /// With a `len_max` of 0, the cache stays empty.
     pub(super) fn new(len_max: usize, bytes_max: usize) -> Self {
-        Self { entries: HashMap::new(), by_use: BTreeMap::new(), turn: 0, bytes: 0, len_max, bytes_max }
+        Self { entries: BoundedCache::new(len_max, bytes_max), turn: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.values().len()
     }
 
-    /// Grows with each change and each use.
+    /// Grows with each stored message.
     pub(super) fn turn(&self) -> u64 {
         self.turn
     }
 
     /// Whether the topic's entry was stored after this turn.
     pub(super) fn is_stored_after(&self, topic: &str, turn: u64) -> bool {
-        self.entries.get(topic).is_some_and(|entry| entry.stored_turn > turn)
+        self.entries.peek(topic).is_some_and(|entry| entry.stored_turn > turn)
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.entries.bytes()
     }
 
     /// Replaces the topic's entry. An empty payload removes it, as it does a retained message.
     pub(super) fn put(&mut self, event: &Arc<Event>) {
-        let topic = &event.message.topic;
-        self.remove(topic);
-        if self.len_max == 0 || event.message.payload.is_empty() || event.size_bytes() > self.bytes_max {
-            return;
+        if event.message.payload.is_empty() {
+            return self.remove(&event.message.topic);
         }
         self.turn += 1;
-        self.bytes += event.size_bytes();
-        self.by_use.insert(self.turn, topic.clone());
-        self.entries.insert(topic.clone(), Entry { event: Arc::clone(event), stored_turn: self.turn, used_turn: self.turn });
-        while (self.len() > self.len_max || self.bytes > self.bytes_max)
-            && let Some((_, oldest)) = self.by_use.pop_first()
-        {
-            self.remove(&oldest);
-        }
+        let entry = Entry { event: Arc::clone(event), stored_turn: self.turn };
+        // No entry expires, so they are evicted in the order of their use.
+        self.entries.insert(event.message.topic.clone(), entry, event.size_bytes(), 0, u64::MAX);
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { turn: self.turn, ..Self::new(self.len_max, self.bytes_max) };
+        self.entries.clear();
     }
 
     pub(super) fn remove(&mut self, topic: &str) {
-        if let Some(entry) = self.entries.remove(topic) {
-            self.by_use.remove(&entry.used_turn);
-            self.bytes -= entry.event.size_bytes();
-        }
+        self.entries.remove(topic);
     }
 
     /// The topic's entry, without counting as a use.
     pub(super) fn peek(&self, topic: &str) -> Option<&Arc<Event>> {
-        self.entries.get(topic).map(|entry| &entry.event)
+        self.entries.peek(topic).map(|entry| &entry.event)
     }
 
     pub(super) fn get(&mut self, topic: &str) -> Option<Arc<Event>> {
-        let entry = self.entries.get_mut(topic)?;
-        self.turn += 1;
-        self.by_use.remove(&std::mem::replace(&mut entry.used_turn, self.turn));
-        self.by_use.insert(self.turn, entry.event.message.topic.clone());
-        Some(Arc::clone(&entry.event))
+        self.entries.touch(topic).map(|entry| Arc::clone(&entry.event))
     }
 
     /// The entries that match a filter, oldest first.

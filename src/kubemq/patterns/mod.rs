@@ -1,6 +1,5 @@
 //! The operations of the five patterns, which the MQTT and gRPC front ends share.
 
-mod cache;
 pub mod channels;
 pub mod events;
 mod once;

@@ -17,19 +17,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use troupemq_core::bounded_cache::BoundedCache;
 use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{LiveSubscription, SubscribeError, new_message, origin, source_of};
 use troupemq_server::internal_client::InternalClient;
 use troupemq_session::kubemq::{GRPC_ORIGIN, Pattern, channel};
 
-use super::cache::Cache;
 use super::channels::{Channels, Traffic};
 use super::pending::PendingRequests;
 use crate::settings::KubeMqSettings;
 
 const RESPONSE_SERVICE: &str = "kubemq.response";
 const CACHE_SERVICE: &str = "kubemq.cache";
+/// The memory of a cache entry beyond its key and value.
+const CACHE_ENTRY_BYTES: usize = 256;
 const REPLY_PREFIX: &str = "_INBOX.";
 /// How long a response waits until the other nodes have cached it.
 const SHARE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -98,7 +100,8 @@ pub fn request_of(message: &Message) -> Option<Request> {
 
 struct Tables {
     pending: Mutex<PendingRequests<oneshot::Sender<Response>>>,
-    cache: Mutex<Cache>,
+    /// Encoded responses by channel and cache key.
+    cache: Mutex<BoundedCache<(ByteString, ByteString), Bytes>>,
 }
 
 impl Tables {
@@ -109,7 +112,8 @@ impl Tables {
     }
 
     fn cache(&self, (channel, key, ttl_s, response): (ByteString, ByteString, u32, Bytes)) {
-        self.cache.lock().insert((channel, key), response, clock::now().mono_ms, u64::from(ttl_s) * 1000);
+        let bytes = channel.len() + key.len() + response.len() + CACHE_ENTRY_BYTES;
+        self.cache.lock().insert((channel, key), response, bytes, clock::now().mono_ms, u64::from(ttl_s) * 1000);
     }
 }
 
@@ -134,7 +138,7 @@ impl Rpc {
     pub(super) fn new(client: InternalClient, channels: Channels, settings: &KubeMqSettings) -> Self {
         let tables = Arc::new(Tables {
             pending: Mutex::new(PendingRequests::new(settings.rpc_pending_max)),
-            cache: Mutex::new(Cache::new(settings.cache_bytes_max)),
+            cache: Mutex::new(BoundedCache::new(usize::MAX, settings.cache_bytes_max)),
         });
         let serve = |service, handle: fn(&Tables, &[u8]) -> Option<()>| {
             let tables = Arc::clone(&tables);
@@ -155,7 +159,7 @@ impl Rpc {
     /// The cached response to a query.
     pub fn cached(&self, request: &Request) -> Option<Response> {
         let key = (!request.cache_key.is_empty()).then(|| (request.channel.clone(), request.cache_key.clone()))?;
-        let cached = self.tables.cache.lock().get(&key, clock::now().mono_ms)?;
+        let cached = self.tables.cache.lock().get(&key, clock::now().mono_ms).cloned()?;
         decode(&cached).map(|response| Response { cache_hit: true, ..response })
     }
 
