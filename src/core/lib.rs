@@ -21,6 +21,8 @@ pub mod queue;
 pub mod replica;
 pub mod routing;
 pub mod signal;
+#[doc(hidden)]
+pub mod token_bucket;
 
 #[doc(hidden)]
 pub use compat::plant;

@@ -20,7 +20,6 @@ mod routes;
 mod server;
 mod settings;
 mod stream;
-mod token_bucket;
 
 use std::sync::Arc;
 use std::time::Duration;

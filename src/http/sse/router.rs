@@ -13,6 +13,7 @@ use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use troupemq_core::routing::Table;
+use troupemq_core::token_bucket::TokenBucket;
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{Message, QoS, SubscriptionFilter};
 use troupemq_telemetry::{RateLimited, warn_limited};
@@ -22,7 +23,6 @@ use super::event::Event;
 use super::metrics::SseMetrics;
 use super::queue::{Limits, Queue};
 use super::settings::SseSettings;
-use super::token_bucket::TokenBucket;
 
 /// A stream's first drop is logged, and then one in this many.
 const DROPS_PER_WARNING: u64 = 1000;
@@ -113,7 +113,7 @@ impl Router {
             filters: HashMap::new(),
             changed: HashSet::new(),
             cache: Cache::new(settings.cache_len_max, settings.cache_bytes_max),
-            rate: settings.messages_per_second_max.map(TokenBucket::new),
+            rate: settings.messages_per_second_max.map(TokenBucket::per_second),
             streams: 0,
             next_stream: 0,
         };

@@ -11,8 +11,8 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
+use troupemq_core::token_bucket::TokenBucket;
 
-use super::connect_rate::ConnectRate;
 use crate::config::settings::ConnectOverload;
 use crate::mqtt::codec;
 use crate::mqtt::packet::{Connack, ConnackProperties};
@@ -40,8 +40,8 @@ static OVER_RATE: RateLimited = RateLimited::new(Duration::from_secs(10));
 #[derive(Debug)]
 pub(super) struct Admission {
     listener: String,
-    /// `None` if the protection is off.
-    rate: Option<ConnectRate>,
+    /// Shared by the accept loops on all arbiters. `None` if the protection is off.
+    rate: Option<TokenBucket>,
     started: Instant,
     delayed: Arc<AtomicUsize>,
     refusals: Arc<AtomicUsize>,
@@ -69,7 +69,8 @@ pub(super) struct Refusal {
 impl Admission {
     pub(super) fn new(listener: String, limit: Option<ConnectOverload>) -> Self {
         let (delayed, refusals) = (Arc::default(), Arc::default());
-        Self { listener, rate: limit.map(ConnectRate::new), started: Instant::now(), delayed, refusals }
+        let rate = limit.map(|limit| TokenBucket::new(limit.rate, limit.burst));
+        Self { listener, rate, started: Instant::now(), delayed, refusals }
     }
 
     /// Decides on a connection that was just accepted.
@@ -77,7 +78,7 @@ impl Admission {
         let Some(rate) = &self.rate else { return Admitted::Now };
         let permit = Permit::take(&self.delayed, DELAYED_MAX);
         let wait_max = if permit.is_some() { DELAY_MAX } else { Duration::ZERO };
-        match (rate.take(self.started.elapsed(), wait_max), permit) {
+        match (rate.reserve(self.started.elapsed(), wait_max), permit) {
             (Some(Duration::ZERO), _) => Admitted::Now,
             (Some(wait), Some(permit)) => {
                 metrics.connects_held_total.inc();

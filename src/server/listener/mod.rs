@@ -5,7 +5,6 @@
 
 mod admission;
 mod compat;
-mod connect_rate;
 pub mod connection;
 mod described;
 pub mod open_files;

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use prometheus::IntCounter;
 use regex::Regex;
+use troupemq_core::token_bucket::TokenBucket;
 use troupemq_mqtt::{Message, QoS, topic_filter};
 use troupemq_session::Now;
 
 use super::event::Event;
-use super::token_bucket::TokenBucket;
 use json_path::{Condition, JsonPath};
 use window::{Aggregate, Sliding, Tumbling};
 
@@ -79,7 +79,7 @@ impl<'a> Pipeline<'a> {
         let start = |stage: &'a Stage| match stage {
             Stage::Filter(filter) => Running::Filter(filter),
             Stage::Map(path) => Running::Map(path),
-            Stage::Throttle { per_second } => Running::Throttle(TokenBucket::new(*per_second)),
+            Stage::Throttle { per_second } => Running::Throttle(TokenBucket::per_second(*per_second)),
             Stage::Tumbling { window_ms, aggregate } => Running::Tumbling(Tumbling::default(), aggregate, *window_ms),
             Stage::Sliding { size, aggregate } => Running::Sliding(Sliding::default(), aggregate, *size),
         };

@@ -1,74 +1,44 @@
 //! Enforces `restrictions/incoming-bandwidth-throttling`, the node's read rate in bytes per second.
 //!
-//! All arbiters share a token bucket, stored in one atomic as the time at which it will be full
-//! again. It holds a tenth of a second, so an idle node responds at once and a busy one stays close
-//! to its rate.
+//! All arbiters share a token bucket. It holds a tenth of a second, so an idle node responds at once
+//! and a busy one stays close to its rate.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-const SECOND_NS: u64 = 1_000_000_000;
-const CAPACITY_NS: u64 = SECOND_NS / 10;
+use troupemq_core::token_bucket::TokenBucket;
+
+const CAPACITY: Duration = Duration::from_millis(100);
 /// A full bucket is split into this many reads, so that several connections share it.
-const SHARES: u64 = 8;
+const SHARES: usize = 8;
 
 /// The node's token bucket.
 #[derive(Debug)]
 pub struct Throttle {
-    bytes_per_s: u64,
-    capacity_ns: u64,
+    bucket: TokenBucket,
     /// The most bytes in one read.
     share: usize,
-    /// When the bucket will be full, in monotonic ns.
-    full_at_ns: AtomicU64,
 }
 
 impl Throttle {
     /// Returns `None` for a rate of 0, which disables throttling.
     pub fn new(bytes_per_s: u64) -> Option<Self> {
-        if bytes_per_s == 0 {
-            return None;
-        }
-        let mut throttle = Self { bytes_per_s, capacity_ns: CAPACITY_NS, share: 1, full_at_ns: AtomicU64::new(0) };
-        // At very low rates, one byte costs more than the normal capacity.
-        throttle.capacity_ns = CAPACITY_NS.max(throttle.cost_ns(1));
-        throttle.share = throttle.bytes_in(CAPACITY_NS / SHARES).max(1);
-        Some(throttle)
+        let bucket = (bytes_per_s > 0).then(|| TokenBucket::bulk(bytes_per_s, CAPACITY))?;
+        Some(Self { share: (bucket.available(0) / SHARES).max(1), bucket })
     }
 
     /// Takes up to `wanted` bytes from the bucket. Returns 0 if it is empty.
     pub fn take(&self, wanted: usize, now_ms: u64) -> usize {
-        let now_ns = now_ms.saturating_mul(1_000_000);
-        let mut taken = 0;
-        _ = self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |full_at| {
-            let full_at = full_at.max(now_ns);
-            taken = self.bytes_in(self.capacity_ns.saturating_sub(full_at - now_ns)).min(wanted).min(self.share);
-            (taken > 0).then(|| full_at.saturating_add(self.cost_ns(taken)))
-        });
-        taken
+        self.bucket.take_up_to(wanted.min(self.share), now_ms)
     }
 
     /// Returns unused bytes to the bucket.
     pub fn give_back(&self, bytes: usize) {
-        if bytes > 0 {
-            let cost = self.cost_ns(bytes);
-            _ = self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |full_at| Some(full_at.saturating_sub(cost)));
-        }
+        self.bucket.give_back(bytes);
     }
 
     /// How many connections can read now.
     pub fn turns(&self, now_ms: u64) -> usize {
-        let behind_ns = self.full_at_ns.load(Ordering::Relaxed).saturating_sub(now_ms.saturating_mul(1_000_000));
-        self.bytes_in(self.capacity_ns.saturating_sub(behind_ns)).div_ceil(self.share)
-    }
-
-    /// Rounds up, so that many small reads are no cheaper than one large read.
-    fn cost_ns(&self, bytes: usize) -> u64 {
-        let cost = (bytes as u128 * u128::from(SECOND_NS)).div_ceil(u128::from(self.bytes_per_s));
-        u64::try_from(cost).unwrap_or(u64::MAX)
-    }
-
-    fn bytes_in(&self, ns: u64) -> usize {
-        usize::try_from(u128::from(ns) * u128::from(self.bytes_per_s) / u128::from(SECOND_NS)).unwrap_or(usize::MAX)
+        self.bucket.available(now_ms).div_ceil(self.share)
     }
 }
 
