@@ -5,20 +5,14 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, SupportedCipherSuite,
-};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedCipherSuite};
 
-use super::legacy::{LegacyVerifier, Usage};
+use super::legacy::LegacyVerifier;
 use super::store::{self, Identity};
-use super::{Part, TlsError, names, read, server};
+use super::verify::{self, Exceptions};
+use super::{Part, TlsError, read, server};
 use crate::settings::{Secret, StoreSettings};
 
 /// Base64 characters in a line of PEM.
@@ -121,18 +115,9 @@ impl ClientMaterial {
         let algorithms = provider.signature_verification_algorithms;
         // Public CAs issue no legacy certificates.
         let legacy = LegacyVerifier::new(self.anchors.as_deref().unwrap_or_default(), &[], algorithms);
-        let verifier = ServerVerifier {
-            roots,
-            legacy,
-            algorithms,
-            check_name: settings.hostname_verification,
-            common_name_counts: self.anchors.is_some(),
-        };
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)
-            .map_err(|error| server::suites_refused(&error))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+        let exceptions = Exceptions::Legacy { legacy, common_name_counts: self.anchors.is_some() };
+        let builder = verify::client_builder(provider, &versions, roots, exceptions, settings.hostname_verification)
+            .map_err(|error| server::suites_refused(&error))?;
         Ok(match &self.identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified.clone()))),
             None => builder.with_no_client_auth(),
@@ -168,76 +153,4 @@ fn certificates_pem(certificates: &[CertificateDer<'_>]) -> String {
 fn pem(label: &str, der: &[u8]) -> String {
     let lines: Vec<_> = der.chunks(PEM_LINE_LEN / 4 * 3).map(|chunk| STANDARD.encode(chunk)).collect();
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
-}
-
-#[derive(Debug)]
-struct ServerVerifier {
-    /// `None` accepts any certificate.
-    roots: Option<RootCertStore>,
-    legacy: LegacyVerifier,
-    algorithms: WebPkiSupportedAlgorithms,
-    check_name: bool,
-    /// Whether the common name identifies a certificate without alternative names, as in Java and
-    /// OpenSSL. Only with a configured trust store.
-    common_name_counts: bool,
-}
-
-impl ServerVerifier {
-    fn check_name(&self, der: &CertificateDer<'_>, wanted: &ServerName<'_>) -> Result<(), Error> {
-        let strict =
-            ParsedCertificate::try_from(der).and_then(|parsed| tokio_rustls::rustls::client::verify_server_name(&parsed, wanted));
-        if strict.is_ok() || !self.common_name_counts || !names::of(der).is_empty() {
-            return strict;
-        }
-        let (_, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-        let found: Vec<_> =
-            certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok()).map(str::to_owned).collect();
-        let fits = match wanted {
-            ServerName::DnsName(name) => names::is_for(&found, &[name.as_ref().to_owned()]),
-            address => found.iter().any(|name| *name == address.to_str()),
-        };
-        if fits { Ok(()) } else { Err(CertificateError::NotValidForName.into()) }
-    }
-}
-
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
-        ParsedCertificate::try_from(end_entity)
-            .and_then(|parsed| verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all))
-            .or_else(|rejection| self.legacy.review(rejection, end_entity, intermediates, now, Usage::Server))?;
-        if self.check_name {
-            self.check_name(end_entity, name)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.legacy.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.legacy.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

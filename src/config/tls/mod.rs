@@ -11,9 +11,12 @@ mod jks;
 mod legacy;
 pub mod names;
 mod node;
+#[doc(hidden)]
+pub mod pem;
 mod server;
 mod store;
 pub mod suites;
+mod verify;
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -2,7 +2,6 @@
 
 mod endpoint;
 pub(crate) mod tls;
-mod verify;
 mod websocket;
 
 use std::io;

@@ -5,16 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::crypto;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, KeyLogFile, ServerConfig};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{CertificateError, Error, KeyLogFile};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use troupemq_config::tls::pem::{self, Trust};
 
-use super::verify::Verifier;
 use super::{Dialer, Endpoint, Socket, Stream, with_advice};
-
-const SYSTEM_ROOTS: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 #[command(next_help_heading = "TLS to the broker (tls:// or wss://)")]
@@ -45,23 +41,11 @@ impl TlsArgs {
     }
 
     fn client(&self, host: &str) -> Result<Client, String> {
-        let provider = Arc::new(crypto::ring::default_provider());
-        let builder =
-            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().map_err(failed)?;
-        let system = SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.is_file());
-        let trusted = || certificates(self.ca_file.as_deref().or(system).ok_or("this system has no CA bundle; pass --ca-file")?);
-        let verifier = Verifier::new(provider, (!self.insecure).then(trusted).transpose()?);
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match self.cert.as_deref().zip(self.key.as_deref()) {
-            Some((cert, key)) => {
-                builder.with_client_auth_cert(certificates(cert)?, private_key(key)?).map_err(unusable(cert, key))?
-            }
-            None => builder.with_no_client_auth(),
-        };
+        let trust = if self.insecure { Trust::Any } else { Trust::IssuedOrListed(self.ca_file.as_deref()) };
+        let mut config = pem::client_config(trust, self.cert.as_deref().zip(self.key.as_deref()))?;
         // This writes only if SSLKEYLOGFILE names a file.
         config.key_log = Arc::new(KeyLogFile::new());
-        let name = self.server_name.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{name:?} is not a valid server name"))?;
+        let name = pem::server_name(self.server_name.as_deref().unwrap_or(host))?;
         Ok(Client { connector: Arc::new(config).into(), name })
     }
 }
@@ -93,9 +77,7 @@ fn explain(error: io::Error) -> io::Error {
 }
 
 pub(crate) fn acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, String> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(failed)?.with_no_client_auth();
-    Ok(Arc::new(builder.with_single_cert(certificates(cert)?, private_key(key)?).map_err(unusable(cert, key))?).into())
+    Ok(Arc::new(pem::server_config(cert, key)?).into())
 }
 
 pub(crate) async fn accept(acceptor: &TlsAcceptor, tcp: TcpStream) -> io::Result<Stream> {
@@ -106,26 +88,4 @@ impl Socket for TlsStream<TcpStream> {
     fn tcp(&self) -> &TcpStream {
         self.get_ref().0
     }
-}
-
-fn failed(error: Error) -> String {
-    format!("cannot set up TLS: {error}")
-}
-
-fn unusable(cert: &Path, key: &Path) -> impl FnOnce(Error) -> String {
-    move |error| format!("cannot use {} with {}: {error}; check that the key is the certificate's", cert.display(), key.display())
-}
-
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-        Ok(certificates) if certificates.is_empty() => {
-            Err(format!("{} holds no PEM certificate; convert a DER file with `openssl x509 -inform der`", file.display()))
-        }
-        other => other.map_err(|error| format!("cannot read certificates from {}: {error}", file.display())),
-    }
-}
-
-fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_file(file)
-        .map_err(|error| format!("cannot read an unencrypted PEM private key from {}: {error}", file.display()))
 }
