@@ -6,15 +6,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder};
 use troupemq_mqtt::packet::{Connack, Connect, ConnectProperties, Will, WillProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
+use troupemq_websocket::{Options, Uri, WebSocket};
 
 use super::forwarding::Forwarding;
 use super::settings::Remote;
@@ -22,7 +20,8 @@ use super::settings::Remote;
 /// The time limit for one address, from the name lookup to CONNACK.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const CONNACK_BYTES_MAX: usize = 256 * 1024;
-const WEBSOCKET_BUFFER_BYTES: usize = 64 * 1024;
+const WEBSOCKET: Options =
+    Options { read_buffer_bytes: 128 * 1024, message_bytes_max: 64 * 1024 * 1024, frame_bytes_max: 64 * 1024, skips_text: true };
 /// The Receive Maximum that the bridge announces.
 const RECEIVE_MAXIMUM: u16 = 1_000;
 /// In the protocol level, this bit tells Mosquitto and others that the client is a bridge.
@@ -103,40 +102,9 @@ async fn open(
     };
     let Some((path, subprotocol)) = &remote.websocket else { return Ok(stream) };
     let url = format!("{}://{address}{path}", if tls.is_some() { "wss" } else { "ws" });
-    let request =
-        ClientRequestBuilder::new(url.parse().map_err(|_| "<server-path> is not valid in a URL")?).with_sub_protocol(subprotocol);
-    let (socket, _) = tokio_tungstenite::client_async(request, stream)
-        .await
-        .map_err(|error| format!("the WebSocket handshake failed: {error}"))?;
-    let (near, far) = tokio::io::duplex(WEBSOCKET_BUFFER_BYTES);
-    tokio::spawn(relay(socket, far));
-    Ok(Box::new(near))
-}
-
-/// Copies between WebSocket frames and a byte stream, until either ends.
-async fn relay(socket: WebSocketStream<Box<dyn Transport>>, stream: DuplexStream) {
-    let ((mut frames_out, mut frames_in), (mut reader, mut writer)) = (socket.split(), tokio::io::split(stream));
-    let sending = async {
-        let mut buffer = BytesMut::with_capacity(WEBSOCKET_BUFFER_BYTES);
-        while reader.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
-            let frame = tungstenite::Message::Binary(buffer.split().freeze());
-            if !matches!(tokio::time::timeout(TIMEOUT * 6, frames_out.send(frame)).await, Ok(Ok(()))) {
-                break;
-            }
-            buffer.reserve(WEBSOCKET_BUFFER_BYTES);
-        }
-    };
-    let receiving = async {
-        while let Some(Ok(frame)) = frames_in.next().await {
-            if frame.is_binary() && writer.write_all(&frame.into_data()).await.is_err() {
-                break;
-            }
-        }
-    };
-    tokio::select! {
-        () = sending => {}
-        () = receiving => {}
-    }
+    let uri: Uri = url.parse().map_err(|_| "<server-path> is not valid in a URL")?;
+    let socket = WebSocket::connect(stream, uri, subprotocol, &WEBSOCKET).await;
+    Ok(Box::new(socket.map_err(|error| format!("the WebSocket handshake failed: {error}"))?))
 }
 
 async fn log_in(

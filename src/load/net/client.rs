@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::inbox::Inbox;
 use super::stream::{Socket, Stream};
 use super::target::{Server, Target};
-use super::websocket::WebSocket;
+use super::websocket;
 use crate::failure::Failure;
 use crate::mqtt::packet::{
     Connack, Connect, ConnectProperties, Disconnect, DisconnectProperties, Publish, PublishProperties, RetainHandling, Subscribe,
@@ -230,7 +230,7 @@ async fn upgrade(target: &Target, server: &Server, stream: TcpStream) -> Result<
         Some(path) => {
             let host = if server.host.contains(':') { format!("[{}]", server.host) } else { server.host.clone() };
             let authority = format!("{host}:{}", server.address.port());
-            Stream::WebSocket(Box::new(Box::pin(WebSocket::upgrade(socket, &authority, path)).await?))
+            Stream::WebSocket(Box::new(Box::pin(websocket::upgrade(socket, &authority, path)).await?))
         }
     })
 }

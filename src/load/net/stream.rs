@@ -10,8 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::HandshakeKind;
-
-use super::websocket::WebSocket;
+use troupemq_websocket::WebSocket;
 
 pub enum Socket {
     Plain(TcpStream),
@@ -75,27 +74,26 @@ impl Stream {
     }
 
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        match self {
-            Self::Direct(socket) => {
-                let mut read = ReadBuf::new(buffer);
-                Pin::new(socket).poll_read(cx, &mut read).map_ok(|()| read.filled().len())
-            }
-            Self::WebSocket(socket) => socket.poll_read(cx, buffer),
-        }
+        let mut read = ReadBuf::new(buffer);
+        let polled = match self {
+            Self::Direct(socket) => Pin::new(socket).poll_read(cx, &mut read),
+            Self::WebSocket(socket) => Pin::new(&mut **socket).poll_read(cx, &mut read),
+        };
+        polled.map_ok(|()| read.filled().len())
     }
 
     /// Accepts some of the bytes. They are sent once `poll_flush` is ready.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Direct(socket) => Pin::new(socket).poll_write(cx, bytes),
-            Self::WebSocket(socket) => socket.poll_write(cx, bytes),
+            Self::WebSocket(socket) => Pin::new(&mut **socket).poll_write(cx, bytes),
         }
     }
 
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Direct(socket) => Pin::new(socket).poll_flush(cx),
-            Self::WebSocket(socket) => socket.poll_flush(cx),
+            Self::WebSocket(socket) => Pin::new(&mut **socket).poll_flush(cx),
         }
     }
 

@@ -1,9 +1,13 @@
 //! Tests of the WebSocket adapter against a server that reads and writes raw frames.
 
-use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::*;
 
@@ -35,7 +39,7 @@ async fn handshake(status: &str, accept: Option<&str>, protocol: &str) -> (Resul
         );
         server.write_all(response.as_bytes()).await.unwrap();
     };
-    let (client, ()) = tokio::join!(WebSocket::upgrade(client, "[::1]:8000", "/mqtt"), respond);
+    let (client, ()) = tokio::join!(upgrade(client, "[::1]:8000", "/mqtt"), respond);
     (client, server)
 }
 
@@ -70,7 +74,7 @@ async fn read_frame(server: &mut DuplexStream) -> (u8, Vec<u8>) {
 async fn read_to_end(client: &mut Client, step: usize) -> io::Result<Vec<u8>> {
     let (mut all, mut buffer) = (Vec::new(), vec![0; step]);
     loop {
-        match poll_fn(|cx| client.poll_read(cx, &mut buffer)).await? {
+        match client.read(&mut buffer).await? {
             0 => return Ok(all),
             count => all.extend_from_slice(&buffer[..count]),
         }
@@ -100,7 +104,7 @@ async fn payload_comes_out_whole_however_the_bytes_are_cut() {
         let (payload, ()) = tokio::join!(read_to_end(&mut client, step), send);
         assert_eq!(payload.unwrap(), [&b"abcd"[..], &large].concat(), "{step}");
         assert_eq!(read_frame(&mut server).await, (FIN | PONG, b"hello".to_vec()));
-        let error = poll_fn(|cx| client.poll_write(cx, b"x")).await.unwrap_err();
+        let error = client.write(b"x").await.unwrap_err();
         assert_eq!(Failure::from(error), Failure::Closed(None));
     }
 }
@@ -116,7 +120,7 @@ async fn a_connection_that_ends_without_a_close_frame_is_closed() {
 #[tokio::test]
 async fn text_and_masked_frames_of_a_server_are_refused() {
     let masked = vec![FIN | BINARY, MASKED | 1, 1, 2, 3, 4, b'x'];
-    let oversized = [&[FIN | BINARY, 127][..], &(MESSAGE_BYTES_MAX as u64 + 1).to_be_bytes()].concat();
+    let oversized = [&[FIN | BINARY, 127][..], &(OPTIONS.message_bytes_max as u64 + 1).to_be_bytes()].concat();
     for bytes in [frame(FIN | TEXT, b"x"), masked, frame(FIN | PING, &[0; 200]), oversized] {
         let (mut client, mut server) = connected().await;
         server.write_all(&bytes).await.unwrap();
@@ -126,17 +130,27 @@ async fn text_and_masked_frames_of_a_server_are_refused() {
 }
 
 #[tokio::test]
+async fn text_frames_are_skipped_if_the_options_say_so() {
+    const SKIPPING: Options = Options { skips_text: true, ..OPTIONS };
+    let (client, mut server) = duplex(4096);
+    let mut client = WebSocket::new(WebSocketStream::from_raw_socket(client, Role::Client, None).await, &SKIPPING);
+    server.write_all(&[frame(FIN | TEXT, b"x"), frame(FIN | BINARY, b"abc")].concat()).await.unwrap();
+    drop(server);
+    assert_eq!(read_to_end(&mut client, 16).await.unwrap(), b"abc");
+}
+
+#[tokio::test]
 async fn a_frame_is_masked_and_says_its_length() {
     for len in [0, 125, 126, 65_535, 65_536, 65_537] {
         let (mut client, mut server) = connected().await;
         let bytes = vec![b'a'; len];
         let send = async {
-            let count = poll_fn(|cx| client.poll_write(cx, &bytes)).await.unwrap();
-            poll_fn(|cx| client.poll_flush(cx)).await.unwrap();
+            let count = client.write(&bytes).await.unwrap();
+            client.flush().await.unwrap();
             count
         };
         let (count, received) = tokio::join!(send, read_frame(&mut server));
-        assert_eq!(count, len.min(FRAME_BYTES_MAX));
+        assert_eq!(count, len.min(OPTIONS.frame_bytes_max));
         assert_eq!(received, (FIN | BINARY, bytes[..count].to_vec()));
     }
 }
@@ -144,10 +158,10 @@ async fn a_frame_is_masked_and_says_its_length() {
 #[tokio::test]
 async fn at_most_one_frame_is_buffered_for_a_server_that_does_not_read() {
     let (mut client, _server) = connected().await;
-    let bytes = vec![0; FRAME_BYTES_MAX];
+    let bytes = vec![0; OPTIONS.frame_bytes_max];
     let cx = &mut Context::from_waker(std::task::Waker::noop());
-    assert!(matches!(client.poll_write(cx, &bytes), Poll::Ready(Ok(FRAME_BYTES_MAX))));
-    assert!(client.poll_write(cx, &bytes).is_pending() && client.poll_flush(cx).is_pending());
+    assert!(matches!(Pin::new(&mut client).poll_write(cx, &bytes), Poll::Ready(Ok(count)) if count == bytes.len()));
+    assert!(Pin::new(&mut client).poll_write(cx, &bytes).is_pending() && Pin::new(&mut client).poll_flush(cx).is_pending());
 }
 
 #[tokio::test]
