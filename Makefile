@@ -54,7 +54,7 @@ NODE_PACKAGE := nodejs=22.22.3
 export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PROGRAMS)/cargo-nextest/bin
 
 .PHONY: help build-tools build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale
+  fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -183,13 +183,13 @@ test-kubernetes: test-commands $(VENV_DONE) $(KUBE_DONE) $(if $(TROUPEMQ_BIN),,b
 	$(KUBERNETES_TESTS) $(VENV)/bin/python -B cluster-tests/real_kubernetes/run.py $(ARGS)
 
 # `cargo bench` rebuilds the binary with the features of the tests, so the benchmarks measure a copy of the real one.
-BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}" $(CARGO) bench --bench
+BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}" $(CARGO) bench --bench suites --
 bench-program: build
 	@install -D target/release/troupemq target/bench/troupemq
 
 # benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run on a quiet machine writes benches/RESULTS.md.
 bench: bench-program test-commands ## Compare with mosquitto, or with PEERS="/path/flashmq /path/mosquitto"
-	$(BENCH) side_by_side
+	$(BENCH) side-by-side
 
 # KILLS=50 for the figures to quote; benches/cluster/settings.rs lists all variables.
 bench-cluster: bench-program ## Measure a cluster of three: fail-over, restart, replicated messages
@@ -203,16 +203,16 @@ bench-addons: bench-program ## Measure the add-on topics, each beside the same l
 bench-storms: bench-program ## Measure storms beyond the limit, over TLS and after a node loss, half an hour of churn, and growth
 	$(BENCH) storms
 
-# benches/bounds/main.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
+# benches/bounds/mod.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
 bench-bounds: bench-program ## Measure memory, disk and backpressure under large messages and slow receivers
 	$(BENCH) bounds
 
-# benches/lab/main.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
+# benches/lab/mod.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
 bench-lab: TEST_COMMANDS += tshark:tshark
 bench-lab: bench-program test-commands ## Measure capture analysis against tshark, and 5,000 proxied connections
 	$(BENCH) lab
 
-# Each main.rs lists its variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. They exit with 1 if a goal is missed.
+# Each mod.rs lists its variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. They exit with 1 if a goal is missed.
 bench-kafka: bench-program $(VENV_DONE) ## Measure the Kafka bridge against paho with confluent-kafka
 	$(BENCH) kafka
 
@@ -236,6 +236,9 @@ bench-rest: bench-program ## Measure paging through 100,000 sessions beside MQTT
 # Needs 12 GB of memory. benches/scale/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
 bench-scale: bench-program ## Measure three nodes with a million stored sessions: memory, restart, snapshot, fail-over
 	$(BENCH) scale
+
+bench-stored-queues: bench-program ## Measure memory, restart and rates with a million queued messages
+	$(BENCH) stored-queues
 
 # A filter by name: ARGS='match'.
 bench-micro: ## Measure the pure modules: codec, session, queue, routing, apply

@@ -9,13 +9,13 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::runtime;
 use tokio::sync::oneshot;
 use troupemq::mqtt::packet::{Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
 use troupemq::mqtt::{Packet, QoS, UserProperties, codec};
 
 use crate::Failure;
-use crate::client::{self, Client, VERSION};
+use crate::common::client::{self, Client, VERSION};
+use crate::common::new_runtime;
 
 const INBOX_BYTES: usize = 64 * 1024;
 /// A session expiry longer than any scene.
@@ -63,7 +63,7 @@ impl Analyst {
         let (ready, is_ready) = mpsc::channel();
         let counter = Arc::clone(&counted);
         let thread = thread::spawn(move || {
-            let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = new_runtime()?;
             runtime.block_on(async {
                 let client = match connect().await {
                     Ok(client) => client,

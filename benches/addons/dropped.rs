@@ -9,19 +9,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::sleep;
 use troupemq::mqtt::QoS;
 
+use super::analyst::{self, Analyst};
+use super::publishers::{Message, Next, Publishers};
+use super::settings::{Settings, addon};
 use crate::Failure;
-use crate::analyst::{self, Analyst};
-use crate::client;
+use crate::common::client;
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
 use crate::common::rounds::median;
-use crate::publishers::{Message, Next, Publishers};
-use crate::settings::{Settings, addon};
 
 /// The target, as a fraction of the throughput with the add-on off.
 const GOAL: f64 = 0.70;
@@ -95,7 +96,7 @@ fn measure(settings: &Settings, nodes: usize, variant: Variant) -> Result<Readin
     let trio = Trio::start_as(&settings.program, &Shape { nodes, queue_max: settings.queue, more: &more, ..Shape::default() })?;
     trio.wait_spread()?;
     let addresses = trio.mqtt();
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     block_on(&runtime, fill(settings, &addresses))?;
     let received = Arc::new(AtomicU64::new(0));
     let counts = Arc::clone(&received);

@@ -8,18 +8,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tokio::runtime;
 use tokio::task::LocalSet;
 use troupemq::mqtt::QoS;
 use troupemq::mqtt::packet::Publish;
 
+use super::analyst::{Analyst, LIVE_S, SESSION_S};
+use super::publishers::{Message, Next, Publishers};
+use super::settings::{Settings, addon};
 use crate::Failure;
-use crate::analyst::{Analyst, LIVE_S, SESSION_S};
-use crate::client;
+use crate::common::client;
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::{Report, Times};
-use crate::publishers::{Message, Next, Publishers};
-use crate::settings::{Settings, addon};
 
 const P99_GOAL_MS: f64 = 1000.0;
 /// Timeout for all reports after the last message has expired.
@@ -48,7 +48,7 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
         Ok::<_, Failure>((analyst, seen))
     };
     let readers = [(reader(LIVE_S)?, "session ends with its connection"), (reader(SESSION_S)?, "session persists")];
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let began = Instant::now();
     let (filled, last) = LocalSet::new().block_on(&runtime, async {
         for number in 0..settings.sessions {

@@ -10,17 +10,17 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::runtime;
 use troupemq::mqtt::{Packet, QoS};
 
+use super::analyst::Analyst;
+use super::settings::{Settings, addon};
 use crate::Failure;
-use crate::analyst::Analyst;
-use crate::client::{self, VERSION};
+use crate::common::client::{self, VERSION};
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
 use crate::common::rounds::{alternate, median};
 use crate::common::{proc, sessions};
-use crate::settings::{Settings, addon};
 
 const PRESENCE: &[&str] = &["$presence/#"];
 const RETAINED: &[&str] = &["_presence/#"];
@@ -57,7 +57,7 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
     trio.wait_spread()?;
     let node = &trio.nodes[nodes - 1];
     let (server, pid) = (node.mqtt, node.pid().ok_or("the node is not running")?);
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     runtime.block_on(sessions::store(&trio.mqtt(), 0..count))?;
     let read = |variant| {
         // The allocator would otherwise reuse what the previous step has freed, and hide the growth.

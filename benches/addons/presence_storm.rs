@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, mpsc};
 use serde::Deserialize;
 use troupemq::mqtt::packet::Publish;
 
+use super::analyst::Analyst;
+use super::settings::{Settings, addon};
+use super::storm::{self, EVENTS_WITHIN, Reading};
 use crate::Failure;
-use crate::analyst::Analyst;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::settings::{Settings, addon};
-use crate::storm::{self, EVENTS_WITHIN, Reading};
 
 const TOPIC: &str = "$presence/bench-";
 const SYNC: &str = "$presence-sync";

@@ -11,7 +11,7 @@ use troupemq::mqtt::packet::Publish;
 use troupemq::mqtt::{Packet, QoS, codec};
 
 use crate::Failure;
-use crate::client::{self, Client, VERSION, encode};
+use crate::common::client::{self, Client, VERSION, encode};
 
 const PUBACK: u8 = 4;
 const INBOX_BYTES: usize = 4 * 1024;

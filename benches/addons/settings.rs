@@ -1,10 +1,5 @@
-//! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
+//! The size of a run. Beside those of `common/environment.rs`, the variables with the prefix `TROUPEMQ_BENCH` are:
 //!
-//! - `_QUICK=1`: small numbers
-//! - `_SCENES=storm,dropped,expired,presence-snapshot,presence-storm`: the scenes to run
-//! - `_NODES=1,3`: the cluster sizes
-//! - `_BROKER`: the program under test
-//! - `_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
 //! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
 //! - `_CLIENTS`: connections in the storms
 //! - `_SNAPSHOT`: sessions in the snapshot of presence
@@ -17,7 +12,7 @@
 
 use std::time::Duration;
 
-use crate::common::environment::{self, Program, Scenes, number, text};
+use crate::common::environment::{self, Program, number, pick};
 use crate::common::{Failure, proc};
 
 /// File descriptors that a process needs in addition to its connections.
@@ -26,10 +21,7 @@ const SPARE_FILES: usize = 200;
 pub struct Settings {
     pub quick: bool,
     pub seed: u64,
-    pub scenes: Scenes,
     pub program: Program,
-    /// Sizes of the clusters.
-    pub nodes: Vec<usize>,
     pub rounds: usize,
     pub warm_up: Duration,
     pub measure: Duration,
@@ -57,20 +49,14 @@ pub struct Settings {
 
 impl Settings {
     pub fn read() -> Result<Self, Failure> {
-        let quick = environment::is_quick();
-        let pick = |full: usize, small: usize| if quick { small } else { full };
-        let nodes = text("TROUPEMQ_BENCH_NODES").unwrap_or_else(|| "1,3".to_owned());
-        let nodes: Vec<usize> = nodes.split(',').map(|count| count.trim().parse()).collect::<Result<_, _>>()?;
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         let settings = Self {
-            quick,
-            seed: number("SEED", rand::random::<u32>().into())?,
-            scenes: Scenes::read(),
+            quick: environment::is_quick(),
+            seed: environment::seed()?,
             program: Program::under_test()?,
-            nodes,
             rounds: number("TROUPEMQ_BENCH_ROUNDS", pick(3, 1))?,
-            warm_up: Duration::from_millis(if quick { 200 } else { 1_500 }),
-            measure: Duration::from_secs(number("TROUPEMQ_BENCH_MEASURE_S", if quick { 1 } else { 8 })?),
+            warm_up: Duration::from_millis(pick(1_500, 200)),
+            measure: Duration::from_secs(number("TROUPEMQ_BENCH_MEASURE_S", pick(8, 1))?),
             clients: number("TROUPEMQ_BENCH_CLIENTS", pick(10_000, 300))?,
             snapshot: number("TROUPEMQ_BENCH_SNAPSHOT", pick(100_000, 2_000))?,
             handshakes: 96,
@@ -82,18 +68,10 @@ impl Settings {
             payload_bytes: 64,
             messages: number("TROUPEMQ_BENCH_MESSAGES", pick(100_000, 2_000))?,
             sessions: number("TROUPEMQ_BENCH_SESSIONS", pick(1_000, 50))?,
-            expiry_s: (
-                number("TROUPEMQ_BENCH_EXPIRY_FROM_S", if quick { 2 } else { 15 })?,
-                number("TROUPEMQ_BENCH_EXPIRY_TO_S", if quick { 5 } else { 45 })?,
-            ),
+            expiry_s: (number("TROUPEMQ_BENCH_EXPIRY_FROM_S", pick(15, 2))?, number("TROUPEMQ_BENCH_EXPIRY_TO_S", pick(45, 5))?),
         };
         settings.check()?;
         Ok(settings)
-    }
-
-    /// The command that repeats this run.
-    pub fn command(&self) -> String {
-        environment::command("bench-addons", self.seed, &[])
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -104,7 +82,7 @@ impl Settings {
         }
         let numbers =
             [self.rounds, self.clients, self.subscribers, self.queue, self.publishers, self.window, self.messages, self.snapshot];
-        if numbers.contains(&0) || self.sessions == 0 || self.nodes.contains(&0) || self.expiry_s.0 > self.expiry_s.1 {
+        if numbers.contains(&0) || self.sessions == 0 || self.expiry_s.0 > self.expiry_s.1 {
             return Err("every size must be above 0, and TROUPEMQ_BENCH_EXPIRY_FROM_S must not exceed _EXPIRY_TO_S".into());
         }
         Ok(())

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use troupemq::load::{self, Common, ConnectPace, ConnectPlan, Mark, Observer, Plan, Scene, TargetPlan};
 
+use super::analyst::{Analyst, SESSION_S};
+use super::settings::{Settings, addon};
 use crate::Failure;
-use crate::analyst::{Analyst, SESSION_S};
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
 use crate::common::rounds::{alternate, median};
-use crate::settings::{Settings, addon};
 
 /// The target, as a fraction of the rate with the add-on off.
 const GOAL: f64 = 0.85;

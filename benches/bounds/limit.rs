@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::Run;
+use super::loads::{self, SESSIONS};
+use super::scenes::GIGABYTE;
+use super::{QUEUE_MAX, divisor};
 use crate::common::Failure;
+use crate::common::measure::{self, MIB};
 use crate::common::nodes::Node;
-use crate::loads::{self, SESSIONS};
-use crate::measure::{self, MIB};
-use crate::scenes::GIGABYTE;
+use crate::common::suite::Run;
 
 const LIMIT_BYTES: u64 = 512 * MIB;
 
@@ -42,14 +43,14 @@ impl Drop for Cgroup {
 pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
     // Declared first, so that the nodes end before their groups are removed.
     let groups = (0..run.nodes).map(Cgroup::create).collect::<Result<Vec<_>, _>>()?;
-    let mut trio = run.start("")?;
+    let mut trio = run.start(QUEUE_MAX, "")?;
     for (node, group) in trio.nodes.iter_mut().zip(&groups) {
         node.reap();
         node.cgroup = Some(group.0.clone());
     }
     trio.start_all()?;
     trio.wait_ready()?;
-    let (nodes, scale, program) = (trio.mqtt(), run.scale, run.program);
+    let (nodes, scale, program) = (trio.mqtt(), divisor(), run.program);
     let devices = 40_000 / scale;
     loads::sessions(&nodes, "firmware", devices, true);
     loads::sessions(&nodes, "expiry", SESSIONS, false);
@@ -78,6 +79,6 @@ pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
     })?;
     let value = format!("peak {} MiB, after a restart {} MiB", running / MIB, restarted / MIB);
     let is_met = has_survived && measure::all_serve(&trio) && restarted <= running;
-    run.add("All loads under a limit of 512 MiB", value, "not killed, no more after a restart", is_met);
+    run.add_goal("All loads under a limit of 512 MiB", value, "not killed, no more after a restart", is_met);
     Ok(())
 }

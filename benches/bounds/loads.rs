@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::client::Client;
 use crate::common::Failure;
+use crate::common::blocking_client::Client;
 use crate::common::environment::Program;
 
 pub const FIRMWARE_BYTES: usize = 1_000_000;

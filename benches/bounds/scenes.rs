@@ -3,12 +3,14 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::Run;
-use crate::client::Client;
+use super::loads::{self, QUEUED_BYTES, SESSIONS};
+use super::{QUEUE_MAX, divisor};
 use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::environment::pick;
+use crate::common::measure::{self, MIB};
 use crate::common::nodes::Node;
-use crate::loads::{self, QUEUED_BYTES, SESSIONS};
-use crate::measure::{self, MIB};
+use crate::common::suite::Run;
 
 pub const QUEUED: &str = "com_hivemq_messages_queued_count";
 /// 1 GB in messages of `QUEUED_BYTES`.
@@ -19,8 +21,8 @@ const BUDGET_AND_REPORTS: &str = "<resources><memory-budget>384MiB</memory-budge
 
 /// One message of 1 MB for many offline sessions.
 pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
-    for sessions in [4_000, 40_000].map(|sessions| sessions / run.scale) {
-        let trio = run.start("")?;
+    for sessions in [4_000, 40_000].map(|sessions| sessions / divisor()) {
+        let trio = run.start(QUEUE_MAX, "")?;
         let nodes = trio.mqtt();
         loads::sessions(&nodes, "firmware", sessions, true);
         measure::settle(&trio);
@@ -35,19 +37,19 @@ pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
         let (above, disk_max) = (peak.saturating_sub(idle), 20 * MIB + 200 * sessions as u64);
         let value = format!("{} MiB above idle, {} KiB of disk, all received", above / MIB, disk / 1024);
         let goal = format!("100 MiB, {} KiB", disk_max / 1024);
-        run.add(&format!("1 MB for {sessions} offline sessions"), value, &goal, above <= 100 * MIB && disk <= disk_max);
+        run.add_goal(&format!("1 MB for {sessions} offline sessions"), value, &goal, above <= 100 * MIB && disk <= disk_max);
     }
     Ok(())
 }
 
 /// 1 GB of queued messages expire in the same second.
 pub fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
-    let messages = GIGABYTE / run.scale;
+    let messages = GIGABYTE / divisor();
     for is_stopped in [false, true] {
-        let mut trio = run.start("")?;
+        let mut trio = run.start(QUEUE_MAX, "")?;
         loads::sessions(&trio.mqtt(), "expiry", SESSIONS, false);
         let idle = measure::memory(&trio);
-        let deadline = Instant::now() + Duration::from_secs(5 + (10 + 15 * run.nodes as u64) / run.scale as u64);
+        let deadline = Instant::now() + Duration::from_secs(5 + (10 + 15 * run.nodes as u64) / divisor() as u64);
         loads::queue(trio.mqtt()[0], "expiry", messages, Some(deadline));
         if Instant::now() >= deadline {
             return Err("the messages began to expire before all were queued".into());
@@ -66,14 +68,14 @@ pub fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
         })?;
         let above = peak.saturating_sub(idle);
         let what = format!("{} MB expire {}", messages / 5, if is_stopped { "while stopped" } else { "while running" });
-        run.add(&what, format!("{} MiB above idle", above / MIB), "200 MiB", above <= 200 * MIB);
+        run.add_goal(&what, format!("{} MiB above idle", above / MIB), "200 MiB", above <= 200 * MIB);
     }
     Ok(())
 }
 
 /// Ten clean sessions stop reading. The budget is the default for a memory limit of 512 MiB.
 pub fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (trio, messages) = (run.start(BUDGET_AND_REPORTS)?, 900 / run.scale);
+    let (trio, messages) = (run.start(QUEUE_MAX, BUDGET_AND_REPORTS)?, 900 / divisor());
     let mut watcher = Client::connect(trio.mqtt()[0], "watcher", false);
     watcher.subscribe("$dropped/stalled/0");
     let watching = thread::spawn(move || watcher.glance(|_, _| {}));
@@ -84,13 +86,13 @@ pub fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
     let (dropped, is_reported) = (trio.sum("com_hivemq_messages_dropped_count"), watching.join().is_ok());
     let value = format!("{} MiB, {dropped} dropped", peak / MIB);
     let what = format!("10 stalled subscribers, {messages} messages of 500 kB each");
-    run.add(&what, value, "384 MiB, drops on `$dropped`", peak <= 384 * MIB && is_reported);
+    run.add_goal(&what, value, "384 MiB, drops on `$dropped`", peak <= 384 * MIB && is_reported);
     Ok(())
 }
 
 /// Publishers at full speed, compared with publishers that wait for the consumer.
 pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 5 } else { 1 });
+    let (trio, seconds) = (run.start(QUEUE_MAX, "")?, pick(5, 1));
     let consumers =
         [("persistent consumer", "fanin --session-expiry 60"), ("shared group", "shared"), ("clean consumer", "fanin")];
     for (consumer, scene) in consumers {
@@ -98,17 +100,17 @@ pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
             loads::flood(run.program, &trio.mqtt(), &format!("{scene} --warm-up 1 --until-received --in-flight 5"), seconds)?;
         let (full, lost) = loads::flood(run.program, &trio.mqtt(), &format!("{scene} --warm-up 1"), seconds)?;
         let value = format!("{full:.0}/s, {:.0} % of paced, {lost} lost", 100.0 * full / paced);
-        run.add(&format!("100 publishers to a {consumer}"), value, "80 %, 0 lost", full >= 0.8 * paced && lost == 0.0);
+        run.add_goal(&format!("100 publishers to a {consumer}"), value, "80 %, 0 lost", full >= 0.8 * paced && lost == 0.0);
     }
     Ok(())
 }
 
 /// A healthy subscriber beside a watcher of `#` that takes 40 messages a second, compared with one alone.
 pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (trio, seconds) = (run.start("")?, if run.scale == 1 { 2 } else { 1 });
+    let (trio, seconds) = (run.start(QUEUE_MAX, "")?, pick(2, 1));
     let (program, nodes) = (run.program, trio.mqtt());
     // Single runs at full speed vary by a third on a virtual machine, so many short ones alternate.
-    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", if run.scale == 1 { 20 } else { 1 })] {
+    for (load, rate, pairs) in [("5,000 messages/s", "--rate 5000", 1), ("Full speed", "", pick(20, 1))] {
         let flood = |warm_up: &str| loads::flood(program, &nodes, &format!("fanin --warm-up {warm_up} {rate}"), seconds);
         for (kind, is_persistent) in [("clean", false), ("persistent", true)] {
             let mut watcher = Client::connect(nodes[nodes.len() - 1], "watcher", is_persistent);
@@ -136,7 +138,7 @@ pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
             let (beside, ratio) = (sums[1] / pairs as f64, sums[1] / sums[0]);
             let mean = if pairs > 1 { format!(" (means of {pairs} runs each)") } else { String::new() };
             let value = format!("{beside:.0}/s, {:.0} % of the rate without it{mean}, {lost} lost", 100.0 * ratio);
-            run.add(&format!("{load} beside a slow {kind} watcher"), value, "90 %, 0 lost", ratio >= 0.9 && lost == 0.0);
+            run.add_goal(&format!("{load} beside a slow {kind} watcher"), value, "90 %, 0 lost", ratio >= 0.9 && lost == 0.0);
         }
     }
     Ok(())
@@ -145,9 +147,9 @@ pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
 /// Bytes written per byte of payload, including the log and compaction.
 pub fn writes(run: &mut Run<'_>) -> Result<(), Failure> {
     let mut factors = Vec::new();
-    let sizes = [GIGABYTE / 10, GIGABYTE].map(|messages| messages / run.scale);
+    let sizes = [GIGABYTE / 10, GIGABYTE].map(|messages| messages / divisor());
     for messages in sizes {
-        let trio = run.start("")?;
+        let trio = run.start(QUEUE_MAX, "")?;
         loads::sessions(&trio.mqtt(), "writes", SESSIONS, false);
         measure::settle(&trio);
         let before = measure::written(&trio);
@@ -157,7 +159,7 @@ pub fn writes(run: &mut Run<'_>) -> Result<(), Failure> {
     }
     let (small, large) = (factors[0], factors[1]);
     let value = format!("{small:.1} times the payload at {} MB, {large:.1} at {} MB", sizes[0] / 5, sizes[1] / 5);
-    run.add(
+    run.add_goal(
         "Bytes written for messages of 200 kB",
         value,
         "4, growing by at most a quarter",

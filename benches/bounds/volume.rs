@@ -4,12 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::Run;
-use crate::client::Client;
+use super::QUEUE_MAX;
+use super::loads;
 use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::measure;
 use crate::common::nodes::Node;
-use crate::loads;
-use crate::measure;
+use crate::common::suite::Run;
 
 const SESSIONS: usize = 20;
 const PAYLOAD_BYTES: usize = 20_000;
@@ -32,7 +33,7 @@ impl Drop for Volume {
 }
 
 pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
-    let mut trio = run.start("")?;
+    let mut trio = run.start(QUEUE_MAX, "")?;
     trio.nodes.iter_mut().for_each(Node::reap);
     let _volumes = trio.nodes.iter().map(|node| Volume::mount(node.data())).collect::<Result<Vec<_>, _>>()?;
     trio.start_all()?;
@@ -59,6 +60,6 @@ pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
         Ok(counts.iter().sum::<usize>())
     })?;
     let value = format!("{} MB acknowledged and received, then publishing resumed", acknowledged * PAYLOAD_BYTES / 1_000_000);
-    run.add("Volumes of 128 MiB filled", value, "no exit, no loss", measure::all_serve(&trio));
+    run.add_goal("Volumes of 128 MiB filled", value, "no exit, no loss", measure::all_serve(&trio));
     Ok(())
 }

@@ -5,23 +5,23 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
-use tokio::runtime;
 use tokio::task::{LocalSet, spawn_local};
 use troupemq::mqtt::QoS;
 
+use super::replicated::{Load, Plan};
+use super::settings::Settings;
 use crate::Failure;
-use crate::client;
+use crate::common::client;
+use crate::common::new_runtime;
 use crate::common::nodes::Trio;
 use crate::common::report::Report;
-use crate::replicated::{Load, Plan};
-use crate::settings::Settings;
 
 /// Clients that connect and disconnect in a loop.
 const STORM: usize = 64;
 const LONGER: u32 = 2;
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     for program in &settings.programs {
         let trio = Trio::start(program, 10_000_000)?;
         // Let the balancer finish first, so that its transfers are not counted as elections.

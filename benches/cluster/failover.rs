@@ -8,18 +8,19 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 use troupemq::mqtt::QoS;
 use troupemq::replica::ShardId;
 
+use super::settings::Settings;
 use crate::Failure;
-use crate::client::{self, Client};
+use crate::common::client::{self, Client};
 use crate::common::environment::Program;
+use crate::common::new_runtime;
 use crate::common::nodes::{SHARDS, Trio};
 use crate::common::report::{Report, Times};
-use crate::settings::Settings;
 
 /// Persistent subscribers on the survivors for each shard that the lost node led.
 const SUBSCRIBERS: usize = 2;
@@ -56,7 +57,7 @@ struct Readings {
 }
 
 fn scene(settings: &Settings, report: &mut Report, loss: Loss, times: usize, name: &str, goal_ms: f64) -> Result<(), Failure> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let mut clusters = Vec::new();
     for program in &settings.programs {
         clusters.push((program, Trio::start(program, 1000)?, StdRng::seed_from_u64(settings.seed), Readings::default()));

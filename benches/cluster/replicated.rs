@@ -7,16 +7,16 @@ use std::num::NonZeroU16;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tokio::runtime;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{interval_at, sleep, timeout};
 use troupemq::mqtt::QoS;
 
+use super::settings::Settings;
 use crate::Failure;
-use crate::client::{self, Client, VERSION, encode, publish};
+use crate::common::client::{self, Client, VERSION, encode, publish};
+use crate::common::new_runtime;
 use crate::common::nodes::Trio;
 use crate::common::report::{Report, Times};
-use crate::settings::Settings;
 
 /// A queue size so large that it never limits the scene.
 const QUEUE_MAX: usize = 10_000_000;
@@ -128,7 +128,7 @@ impl Reading {
 }
 
 fn measure(trio: &Trio, plan: &Plan, during: Duration) -> Result<Reading, Failure> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let addresses = trio.mqtt();
     LocalSet::new().block_on(&runtime, async {
         let load = Load::start(plan, &addresses, WARM_UP + CATCH_UP + during + CATCH_UP).await?;

@@ -4,17 +4,18 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 use troupemq::mqtt::QoS;
 
+use super::settings::Settings;
 use crate::Failure;
-use crate::client;
+use crate::common::client;
 use crate::common::environment::Program;
+use crate::common::new_runtime;
 use crate::common::nodes::{Node, Trio};
 use crate::common::report::{Report, Times};
-use crate::settings::Settings;
 
 const SESSION_S: u32 = 100_000;
 const GIVE_UP: Duration = Duration::from_secs(120);
@@ -24,7 +25,7 @@ const HANDSHAKES: usize = 96;
 const CONNECT_TRIES: usize = 50;
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     for program in &settings.programs {
         let Program { name, .. } = program;
         let mut trio = Trio::start(program, 1000)?;

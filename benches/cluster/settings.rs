@@ -1,4 +1,4 @@
-//! The size of a run, from environment variables:
+//! The size of a run. Beside those of `common/environment.rs`, the variables are:
 //!
 //! - `KILLS`, `STOPS`: how often a node is killed or paused
 //! - `SESSIONS`: stored sessions in the restart scene
@@ -6,10 +6,7 @@
 //!
 //! These have the prefix `TROUPEMQ_BENCH`:
 //!
-//! - `_SCENES=kill,silence,restart,replicated,calm`: the scenes to run
-//! - `_BROKER`, `_BASE`: the program under test, and one to compare with
-//! - `_QUICK=1`: small numbers
-//! - `_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
+//! - `_BASE`: a program to compare with
 //! - `_ROUNDS`, `_MEASURE_S`: the number and length of measurements
 //! - `_PUBLISHERS`, `_WINDOW`: publishers, and unacknowledged messages for each
 //! - `_OFFERED`: messages per second in the fixed-rate loads
@@ -17,12 +14,10 @@
 use std::time::Duration;
 
 use crate::common::Failure;
-use crate::common::environment::{self, Program, Scenes, number, text};
+use crate::common::environment::{self, Program, number, pick, text};
 
 pub struct Settings {
-    pub quick: bool,
     pub seed: u64,
-    pub scenes: Scenes,
     /// The one under test comes last.
     pub programs: Vec<Program>,
     pub kills: usize,
@@ -41,31 +36,22 @@ pub struct Settings {
 
 impl Settings {
     pub fn read() -> Result<Self, Failure> {
-        let quick = environment::is_quick();
-        let pick = |full: usize, small: usize| if quick { small } else { full };
         let mut programs = vec![Program::under_test()?];
         if let Some(base) = text("TROUPEMQ_BENCH_BASE") {
             programs.insert(0, Program::at("before", base.into())?);
         }
         Ok(Self {
-            quick,
-            seed: number("SEED", rand::random::<u32>().into())?,
-            scenes: Scenes::read(),
+            seed: environment::seed()?,
             programs,
             kills: number("KILLS", pick(10, 2))?,
             stops: number("STOPS", pick(5, 1))?,
             rounds: number("TROUPEMQ_BENCH_ROUNDS", pick(2, 1))?,
-            measure: Duration::from_secs(number("TROUPEMQ_BENCH_MEASURE_S", if quick { 1 } else { 5 })?),
+            measure: Duration::from_secs(number("TROUPEMQ_BENCH_MEASURE_S", pick(5, 1))?),
             sessions: number("SESSIONS", pick(100_000, 2_000))?,
             publishers: number("TROUPEMQ_BENCH_PUBLISHERS", 100)?,
             window: number("TROUPEMQ_BENCH_WINDOW", 32)?,
             payload_bytes: 64,
             offered: number("TROUPEMQ_BENCH_OFFERED", 10_000)?,
         })
-    }
-
-    /// The command that repeats this run.
-    pub fn command(&self) -> String {
-        environment::command("bench-cluster", self.seed, &["KILLS", "STOPS", "SESSIONS"])
     }
 }

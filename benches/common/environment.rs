@@ -1,7 +1,8 @@
 //! Settings and paths that all benchmarks share.
 //!
 //! - `TROUPEMQ_BENCH_BROKER`: the program under test
-//! - `TROUPEMQ_BENCH_SCENES=a,b`: the scenes to run
+//! - `TROUPEMQ_BENCH_SCENES=a,b`: the scenes to run, or `all` to add the optional scenes to the default ones
+//! - `TROUPEMQ_BENCH_NODES=1,3`: the cluster sizes, in the suites that run on several
 //! - `TROUPEMQ_BENCH_QUICK=1` or `--quick`: small numbers
 //! - `TROUPEMQ_BENCH_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
 
@@ -9,6 +10,7 @@ use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::LazyLock;
 
 use super::Failure;
 
@@ -44,22 +46,45 @@ impl Program {
 pub struct Scenes(Option<Vec<String>>);
 
 impl Scenes {
-    pub fn read() -> Self {
-        Self(text("TROUPEMQ_BENCH_SCENES").map(|names| names.split(',').map(|name| name.trim().to_owned()).collect()))
+    /// Fails if a selected scene is not among the `known`.
+    pub fn read(known: impl Iterator<Item = &'static str>) -> Result<Self, Failure> {
+        let allowed: Vec<&str> = std::iter::once("all").chain(known).collect();
+        let names = text("TROUPEMQ_BENCH_SCENES").map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
+        let scenes = Self(names);
+        if let Some(unknown) = scenes.0.iter().flatten().find(|name| !allowed.contains(&name.as_str())) {
+            return Err(format!("TROUPEMQ_BENCH_SCENES names {unknown:?}; allowed: {}", allowed.join(", ")).into());
+        }
+        Ok(scenes)
     }
 
-    pub fn wants(&self, scene: &str) -> bool {
-        self.0.as_ref().is_none_or(|names| names.iter().any(|name| name == scene))
+    pub fn wants(&self, scene: &str, is_optional: bool) -> bool {
+        self.0.as_ref().map_or(!is_optional, |names| names.iter().any(|name| name == "all" || name == scene))
     }
+}
+
+pub fn cluster_sizes() -> Result<Vec<usize>, Failure> {
+    let list = text("TROUPEMQ_BENCH_NODES").unwrap_or_else(|| "1,3".to_owned());
+    positive_numbers(&list).ok_or_else(|| format!("TROUPEMQ_BENCH_NODES is {list:?}; give positive numbers, such as 1,3").into())
+}
+
+/// Parses a list with commas.
+pub fn positive_numbers(list: &str) -> Option<Vec<usize>> {
+    list.split(',').map(|number| number.trim().parse::<usize>().ok().filter(|number| *number > 0)).collect()
 }
 
 pub fn is_quick() -> bool {
     env::args().any(|argument| argument == "--quick") || is_set("TROUPEMQ_BENCH_QUICK")
 }
 
-/// The command that repeats a run: `make TARGET` with the seed and the result of `variables`.
-pub fn command(target: &str, seed: u64, others: &[&str]) -> String {
-    format!("SEED={seed} {}make {target}", variables(others).concat())
+/// The value for a full run or for a quick one.
+pub fn pick<T>(full: T, quick: T) -> T {
+    if is_quick() { quick } else { full }
+}
+
+/// `SEED`, or else a random number that stays the same during a run.
+pub fn seed() -> Result<u64, Failure> {
+    static RANDOM: LazyLock<u32> = LazyLock::new(rand::random);
+    number("SEED", u64::from(*RANDOM))
 }
 
 /// Shell assignments for the common variables and those in `others`, if set. Program paths are
@@ -86,7 +111,7 @@ pub fn keeps_directories() -> bool {
     is_set("TROUPEMQ_BENCH_KEEP")
 }
 
-/// `target/release`, found from `target/release/deps/cluster-…`.
+/// `target/release`, found from `target/release/deps/suites-…`.
 pub fn profile_directory() -> Result<PathBuf, Failure> {
     let program = env::current_exe()?;
     let directory = program.parent().and_then(Path::parent);

@@ -6,16 +6,14 @@ use std::fs::{self, File};
 use std::io::{Read, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tokio::runtime;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::environment::{Program, bench_directory, keeps_directories};
+use super::process::Process;
 use super::{Failure, proc};
 
 pub use troupemq::config::settings::SHARDS;
@@ -24,12 +22,10 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 
-/// All running processes, so that they can be killed on a signal, when no destructor runs.
-static RUNNING: Mutex<Vec<Arc<Mutex<Child>>>> = Mutex::new(Vec::new());
-
 /// Three nodes, or one if the `Shape` says so.
 pub struct Trio {
     pub nodes: Vec<Node>,
+    /// Declared last, so that the nodes end before it is removed.
     _directory: TempDir,
 }
 
@@ -59,7 +55,7 @@ pub struct Node {
     http: SocketAddr,
     program: PathBuf,
     home: PathBuf,
-    child: Option<Arc<Mutex<Child>>>,
+    process: Option<Process>,
 }
 
 impl Trio {
@@ -72,12 +68,7 @@ impl Trio {
     pub fn start_as(program: &Program, shape: &Shape<'_>) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("nodes-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
-        // Hold the listeners until all ports are chosen, so that no port is chosen twice.
-        let listeners: Vec<TcpListener> =
-            (0..3 * shape.nodes).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<_, _>>()?;
-        let ports: Vec<u16> =
-            listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect::<Result<_, Failure>>()?;
-        drop(listeners);
+        let ports: Vec<u16> = free_addresses(3 * shape.nodes)?.iter().map(SocketAddr::port).collect();
         let mut nodes = Vec::new();
         for index in 0..shape.nodes {
             let home = directory.path().join(format!("node{}", index + 1));
@@ -89,7 +80,7 @@ impl Trio {
                 cgroup: None,
                 program: program.path.clone(),
                 home,
-                child: None,
+                process: None,
             });
         }
         let mut trio = Self { nodes, _directory: directory };
@@ -215,42 +206,35 @@ impl Node {
             command = Command::new("sh");
             command.args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#]).arg(cgroup).arg(&self.program);
         }
-        let child = command
+        command
             .args(["start", "--log", "info", "--config"])
             .arg(self.home.join("config.xml"))
             .arg("--data")
             .arg(self.data())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
-        let child = Arc::new(Mutex::new(child));
-        RUNNING.lock().unwrap().push(Arc::clone(&child));
-        self.child = Some(child);
+            .stderr(log);
+        self.process = Some(Process::start(&mut command)?);
         Ok(())
     }
 
     /// Sends SIGKILL and returns the time of sending. The process is reaped later.
     pub fn kill(&mut self) -> Instant {
-        if let Some(child) = &self.child {
-            let _ = child.lock().unwrap().kill();
+        if let Some(process) = &self.process {
+            let _ = process.child().kill();
         }
         Instant::now()
     }
 
-    /// Waits until a killed process is gone.
+    /// Kills the process, and waits until it is gone.
     pub fn reap(&mut self) {
-        if let Some(child) = self.child.take() {
-            end(&child);
-            RUNNING.lock().unwrap().retain(|running| !Arc::ptr_eq(running, &child));
-        }
+        self.process = None;
     }
 
     /// SIGSTOP or SIGCONT.
     pub fn signal(&self, name: &str) -> Result<Instant, Failure> {
-        let pid = self.pid().ok_or("the node is not running")?;
-        let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status()?;
-        if status.success() { Ok(Instant::now()) } else { Err(format!("kill -{name} failed").into()) }
+        self.process.as_ref().ok_or("the node is not running")?.signal(name)?;
+        Ok(Instant::now())
     }
 
     pub fn data(&self) -> PathBuf {
@@ -258,7 +242,7 @@ impl Node {
     }
 
     pub fn pid(&self) -> Option<u32> {
-        self.child.as_ref().map(|child| child.lock().unwrap().id())
+        self.process.as_ref().map(Process::pid)
     }
 
     /// The metric samples by name with labels. Empty if the node does not respond.
@@ -278,36 +262,14 @@ impl Node {
     }
 }
 
-impl Drop for Trio {
-    fn drop(&mut self) {
-        self.nodes.iter_mut().for_each(Node::reap);
-    }
+/// Distinct loopback addresses that were free a moment ago.
+pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, Failure> {
+    let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
+    Ok(listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?)
 }
 
-/// Ends all nodes that this bench started.
-pub fn kill_all() {
-    RUNNING.lock().unwrap().drain(..).for_each(|child| end(&child));
-}
-
-/// Makes SIGINT and SIGTERM end the nodes too.
-pub fn kill_all_on_signal() {
-    thread::spawn(|| {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let mut interrupt = signal(SignalKind::interrupt()).unwrap();
-            let mut terminate = signal(SignalKind::terminate()).unwrap();
-            tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
-        });
-        kill_all();
-        process::exit(130);
-    });
-}
-
-/// Kills the process, unless it has already exited.
-fn end(child: &Mutex<Child>) {
-    let mut child = child.lock().unwrap();
-    let _ = child.kill();
-    let _ = child.wait();
+pub fn free_address() -> Result<SocketAddr, Failure> {
+    Ok(free_addresses(1)?[0])
 }
 
 fn get(address: SocketAddr, path: &str) -> Option<String> {

@@ -73,9 +73,11 @@ impl Report {
 
     /// Returns false if a goal was missed.
     pub fn finish(self, took: Duration) -> bool {
-        println!("\n{}\n", self.head);
-        println!("| Figure | Program | Measured | Goal | Reached |");
-        println!("| --- | --- | --- | --- | --- |");
+        if !self.rows.is_empty() {
+            println!("\n{}\n", self.head);
+            println!("| Figure | Program | Measured | Goal | Reached |");
+            println!("| --- | --- | --- | --- | --- |");
+        }
         for row in &self.rows {
             let (goal, reached) = match &row.goal {
                 Some((goal, reached)) => (goal.as_str(), if *reached { "yes" } else { "**no**" }),

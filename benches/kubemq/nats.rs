@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,21 +17,16 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::{IN_FLIGHT, MEMBERS, PAIR_IN_FLIGHT, PAIRS, PAYLOAD_BYTES, PUBLISHERS, durations};
 use crate::common::Failure;
 use crate::common::environment::bench_directory;
-use crate::{IN_FLIGHT, MEMBERS, PAIR_IN_FLIGHT, PAIRS, PAYLOAD_BYTES, PUBLISHERS, Run, free_addresses};
+use crate::common::new_runtime;
+use crate::common::nodes::free_addresses;
+use crate::common::process::Process;
+use crate::common::suite::Run;
 
 const PROGRAM: &str = "NATS JetStream";
 const READY_WITHIN: Duration = Duration::from_secs(60);
-
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 struct Connection {
     stream: BufReader<TcpStream>,
@@ -209,13 +204,13 @@ pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
             let file = home.with_extension("conf");
             fs::write(&file, config)?;
             // Debian installs it outside the PATH of ordinary users.
-            let spawn =
-                |program: &str| Command::new(program).arg("-c").arg(&file).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-            let child = spawn("nats-server").or_else(|_| spawn("/usr/sbin/nats-server"));
-            servers.push(Server(child.map_err(|error| format!("cannot start nats-server: {error}"))?));
+            let spawn = |program: &str| {
+                Process::start(Command::new(program).arg("-c").arg(&file).stdout(Stdio::null()).stderr(Stdio::null()))
+            };
+            servers.push(spawn("nats-server").or_else(|_| spawn("/usr/sbin/nats-server"))?);
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let rate = runtime.block_on(measure(&clients, &scene, run.times()))?;
+        let runtime = new_runtime()?;
+        let rate = runtime.block_on(measure(&clients, &scene, durations()))?;
         drop(servers);
         run.add_for(PROGRAM, scene.name, format!("{rate:.0} per second"), None);
     }

@@ -11,10 +11,13 @@ use troupemq::load::{
 };
 use troupemq::mqtt::QoS;
 
-use crate::client::Client;
+use super::{IN_FLIGHT, MEMBERS, PAIR_IN_FLIGHT, PAIRS, PAYLOAD_BYTES, PUBLISHERS, durations, start};
 use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::environment::pick;
+use crate::common::measure;
 use crate::common::nodes::Trio;
-use crate::{IN_FLIGHT, MEMBERS, PAIR_IN_FLIGHT, PAIRS, PAYLOAD_BYTES, PUBLISHERS, Run, measure};
+use crate::common::suite::Run;
 
 const RATIO_MIN: f64 = 0.7;
 /// Ratios compare the best of this many alternating runs.
@@ -38,8 +41,8 @@ fn common(topic: Option<&str>) -> Common {
 }
 
 /// A closed loop in which a message is in flight until it is received.
-fn flow(run: &Run<'_>, shape: Shape, in_flight: u16) -> FlowPlan {
-    let (warm_up, duration) = run.times();
+fn flow(shape: Shape, in_flight: u16) -> FlowPlan {
+    let (warm_up, duration) = durations();
     FlowPlan {
         shape,
         qos: QoS::AtLeastOnce,
@@ -97,28 +100,28 @@ fn compare(run: &mut Run<'_>, names: [&str; 2], scenes: [&dyn Fn() -> Result<Out
 }
 
 pub fn queue(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (servers, flow) = (run.start()?, flow(run, Shape::Shared { publishers: PUBLISHERS, members: MEMBERS }, IN_FLIGHT));
+    let (servers, flow) = (start(run)?, flow(Shape::Shared { publishers: PUBLISHERS, members: MEMBERS }, IN_FLIGHT));
     let queue = || pattern(&servers.kubemq, PatternScene::Queue { flow: flow.clone(), queues: 1 }, &mut NoObserver);
     compare(run, ["queue", "shared subscription"], [&queue, &|| plain(&servers.trio.mqtt(), None, &flow)])
 }
 
 pub fn events(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (servers, flow) = (run.start()?, flow(run, Shape::Pairs { pairs: PAIRS }, PAIR_IN_FLIGHT));
+    let (servers, flow) = (start(run)?, flow(Shape::Pairs { pairs: PAIRS }, PAIR_IN_FLIGHT));
     let events = || plain(&servers.kubemq, Some("events/bench"), &flow);
     compare(run, ["events", "publish/subscribe"], [&events, &|| plain(&servers.trio.mqtt(), Some("plains/bench"), &flow)])
 }
 
 pub fn store(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (servers, flow) = (run.start()?, flow(run, Shape::Pairs { pairs: PAIRS }, PAIR_IN_FLIGHT));
+    let (servers, flow) = (start(run)?, flow(Shape::Pairs { pairs: PAIRS }, PAIR_IN_FLIGHT));
     run.add("store", shown(&pattern(&servers.kubemq, PatternScene::Store { flow }, &mut NoObserver)?), None);
     Ok(())
 }
 
 pub fn rpc(run: &mut Run<'_>) -> Result<(), Failure> {
-    let servers = run.start()?;
+    let servers = start(run)?;
     for (what, pairs, in_flight) in [("queries, one at a time", 1, 1), ("queries, 512 at a time", 32, 16)] {
         let scene =
-            PatternScene::Rpc { flow: flow(run, Shape::Pairs { pairs }, in_flight), grpc: texts(&servers.grpc), responders: 3 };
+            PatternScene::Rpc { flow: flow(Shape::Pairs { pairs }, in_flight), grpc: texts(&servers.grpc), responders: 3 };
         run.add(what, shown(&pattern(&servers.kubemq, scene, &mut NoObserver)?), None);
     }
     Ok(())
@@ -138,7 +141,7 @@ impl Observer for Filled<'_> {
 }
 
 pub fn replay(run: &mut Run<'_>) -> Result<(), Failure> {
-    let (servers, events) = (run.start()?, if run.is_quick { 20_000 } else { 1_000_000 });
+    let (servers, events) = (start(run)?, pick(1_000_000, 20_000));
     let grpc = servers.grpc[run.nodes - 1].to_string();
     let plan = ReplayPlan { events, payload_bytes: PAYLOAD_BYTES, in_flight: 1000, grpc, drain: Duration::from_secs(30) };
     let (before, mut peak) = (AtomicU64::new(0), 0);
@@ -165,7 +168,7 @@ pub fn replay(run: &mut Run<'_>) -> Result<(), Failure> {
 /// The CPU time in µs per message and the memory in KiB per channel, with half of the channels
 /// queues and half stores. Each channel gets the same number of messages.
 fn channel_costs(run: &Run<'_>, channels: usize) -> Result<(f64, f64), Failure> {
-    let servers = run.start()?;
+    let servers = start(run)?;
     let mut client = Client::connect(servers.kubemq[0], "channels", false);
     client.window = 1000;
     let mut send = |messages: usize| {
@@ -178,7 +181,7 @@ fn channel_costs(run: &Run<'_>, channels: usize) -> Result<(f64, f64), Failure> 
     let empty = measure::memory(&servers.trio);
     send(channels);
     let kib = measure::memory(&servers.trio).saturating_sub(empty) as f64 / 1024.0 / channels as f64;
-    let (began, messages) = (servers.trio.cpu_time(), if run.is_quick { 10_000 } else { 200_000 });
+    let (began, messages) = (servers.trio.cpu_time(), pick(200_000, 10_000));
     send(messages);
     Ok(((servers.trio.cpu_time() - began).as_secs_f64() * 1e6 / messages as f64, kib))
 }

@@ -3,14 +3,15 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use super::capture::{self, OPEN_CONNECTIONS, Totals};
 use crate::Failure;
-use crate::capture::{self, OPEN_CONNECTIONS, Totals};
 use crate::common::environment::{Program, bench_directory};
+use crate::common::proc;
+use crate::common::process::Process;
 use crate::common::report::Report;
-use crate::process::Process;
 
 const SPEEDUP_GOAL: f64 = 5.0;
 /// A capture four times as large, with as many open connections, may need this much more memory.
@@ -74,11 +75,12 @@ fn analyze(program: &Program, file: &Path, totals: Totals, output: &Path) -> Res
 }
 
 fn measure(command: &mut Command, output: &Path) -> Result<Cost, Failure> {
-    command.stdout(File::create(output)?);
-    let (start, mut process, mut megabytes) = (Instant::now(), Process::start(command)?, 0.0);
+    command.stdin(Stdio::null()).stdout(File::create(output)?);
+    let (start, process, mut megabytes) = (Instant::now(), Process::start(command)?, 0.0);
     loop {
-        megabytes = process.peak_megabytes().unwrap_or(megabytes);
-        match process.0.try_wait()? {
+        megabytes = proc::peak_bytes(process.pid()).map_or(megabytes, |bytes| bytes as f64 / 1e6);
+        let status = process.child().try_wait()?;
+        match status {
             Some(status) if status.success() => return Ok(Cost { seconds: start.elapsed().as_secs_f64(), megabytes }),
             Some(status) => return Err(format!("{} failed: {status}", command.get_program().display()).into()),
             None => std::thread::sleep(Duration::from_millis(5)),

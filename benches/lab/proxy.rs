@@ -9,8 +9,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::Failure;
 use crate::common::environment::{Program, bench_directory};
+use crate::common::proc;
+use crate::common::process::Process;
 use crate::common::report::Report;
-use crate::process::Process;
 
 const CONNECT: &[u8] = b"\x10\x0d\0\x04MQTT\x04\x02\0\x3c\0\x01c";
 const CONNACK: &[u8] = b"\x20\x02\0\0";
@@ -31,9 +32,10 @@ pub fn run(program: &Program, connections: u32, report: &mut Report) -> Result<(
     let arguments = format!("lab proxy --listen 127.0.0.1:0 --upstream {} --record", broker.local_addr()?);
     let mut command = Command::new(&program.path);
     command.args(arguments.split(' ')).arg(folder.path().join("lab.jsonl")).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut proxy = Process::start(&mut command)?;
+    let proxy = Process::start(command.stdin(Stdio::null()))?;
     let mut line = String::new();
-    BufReader::new(proxy.0.stderr.as_mut().unwrap()).read_line(&mut line)?;
+    let mut stderr = BufReader::new(proxy.child().stderr.take().unwrap());
+    stderr.read_line(&mut line)?;
     let address = line.strip_prefix("listening on ").and_then(|rest| rest.split(',').next());
     let address = address.ok_or_else(|| format!("the proxy did not start: {line}"))?;
 
@@ -46,7 +48,8 @@ pub fn run(program: &Program, connections: u32, report: &mut Report) -> Result<(
     }
     let start = Instant::now();
     (0..HEARTBEATS).try_for_each(|_| exchange(&pairs, b"\xC0\0", b"\xD0\0"))?;
-    let (round, megabytes) = (start.elapsed() / HEARTBEATS, proxy.peak_megabytes().ok_or("the proxy has ended")?);
+    let (round, megabytes) =
+        (start.elapsed() / HEARTBEATS, proc::peak_bytes(proxy.pid()).map_err(|_| "the proxy has ended")? as f64 / 1e6);
     let value = format!("{} ms per round, {megabytes:.0} MB of memory", round.as_millis());
     let what = format!("A heartbeat on each of {connections} proxied connections at once, traced and recorded");
     // `exchange` has checked every byte.

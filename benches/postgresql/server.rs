@@ -1,7 +1,6 @@
 //! A PostgreSQL server with default settings, on the same disk as the nodes.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -11,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::common::nodes::free_address;
 use crate::common::{Failure, environment};
 
 /// The server refuses to run as root.
@@ -41,7 +41,7 @@ impl Server {
             command
         };
         output(command("initdb").args(["--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-locale"]))?;
-        let (port, log) = (TcpListener::bind("127.0.0.1:0")?.local_addr()?.port(), directory.path().join("log"));
+        let (port, log) = (free_address()?.port(), directory.path().join("log"));
         let arguments = ["-h", "127.0.0.1", "-p", &port.to_string(), "-k", "", "-c", "fsync=on"];
         let child = command("postgres").args(arguments).stderr(File::create(&log)?).spawn()?;
         let (server, began) = (Self { programs, port, child, _directory: directory }, Instant::now());

@@ -3,14 +3,15 @@
 use std::thread;
 use std::time::Instant;
 
-use crate::fleet::Fleet;
-use crate::footprint::Footprint;
-use crate::probe::{Probes, describe};
-use crate::{Bench, Failure};
+use super::Bench;
+use super::footprint::Footprint;
+use super::probe::{Probes, describe};
+use crate::Failure;
+use crate::common::fleet::Fleet;
 
 const HANDSHAKES: usize = 768;
 
-pub fn run(bench: &mut Bench) -> Result<(), Failure> {
+pub fn run(bench: &mut Bench<'_>) -> Result<(), Failure> {
     let per_node = bench.settings.connections;
     let clients = per_node * bench.trio.nodes.len();
     let label = |what: &str| format!("{clients} connections: {what}");

@@ -50,9 +50,7 @@ fn allocated_bytes(directory: &Path) -> u64 {
 
 /// Fails if this machine cannot hold the sessions, before the kernel has to kill a process.
 pub fn check_memory(sessions: usize) -> Result<(), Failure> {
-    let text = fs::read_to_string("/proc/meminfo")?;
-    let kib = text.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.split_whitespace().next()?.parse::<u64>().ok());
-    let available_mb = kib.ok_or("no MemAvailable in /proc/meminfo")? * 1024 / 1_000_000;
+    let available_mb = proc::bytes_in("/proc/meminfo", "MemAvailable:")? / 1_000_000;
     let needed_mb = (sessions as u64).saturating_mul(SESSION_BYTES) / 1_000_000;
     if needed_mb > available_mb {
         let problem = format!("{sessions} sessions need about {needed_mb} MB of memory, and {available_mb} MB are available");

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use super::Bench;
+use super::probe::{Probes, describe};
+use crate::Failure;
 use crate::common::nodes::{Node, SHARDS, Trio};
-use crate::probe::{Probes, describe};
-use crate::{Bench, Failure};
 
 const READY_WITHIN: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(50);
@@ -25,7 +26,7 @@ fn others(trio: &Trio, node: usize) -> Vec<SocketAddr> {
 
 /// Kills the leader of the first shard. Returns it, and the time until the clients of the other
 /// nodes have completed a round through every shard.
-pub fn kill_leader(bench: &mut Bench) -> Result<(usize, Duration), Failure> {
+pub fn kill_leader(bench: &mut Bench<'_>) -> Result<(usize, Duration), Failure> {
     let Bench { runtime, trio, .. } = bench;
     let victim = trio.wait_leaders()?[&0];
     let mut probes = runtime.block_on(Probes::connect(&others(trio, victim)))?;
@@ -37,7 +38,7 @@ pub fn kill_leader(bench: &mut Bench) -> Result<(usize, Duration), Failure> {
 }
 
 /// Starts a stopped node. Returns the time until it is ready.
-pub fn restart(bench: &mut Bench, node: usize) -> Result<Duration, Failure> {
+pub fn restart(bench: &mut Bench<'_>, node: usize) -> Result<Duration, Failure> {
     let took = launch(&mut bench.trio.nodes[node])?;
     bench.trio.wait_ready()?;
     Ok(took)
@@ -45,7 +46,7 @@ pub fn restart(bench: &mut Bench, node: usize) -> Result<Duration, Failure> {
 
 /// Kills a node, deletes its data and starts it. Reports the latency on the other nodes before
 /// that start and after it. Returns the time until the node is ready.
-pub fn refill(bench: &mut Bench, node: usize, label: &dyn Fn(&str) -> String) -> Result<Duration, Failure> {
+pub fn refill(bench: &mut Bench<'_>, node: usize, label: &dyn Fn(&str) -> String) -> Result<Duration, Failure> {
     let Bench { runtime, trio, settings, .. } = bench;
     let mut probes = runtime.block_on(Probes::connect(&others(trio, node)))?;
     let emptied = &mut trio.nodes[node];

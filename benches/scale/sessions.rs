@@ -8,9 +8,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use troupemq::load::{Client, Session, Target};
 
+use super::Bench;
+use crate::Failure;
 use crate::common::nodes::Trio;
 use crate::common::sessions::{EXPIRY_S, RETRY, client_id, target, topic};
-use crate::{Bench, Failure};
 
 /// Sessions that a check resumes, and how many of them at a time.
 const SAMPLE: usize = 1_000;
@@ -19,7 +20,7 @@ const COUNT_WITHIN: Duration = Duration::from_secs(10);
 const MESSAGE_WITHIN: Duration = Duration::from_secs(30);
 
 /// Counts the cluster's sessions, and resumes an evenly spaced sample of them on `node`.
-pub fn check(bench: &mut Bench, node: usize, size: usize, what: &str) -> Result<(), Failure> {
+pub fn check(bench: &mut Bench<'_>, node: usize, size: usize, what: &str) -> Result<(), Failure> {
     let target = target(&[bench.trio.nodes[node].mqtt])?;
     let sample = stream::iter((0..size).step_by(size.div_ceil(SAMPLE)));
     let resumed = sample.map(|number| resume(&target, number)).buffer_unordered(SAMPLE_CONCURRENT).try_collect();

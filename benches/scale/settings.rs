@@ -1,18 +1,16 @@
-//! The size of a run, from environment variables:
+//! The size of a run. Beside those of `common/environment.rs`, the variables are:
 //!
 //! - `SESSIONS=100000,1000000`: the numbers of stored sessions, in increasing order
 //! - `CONNECTIONS`: connections per node in the last step. The default follows from the hard file
 //!   limit, and 0 skips the step.
-//! - `TROUPEMQ_BENCH_BROKER`: the program under test
 //! - `TROUPEMQ_BENCH_QUICK=1`: small numbers and no goals
-//! - `TROUPEMQ_BENCH_KEEP=1`: keep the nodes' configuration, data and logs in `target/bench`
 
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
 use crate::common::Failure;
-use crate::common::environment::{self, Program, number, text};
+use crate::common::environment::{self, Program, number, pick, text};
 
 /// More connections per node would not be made within the time that `Fleet` allows.
 const CONNECTIONS_MAX: usize = 100_000;
@@ -43,9 +41,9 @@ impl Settings {
             quick,
             program: Program::under_test()?,
             sizes,
-            connections: number("CONNECTIONS", if quick { 200 } else { connections_allowed() })?,
-            settle: Duration::from_secs(if quick { 1 } else { 16 }),
-            measure: Duration::from_secs(if quick { 1 } else { 3 }),
+            connections: number("CONNECTIONS", pick(connections_allowed(), 200))?,
+            settle: Duration::from_secs(pick(16, 1)),
+            measure: Duration::from_secs(pick(3, 1)),
         })
     }
 
@@ -53,16 +51,10 @@ impl Settings {
     pub fn goal(&self, goal: String, is_met: bool) -> Option<(String, bool)> {
         (!self.quick).then_some((goal, is_met))
     }
-
-    /// The command that repeats this run.
-    pub fn command(&self) -> String {
-        environment::variables(&["SESSIONS", "CONNECTIONS"]).concat() + "make bench-scale"
-    }
 }
 
 fn parse_sizes(list: &str) -> Result<Vec<usize>, Failure> {
-    let sizes: Option<Vec<usize>> = list.split(',').map(|size| size.trim().parse().ok().filter(|size| *size > 0)).collect();
-    let increasing = sizes.filter(|sizes| sizes.is_sorted_by(|one, next| one < next));
+    let increasing = environment::positive_numbers(list).filter(|sizes| sizes.is_sorted_by(|one, next| one < next));
     increasing.ok_or_else(|| format!("SESSIONS is {list:?}; give increasing positive numbers, such as 100000,1000000").into())
 }
 

@@ -5,30 +5,26 @@ pub mod config;
 pub mod program;
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::PathBuf;
-use std::process::{self, Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tokio::runtime;
-use tokio::signal::unix::{SignalKind, signal};
 use troupemq::load::{Client, Session, Target, TargetPlan};
 
 use self::callgrind::Counters;
 use self::program::{BrokerProgram, Kind};
 use crate::Failure;
 use crate::common::environment::{bench_directory, keeps_directories};
-use crate::common::{nodes, proc};
+use crate::common::new_runtime;
+use crate::common::nodes::free_address;
+use crate::common::proc;
+use crate::common::process::Process;
 
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const READY_UNDER_CALLGRIND_WITHIN: Duration = Duration::from_secs(180);
 const LOG: &str = "broker.log";
-
-/// All running processes and their directories, for cleanup on a signal, when no destructor runs.
-static RUNNING: Mutex<Vec<(Arc<Mutex<Child>>, PathBuf)>> = Mutex::new(Vec::new());
 
 /// A running broker.
 pub struct Broker {
@@ -37,7 +33,7 @@ pub struct Broker {
     program: BrokerProgram,
     /// Whether it runs under callgrind.
     is_counted: bool,
-    child: Arc<Mutex<Child>>,
+    process: Process,
     /// Configuration, data and log. Removed on drop, unless they are to be kept.
     directory: TempDir,
 }
@@ -65,32 +61,26 @@ impl Broker {
     fn start_as(program: &BrokerProgram, queue_max: usize, is_counted: bool) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("broker-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
-        let port = free_port()?;
+        let address = free_address()?;
+        let port = address.port();
         let config = match program.kind {
-            Kind::Troupemq => config::troupemq(port, free_port()?, queue_max),
+            Kind::Troupemq => config::troupemq(port, free_address()?.port(), queue_max),
             Kind::Mosquitto => config::mosquitto(port),
             Kind::Flashmq => config::flashmq(port, proc::open_files_max()?),
         };
         fs::write(directory.path().join(config::file_name(program.kind)), config)?;
-        let child = launch(program, &directory, is_counted)?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let pid = child.lock().unwrap().id();
-        let broker = Self { address, pid, program: program.clone(), is_counted, child, directory };
+        let process = launch(program, &directory, is_counted)?;
+        let broker = Self { address, pid: process.pid(), program: program.clone(), is_counted, process, directory };
         broker.wait_until_ready()?;
         Ok(broker)
     }
 
     /// SIGKILL, and a new start with the same data.
     pub fn kill_and_start(&mut self) -> Result<(), Failure> {
-        self.end();
-        self.child = launch(&self.program, &self.directory, self.is_counted)?;
-        self.pid = self.child.lock().unwrap().id();
+        self.process.end();
+        self.process = launch(&self.program, &self.directory, self.is_counted)?;
+        self.pid = self.process.pid();
         self.wait_until_ready()
-    }
-
-    fn end(&self) {
-        end(&self.child);
-        RUNNING.lock().unwrap().retain(|(child, _)| !Arc::ptr_eq(child, &self.child));
     }
 
     fn wait_until_ready(&self) -> Result<(), Failure> {
@@ -104,7 +94,7 @@ impl Broker {
         };
         let target = Target::find(&plan)?;
         loop {
-            if let Some(status) = self.child.lock().unwrap().try_wait()? {
+            if let Some(status) = self.process.child().try_wait()? {
                 return Err(format!("the broker exited during startup ({status}); its log: {}", log()).into());
             }
             match probe(&target) {
@@ -121,52 +111,14 @@ impl Broker {
 /// Connects once, on a separate thread because the caller may already be inside a runtime.
 fn probe(target: &Target) -> Result<(), Failure> {
     let connect = || {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = new_runtime()?;
         runtime.block_on(Client::open(target, 0, "bench-probe", &Session::CLEAN))?;
         Ok(())
     };
     thread::scope(|scope| scope.spawn(connect).join()).map_err(|_| "the probe panicked")?
 }
 
-impl Drop for Broker {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
-
-/// Ends all brokers that this bench started.
-pub fn kill_all() {
-    nodes::kill_all();
-    for (child, directory) in RUNNING.lock().unwrap().drain(..) {
-        end(&child);
-        if !keeps_directories() {
-            let _ = fs::remove_dir_all(directory);
-        }
-    }
-}
-
-/// Makes SIGINT and SIGTERM end the brokers too.
-pub fn kill_all_on_signal() {
-    thread::spawn(|| {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let mut interrupt = signal(SignalKind::interrupt()).unwrap();
-            let mut terminate = signal(SignalKind::terminate()).unwrap();
-            tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
-        });
-        kill_all();
-        process::exit(130);
-    });
-}
-
-/// Kills the process, unless it has already exited.
-fn end(child: &Mutex<Child>) {
-    let mut child = child.lock().unwrap();
-    let _ = child.kill();
-    let _ = child.wait();
-}
-
-fn launch(program: &BrokerProgram, directory: &TempDir, is_counted: bool) -> Result<Arc<Mutex<Child>>, Failure> {
+fn launch(program: &BrokerProgram, directory: &TempDir, is_counted: bool) -> Result<Process, Failure> {
     let path = directory.path();
     let log = File::options().create(true).append(true).open(path.join(LOG))?;
     let config = path.join(config::file_name(program.kind));
@@ -175,13 +127,5 @@ fn launch(program: &BrokerProgram, directory: &TempDir, is_counted: bool) -> Res
         Kind::Troupemq => command.args(["start", "--log", "warn", "--config"]).arg(config).arg("--data").arg(path.join("data")),
         Kind::Mosquitto | Kind::Flashmq => command.arg("-c").arg(config),
     };
-    let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-    let child = Arc::new(Mutex::new(child));
-    RUNNING.lock().unwrap().push((Arc::clone(&child), path.to_owned()));
-    Ok(child)
-}
-
-/// A port that was free a moment ago.
-fn free_port() -> Result<u16, Failure> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+    Process::start_with(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log), Some(path))
 }

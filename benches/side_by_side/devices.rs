@@ -5,14 +5,15 @@ use std::thread;
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 use troupemq::load::{Client, Mark, Session, Target};
 use troupemq::mqtt::QoS;
 
+use super::figure::{self, Figure, Round};
+use super::watch::Stage;
 use crate::Failure;
+use crate::common::new_runtime;
 use crate::common::report::Times;
-use crate::figure::{self, Figure, Round};
-use crate::watch::Stage;
 
 /// A session expiry longer than any scene.
 pub const SESSION_S: u32 = 3600;
@@ -113,10 +114,6 @@ pub fn reconnect(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         return Err(format!("{lost} of {} sessions were not resumed", settings.clients).into());
     }
     Ok(Round::of(devices.storm_values(stage)))
-}
-
-pub fn new_runtime() -> Result<Runtime, Failure> {
-    Ok(runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
 fn connect_group(target: &Target, numbers: impl Iterator<Item = usize>, handshakes: usize) -> Result<(Group, Times), Failure> {

@@ -8,11 +8,12 @@ use tokio::time::timeout;
 use troupemq::load::{Client, Mark, Session, Target};
 use troupemq::mqtt::{Packet, QoS, codec};
 
+use super::devices::{Devices, ID_PREFIX, SESSION_S};
+use super::figure::{self, Round};
+use super::scene::DRAIN;
+use super::watch::Stage;
 use crate::Failure;
-use crate::devices::{Devices, ID_PREFIX, SESSION_S, new_runtime};
-use crate::figure::{self, Round};
-use crate::scene::DRAIN;
-use crate::watch::Stage;
+use crate::common::new_runtime;
 
 const TOPIC_PREFIX: &str = "$client-events/all/client-id/";
 const INBOX_BYTES: usize = 64 * 1024;

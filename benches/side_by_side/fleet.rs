@@ -13,12 +13,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use troupemq::load::{Client, Mark, Session, Target, encode, publish};
 use troupemq::mqtt::{Packet, QoS};
 
+use super::devices::{Devices, Group, topic};
+use super::figure::{self, Round};
+use super::scene::DRAIN;
+use super::watch::Stage;
 use crate::Failure;
+use crate::common::new_runtime;
 use crate::common::report::Times;
-use crate::devices::{Devices, Group, new_runtime, topic};
-use crate::figure::{self, Round};
-use crate::scene::DRAIN;
-use crate::watch::Stage;
 
 /// Not a multiple of three, so that two thirds of the messages cross between nodes.
 const PUBLISHERS: usize = 10;

@@ -1,7 +1,7 @@
 //! The rows of the summary and their targets. Every target is a ratio within one run, because
 //! absolute times differ by a factor of three between machines.
 
-use crate::figure::{
+use super::figure::{
     CONNECTION_MEMORY, CONNECTS, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE, CPU_STORE, Combine, Figure, P50,
 };
 

@@ -15,12 +15,13 @@ use tokio::time::timeout;
 use troupemq::load::{Client, Session, Target, encode, publish};
 use troupemq::mqtt::{Packet, QoS};
 
+use super::broker::callgrind::{Counters, Method, Profile};
+use super::devices::Devices;
+use super::figure::{Figure, Round, lower};
+use super::results::Results;
+use super::watch::Stage;
 use crate::Failure;
-use crate::broker::callgrind::{Counters, Method, Profile};
-use crate::devices::{Devices, new_runtime};
-use crate::figure::{Figure, Round, lower};
-use crate::results::Results;
-use crate::watch::Stage;
+use crate::common::new_runtime;
 
 pub const SCENE: &str = "instructions";
 pub const LIMITS_FILE: &str = "instructions.txt";

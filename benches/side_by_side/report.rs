@@ -11,17 +11,18 @@ use troupemq::load::show;
 use troupemq::mqtt::ProtocolVersion;
 use troupemq::telemetry::utc::Utc;
 
-use crate::broker::config;
-use crate::broker::program::BrokerProgram;
+use super::broker::config;
+use super::broker::program::BrokerProgram;
+use super::figure::Round;
+use super::instructions::{self, LIMITS_FILE, Limits};
+use super::plot::{self, Storm};
+use super::results::Results;
+use super::scene::Scene;
+use super::settings::Settings;
+use super::table;
+use crate::Failure;
 use crate::common::environment::{self, bench_directory};
 use crate::common::machine::Machine;
-use crate::figure::Round;
-use crate::instructions::{self, LIMITS_FILE, Limits};
-use crate::plot::{self, Storm};
-use crate::results::Results;
-use crate::scene::Scene;
-use crate::settings::Settings;
-use crate::{Failure, table};
 
 /// The scene that is plotted.
 const DRAWN: &str = "connect";

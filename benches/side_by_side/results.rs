@@ -1,8 +1,8 @@
 //! Collects the values of all rounds, and computes medians and ratios.
 
-use crate::broker::program::BrokerProgram;
-use crate::figure::{Combine, Figure, Round};
-use crate::scene::Scene;
+use super::broker::program::BrokerProgram;
+use super::figure::{Combine, Figure, Round};
+use super::scene::Scene;
 
 #[derive(Default)]
 pub struct Results<'a> {

@@ -5,14 +5,16 @@ use std::time::Duration;
 use troupemq::load::{ConnectPace, ConnectPlan, FlowPlan, Mark, OfflinePlan, Outcome, RetainedPlan, Scene as Load, Shape};
 use troupemq::mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
-use crate::broker::Broker;
-use crate::broker::config::{DEFAULT_QUEUE, LARGE_QUEUE};
-use crate::broker::program::BrokerProgram;
-use crate::devices::SESSION_S;
-use crate::figure::{self, Round};
-use crate::settings::Settings;
-use crate::watch::{Stage, Subject};
-use crate::{Failure, devices, events, fleet, instructions};
+use super::broker::Broker;
+use super::broker::config::{DEFAULT_QUEUE, LARGE_QUEUE};
+use super::broker::program::BrokerProgram;
+use super::devices::SESSION_S;
+use super::figure::{self, Round};
+use super::settings::Settings;
+use super::watch::{Stage, Subject};
+use super::{devices, events, fleet, instructions};
+use crate::Failure;
+use crate::common::environment::Scenes;
 
 /// Missing messages count as lost after this long without progress.
 pub const DRAIN: Duration = Duration::from_secs(10);
@@ -134,21 +136,11 @@ impl Scene {
     }
 }
 
-pub fn named(name: &str) -> Option<&'static Scene> {
-    SCENES.iter().find(|scene| scene.name == name)
-}
-
 /// The scenes to run, each with whether the peers take part. A baseline that was not asked for runs
 /// with TroupeMQ alone.
-pub fn select(names: Option<&[String]>) -> Result<Vec<(&'static Scene, bool)>, Failure> {
-    if let Some(unknown) = names.into_iter().flatten().find(|name| *name != "all" && named(name).is_none()) {
-        let known: Vec<&str> = SCENES.iter().map(|scene| scene.name).collect();
-        return Err(format!("TROUPEMQ_BENCH_SCENES names {unknown:?}; allowed: all, {}", known.join(", ")).into());
-    }
-    let wanted = |scene: &Scene| match names {
-        None => !scene.is_optional,
-        Some(names) => names.iter().any(|name| name == "all" || name == scene.name),
-    };
+pub fn select() -> Result<Vec<(&'static Scene, bool)>, Failure> {
+    let selection = Scenes::read(SCENES.iter().map(|scene| scene.name))?;
+    let wanted = |scene: &Scene| selection.wants(scene.name, scene.is_optional);
     let is_baseline = |scene: &Scene| SCENES.iter().any(|other| wanted(other) && other.baseline == Some(scene.name));
     let selected = SCENES.iter().filter(|scene| wanted(scene) || is_baseline(scene));
     Ok(selected.map(|scene| (scene, scene.with_peers && wanted(scene))).collect())

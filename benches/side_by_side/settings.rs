@@ -30,9 +30,10 @@ use std::time::Duration;
 use troupemq::load::{parse_sources, raise_file_limit};
 use troupemq::mqtt::ProtocolVersion;
 
-use crate::broker::program::Kind;
-use crate::common::environment::{self, is_quick, text};
-use crate::{Failure, instructions};
+use super::broker::program::Kind;
+use super::instructions;
+use crate::Failure;
+use crate::common::environment::{self, is_quick, pick, text};
 
 /// File descriptors that a broker needs in addition to its connections.
 const BROKER_FILES: usize = 800;
@@ -40,8 +41,6 @@ const BROKER_FILES: usize = 800;
 pub struct Settings {
     pub quick: bool,
     pub only: Option<Kind>,
-    /// The names in `TROUPEMQ_BENCH_SCENES`.
-    pub scenes: Option<Vec<String>>,
     pub version: ProtocolVersion,
     pub rounds: usize,
     /// Connections of the connect scenes.
@@ -82,11 +81,9 @@ impl Settings {
     pub fn read() -> Result<Self, Failure> {
         let quick = is_quick();
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
-        let pick = |full: usize, small: usize| if quick { small } else { full };
         let settings = Self {
             quick,
             only: setting("ONLY").map(|name| kind_named(&name)).transpose()?,
-            scenes: setting("SCENES").map(|names| names.split(',').map(|name| name.trim().to_owned()).collect()),
             version: match setting("MQTT").as_deref() {
                 None | Some("5") => ProtocolVersion::V5,
                 Some("3") => ProtocolVersion::V3_1_1,
@@ -109,7 +106,7 @@ impl Settings {
             sessions: number("SESSIONS", pick(100, 10))?,
             messages: number("MESSAGES", pick(1_000, 200))?,
             payload_bytes: 64,
-            warm_up: Duration::from_millis(if quick { 300 } else { 500 }),
+            warm_up: Duration::from_millis(pick(500, 300)),
             measure: Duration::from_secs(u64::try_from(number("MEASURE_S", pick(2, 1))?)?),
             settle: Duration::from_millis(u64::try_from(number("SETTLE_MS", pick(1_000, 100))?)?),
             load_threads: number("LOAD_THREADS", cores.min(4))?,

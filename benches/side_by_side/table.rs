@@ -2,11 +2,11 @@
 
 use troupemq::load::show;
 
-use crate::broker::program::BrokerProgram;
-use crate::figure::Figure;
-use crate::goals::{AGAINST_BASELINE, AGAINST_PEERS, Goal};
-use crate::instructions::Check;
-use crate::results::{Results, Row, ratio};
+use super::broker::program::BrokerProgram;
+use super::figure::Figure;
+use super::goals::{AGAINST_BASELINE, AGAINST_PEERS, Goal};
+use super::instructions::Check;
+use super::results::{Results, Row, ratio};
 
 /// TroupeMQ and the best peer in each row of the summary.
 pub fn against_peers(results: &Results<'_>) -> String {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use troupemq::load::{self, Common, Mark, Observer, Outcome, Plan, TargetPlan};
 
+use super::broker::callgrind::Counters;
+use super::broker::program::BrokerProgram;
+use super::broker::{Broker, config};
+use super::settings::Settings;
 use crate::Failure;
-use crate::broker::callgrind::Counters;
-use crate::broker::program::BrokerProgram;
-use crate::broker::{Broker, config};
 use crate::common::environment::Program;
 use crate::common::nodes::{Node, SHARDS, Shape, Trio};
 use crate::common::proc;
-use crate::settings::Settings;
 
 /// The time resolution of the plot.
 const SLICE: Duration = Duration::from_millis(25);

@@ -17,6 +17,7 @@ use troupemq::mqtt::{Packet, ProtocolVersion};
 use crate::common::Failure;
 use crate::common::environment::Program;
 use crate::common::report::Report;
+use crate::common::rounds::median;
 
 const RATIO_MIN: f64 = 0.8;
 const ROUNDS: usize = 5;
@@ -29,7 +30,7 @@ const ANSWER: &str = r#"{"result":"allow","permissions":[{"topic":"dev/${{client
 pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
     let (folder, users) = (rbac_folder(count, PASSWORD, "PLAIN")?, (0..count).collect::<Vec<_>>());
     let start =
-        |inside: String| crate::start(program, &format!("<security><authentication>{inside}</authentication></security>"));
+        |inside: String| super::start(program, &format!("<security><authentication>{inside}</authentication></security>"));
     let rbac = start(format!("<file-rbac><folder>{}</folder></file-rbac>", folder.path().display()))?;
     let http = start(format!("<http><url>http://{}/</url><cache-ttl>3600</cache-ttl></http>", start_service()?))?;
     let (rbac_address, http_address) = (rbac.nodes[0].mqtt, http.nodes[0].mqtt);
@@ -54,10 +55,7 @@ pub fn medians(measures: [&dyn Fn() -> Result<f64, Failure>; 2]) -> Result<[f64;
             values.push(measure()?);
         }
     }
-    Ok(values.map(|mut values| {
-        values.sort_by(f64::total_cmp);
-        values[ROUNDS / 2]
-    }))
+    Ok(values.map(|values| median(&values)))
 }
 
 /// `kind` is the `password-type` of `secret`.

@@ -1,13 +1,14 @@
 //! The growth of a node's resident memory for open streams, each of which has carried events.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::Client;
 use crate::common::Failure;
+use crate::common::blocking_client::Client;
 use crate::common::environment::Program;
+use crate::common::nodes::free_address;
 use crate::common::report::Report;
 
 const BYTES_MAX: f64 = 10.0 * 1024.0;
@@ -19,8 +20,8 @@ const BATCH: usize = 100;
 
 pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
     for (what, filters) in [("one filter", 1), ("a filter each", count)] {
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-        let node = crate::start(program, &format!("<sse><port>{port}</port><payload-envelope>true</payload-envelope></sse>"))?;
+        let port = free_address()?.port();
+        let node = super::start(program, &format!("<sse><port>{port}</port><payload-envelope>true</payload-envelope></sse>"))?;
         let mut publisher = Client::connect(node.nodes[0].mqtt, "publisher", false);
         let _warm = open(port, WARM_UP, |_| "warm".to_owned())?;
         let resident = || {

@@ -3,7 +3,6 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::process::Command;
@@ -11,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use troupemq::auth::password;
 
+use super::logins::{PASSWORD, medians, rate, rbac_folder};
 use crate::common::Failure;
 use crate::common::environment::Program;
-use crate::common::nodes::Trio;
+use crate::common::nodes::{Trio, free_address};
 use crate::common::report::Report;
-use crate::logins::{PASSWORD, medians, rate, rbac_folder};
 
 const FEW: usize = 1_000;
 /// The default of `troupemq password hash`.
@@ -58,7 +57,7 @@ fn storm(program: &Program, count: usize, report: &mut Report) -> Result<(), Fai
     let mut compare = |what: &str, node: &Node<'_>, iterations: u32, users: usize, least: f64| {
         let (folder, users) = (rbac_folder(users, &hashed(iterations), "HASHED")?, (0..users).collect::<Vec<_>>());
         let inside = format!("<file-rbac><folder>{}</folder></file-rbac>", folder.path().display());
-        let file = crate::start(program, &format!("<security><authentication>{inside}</authentication></security>"))?;
+        let file = super::start(program, &format!("<security><authentication>{inside}</authentication></security>"))?;
         let [built_in, by_file] = medians([&|| rate(node.trio.nodes[0].mqtt, &users), &|| rate(file.nodes[0].mqtt, &users)])?;
         let goal = Some((format!(">= {:.0} % of File RBAC", least * 100.0), built_in >= least * by_file));
         let what = format!("Connects per second, built-in users and File RBAC, {what}");
@@ -89,13 +88,13 @@ struct Node<'a> {
 
 impl<'a> Node<'a> {
     fn start(program: &'a Program) -> Result<Self, Failure> {
-        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        let address = free_address()?;
         let more = format!(
             "<security><authentication><built-in/></authentication></security>\
              <rest-api><enabled>true</enabled><listeners><http><port>{}</port></http></listeners></rest-api>",
             address.port()
         );
-        let node = Self { trio: crate::start(program, &more)?, program, url: format!("http://{address}") };
+        let node = Self { trio: super::start(program, &more)?, program, url: format!("http://{address}") };
         node.command(&["role", "set", "r", "--topic", "dev/${{clientid}}/#"])?;
         Ok(node)
     }

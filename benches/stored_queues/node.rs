@@ -1,13 +1,13 @@
 //! Starts, kills and inspects the node under test.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::Client;
+use crate::common::blocking_client::Client;
 use crate::common::environment::Program;
 use crate::common::nodes::{Shape, Trio};
+use crate::common::proc;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const QUEUE_MAX: usize = 1_000_000;
@@ -52,8 +52,6 @@ impl Node {
 
     fn status(&self, name: &str) -> u64 {
         let pid = self.alone.nodes[0].pid().expect("the node runs");
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the node runs");
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("memory in /proc/PID/status");
-        line.split_whitespace().next().unwrap().parse::<u64>().unwrap() * 1024
+        proc::status_bytes(pid, name).expect("the node runs")
     }
 }

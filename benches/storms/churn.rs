@@ -9,17 +9,17 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tokio::runtime;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Interval, MissedTickBehavior, interval_at, sleep, timeout};
 use troupemq::load::{Client, Session, Target};
 use troupemq::mqtt::QoS;
 
+use super::load::{target, user_bytes};
+use super::settings::Settings;
 use crate::Failure;
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::load::{target, user_bytes};
-use crate::settings::Settings;
 
 /// The client ids that each worker cycles through, so that persistent sessions are resumed.
 const NAMES: usize = 50;
@@ -41,7 +41,7 @@ const VISIT_WITHIN: Duration = Duration::from_secs(30);
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let trio = Trio::start_as(&settings.program, &Shape { nodes: 1, queue_max: 1_000, ..Shape::default() })?;
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let (visits, samples) = LocalSet::new().block_on(&runtime, churn(settings, &trio))?;
     let warm = settings.churn.as_secs_f64() * WARM_UP;
     let measured: Vec<(f64, f64)> = samples.into_iter().filter(|(at, _)| *at >= warm).collect();

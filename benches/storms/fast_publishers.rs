@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use troupemq::load::{self, FlowPlan, Mark, Scene};
 
+use super::load::{Watch, figure, pairs, play, target};
+use super::settings::Settings;
 use crate::Failure;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::load::{Watch, figure, pairs, play, target};
-use crate::settings::Settings;
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let trio = Trio::start_as(&settings.program, &Shape { nodes: 1, queue_max: 1_000, ..Shape::default() })?;

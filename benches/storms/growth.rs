@@ -5,16 +5,17 @@ use std::fmt::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::runtime;
 use troupemq::load::{Client, ConnectPace, Mark, Scene, Session, Target};
 use troupemq::mqtt::QoS;
 
+use super::load::{Watch, connects, figure, offline, pairs, play, target, user_bytes};
+use super::settings::Settings;
 use crate::Failure;
+use crate::common::fleet::Fleet;
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::fleet::Fleet;
-use crate::load::{Watch, connects, figure, offline, pairs, play, target, user_bytes};
-use crate::settings::Settings;
+use crate::common::rounds::median;
 
 const HANDSHAKES: usize = 96;
 /// Clients that share the subscriptions.
@@ -125,7 +126,7 @@ fn sizes(settings: &Settings) -> impl Iterator<Item = usize> {
 }
 
 fn subscriptions(settings: &Settings, what: &'static str, wild: bool) -> Result<Kind, Failure> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let mut readings = Vec::new();
     for count in sizes(settings) {
         let trio = start(settings)?;
@@ -157,8 +158,7 @@ fn message_cpu_us(settings: &Settings, trio: &Trio) -> Result<f64, Failure> {
         let flow = play(target(trio.mqtt()[0]), scene, &mut watch)?;
         *reading = watch.cpu_s() * 1e6 / figure(&flow, "measured_messages").max(1.0);
     }
-    readings.sort_by(f64::total_cmp);
-    Ok(readings[1])
+    Ok(median(&readings))
 }
 
 /// Sends one filter per SUBSCRIBE, and waits for each SUBACK.

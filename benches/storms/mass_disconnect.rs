@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use troupemq::load::{self, ConnectPace, Mark, Observer, Outcome, Scene};
 
+use super::load::{connects, pairs, play, target};
+use super::settings::Settings;
 use crate::Failure;
 use crate::common::environment::Program;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::{Report, Times};
-use crate::load::{connects, pairs, play, target};
-use crate::settings::Settings;
 
 /// Total messages per second of the remaining publishers.
 const RATE: f64 = 1_000.0;

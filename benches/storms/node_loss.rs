@@ -12,17 +12,18 @@ use std::time::Duration;
 use futures_util::future::{try_join, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tempfile::TempDir;
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use troupemq::load::{Client, Common, Session, Target, TargetPlan, raise_file_limit};
 use troupemq::mqtt::QoS;
 
+use super::load::{PAYLOAD_BYTES, over_tls, target};
+use super::settings::Settings;
+use super::tls::write_keystore;
 use crate::Failure;
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::{Report, Times};
-use crate::load::{PAYLOAD_BYTES, over_tls, target};
-use crate::settings::Settings;
-use crate::tls::write_keystore;
 
 const SESSION_S: u32 = 3_600;
 /// Concurrent handshakes of a load thread before the kill. After it there is no limit.
@@ -127,10 +128,6 @@ fn measure(settings: &Settings, keystore: Option<&Path>) -> Result<Readings, Fai
 fn find(servers: &[SocketAddr], is_tls: bool) -> Result<Target, Failure> {
     let plan = if is_tls { over_tls(servers[0], false) } else { target(servers[0]) };
     Ok(Target::find(&TargetPlan { servers: servers.iter().map(ToString::to_string).collect(), ..plan })?)
-}
-
-fn new_runtime() -> Result<Runtime, Failure> {
-    Ok(runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
 /// The devices of one load thread. A connection works only in the runtime that opened it.

@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use tokio::runtime;
 use tokio::task::LocalSet;
 use troupemq::load::{self, ConnectPace, ConnectPlan, Mark, Observer, Outcome, Scene};
 
+use super::device::{self, Seen};
+use super::load::{connects, figure, pairs, play, target, user_bytes};
+use super::settings::Settings;
 use crate::Failure;
+use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::device::{self, Seen};
-use crate::load::{connects, figure, pairs, play, target, user_bytes};
-use crate::settings::Settings;
 
 /// The storm's rate, as a multiple of the limit.
 const TIMES: u32 = 10;
@@ -46,7 +46,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     // The token bucket starts full. The remaining clients are admitted at the limit.
     let expected = Duration::from_secs_f64(storm.saturating_sub(limit as usize) as f64 / f64::from(limit));
     let seen = Rc::new(Seen::default());
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let ((flow, connected, peak), lost, wills, shown) = LocalSet::new().block_on(&runtime, async {
         let devices = device::start(server, settings.devices, &seen).await?;
         let played = storm_beside(settings, &trio, server, expected).await?;

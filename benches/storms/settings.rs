@@ -1,10 +1,6 @@
-//! The size of a run, from environment variables with the prefix `TROUPEMQ_BENCH`:
+//! The size of a run. Beside those of `common/environment.rs`, the variables with the prefix `TROUPEMQ_BENCH` are:
 //!
-//! - `_SCENES=overload,ebb,outrun,tls,node-loss,growth,churn`: the scenes to run
-//! - `_BROKER`: the program under test
-//! - `_BASE`: a build of f9ac5ac6, which alternates with it in `ebb`
-//! - `_QUICK=1`: small numbers
-//! - `_KEEP=1`: keep the node's configuration, data and log in `target/bench`
+//! - `_BASE`: a build of f9ac5ac6, which alternates with the program under test in `ebb`
 //! - `_LIMIT`: connects per second that the listener allows
 //! - `_STORM`: clients that connect at ten times that rate
 //! - `_TLS`: clients in the TLS storm
@@ -15,11 +11,10 @@
 use std::time::Duration;
 
 use crate::common::Failure;
-use crate::common::environment::{self, Program, Scenes, number};
+use crate::common::environment::{self, Program, number, pick};
 
 pub struct Settings {
     pub quick: bool,
-    pub scenes: Scenes,
     pub program: Program,
     pub base: Option<Program>,
     /// Connects per second that the listener allows.
@@ -44,25 +39,22 @@ pub struct Settings {
 
 impl Settings {
     pub fn read() -> Result<Self, Failure> {
-        let quick = environment::is_quick();
-        let pick = |full: usize, small: usize| if quick { small } else { full };
         let settings = Self {
-            quick,
-            scenes: Scenes::read(),
+            quick: environment::is_quick(),
             program: Program::under_test()?,
             base: environment::text("TROUPEMQ_BENCH_BASE").map(|path| Program::at("before", path.into())).transpose()?,
-            limit: number("TROUPEMQ_BENCH_LIMIT", if quick { 200 } else { 1_000 })?,
+            limit: number("TROUPEMQ_BENCH_LIMIT", pick(1_000, 200))?,
             storm: number("TROUPEMQ_BENCH_STORM", pick(15_000, 1_000))?,
             pairs: pick(100, 20),
             devices: pick(500, 50),
             tls: number("TROUPEMQ_BENCH_TLS", pick(5_000, 200))?,
             node_loss: number("TROUPEMQ_BENCH_NODE_LOSS", pick(5_000, 200))?,
-            churn: Duration::from_secs(number("TROUPEMQ_BENCH_CHURN_S", if quick { 5 } else { 1_800 })?),
+            churn: Duration::from_secs(number("TROUPEMQ_BENCH_CHURN_S", pick(1_800, 5))?),
             churn_rate: number("TROUPEMQ_BENCH_CHURN_RATE", 500)?,
-            churners: number("TROUPEMQ_BENCH_CHURN", if quick { 20 } else { 200 })?,
-            growth: number("TROUPEMQ_BENCH_GROWTH", if quick { 4 } else { 6 })?,
+            churners: number("TROUPEMQ_BENCH_CHURN", pick(200, 20))?,
+            growth: number("TROUPEMQ_BENCH_GROWTH", pick(6, 4))?,
             connections: pick(19_000, 1_000),
-            measure: Duration::from_secs(if quick { 1 } else { 2 }),
+            measure: Duration::from_secs(pick(2, 1)),
         };
         if !(3..=7).contains(&settings.growth) {
             return Err(format!("TROUPEMQ_BENCH_GROWTH is {}; allowed: 3 to 7", settings.growth).into());
@@ -73,10 +65,5 @@ impl Settings {
             }
         }
         Ok(settings)
-    }
-
-    /// The command that repeats this run.
-    pub fn command(&self) -> String {
-        environment::variables(&[]).concat() + "make bench-storms"
     }
 }

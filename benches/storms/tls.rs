@@ -8,11 +8,11 @@ use rcgen::{CertificateParams, KeyPair};
 use tempfile::TempDir;
 use troupemq::load::{ConnectPace, Mark, Scene};
 
+use super::load::{Watch, connects, figure, over_tls, play, user_bytes};
+use super::settings::Settings;
 use crate::Failure;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
-use crate::load::{Watch, connects, figure, over_tls, play, user_bytes};
-use crate::settings::Settings;
 
 const HANDSHAKES: usize = 96;
 const SETTLE: Duration = Duration::from_secs(3);

@@ -5,11 +5,13 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use troupemq::load::{self, Session, Target, TargetPlan, encode};
 use troupemq::mqtt::packet::{Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest, Unsubscribe};
 use troupemq::mqtt::{Packet, QoS, codec};
+
+use super::new_runtime;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SESSION_EXPIRY_S: u32 = 100_000;
@@ -31,7 +33,7 @@ impl Client {
     /// Connects; a persistent session is resumed or made.
     pub fn connect(server: SocketAddr, id: &str, persistent: bool) -> Self {
         let session = if persistent { Session::kept(SESSION_EXPIRY_S) } else { Session::CLEAN };
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = new_runtime().expect("a runtime");
         let mut client = runtime.block_on(load::Client::open(&target(server), 0, id, &session)).expect("a connection");
         client.inbox.grow_to(INBOX_BYTES);
         let window = usize::from(client.receive_maximum);
@@ -40,7 +42,7 @@ impl Client {
 
     /// Whether the server accepts a client.
     pub fn is_served(server: SocketAddr) -> bool {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = new_runtime().expect("a runtime");
         runtime.block_on(load::Client::open(&target(server), 0, "", &Session::CLEAN)).is_ok()
     }
 
@@ -49,7 +51,6 @@ impl Client {
     }
 
     /// Subscribes or unsubscribes while messages arrive. `receive` skips the answer.
-    #[allow(dead_code, reason = "shared with another benchmark")]
     pub fn set_subscribed(&mut self, filter: &str, is_subscribed: bool) {
         let (packet_id, user_properties) = (NonZeroU16::MIN, Vec::new());
         let packet = if is_subscribed {
@@ -82,7 +83,6 @@ impl Client {
     }
 
     /// Publishes one message, and returns false if the broker refuses it.
-    #[allow(dead_code, reason = "shared with another benchmark")]
     pub fn is_accepted(&mut self, topic: &str, payload: &[u8]) -> bool {
         self.await_acknowledgements();
         self.publish(topic, payload);

@@ -1,36 +1,23 @@
-//! Measures what a million queued messages of 300 bytes cost one node. Run
-//! `cargo bench --bench stored_queues [SCENE...]`.
+//! Measures what a million queued messages of 300 bytes cost one node.
 //!
-//! Each scene fills a fresh node while its sessions are offline, kills and restarts it, and drains
-//! it, checking order and count. The scene `online` measures QoS 1 to connected persistent
-//! sessions, and `ten-million` runs only if it is named. `--quick` divides all numbers by 20, and
-//! `TROUPEMQ_BENCH_SEED` seeds the payloads.
-//!
-//! `target/release/troupemq` must exist (`cargo build --release`), unless `TROUPEMQ_BENCH_BROKER`
-//! names another program.
+//! Each scene but `online` fills a fresh node while its sessions are offline, kills and restarts it, and
+//! drains it, checking order and count. A quick run divides all numbers by 20. `TROUPEMQ_BENCH_SEED` seeds
+//! the payloads, and `common/environment.rs` lists the other variables.
 
-// Like a test, a benchmark prints and may panic on a broken assumption.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 // Truncation to one byte is intended.
 #![allow(clippy::cast_possible_truncation)]
-// Sleeping is needed, because the broker process must be polled.
-#![allow(clippy::disallowed_methods)]
 
-mod client;
-#[path = "../common/mod.rs"]
-mod common;
 mod node;
 
-use std::env;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
-use common::Failure;
-use common::environment::Program;
-use node::Node;
+use self::node::Node;
+use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::environment::{self, Program, pick};
+use crate::common::suite::{Scene, Suite};
 
 const PAYLOAD_BYTES: usize = 300;
 const THREADS: usize = 4;
@@ -39,8 +26,7 @@ const ONLINE_PAIRS: usize = 20;
 const SETTLE: Duration = Duration::from_secs(5);
 const MIB: f64 = 1024.0 * 1024.0;
 
-struct Scene {
-    name: &'static str,
+struct Queues {
     sessions: usize,
     /// Messages per session.
     messages: usize,
@@ -48,45 +34,46 @@ struct Scene {
     fan_out: bool,
 }
 
-/// This scene runs only if it is named.
-const LARGE: &str = "ten-million";
-const SCENES: [Scene; 4] = [
-    Scene { name: "many", sessions: 1000, messages: 1000, fan_out: false },
-    Scene { name: "one", sessions: 1, messages: 1_000_000, fan_out: false },
-    Scene { name: "fan-out", sessions: 20, messages: 50_000, fan_out: true },
-    Scene { name: LARGE, sessions: 1000, messages: 10_000, fan_out: false },
-];
+pub const SUITE: Suite = Suite {
+    scenes: &[
+        Scene::new("many", "1,000 sessions with 1,000 messages each", |run| {
+            fill_and_drain(run.program, "many", 1000, 1000, false)
+        }),
+        Scene::new("one", "one session with a million messages", |run| fill_and_drain(run.program, "one", 1, 1_000_000, false)),
+        Scene::new("fan-out", "20 sessions with the same 50,000 messages", |run| {
+            fill_and_drain(run.program, "fan-out", 20, 50_000, true)
+        }),
+        Scene::new("ten-million", "1,000 sessions with 10,000 messages each; runs only if it is selected", |run| {
+            fill_and_drain(run.program, "ten-million", 1000, 10_000, false)
+        })
+        .optional(),
+        Scene::new("online", "QoS 1 to connected persistent sessions", |run| {
+            online(run.program, Duration::from_secs(pick(10, 2)))
+        }),
+    ],
+    prepare: print_head,
+    ..Suite::new("stored-queues", "memory, restart and rates with a million queued messages")
+};
 
-fn main() -> ExitCode {
-    common::exit("stored_queues", || measure().map(|()| true))
+fn read_seed() -> Result<u64, Failure> {
+    environment::number("TROUPEMQ_BENCH_SEED", 1)
 }
 
-fn measure() -> Result<(), Failure> {
-    let arguments: Vec<String> = env::args().skip(1).filter(|argument| argument != "--bench").collect();
-    let quick = arguments.iter().any(|argument| argument == "--quick");
-    let is_all = arguments.iter().all(|a| a.starts_with("--"));
-    let wanted = |name: &str| (is_all && name != LARGE) || arguments.iter().any(|a| a == name);
-    let seed = env::var("TROUPEMQ_BENCH_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let program = Program::under_test()?;
-    println!("stored_queues: seed {seed}, payloads of {PAYLOAD_BYTES} bytes, {}", program.path.display());
-    for scene in SCENES.iter().filter(|scene| wanted(scene.name)) {
-        let scale = if quick { 20 } else { 1 };
-        let (sessions, messages) = if scene.messages > scene.sessions {
-            (scene.sessions, scene.messages / scale)
-        } else {
-            (scene.sessions / scale, scene.messages)
-        };
-        run(&Scene { sessions, messages, ..*scene }, &program, seed);
-    }
-    if wanted("online") {
-        online(&program, seed, Duration::from_secs(if quick { 2 } else { 10 }));
-    }
+fn print_head() -> Result<(), Failure> {
+    println!(
+        "stored_queues: seed {}, payloads of {PAYLOAD_BYTES} bytes, {}",
+        read_seed()?,
+        Program::under_test()?.path.display()
+    );
     Ok(())
 }
 
-fn run(scene: &Scene, program: &Program, seed: u64) {
+fn fill_and_drain(program: &Program, name: &str, sessions: usize, messages: usize, fan_out: bool) -> Result<(), Failure> {
+    let (seed, scale) = (read_seed()?, pick(1_usize, 20));
+    let (sessions, messages) = if messages > sessions { (sessions, messages / scale) } else { (sessions / scale, messages) };
+    let scene = &Queues { sessions, messages, fan_out };
     let total = scene.sessions * scene.messages;
-    println!("\n{}: {} sessions x {} messages", scene.name, scene.sessions, scene.messages);
+    println!("\n{name}: {sessions} sessions x {messages} messages");
     let mut node = Node::start(program);
     let idle = node.resident();
     (0..scene.sessions).for_each(|number| {
@@ -163,10 +150,12 @@ fn run(scene: &Scene, program: &Program, seed: u64) {
         total as f64 / drained.as_secs_f64()
     );
     println!("  memory       {:>9.1} MiB drained, {:.1} peak", mib(node.resident()), mib(node.peak()));
+    Ok(())
 }
 
 /// Measures publishers that each send to a connected persistent session.
-fn online(program: &Program, seed: u64, time: Duration) {
+fn online(program: &Program, time: Duration) -> Result<(), Failure> {
+    let seed = read_seed()?;
     let node = Node::start(program);
     let (stop, received) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
@@ -196,13 +185,14 @@ fn online(program: &Program, seed: u64, time: Duration) {
     println!("\nonline: {ONLINE_PAIRS} publishers, each with a persistent subscriber, 10 messages in flight");
     println!("  delivered    {:>9.0} messages/s", messages as f64 / time.as_secs_f64());
     println!("  memory       {:>9.1} MiB, {:.1} peak", mib(node.resident()), mib(node.peak()));
+    Ok(())
 }
 
 fn session(number: usize) -> String {
     format!("session{number}")
 }
 
-fn topic(scene: &Scene, number: usize) -> String {
+fn topic(scene: &Queues, number: usize) -> String {
     if scene.fan_out { "all".to_owned() } else { format!("s/{number}") }
 }
 
@@ -217,7 +207,7 @@ fn payload(seed: u64, number: usize, sequence: usize) -> Vec<u8> {
     bytes
 }
 
-fn check(scene: &Scene, seed: u64, number: usize, sequence: usize, topic_bytes: &[u8], bytes: &[u8]) {
+fn check(scene: &Queues, seed: u64, number: usize, sequence: usize, topic_bytes: &[u8], bytes: &[u8]) {
     assert_eq!(topic_bytes, topic(scene, number).as_bytes());
     let number = if scene.fan_out { 0 } else { number };
     assert!(bytes == payload(seed, number, sequence), "expected message number {sequence}: {:?}", bytes.get(..16));

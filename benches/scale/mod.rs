@@ -4,47 +4,40 @@
 //!
 //! Every goal is a ratio within the run. `settings.rs` lists the environment variables.
 
-// Like a test, a benchmark prints and may panic on a broken assumption.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// Sleeping is needed: measurements last a fixed time, and other processes must be polled.
-#![allow(clippy::disallowed_methods)]
-
-#[path = "../common/mod.rs"]
-mod common;
 mod connections;
-#[path = "../storms/fleet.rs"]
-mod fleet;
 mod footprint;
 mod probe;
 mod recovery;
 mod sessions;
 mod settings;
 
-use std::process::ExitCode;
 use std::thread;
 use std::time::Instant;
 
-use tokio::runtime::{self, Runtime};
+use tokio::runtime::Runtime;
 
-use common::Failure;
-use common::nodes::Trio;
-use common::report::Report;
-use footprint::Footprint;
-use settings::Settings;
+use self::footprint::Footprint;
+use self::settings::Settings;
+use crate::common::Failure;
+use crate::common::new_runtime;
+use crate::common::nodes::Trio;
+use crate::common::report::Report;
+use crate::common::sessions::store;
+use crate::common::suite::{Scene, Suite};
 
 /// A figure may exceed linear growth by this factor, for noise and for tables that grow in steps.
 const SCATTER: f64 = 1.25;
 const QUEUE_MAX: usize = 1_000;
 
 /// What all steps of a run share.
-pub struct Bench {
+pub struct Bench<'a> {
     settings: Settings,
     runtime: Runtime,
     trio: Trio,
-    report: Report,
+    report: &'a mut Report,
 }
 
-impl Bench {
+impl Bench<'_> {
     fn add(&mut self, what: &str, value: String, goal: Option<(String, bool)>) {
         self.report.add(what, self.settings.program.name, value, goal);
     }
@@ -56,17 +49,19 @@ struct Reading {
     figures: [(&'static str, f64); 5],
 }
 
-fn main() -> ExitCode {
-    common::exit("scale", || run(Settings::read()?))
-}
+pub const SUITE: Suite = Suite {
+    scenes: &[Scene::new("sessions", "memory, disk, failover, restart, snapshot and connections", |run| {
+        grow(Settings::read()?, run.report)
+    })],
+    prepare: || footprint::check_memory(Settings::read()?.sizes.last().copied().unwrap_or(0)),
+    variables: &["SESSIONS", "CONNECTIONS"],
+    ..Suite::new("scale", "three nodes with a million stored sessions")
+};
 
-/// Returns false if a goal was missed.
-fn run(settings: Settings) -> Result<bool, Failure> {
+fn grow(settings: Settings, report: &mut Report) -> Result<(), Failure> {
     let began = Instant::now();
-    footprint::check_memory(settings.sizes.last().copied().unwrap_or(0))?;
-    let report = Report::new(&settings.command(), settings.quick);
     let trio = Trio::start(&settings.program, QUEUE_MAX)?;
-    let mut bench = Bench { settings, runtime: runtime::Builder::new_current_thread().enable_all().build()?, trio, report };
+    let mut bench = Bench { settings, runtime: new_runtime()?, trio, report };
     let empty = Footprint::read(&bench.trio)?;
     let mut readings: Vec<Reading> = Vec::new();
     for size in bench.settings.sizes.clone() {
@@ -82,14 +77,14 @@ fn run(settings: Settings) -> Result<bool, Failure> {
         eprintln!("connections ({} s)", began.elapsed().as_secs());
         connections::run(&mut bench).map_err(|error| format!("connections: {error}"))?;
     }
-    Ok(bench.report.finish(began.elapsed()))
+    Ok(())
 }
 
 /// Grows the cluster from `stored` to `size` sessions, and measures it.
-fn measure(bench: &mut Bench, stored: usize, size: usize, empty: Footprint) -> Result<Reading, Failure> {
+fn measure(bench: &mut Bench<'_>, stored: usize, size: usize, empty: Footprint) -> Result<Reading, Failure> {
     let label = |what: &str| format!("{size} sessions: {what}");
     let began = Instant::now();
-    bench.runtime.block_on(common::sessions::store(&bench.trio.mqtt(), stored..size))?;
+    bench.runtime.block_on(store(&bench.trio.mqtt(), stored..size))?;
     let took_s = began.elapsed().as_secs_f64();
     bench.add(&label("storing"), format!("{:.0} sessions/s for {took_s:.0} s", (size - stored) as f64 / took_s), None);
 
@@ -117,7 +112,7 @@ fn measure(bench: &mut Bench, stored: usize, size: usize, empty: Footprint) -> R
     Ok(Reading { sessions: size, figures })
 }
 
-fn report_growth(bench: &mut Bench, small: &Reading, large: &Reading) {
+fn report_growth(bench: &mut Bench<'_>, small: &Reading, large: &Reading) {
     let factor_max = large.sessions as f64 / small.sessions as f64 * SCATTER;
     for ((name, before), (_, after)) in small.figures.into_iter().zip(large.figures) {
         let factor = after / before;

@@ -3,52 +3,41 @@
 //!
 //! `common/environment.rs` lists the environment variables.
 
-// Like a test, a benchmark prints and may panic on a broken assumption.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// Sleeping is needed: it paces the messages.
-#![allow(clippy::disallowed_methods)]
-
-#[path = "../stored_queues/client.rs"]
-#[allow(dead_code, reason = "shared with another benchmark")]
-mod client;
-#[path = "../common/mod.rs"]
-mod common;
-
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::ops::Range;
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::Client;
-use common::Failure;
-use common::environment::{self, Program};
-use common::nodes::{Shape, Trio};
-use common::report::{Report, Times};
 use serde_json::Value;
+
+use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::environment::{Program, pick};
+use crate::common::nodes::{Shape, Trio, free_address};
+use crate::common::report::{Report, Times};
+use crate::common::suite::{Scene, Suite};
 
 const THREADS: usize = 32;
 /// Quiet and paging phases alternate, so that a change of the machine's load affects both.
 const ROUNDS: usize = 5;
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(1);
 
-fn main() -> ExitCode {
-    common::exit("rest", run)
-}
+pub const SUITE: Suite = Suite {
+    scenes: &[Scene::new("paging", "paging through 100,000 sessions beside MQTT traffic", |run| {
+        compare(run.program, run.report)
+    })],
+    ..Suite::new("rest", "the REST API")
+};
 
-/// Returns false if a goal was missed.
-fn run() -> Result<bool, Failure> {
-    let (began, quick, program) = (Instant::now(), environment::is_quick(), Program::under_test()?);
-    let mut report = Report::new(&(environment::variables(&[]).concat() + "make bench-rest"), quick);
-    let (few, many, phase) =
-        if quick { (600, 6_000, Duration::from_millis(300)) } else { (10_000, 100_000, Duration::from_secs(4)) };
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+fn compare(program: &Program, report: &mut Report) -> Result<(), Failure> {
+    let (few, many, phase) = pick((10_000, 100_000, Duration::from_secs(4)), (600, 6_000, Duration::from_millis(300)));
+    let address = free_address()?;
     let more = format!(
         "<rest-api><enabled>true</enabled><listeners><http><port>{}</port></http></listeners></rest-api>",
         address.port()
     );
-    let trio = Trio::start_as(&program, &Shape { nodes: 1, queue_max: 1_000, more: &more, ..Shape::default() })?;
+    let trio = Trio::start_as(program, &Shape { nodes: 1, queue_max: 1_000, more: &more, ..Shape::default() })?;
     let (mqtt, api) = (trio.nodes[0].mqtt, Api::new(address)?);
 
     add_sessions(mqtt, 0..few);
@@ -83,7 +72,7 @@ fn run() -> Result<bool, Failure> {
     ratio("p99 of MQTT latency, paging to quiet", paging.at(0.99) / quiet.at(0.99));
     report.times("publish to delivery, quiet", program.name, &quiet, None);
     report.times(&format!("publish to delivery, during {pages} pages of 2,500"), program.name, &paging, None);
-    Ok(report.finish(began.elapsed()))
+    Ok(())
 }
 
 fn id(number: usize) -> String {

@@ -63,13 +63,17 @@ pub fn settle(trio: &Trio) {
     }
 }
 
-pub fn until(what: &str, mut is_true: impl FnMut() -> bool) -> Result<(), Failure> {
+pub fn until(what: &str, is_true: impl FnMut() -> bool) -> Result<(), Failure> {
+    poll(what, WAIT_MAX, Duration::from_millis(200), is_true)
+}
+
+pub fn poll(what: &str, within: Duration, interval: Duration, mut is_true: impl FnMut() -> bool) -> Result<(), Failure> {
     let began = Instant::now();
     while !is_true() {
-        if began.elapsed() > WAIT_MAX {
-            return Err(format!("not within {WAIT_MAX:?}: {what}").into());
+        if began.elapsed() > within {
+            return Err(format!("not within {within:?}: {what}").into());
         }
-        thread::sleep(Duration::from_millis(200));
+        thread::sleep(interval);
     }
     Ok(())
 }

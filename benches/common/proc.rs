@@ -1,7 +1,6 @@
 //! Readings from `/proc`.
 
 use std::fs;
-use std::process;
 use std::time::Duration;
 
 use crate::Failure;
@@ -28,25 +27,30 @@ pub fn precise_cpu_time(pid: u32) -> Result<Duration, Failure> {
     Ok(Duration::from_nanos(ns).max(cpu_time(pid)?))
 }
 
-/// CPU time of this process.
-pub fn own_cpu_time() -> Result<Duration, Failure> {
-    cpu_time(process::id())
-}
-
 /// Resident memory in bytes. The kernel's own memory for sockets is not in it.
 pub fn resident_bytes(pid: u32) -> Result<u64, Failure> {
-    let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok().and_then(|text| kib_of(&text, "Rss:"));
-    let kib = match rollup {
-        Some(kib) => kib,
-        None => kib_of(&fs::read_to_string(format!("/proc/{pid}/status"))?, "VmRSS:").ok_or("no VmRSS in /proc/PID/status")?,
-    };
-    Ok(kib * 1024)
+    bytes_in(&format!("/proc/{pid}/smaps_rollup"), "Rss:").or_else(|_| status_bytes(pid, "VmRSS:"))
 }
 
 /// Anonymous resident memory in bytes, which excludes mapped files.
 pub fn user_bytes(pid: u32) -> Result<u64, Failure> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    Ok(kib_of(&status, "RssAnon:").ok_or("no RssAnon in /proc/PID/status")? * 1024)
+    status_bytes(pid, "RssAnon:")
+}
+
+/// The peak resident memory in bytes since the start. Fails once the process has ended.
+pub fn peak_bytes(pid: u32) -> Result<u64, Failure> {
+    status_bytes(pid, "VmHWM:")
+}
+
+pub fn status_bytes(pid: u32, name: &str) -> Result<u64, Failure> {
+    bytes_in(&format!("/proc/{pid}/status"), name)
+}
+
+/// A size in a file such as `/proc/meminfo`. `name` includes the colon.
+pub fn bytes_in(path: &str, name: &str) -> Result<u64, Failure> {
+    let text = fs::read_to_string(path)?;
+    let kib = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok());
+    Ok(kib.ok_or_else(|| format!("no {name:?} in {path}"))? * 1024)
 }
 
 /// How many files this process, and so its children, may open.
@@ -58,8 +62,4 @@ pub fn open_files_max() -> Result<usize, Failure> {
         Some(soft) => Ok(soft.parse()?),
         None => Err("no soft limit in /proc/self/limits".into()),
     }
-}
-
-fn kib_of(text: &str, name: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }

@@ -5,60 +5,41 @@
 //! first, so the publisher does not limit the rate.
 //!
 //! `common/environment.rs` lists the environment variables. `TROUPEMQ_BENCH_MESSAGES` sets the size
-//! of the backlog, and `TROUPEMQ_BENCH_NODES=1` or `3` selects one cluster size.
-
-// Like a test, a benchmark prints and may panic on a broken assumption.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// Sleeping is needed: other processes must be polled.
-#![allow(clippy::disallowed_methods)]
-
-#[path = "../stored_queues/client.rs"]
-#[allow(dead_code, reason = "shared with another benchmark")]
-mod client;
-#[path = "../common/mod.rs"]
-mod common;
+//! of the backlog.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use client::Client;
-use common::Failure;
-use common::environment::{self, Program};
-use common::nodes::{Shape, Trio};
-use common::report::Report;
+use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::environment::{self, number, pick};
+use crate::common::measure::poll;
+use crate::common::nodes::Trio;
+use crate::common::process::Process;
+use crate::common::suite::{Order, Run, Scene, Suite};
 
 const PAYLOAD: [u8; 200] = [b'x'; 200];
 const TOPICS: usize = 1_000;
 const GOAL: f64 = 2.0;
 const PATIENCE: Duration = Duration::from_secs(600);
 
-fn main() -> ExitCode {
-    common::exit("kafka", run)
-}
+pub const SUITE: Suite = Suite {
+    scenes: &[Scene::new("bridge", "its rate against paho with confluent-kafka", compare)],
+    feature: Some("kafka"),
+    order: Order::ByScene,
+    ..Suite::new("kafka", "the Kafka bridge")
+};
 
-/// Returns false if a goal was missed.
-fn run() -> Result<bool, Failure> {
-    let (began, quick, program) = (Instant::now(), environment::is_quick(), Program::under_test()?);
-    let command = environment::variables(&[]).concat() + "make bench-kafka";
-    let mut report = Report::new(&command, quick);
-    let count = environment::number("TROUPEMQ_BENCH_MESSAGES", if quick { 20_000 } else { 300_000 })?;
-    let only = environment::number("TROUPEMQ_BENCH_NODES", 0)?;
-    for nodes in [1, 3].into_iter().filter(|nodes| only == 0 || only == *nodes) {
-        let size = if nodes == 1 { "one node" } else { "three nodes" };
-        let start = || {
-            let trio = Trio::start_as(&program, &Shape { nodes, queue_max: count, ..Shape::default() })?;
-            trio.wait_spread().map(|()| trio)
-        };
-        let bridge = bridge_rate(&start()?, count)?;
-        let paho = paho_rate(&start()?, count)?;
-        report.add(&format!("bridge, {size}"), program.name, format!("{bridge:.0} messages/s"), None);
-        report.add(&format!("paho with confluent-kafka, {size}"), program.name, format!("{paho:.0} messages/s"), None);
-        let goal = (format!("at least {GOAL}"), bridge >= GOAL * paho);
-        report.add(&format!("ratio, {size}"), program.name, format!("{:.1}", bridge / paho), Some(goal));
-    }
-    Ok(report.finish(began.elapsed()))
+fn compare(run: &mut Run<'_>) -> Result<(), Failure> {
+    let count = number("TROUPEMQ_BENCH_MESSAGES", pick(300_000, 20_000))?;
+    let bridge = bridge_rate(&run.start(count, "")?, count)?;
+    let paho = paho_rate(&run.start(count, "")?, count)?;
+    run.add("bridge", format!("{bridge:.0} messages/s"), None);
+    run.add("paho with confluent-kafka", format!("{paho:.0} messages/s"), None);
+    run.add_goal("ratio", format!("{:.1}", bridge / paho), &format!("at least {GOAL}"), bridge >= GOAL * paho);
+    Ok(())
 }
 
 fn bridge_rate(trio: &Trio, count: usize) -> Result<f64, Failure> {
@@ -76,9 +57,9 @@ fn bridge_rate(trio: &Trio, count: usize) -> Result<f64, Failure> {
     trio.nodes.iter().try_for_each(|node| node.signal("HUP").map(drop))?;
     let connected = || trio.sum("troupemq_kafka_connected") >= 1.0;
     wait("the bridge connects", connected)?;
-    kafka.signal("STOP")?;
+    kafka.process.signal("STOP")?;
     fill(trio, count);
-    kafka.signal("CONT")?;
+    kafka.process.signal("CONT")?;
     // As for paho, the time starts with the first message.
     let written = || trio.sum("kafka_extension_total_success_count");
     wait("the bridge writes", || written() > 0.0)?;
@@ -105,14 +86,7 @@ fn fill(trio: &Trio, count: usize) {
 }
 
 fn wait(what: &str, is_true: impl Fn() -> bool) -> Result<(), Failure> {
-    let began = Instant::now();
-    while !is_true() {
-        if began.elapsed() > PATIENCE {
-            return Err(format!("not within {PATIENCE:?}: {what}").into());
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Ok(())
+    poll(what, PATIENCE, Duration::from_millis(50), is_true)
 }
 
 fn peer() -> Command {
@@ -125,27 +99,15 @@ fn peer() -> Command {
 
 /// A mock cluster in a process of its own.
 struct Kafka {
-    process: Child,
+    process: Process,
     servers: String,
 }
 
 impl Kafka {
     fn start() -> Result<Self, Failure> {
-        let process = peer().arg("kafka").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let mut kafka = Self { process, servers: String::new() };
-        let line = BufReader::new(kafka.process.stdout.take().unwrap()).lines().next();
-        kafka.servers = line.ok_or("the mock cluster did not start; run `make test-needs`")??;
-        Ok(kafka)
-    }
-
-    fn signal(&self, name: &str) -> Result<(), Failure> {
-        Ok(Command::new("kill").args(["-s", name, &self.process.id().to_string()]).status().map(drop)?)
-    }
-}
-
-impl Drop for Kafka {
-    fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
+        let process = Process::start(peer().arg("kafka").stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let stdout = process.child().stdout.take().unwrap();
+        let line = BufReader::new(stdout).lines().next();
+        Ok(Self { process, servers: line.ok_or("the mock cluster did not start; run `make test-needs`")?? })
     }
 }

@@ -9,29 +9,17 @@
 //!
 //! `common/environment.rs` lists the other variables.
 
-// Like a test, a benchmark prints and may panic on a broken assumption.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// Sleeping is needed: other processes must be polled.
-#![allow(clippy::disallowed_methods)]
-
-#[path = "../stored_queues/client.rs"]
-#[allow(dead_code, reason = "shared with another benchmark")]
-mod client;
-#[path = "../common/mod.rs"]
-mod common;
 mod server;
 
-use std::process::ExitCode;
-use std::time::Instant;
-
-use client::Client;
-use common::Failure;
-use common::environment::{self, Program};
-use common::nodes::{Shape, Trio};
-use common::report::Report;
-use common::rounds::{alternate, median};
-use common::sinks::{self, PAYLOAD};
-use server::Server;
+use self::server::Server;
+use crate::common::Failure;
+use crate::common::blocking_client::Client;
+use crate::common::environment::{self, Program, pick};
+use crate::common::nodes::{Shape, Trio};
+use crate::common::report::Report;
+use crate::common::rounds::{alternate, median};
+use crate::common::sinks::{self, PAYLOAD};
+use crate::common::suite::{Scene, Suite};
 
 const RATIO_MIN: f64 = 5.0;
 const REFUSED_EVERY: usize = 100;
@@ -53,16 +41,15 @@ enum Writer {
     Subscriber(&'static str),
 }
 
-fn main() -> ExitCode {
-    common::exit("postgresql", run)
-}
+pub const SUITE: Suite = Suite {
+    scenes: &[Scene::new("sink", "its rate against paho with psycopg", |run| compare(run.program, run.report))],
+    feature: Some("postgresql"),
+    ..Suite::new("postgresql", "the PostgreSQL sink")
+};
 
-/// Returns false if the goal was missed.
-fn run() -> Result<bool, Failure> {
-    let (began, quick, program) = (Instant::now(), environment::is_quick(), Program::under_test()?);
-    let mut report = Report::new(&(environment::variables(&[]).concat() + "make bench-postgresql"), quick);
-    let rounds = environment::number("TROUPEMQ_BENCH_ROUNDS", if quick { 1 } else { 3 })?;
-    let messages = environment::number("TROUPEMQ_BENCH_MESSAGES", if quick { 40_000 } else { 300_000 })?;
+fn compare(program: &Program, report: &mut Report) -> Result<(), Failure> {
+    let rounds = environment::number("TROUPEMQ_BENCH_ROUNDS", pick(3, 1))?;
+    let messages = environment::number("TROUPEMQ_BENCH_MESSAGES", pick(300_000, 40_000))?;
     let server = Server::start()?;
     server.sql("CREATE ROLE sink SUPERUSER")?;
     let version = server.sql("SHOW server_version")?;
@@ -70,7 +57,7 @@ fn run() -> Result<bool, Failure> {
 
     let writers = [Writer::Sink, Writer::Subscriber("INSERT"), Writer::Subscriber("COPY"), Writer::SinkWithRefusals];
     let rates = alternate(rounds, writers, |writer| {
-        let rate = measure(&program, &server, writer, messages)?;
+        let rate = measure(program, &server, writer, messages)?;
         eprintln!("      {writer:?}: {rate:.0} messages/s");
         Ok(rate)
     })?;
@@ -83,7 +70,7 @@ fn run() -> Result<bool, Failure> {
     report.add("sink / subscriber with COPY", program.name, format!("{:.1}", sink / copy), None);
     let value = format!("{with_refusals:.0} messages/s: {:.0} % of its rate", 100.0 * with_refusals / sink);
     report.add(&format!("sink, with one message in {REFUSED_EVERY} refused by a constraint"), program.name, value, None);
-    Ok(report.finish(began.elapsed()))
+    Ok(())
 }
 
 /// Returns the messages per second, after checking the number of rows.

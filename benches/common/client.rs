@@ -1,4 +1,4 @@
-//! Connects the load tool's clients for the cluster benchmarks.
+//! Connects the load tool's clients for the asynchronous scenes.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -8,14 +8,7 @@
 //! for example by losing a message, or if an instruction count does not match its limit. It is 2 if
 //! the benchmark could not run.
 
-// Like a test, a benchmark prints and may panic on a broken assumption.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// Sleeping is needed: measurements last a fixed time, and other processes must be polled.
-#![allow(clippy::disallowed_methods)]
-
 mod broker;
-#[path = "../common/mod.rs"]
-mod common;
 mod devices;
 mod events;
 mod figure;
@@ -30,36 +23,27 @@ mod settings;
 mod table;
 mod watch;
 
-use std::process::ExitCode;
 use std::time::Instant;
 
-use broker::Broker;
-use broker::program::BrokerProgram;
-use common::Failure;
-use figure::Round;
-use report::Report;
-use settings::Settings;
+use self::broker::Broker;
+use self::broker::program::BrokerProgram;
+use self::figure::Round;
+use self::report::Report;
+use self::settings::Settings;
+use crate::common::Failure;
+use crate::common::suite::Suite;
 
-const EXIT_CANNOT_RUN: u8 = 2;
-
-fn main() -> ExitCode {
-    broker::kill_all_on_signal();
-    match run() {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("side_by_side: {error}");
-            broker::kill_all();
-            ExitCode::from(EXIT_CANNOT_RUN)
-        }
-    }
-}
+/// It has a report of its own, with rounds and a column for each broker.
+pub const SUITE: Suite = Suite {
+    run: |_| run(),
+    ..Suite::new("side-by-side", "a comparison with other brokers; side_by_side/scene.rs lists its scenes")
+};
 
 /// Returns false if a round of TroupeMQ failed, or an instruction count does not match its limit.
 fn run() -> Result<bool, Failure> {
     let began = Instant::now();
     let settings = Settings::read()?;
-    let scenes = scene::select(settings.scenes.as_deref())?;
+    let scenes = scene::select()?;
     let programs = BrokerProgram::find_all(settings.only)?;
     let mut report = Report::new(&settings, &programs)?;
     for program in &programs {

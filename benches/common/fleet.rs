@@ -2,20 +2,21 @@
 //! `troupemq bench connect` per node.
 
 use std::io;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::Failure;
 use crate::common::environment::Program;
 use crate::common::nodes::Trio;
+use crate::common::process::Process;
 
 const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
 /// Each poll is a scrape, which costs the nodes CPU time.
 const POLL: Duration = Duration::from_millis(500);
 
 /// Its clients stay connected until it is dropped.
-pub struct Fleet(Vec<Child>);
+pub struct Fleet(Vec<Process>);
 
 impl Fleet {
     /// Returns once the nodes count all `clients`. `handshakes` of them connect at a time.
@@ -30,7 +31,7 @@ impl Fleet {
                 .arg(format!("--handshakes={}", handshakes / nodes))
                 .arg(format!("--hold={}", CONNECTED_WITHIN.as_secs()))
                 .arg(server.to_string());
-            fleet.0.push(tool.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?);
+            fleet.0.push(Process::start(tool.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()))?);
         }
         let began = Instant::now();
         loop {
@@ -46,22 +47,14 @@ impl Fleet {
         }
     }
 
-    fn check_running(&mut self) -> Result<(), Failure> {
-        for tool in &mut self.0 {
+    fn check_running(&self) -> Result<(), Failure> {
+        for process in &self.0 {
+            let mut tool = process.child();
             if let Some(status) = tool.try_wait()? {
                 let said = tool.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
                 return Err(format!("a load generator exited early ({status}): {said}").into());
             }
         }
         Ok(())
-    }
-}
-
-impl Drop for Fleet {
-    fn drop(&mut self) {
-        for tool in &mut self.0 {
-            let _ = tool.kill();
-            let _ = tool.wait();
-        }
     }
 }

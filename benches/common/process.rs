@@ -1,0 +1,91 @@
+//! Child processes that end when they are dropped, or when the runner gets a signal.
+
+use std::path::{Path, PathBuf};
+use std::process::{self, Child, Command};
+use std::sync::Arc;
+use std::{fs, thread};
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::environment::keeps_directories;
+use super::{Failure, new_runtime};
+
+/// A process, and the directory to remove with it.
+type Entry = (Arc<Mutex<Child>>, Option<PathBuf>);
+
+/// All running processes, for cleanup on a signal, when no destructor runs.
+static RUNNING: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
+
+pub struct Process(Arc<Mutex<Child>>);
+
+impl Process {
+    pub fn start(command: &mut Command) -> Result<Self, Failure> {
+        Self::start_with(command, None)
+    }
+
+    /// [`kill_all`] also removes `directory`.
+    pub fn start_with(command: &mut Command, directory: Option<&Path>) -> Result<Self, Failure> {
+        let child =
+            command.spawn().map_err(|error| format!("cannot run {}: {error}; install it", command.get_program().display()))?;
+        let child = Arc::new(Mutex::new(child));
+        RUNNING.lock().push((Arc::clone(&child), directory.map(Path::to_path_buf)));
+        Ok(Self(child))
+    }
+
+    /// Do not block while holding the guard, because [`kill_all`] needs it.
+    pub fn child(&self) -> MutexGuard<'_, Child> {
+        self.0.lock()
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child().id()
+    }
+
+    /// Sends a signal such as `STOP`.
+    pub fn signal(&self, name: &str) -> Result<(), Failure> {
+        let status = Command::new("kill").arg(format!("-{name}")).arg(self.pid().to_string()).status()?;
+        if status.success() { Ok(()) } else { Err(format!("kill -{name} failed").into()) }
+    }
+
+    /// Kills the process, and waits until it is gone.
+    pub fn end(&self) {
+        end(&self.0);
+        RUNNING.lock().retain(|(child, _)| !Arc::ptr_eq(child, &self.0));
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+pub fn kill_all() {
+    for (child, directory) in RUNNING.lock().drain(..) {
+        end(&child);
+        if let Some(directory) = directory.filter(|_| !keeps_directories()) {
+            let _ = fs::remove_dir_all(directory);
+        }
+    }
+}
+
+/// Makes SIGINT and SIGTERM end the child processes too.
+pub fn kill_all_on_signal() {
+    thread::spawn(|| {
+        let runtime = new_runtime().unwrap();
+        runtime.block_on(async {
+            let mut interrupt = signal(SignalKind::interrupt()).unwrap();
+            let mut terminate = signal(SignalKind::terminate()).unwrap();
+            tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
+        });
+        kill_all();
+        process::exit(130);
+    });
+}
+
+fn end(child: &Mutex<Child>) {
+    let mut child = child.lock();
+    let _ = child.kill();
+    let _ = child.wait();
+}
