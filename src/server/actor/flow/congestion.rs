@@ -2,8 +2,8 @@
 //!
 //! The broker uses `receiver_window` instead. These types remain because they are public API.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ahash::AHashMap;
@@ -26,14 +26,14 @@ const TRANSIT_MIN: u32 = 16;
 /// Counts the QoS 1 and 2 messages that wait for a hub, per receiver.
 #[derive(Debug)]
 pub struct Transit {
-    counts: Box<[AtomicU32]>,
+    /// Allocated on first use, because every node has a `Transit` and the broker never uses it.
+    counts: OnceLock<Box<[AtomicU32]>>,
     many: u32,
 }
 
 impl Transit {
     pub fn new(max_queue_size: u32) -> Self {
-        let counts = (0..TRANSIT_COUNTS).map(|_| AtomicU32::new(0)).collect();
-        Self { counts, many: (max_queue_size / TRANSIT_PART).max(TRANSIT_MIN) }
+        Self { counts: OnceLock::new(), many: (max_queue_size / TRANSIT_PART).max(TRANSIT_MIN) }
     }
 
     /// Counts a message before it is posted. Returns true if many are ahead of it.
@@ -49,7 +49,8 @@ impl Transit {
     }
 
     fn count(&self, connection: u64) -> Option<&AtomicU32> {
-        self.counts.get(usize::try_from(connection % TRANSIT_COUNTS as u64).ok()?)
+        let counts = self.counts.get_or_init(|| (0..TRANSIT_COUNTS).map(|_| AtomicU32::new(0)).collect());
+        counts.get(usize::try_from(connection % TRANSIT_COUNTS as u64).ok()?)
     }
 }
 
@@ -124,6 +125,20 @@ impl DelayedAck {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn transit_allocates_on_first_use_and_counts_per_receiver() {
+        let transit = Transit::new(0);
+        assert!(transit.counts.get().is_none());
+        for _ in 0..TRANSIT_MIN {
+            assert!(!transit.enter(1));
+        }
+        assert!(transit.enter(1));
+        assert!(!transit.enter(2));
+        transit.leave(1);
+        transit.leave(1);
+        assert!(!transit.enter(1));
+    }
 
     #[test]
     fn one_slow_receiver_among_several_slows_no_publisher() {
