@@ -15,6 +15,7 @@ use troupemq_telemetry::{self as telemetry, warn_limited};
 pub mod actor;
 pub mod addon;
 pub mod caller;
+mod compat;
 pub mod consumer;
 pub mod internal_client;
 pub mod listener;

@@ -4,7 +4,7 @@ use super::source::{self, Source};
 
 /// Lowest first. Modules in one layer may import each other.
 const ACTOR: &[&str] =
-    &["mailbox", "flow findings", "auth", "context", "publish", "worker", "shared", "client", "control", "mod compat"];
+    &["mailbox", "flow findings", "auth", "context", "publish", "worker", "shared", "client", "control", "mod"];
 const REPLICA: &[&str] = &[
     "ids message",
     "meta",

@@ -32,6 +32,15 @@ fn no_channel_or_mailbox_is_unbounded() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
+#[test]
+fn compatibility_code_is_only_re_exported() {
+    // `ServerContext` has released fields of these types.
+    const FIELD_TYPES: &str = "use crate::compat::congestion::{Congestion, Transit};";
+    let mut found = lines_with("", &["compat::"]);
+    found.retain(|line| !line.contains("pub use ") && !line.ends_with(FIELD_TYPES));
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
 fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for file in source::production(folder) {

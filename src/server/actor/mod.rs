@@ -8,7 +8,6 @@
 
 pub mod auth;
 pub mod client;
-mod compat;
 pub mod context;
 pub mod control;
 #[doc(hidden)]
@@ -21,9 +20,10 @@ pub mod publish;
 pub mod shared;
 pub mod worker;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use context::prevented::Prevented;
 pub use context::state::RetainedLimits;
 pub use context::{NodeSettings, ServerContext};
 pub use mailbox::transport::Transport;
+
+#[doc(hidden)]
+pub use crate::compat::actor::*;

@@ -9,7 +9,6 @@
 //!
 //! A namespace occurs at most once in a topic, which prevents loops.
 
-mod compat;
 mod counters;
 mod dead;
 mod dropped;
@@ -28,7 +27,7 @@ pub use settings::AddonSettings;
 pub use crate::telemetry::AddonCounter;
 
 #[doc(hidden)]
-pub use compat::record_made;
+pub use crate::compat::record_made;
 
 #[cfg(test)]
 mod fixture;

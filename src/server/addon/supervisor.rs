@@ -30,7 +30,7 @@ use crate::telemetry::event_log::Event;
 use crate::telemetry::{EventLog, Metrics, RateLimited};
 
 #[doc(hidden)]
-pub use super::compat::SupervisorMail;
+pub use crate::compat::SupervisorMail;
 
 /// The log names one receiver whose queue drops messages in each such period.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);

@@ -4,7 +4,6 @@
 //! a connect storm, and no connection changes threads.
 
 mod admission;
-mod compat;
 pub mod connection;
 mod described;
 pub mod open_files;

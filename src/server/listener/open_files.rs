@@ -7,7 +7,7 @@ use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 #[doc(hidden)]
-pub use super::compat::{Shares, make_room};
+pub use crate::compat::{Shares, make_room};
 
 /// Maximum preallocated size of the descriptor table, at 8 bytes of kernel memory per entry.
 /// Containers often allow a billion descriptors.

@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use crate::actor::Transport;
 
 #[doc(hidden)]
-pub use super::compat::Replay;
+pub use crate::compat::Replay;
 
 /// A TCP stream that first returns a prefix that was already read from it.
 #[derive(Debug)]

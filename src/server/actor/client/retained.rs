@@ -1,7 +1,5 @@
 //! Answers a SUBSCRIBE, and starts the delivery of its retained messages (`worker::retained`).
 
-mod eager;
-
 use std::sync::Arc;
 
 use super::Client;
@@ -15,7 +13,7 @@ use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::{ConnectionRef, State};
 use crate::session::{Subscription, Ticket};
 
-pub use eager::{Queued, Replicated, Retained, enqueue, enqueue_all, find, push};
+pub use crate::compat::retained::{Queued, Replicated, Retained, enqueue, enqueue_all, find, push};
 
 impl Client {
     /// Call this before a SUBSCRIBE is submitted, and pass the result to `subscribed`.
@@ -102,7 +100,7 @@ impl Client {
     }
 }
 
-pub(super) fn wants_retained(subscription: &Subscription, existed: bool) -> bool {
+pub(crate) fn wants_retained(subscription: &Subscription, existed: bool) -> bool {
     match subscription.options.retain_handling {
         RetainHandling::Send => true,          // [MQTT-3.3.1-9]
         RetainHandling::SendIfNew => !existed, // [MQTT-3.3.1-10]

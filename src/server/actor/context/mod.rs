@@ -32,7 +32,6 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::actor::auth::AuthService;
 use crate::actor::findings::Findings;
-use crate::actor::flow::congestion::{Congestion, Transit};
 use crate::actor::flow::disk_budget::DiskBudget;
 use crate::actor::flow::load::Load;
 use crate::actor::flow::rate_limit::RateLimits;
@@ -41,6 +40,7 @@ use crate::actor::flow::throttle::Throttle;
 use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
 use crate::actor::mailbox::patterns::PatternsSlot;
 use crate::cluster::Cluster;
+use crate::compat::congestion::{Congestion, Transit};
 use crate::config::settings::KeepAliveSettings;
 use crate::mqtt::GroupId;
 use crate::presence::Watchers;
@@ -100,10 +100,6 @@ pub struct ServerContext {
     pub signals: SignalBus,
     pub renderer: Arc<dyn Renderer>,
     pub groups: Groups,
-    #[doc(hidden)]
-    pub congestion: Arc<Congestion>,
-    #[doc(hidden)]
-    pub transit: Transit,
     pub(crate) limits: Limits,
     pub(crate) peer_streams: PeerStreams,
     /// The last outbox event of each shard that this node has passed to its own clients.
@@ -152,7 +148,12 @@ pub struct ServerContext {
     outbox_consumers: OnceLock<Vec<ConsumerMailbox>>,
     arbiters: OnceLock<Vec<ArbiterHandle>>,
     next_connection: AtomicU64,
-    next_member: AtomicUsize,
+    // Only the released API uses the fields below.
+    #[doc(hidden)]
+    pub congestion: Arc<Congestion>,
+    #[doc(hidden)]
+    pub transit: Transit,
+    pub(crate) next_member: AtomicUsize,
 }
 
 impl ServerContext {
@@ -411,11 +412,6 @@ impl ServerContext {
     pub fn arbiter(&self, number: usize) -> Option<ArbiterHandle> {
         let arbiters = self.arbiters.get()?;
         arbiters.get(number % arbiters.len().max(1)).cloned()
-    }
-
-    /// The next value of a node-wide round-robin counter.
-    pub fn next_turn(&self) -> usize {
-        self.next_member.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Whether client input must wait because this node may have missed acknowledged changes: it

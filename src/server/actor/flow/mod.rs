@@ -1,7 +1,5 @@
 //! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and the read budget.
 
-#[doc(hidden)]
-pub mod congestion;
 pub mod credits;
 pub mod disk_budget;
 pub mod load;
@@ -15,3 +13,6 @@ pub(crate) mod read_ahead;
 pub mod read_budget;
 pub(crate) mod receiver_window;
 pub mod throttle;
+
+#[doc(hidden)]
+pub use crate::compat::congestion;

@@ -12,7 +12,7 @@ pub use header::{Header, ProxyTls};
 use header::{Step, parse};
 
 #[doc(hidden)]
-pub use super::compat::Beginning;
+pub use crate::compat::Beginning;
 
 /// The start of a connection.
 #[derive(Debug)]

@@ -20,7 +20,7 @@ use super::stream::PrefixedStream;
 use crate::actor::mailbox::transport::PeerCertificate;
 
 #[doc(hidden)]
-pub use super::compat::Current;
+pub use crate::compat::Current;
 pub use certificate::lacks_intermediate;
 
 /// Concurrent handshakes per arbiter, each with tens of kilobytes of buffers. Further ones wait,

@@ -85,6 +85,12 @@ impl Congestion {
         receivers.iter().filter(|connection| connections.get(connection) == Some(&false)).count() * 2 > receivers.len()
     }
 
+    #[doc(hidden)]
+    #[inline]
+    pub fn holds(&self, receivers: &[u64]) -> bool {
+        self.delays_ack(receivers)
+    }
+
     fn give_up(&self, receivers: &[u64]) {
         let mut connections = self.connections.write();
         for receiver in receivers {

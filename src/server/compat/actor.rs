@@ -1,29 +1,29 @@
-//! Earlier names of public items, kept so that programs written against them still compile.
+//! Released names and methods of `actor` that the broker does not use.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use super::auth::AuthService;
-use super::context::ServerContext;
-use super::context::flapping::FlappingDetector;
-use super::context::retain_order::PendingRetain;
-use super::context::signal_bus::SignalBus;
-use super::context::state::Groups;
-use super::flow::congestion::Congestion;
-use super::flow::credits::{CreditUsage, Credits};
-use super::mailbox::messages::ConsumerMailbox;
+use crate::actor::auth::AuthService;
+use crate::actor::context::ServerContext;
+use crate::actor::context::flapping::FlappingDetector;
+use crate::actor::context::retain_order::PendingRetain;
+use crate::actor::context::signal_bus::SignalBus;
+use crate::actor::context::state::Groups;
+use crate::actor::flow::credits::{CreditUsage, Credits};
+use crate::actor::mailbox::messages::ConsumerMailbox;
 use crate::auth::bans::BanTarget;
 use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
 use crate::mqtt::GroupId;
 use crate::replica::{Command, NodeId, ShardId};
 
-pub use super::client::deregister as endings;
-pub use super::context::{ServerContext as Node, prevented, render, signal_bus};
-pub use super::control::cluster_events as hooks;
-pub use super::flow::{loop_lag, throttle};
-pub use super::mailbox::{clock, transport};
-pub use super::shared::declared;
-pub use super::worker::{queue, timers};
+pub use crate::actor::client::deregister as endings;
+pub use crate::actor::context::{ServerContext as Node, prevented, render, signal_bus};
+pub use crate::actor::control::cluster_events as hooks;
+pub use crate::actor::flow::{loop_lag, throttle};
+pub use crate::actor::mailbox::{clock, transport};
+pub use crate::actor::shared::declared;
+pub use crate::actor::worker::{queue, timers};
 
 #[doc(hidden)]
 pub mod gate {
@@ -40,7 +40,7 @@ pub mod gate {
 
 #[doc(hidden)]
 pub mod congestion {
-    pub use crate::actor::flow::congestion::{Congestion, DelayedAck as Late, Transit};
+    pub use crate::compat::congestion::{Congestion, DelayedAck as Late, Transit};
 }
 
 #[doc(hidden)]
@@ -134,6 +134,11 @@ pub mod shared_subscription {
 }
 
 impl ServerContext {
+    /// The next value of a node-wide round-robin counter.
+    pub fn next_turn(&self) -> usize {
+        self.next_member.fetch_add(1, Ordering::Relaxed)
+    }
+
     #[doc(hidden)]
     #[inline]
     #[must_use]
@@ -240,14 +245,6 @@ impl Groups {
     #[inline]
     pub fn poke_all(&self) {
         self.notify_all();
-    }
-}
-
-impl Congestion {
-    #[doc(hidden)]
-    #[inline]
-    pub fn holds(&self, receivers: &[u64]) -> bool {
-        self.delays_ack(receivers)
     }
 }
 

@@ -3,9 +3,9 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::{is_current, wants_retained};
+use crate::actor::client::retained::{is_current, wants_retained};
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::Identity;
@@ -28,6 +28,9 @@ const WINDOW_MESSAGES: usize = 256;
 const RETRY: Duration = Duration::from_millis(20);
 /// Retry delay when the shard has no reachable leader.
 const UNAVAILABLE_RETRY: Duration = Duration::from_millis(500);
+
+/// The released log target, which existing filters select.
+const LOG_TARGET: &str = "troupemq_server::actor::client::retained::eager";
 
 static NOT_QUEUED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -132,12 +135,15 @@ pub async fn enqueue(node: Arc<ServerContext>, connection: ConnectionRef, identi
 /// Selects the commands to retry. A message with an unknown outcome is signalled as dropped
 /// instead, because a retry could duplicate it.
 fn still_to_queue(node: &ServerContext, identity: &Identity, failed: Vec<(Command, SubmitError)>) -> Vec<Command> {
-    crate::warn_limited!(
-        NOT_QUEUED,
-        client = %identity.client(),
-        messages = failed.len(),
-        "retained messages for a SUBSCRIBE are delayed: the session's shard has no reachable leader"
-    );
+    if let Some(suppressed) = NOT_QUEUED.admit(Instant::now()) {
+        tracing::warn!(
+            target: LOG_TARGET,
+            suppressed,
+            client = %identity.client(),
+            messages = failed.len(),
+            "retained messages for a SUBSCRIBE are delayed: the session's shard has no reachable leader"
+        );
+    }
     let (unknown, again): (Vec<_>, Vec<_>) = failed.into_iter().partition(|(_, error)| *error == SubmitError::Unknown);
     for (command, _) in unknown {
         if let Command::Enqueue { message, .. } = command {
