@@ -7,6 +7,11 @@
 
 use std::sync::Arc;
 
+use bincode::BorrowDecode;
+use bincode::de::read::{Reader, SliceReader};
+use bincode::de::{Decoder, DecoderImpl};
+use bincode::error::DecodeError;
+use bincode::serde::BorrowCompat;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde::Serialize;
@@ -54,8 +59,11 @@ pub(crate) struct Reference {
 /// Initial buffer size, enough for most records.
 const RECORD_BYTES_USUAL: usize = 128;
 
-/// Limits decoding, so that a corrupt length cannot cause a huge allocation.
+/// The decoding limit of the largest records.
 const RECORD_BYTES_MAX: usize = 1 << 29;
+
+/// The most that one byte of input counts towards the decoding limit. bincode counts an integer with its size in memory.
+const COUNTED_PER_BYTE_MAX: usize = size_of::<u128>();
 
 /// Encodes a record without the part of its message that is stored as `id`.
 pub(crate) fn encode_referring<T: Serialize>(
@@ -169,11 +177,16 @@ pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T,
     }
 }
 
+/// bincode allocates a string before it reads it, and checks the length only against its limit. That limit is a constant, so
+/// the part of it that `fields` cannot need is claimed first.
 fn decode_fields<T: DeserializeOwned>(key: &[u8], fields: &[u8]) -> Result<T, RecordError> {
     let config = bincode::config::standard().with_limit::<RECORD_BYTES_MAX>();
-    match bincode::serde::decode_from_slice(fields, config) {
-        Ok((decoded, length)) if length == fields.len() => Ok(decoded),
+    let mut decoder = DecoderImpl::new(SliceReader::new(fields), config, ());
+    let unneeded = RECORD_BYTES_MAX.saturating_sub(fields.len().saturating_mul(COUNTED_PER_BYTE_MAX));
+    match decoder.claim_bytes_read(unneeded).and_then(|()| BorrowCompat::<T>::borrow_decode(&mut decoder)) {
+        Ok(BorrowCompat(decoded)) if decoder.reader().peek_read(1).is_none() => Ok(decoded),
         Ok(_) => Err(damaged(key, "bytes are left over")),
+        Err(DecodeError::LimitExceeded) => Err(damaged(key, "a field is longer than the record")),
         Err(error) => Err(damaged(key, error)),
     }
 }
@@ -185,4 +198,31 @@ pub(crate) fn damaged(key: &[u8], what: impl ToString) -> RecordError {
 /// Formats a key with non-printable bytes escaped.
 fn shown(key: &[u8]) -> String {
     key.escape_ascii().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A length that passes the limit is allocated, and then fails with another error.
+    #[test]
+    fn a_damaged_length_is_refused_before_it_is_allocated() {
+        for length in [1_u64 << 10, 1 << 20, 500 << 20] {
+            let (value, expected) = (encode(&(length, "text")), damaged(b"k", "a field is longer than the record"));
+            assert_eq!(decode::<String>(b"k", &value).unwrap_err(), expected);
+            assert_eq!(decode::<Bytes>(b"k", &value).unwrap_err(), expected);
+        }
+    }
+
+    #[test]
+    fn the_shortest_encodings_of_wide_fields_are_accepted() {
+        assert_eq!(decode::<u128>(b"k", &encode(&0_u128)), Ok(0));
+        let fields = (vec![0_u128; 1000], vec![String::new(); 1000]);
+        assert_eq!(decode::<(Vec<u128>, Vec<String>)>(b"k", &encode(&fields)), Ok(fields));
+    }
+
+    #[test]
+    fn bytes_after_the_fields_are_refused() {
+        assert_eq!(decode::<u8>(b"k", &encode(&(1_u8, 2_u8))), Err(damaged(b"k", "bytes are left over")));
+    }
 }
