@@ -596,3 +596,19 @@ fn mistakes_name_their_line_and_never_a_password() {
         assert!(!imported.stderr.contains("hunter2"), "{imported:?}");
     }
 }
+
+#[test]
+fn a_control_character_is_refused_at_its_line_if_it_would_be_carried_over() {
+    let site = Site::new();
+    for (config, place) in [
+        ("connection a\naddress 127.0.0.1:1\ntopic a out\nremote_password hunter2\u{1}", "mosquitto.conf:4: remote_password"),
+        ("listener 1883 127.0.0.1\nclientid_prefixes a\u{1b}b", "mosquitto.conf:2: clientid_prefixes"),
+    ] {
+        site.put("mosquitto.conf", config);
+        let imported = site.try_shell(IMPORT);
+        assert_says(&imported, 2, &[place, "the value has a control character", "Nothing was written"]);
+        assert!(!imported.stderr.contains("hunter2") && !site.path("troupemq-config").exists(), "{imported:?}");
+    }
+    site.put("mosquitto.conf", "log_timestamp_format \u{1b}[1m%H");
+    assert_says(&site.try_shell(IMPORT), 0, &["mosquitto.conf:1: log_timestamp_format"]);
+}

@@ -28,7 +28,7 @@ pub(super) fn convert(source: &mut Source, output: &mut Output) {
     let limit = (queued > 0).then_some(queued.min(i32::MAX.into()));
     let bridges: Vec<_> = source.bridges.iter_mut().filter_map(|block| bridge(block, queues_qos_0, limit, output)).collect();
     if !bridges.is_empty() {
-        output.add_file(FILE, Xml::with("hivemq-bridge-extension", [Xml::with("bridges", bridges)]).document().into_bytes());
+        output.add_xml(FILE, &Xml::with("hivemq-bridge-extension", [Xml::with("bridges", bridges)]));
     }
 }
 

@@ -79,6 +79,7 @@ pub fn run(arguments: &ImportArgs) -> ExitCode {
 }
 
 fn convert(file: &Path, mut source: Source, output: &mut Output) {
+    let with_control_character = std::mem::take(&mut source.with_control_character);
     differences::report(file, &source, output);
     let listeners = listeners::convert(&mut source, output);
     // A config.xml without listeners would open port 1883 on all interfaces.
@@ -95,7 +96,8 @@ fn convert(file: &Path, mut source: Source, output: &mut Output) {
     leftover::report(source, output);
     let blockers = output.blockers().iter().map(|text| Xml::text("not-imported", text));
     root.push(Xml::with("mosquitto-access", policies.into_iter().chain(blockers)));
-    output.add_file(CONFIG_FILE, root.document().into_bytes());
+    output.add_xml(CONFIG_FILE, &root);
+    output.refuse_control_characters(file, &with_control_character);
 }
 
 /// Loads the result as `troupemq start` would.

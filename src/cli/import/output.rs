@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::bridges;
 use super::source::{self, Line};
+use super::xml::{self, Xml};
 use crate::config::{Diagnostic, Level};
 
 /// Bytes in a file that is copied. The configuration has the same limit.
@@ -20,6 +21,8 @@ pub(super) struct Output {
     copies: Vec<(PathBuf, String)>,
     diagnostics: Vec<Diagnostic>,
     blockers: Vec<String>,
+    /// An XML file has a control character, so it would not load.
+    has_control_character: bool,
 }
 
 impl Output {
@@ -66,6 +69,27 @@ impl Output {
 
     pub(super) fn add_file(&mut self, path: &str, content: Vec<u8>) {
         self.files.push((path.to_owned(), content));
+    }
+
+    pub(super) fn add_xml(&mut self, path: &str, root: &Xml) {
+        let document = root.document();
+        self.has_control_character |= xml::has_control_character(&document);
+        self.add_file(path, document.into_bytes());
+    }
+
+    /// Reports an error if a control character has reached an XML file. `lines` are the lines of the input that have one.
+    pub(super) fn refuse_control_characters(&mut self, file: &Path, lines: &[Line]) {
+        if !self.has_control_character {
+            return;
+        }
+        for line in lines {
+            self.error(line, "the value has a control character, which XML cannot hold; remove it");
+        }
+        if lines.is_empty() {
+            let message = "the path of this file, or of one that it names, has a control character, which XML cannot hold; \
+                           rename that file or folder";
+            self.report(Diagnostic::new(Level::Error, file.display().to_string(), 0, message));
+        }
     }
 
     /// Adds a file next to `config.xml`, and returns its name: `stem`, or `stem-2` if that is taken.

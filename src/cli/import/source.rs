@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use super::output::Output;
 use super::plugins::Plugins;
+use super::xml;
 use crate::config::{Diagnostic, Level, mosquitto};
 
 /// Bytes in one configuration file.
@@ -186,6 +187,8 @@ pub(super) struct Source {
     pub(super) default_listener: Options,
     pub(super) listeners: Vec<Block>,
     pub(super) bridges: Vec<Block>,
+    /// Copies of the lines whose value XML cannot hold. They are an error only if such a value is carried over.
+    pub(super) with_control_character: Vec<Line>,
     per_listener_settings: bool,
     plugins: Plugins,
 }
@@ -211,6 +214,9 @@ impl Source {
     fn add(&mut self, line: Line, output: &mut Output) {
         if line.value.contains(char::REPLACEMENT_CHARACTER) {
             output.error(&line, "the value is not UTF-8 text; save the file as UTF-8");
+        }
+        if xml::has_control_character(&line.value) {
+            self.with_control_character.push(line.clone());
         }
         if self.plugins.add(&line, self.per_listener_settings, self.listeners.len().checked_sub(1)) {
             return;

@@ -67,6 +67,11 @@ impl Xml {
     }
 }
 
+/// Whether the text has a control character that XML cannot hold, even as a character reference.
+pub(super) fn has_control_character(text: &str) -> bool {
+    text.contains(|c: char| c < ' ' && !matches!(c, '\t' | '\n' | '\r'))
+}
+
 /// Also escapes `${`, which would start a placeholder.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("${", "&#36;{")
