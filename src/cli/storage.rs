@@ -132,7 +132,10 @@ fn print_report(report: &Report, out: &mut impl Write) {
             out,
             format_args!("run `troupemq storage recover` to refill this node from its peers ({})", others.join(", ")),
         ),
-        None => write_line(out, "if this node has peers, run `troupemq storage recover` to refill it from them"),
+        None => write_line(
+            out,
+            "if this node has peers, run `troupemq storage recover` to refill it from them; otherwise restore a backup",
+        ),
     }
 }
 

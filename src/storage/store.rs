@@ -146,7 +146,8 @@ impl Storage {
                 (Backend::Memory(Memory::new(shards + 1, &health)), new_identity(node_name, shards, now_ms))
             }
             Mode::File => {
-                let (files, identity) = Files::open(path, node_name, shards, now_ms, &health, on_lost_tail)?;
+                let opened = Files::open(path, node_name, shards, now_ms, &health, on_lost_tail);
+                let (files, identity) = opened.map_err(|error| with_lone_advice(error, path))?;
                 (Backend::File(files), identity)
             }
         };
@@ -374,6 +375,9 @@ impl Storage {
     /// Why the storage has stopped, and what the operator should do. `None` while it works.
     pub fn failure(&self) -> Option<String> {
         let reason = self.health.failure()?;
+        if reason.contains(DAMAGE_ADVICE) && self.identity.lock().is_alone() {
+            return Some(reason.replace(DAMAGE_ADVICE, LONE_ADVICE));
+        }
         let has_advice = reason.contains(FULL_ADVICE) || reason.contains(DAMAGE_ADVICE);
         let advice = if has_advice { "" } else { " (check the disk, run `troupemq storage check`, then start the node again)" };
         Some(format!("{reason}{advice}"))
@@ -594,7 +598,17 @@ impl Storage {
     }
 }
 
-/// Makes a member whose log lost its tail an empty replica, or returns `error` with the remedy.
+/// Adds the advice for a single node to a report of damage, if the directory at `path` belongs to one.
+fn with_lone_advice(mut error: StorageError, path: &Path) -> StorageError {
+    if let StorageError::Damaged { what, .. } = &mut error
+        && IdentityFile::in_directory(path).read().ok().flatten().is_some_and(|stored| stored.is_alone())
+    {
+        what.push_str(LONE_ADVICE);
+    }
+    error
+}
+
+/// Makes a member whose log lost its tail an empty replica, or returns `error`.
 ///
 /// The node may have acknowledged the lost entries or cast a lost vote, which is the position of a
 /// node that lost its disk. Its remaining data is kept, because it may be the best copy left.
@@ -604,13 +618,10 @@ fn accept_lost_tail(
     stored: &mut Stored,
     file: &IdentityFile,
 ) -> Result<(), StorageError> {
-    let StorageError::Damaged { file: log, offset, mut what } = error else { return Err(error) };
+    let StorageError::Damaged { file: log, offset, what } = error else { return Err(error) };
     let has_peers = stored.identity.cluster_id.is_some() && stored.others.as_ref().is_some_and(|others| !others.is_empty());
     // After a clean close, a crash cannot explain the loss.
     if policy == OnLostTail::Refuse || !has_peers || stored.closed_at.is_some() {
-        if stored.others.as_ref().is_some_and(Vec::is_empty) {
-            what.push_str(LONE_ADVICE);
-        }
         return Err(StorageError::Damaged { file: log, offset, what });
     }
     tracing::warn!(

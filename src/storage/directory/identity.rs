@@ -62,6 +62,13 @@ pub(crate) struct Stored {
     pub(crate) allows_wal: bool,
 }
 
+impl Stored {
+    /// Whether the node is known to be its cluster's only member.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.others.as_ref().is_some_and(Vec::is_empty)
+    }
+}
+
 /// The last positions written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClosedAt {

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-/// The advice appended to every report of damage.
-pub(crate) const DAMAGE_ADVICE: &str =
-    " (run `troupemq storage check` to list all damage, and `troupemq storage recover` to refill this node from its peers)";
+/// The advice appended to a report of damage, unless the node is known to have no peers.
+pub(crate) const DAMAGE_ADVICE: &str = " (run `troupemq storage check` to list all damage; if this node has peers, \
+    `troupemq storage recover` refills it from them, and otherwise restore a backup)";
 
 /// Replaces `DAMAGE_ADVICE` for a node that cannot be refilled.
 pub(crate) const LONE_ADVICE: &str = "; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`";

@@ -374,3 +374,20 @@ fn to_tables(dir: &Path) {
         }
     }
 }
+
+#[test]
+fn the_advice_on_damage_depends_on_whether_the_node_has_peers() {
+    for (peers, advice) in [(vec![], "has no peers, so restore a backup"), (vec!["node-2".to_owned()], "refills it from them")] {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = open(dir.path());
+        storage.set_peer_names(peers).unwrap();
+        storage.stop(StorageError::damaged(dir.path(), "byte 0", "a checksum is wrong").to_string());
+        let while_running = storage.failure().unwrap();
+        drop(storage);
+        fs::remove_file(dir.path().join("flushed")).unwrap();
+        let at_start = try_open(dir.path()).err().unwrap().to_string();
+        for text in [while_running, at_start] {
+            assert!(text.contains(advice) && text.matches("storage recover").count() == 1, "{text}");
+        }
+    }
+}
