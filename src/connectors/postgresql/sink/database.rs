@@ -13,6 +13,7 @@ use troupemq_server::consumer::Item;
 
 use super::row::{self, Cell};
 use super::settings::{DEAD_LETTERS, POSITIONS, SinkSettings};
+use super::statements::Statements;
 use super::table::{Row, Table, create_if_missing};
 use super::value::{Column, Part};
 use crate::postgresql::connection::{Connection, Connector, describe};
@@ -21,8 +22,6 @@ use crate::postgresql::connection::{Connection, Connector, describe};
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How far the time of a message that can expire may differ between nodes.
 const SKEW_MS: u64 = 60_000;
-/// A batch takes several statements, so that the server does not wait for all of its rows.
-const STATEMENT_ROWS_MAX: usize = 1_000;
 
 const ID: &str = "id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY";
 const MESSAGE: &str = "received_at timestamptz NOT NULL, topic text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, \
@@ -189,22 +188,11 @@ impl Database {
 
     /// Returns the index and the error of each message that has no row.
     async fn insert(&self, batch: &[Item]) -> Result<Vec<(usize, String)>, Error> {
-        let (mut items, mut invalid) = (batch.iter().enumerate(), Vec::new());
-        let statements = iter::from_fn(|| {
-            let mut rows = Vec::new();
-            for (index, item) in items.by_ref() {
-                match row::cells(&self.columns, &self.table.kinds, &item.message) {
-                    Ok(cells) => rows.push(Row { index, cells }),
-                    Err(problem) => invalid.push((index, problem)),
-                }
-                if rows.len() == STATEMENT_ROWS_MAX {
-                    break;
-                }
-            }
-            (!rows.is_empty()).then_some(rows)
-        });
-        let mut refused = self.table.insert(&self.connection, statements).await?;
-        refused.append(&mut invalid);
+        let (mut statements, mut refused) = (Statements::new(&self.columns, &self.table.kinds, batch), Vec::new());
+        while statements.start_round() {
+            refused.append(&mut self.table.insert(&self.connection, &mut statements).await?);
+        }
+        refused.append(&mut statements.invalid);
         Ok(refused)
     }
 

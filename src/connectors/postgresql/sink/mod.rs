@@ -8,6 +8,8 @@ mod database;
 mod row;
 mod settings;
 #[cfg(feature = "postgresql")]
+mod statements;
+#[cfg(feature = "postgresql")]
 mod table;
 mod value;
 #[cfg(feature = "postgresql")]

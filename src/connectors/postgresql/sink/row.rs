@@ -63,6 +63,17 @@ pub(super) enum Cell<'a> {
     Boolean(bool),
 }
 
+impl Cell<'_> {
+    /// The length of a text or of bytes. Other values count as 0.
+    pub(super) fn size_bytes(&self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Null | Self::Time(_) | Self::Smallint(_) | Self::Boolean(_) => 0,
+        }
+    }
+}
+
 impl ToSql for Cell<'_> {
     fn to_sql(&self, parameter: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Send + Sync>> {
         match self {
