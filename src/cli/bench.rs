@@ -17,6 +17,7 @@ use super::{EXIT_CONFIG, write_line};
 use crate::load::{self, Common, Failure, NoObserver, Outcome, Plan, Scene, TargetPlan, TlsPlan};
 use crate::mqtt::ProtocolVersion;
 pub use patterns::PatternCommand;
+pub(super) use scenes::FlowArgs;
 use scenes::{ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs, SharedArgs};
 use values::{Milliseconds, duration, version};
 

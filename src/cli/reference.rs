@@ -6,9 +6,11 @@ use std::fmt::Write;
 use std::io;
 use std::process::ExitCode;
 
-use clap::{Arg, Command};
+use clap::{Arg, Args, Command};
 
+use super::bench::FlowArgs;
 use super::program::definition;
+use super::remote::ApiArgs;
 use super::write_line;
 use crate::config::AddedChapter;
 
@@ -24,13 +26,26 @@ fn document() -> String {
 
 fn command_line() -> AddedChapter {
     let mut text = "Run any command with `--help` for the same information, with examples.\n".to_owned();
-    let program = definition();
-    commands(&mut text, &program, program.get_name(), &[]);
+    let (program, groups) = (definition(), option_groups());
+    commands(&mut text, &program, program.get_name(), &[], &groups);
+    for group in &groups {
+        // Writing to a string cannot fail.
+        _ = writeln!(text, "\n### {}\n\n{}", group.get_name(), help(group.get_about()));
+        table(&mut text, &group.get_arguments().collect::<Vec<_>>());
+    }
     AddedChapter { title: "Command line".to_owned(), text }
 }
 
+/// The options that many commands share. Each group is listed once, under its name.
+fn option_groups() -> [Command; 2] {
+    [
+        ApiArgs::augment_args(Command::new("REST API options")).about("Options of the commands that use the REST API"),
+        FlowArgs::augment_args(Command::new("Publishing options")),
+    ]
+}
+
 /// Writes a table for each command. `known` lists the options already shown for a parent.
-fn commands(text: &mut String, command: &Command, name: &str, known: &[&str]) {
+fn commands(text: &mut String, command: &Command, name: &str, known: &[&str], groups: &[Command]) {
     let children: Vec<_> = command.get_subcommands().collect();
     let arguments: Vec<&Arg> = command.get_arguments().collect();
     let everywhere = |argument: &&&Arg| children.iter().all(|child| child.get_arguments().any(|other| other == **argument));
@@ -48,23 +63,37 @@ fn commands(text: &mut String, command: &Command, name: &str, known: &[&str]) {
         let suffix = if children.is_empty() { "" } else { " COMMAND" };
         // Writing to a string cannot fail.
         _ = writeln!(text, "\n### `{name}{suffix}`\n\n{}", help(command.get_about().or(command.get_long_about())));
-        if !shown.is_empty() {
-            _ = writeln!(text, "\n| Option | Default | Description |\n| --- | --- | --- |");
-        }
-        for argument in &shown {
-            _ = writeln!(
-                text,
-                "| {} | {} | {} |",
-                option(argument),
-                default(argument),
-                help(argument.get_long_help().or(argument.get_help()))
-            );
-        }
+        options(text, &shown, groups);
     }
     let known: Vec<_> = known.iter().copied().chain(shown.iter().map(|argument| argument.get_id().as_str())).collect();
     for child in children {
-        commands(text, child, &format!("{name} {}", child.get_name()), &known);
+        commands(text, child, &format!("{name} {}", child.get_name()), &known, groups);
     }
+}
+
+/// Writes a command's own options, and a link to each group that it has. A row that differs from the group's stays.
+fn options(text: &mut String, arguments: &[&Arg], groups: &[Command]) {
+    let has = |member: &Arg| arguments.iter().any(|argument| option(argument) == option(member));
+    let linked: Vec<&Command> = groups.iter().filter(|group| group.get_arguments().all(has)).collect();
+    let linked_rows: Vec<String> = linked.iter().flat_map(|group| group.get_arguments()).map(row).collect();
+    let own: Vec<&Arg> = arguments.iter().copied().filter(|argument| !linked_rows.contains(&row(argument))).collect();
+    table(text, &own);
+    for title in linked.into_iter().map(Command::get_name) {
+        _ = writeln!(text, "\nAlso takes the [{title}](#{}).", title.to_lowercase().replace(' ', "-"));
+    }
+}
+
+fn table(text: &mut String, arguments: &[&Arg]) {
+    if !arguments.is_empty() {
+        _ = writeln!(text, "\n| Option | Default | Description |\n| --- | --- | --- |");
+    }
+    for argument in arguments {
+        _ = writeln!(text, "{}", row(argument));
+    }
+}
+
+fn row(argument: &Arg) -> String {
+    format!("| {} | {} | {} |", option(argument), default(argument), help(argument.get_long_help().or(argument.get_help())))
 }
 
 /// Formats an option as `` `--data DIR` ``, or a positional argument as its name.
@@ -85,7 +114,7 @@ fn default(argument: &Arg) -> String {
     if !argument.get_action().takes_values() {
         if argument.is_required_set() { "required".to_owned() } else { "off".to_owned() }
     } else if values.is_empty() {
-        if argument.is_required_set() { "required".to_owned() } else { "none".to_owned() }
+        if argument.is_required_set() { "required".to_owned() } else { String::new() }
     } else {
         format!("`{}`", values.join(","))
     }
@@ -130,6 +159,17 @@ mod tests {
             arguments.count() + command.get_subcommands().map(|child| walk(child, text)).sum::<usize>()
         }
         assert!(walk(&definition(), &command_line().text) > 30);
+    }
+
+    #[test]
+    fn shared_options_are_listed_once_and_a_missing_default_is_blank() {
+        let text = command_line().text;
+        for start in ["| `--token TOKEN` |  | API token", "| `--url URL` |  | REST API of any node", "| `--until-received` |"] {
+            assert_eq!(text.matches(start).count(), 1, "{start}");
+        }
+        let queues = text.split("\n### ").find(|section| section.starts_with("`troupemq queues`")).unwrap();
+        assert!(queues.contains("instead of the local node's socket") && queues.contains("(#rest-api-options)"), "{queues}");
+        assert!(!text.contains("| none |"));
     }
 
     /// Creates the files that the examples refer to, then runs `troupemq config check` on each.

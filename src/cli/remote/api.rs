@@ -26,7 +26,7 @@ pub(super) const LONG: Duration = Duration::from_secs(24 * 3600);
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Clone, Default, Args)]
 #[group(skip)]
-pub(super) struct ApiArgs {
+pub(in crate::cli) struct ApiArgs {
     /// REST API of any node; defaults to TROUPEMQ_URL, or http://127.0.0.1:8888
     #[arg(long, global = true, value_name = "URL", help_heading = "REST API")]
     pub(super) url: Option<String>,

@@ -24,6 +24,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::{EXIT_CONFIG, write_line};
+pub(super) use api::ApiArgs;
 pub(super) use released::{add_url_options, ban_add, invocation};
 
 // No doc comment: clap would use it as the description of the program.
