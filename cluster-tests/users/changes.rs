@@ -182,7 +182,8 @@ async fn a_grpc_stream_ends_with_its_user_and_dead_letters_go_back() {
         return;
     }
     let _permit = acquire(Weight::Node);
-    let (node, api) = node(|config| crate::kubemq::enable(config, "", ""));
+    let small_batches = "<queues><max-number-of-messages>3</max-number-of-messages></queues>";
+    let (node, api) = node(|config| crate::kubemq::enable(config, small_batches, ""));
     put_role(&api, "all", &["#"]).await;
     crate::kubemq::passes("operator_test", &[node], &[("KUBEMQ_API", api.base)]);
 }

@@ -84,3 +84,18 @@ class Operator(Case):
         self.assertEqual(payloads("dead"), ["direct"])
         self.assertEqual(api("POST", "kubemq/channels/queues/dead/return?to=mail"), {"returned": 1})
         until(lambda: payloads("mail")[3:] == ["direct"])
+
+    def test_a_dead_letter_goes_back_from_behind_many_messages_that_stay(self):
+        stub, login = self.stub(), add_user("sender")
+        # The node's receives have at most 3 messages, so these need 1,100 receives.
+        staying = [pb.QueueMessage(ClientID="c", Channel="mixed", Body=b"direct")] * 100
+        for _ in range(33):
+            self.assertFalse(stub.SendQueueMessagesBatch(pb.QueueMessagesBatchRequest(Messages=staying), **login).HaveErrors)
+        policy = pb.QueueMessagePolicy(MaxReceiveCount=1, MaxReceiveQueue="mixed")
+        stub.SendQueueMessage(pb.QueueMessage(ClientID="c", Channel="orders", Body=b"order", Policy=policy), **login)
+        request = pb.QueuesDownstreamRequest(ClientID="c", Channel="orders", RequestTypeData=1, MaxItems=1, WaitTimeout=1000)
+        (received,) = stub.QueuesDownstream(iter([request]), **login)
+        self.assertEqual(len(received.Messages), 1)
+        until(lambda: api("GET", "kubemq/channels/queues/mixed")["channel"]["waiting"] == 3301)
+        self.assertEqual(api("POST", "kubemq/channels/queues/mixed/return"), {"returned": 1})
+        until(lambda: payloads("orders") == ["order"])

@@ -6,9 +6,6 @@ use troupemq_core::replica::channel::{Pattern, Settlement};
 use super::{Queues, Receive, Received};
 use crate::patterns::channels::Result;
 
-/// The most leases that hold messages which stay. The work ends there.
-const HELD_MAX: usize = 1024;
-
 impl Queues {
     /// Moves the messages that wait now to the queue `to`, or else each to the queue that it came from, and returns
     /// their number. A message is in one of the two queues at all times, also if this fails.
@@ -16,11 +13,16 @@ impl Queues {
     pub async fn send_back(&self, channel: &str, to: Option<&str>) -> Result<usize> {
         // Later messages stay, so that this ends although more arrive.
         let last = self.channels.info(Pattern::Queues, channel).await?.last_sequence;
+        // A message that stays is held until the end, so that it is received once. The queue's length bounds these leases.
         let (mut moved, mut held, mut is_over) = (0, Vec::new(), false);
-        while !is_over && held.len() < HELD_MAX {
-            let Received { messages, transaction, .. } =
+        while !is_over {
+            let Received { messages, expired, transaction } =
                 self.receive(channel, Receive { messages_max: 0, ..Receive::default() }).await?;
-            let Some(transaction) = transaction else { break };
+            let Some(transaction) = transaction else {
+                // One receive skips a limited number of expired messages, so others may wait behind them.
+                is_over = expired == 0;
+                continue;
+            };
             is_over = messages.iter().any(|message| message.sequence >= last);
             let target = |from: &Option<ByteString>| to.map(ByteString::from).or_else(|| from.clone());
             let mut stays = false;
