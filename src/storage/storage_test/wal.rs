@@ -121,3 +121,34 @@ fn damage_is_distinguished_from_a_torn_write_and_names_its_file() {
         assert_eq!(all(&open(crashed.path()).log(1).unwrap()), []);
     }
 }
+
+/// How often the log's files grew during 100 flushes of one entry each, and by how many bytes.
+fn growth(entry_bytes: usize) -> (usize, usize) {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open(dir.path());
+    storage.migrate_logs().unwrap();
+    let (log, size) = (storage.log(1).unwrap(), || {
+        files(&dir.path().join("wal"))
+            .iter()
+            .map(|file| usize::try_from(fs::metadata(file).unwrap().len()).unwrap())
+            .sum::<usize>()
+    });
+    let before = size();
+    let mut sizes: Vec<_> = (0..100)
+        .map(|index| {
+            append(&log, vec![(index, message(index, entry_bytes).into())]).unwrap();
+            size()
+        })
+        .collect();
+    sizes.dedup();
+    drop((log, storage));
+    assert_eq!(all(&open(dir.path()).log(1).unwrap()).len(), 100);
+    (sizes.len(), sizes.last().unwrap() - before)
+}
+
+#[test]
+fn a_series_of_small_batches_rarely_extends_the_file_and_large_ones_get_no_zeros() {
+    let (times, bytes) = growth(100);
+    assert!(times <= 12 && bytes <= 200 * BLOCK, "{times} times, {bytes} bytes");
+    assert_eq!(growth(BLOCK + 100), (100, 200 * BLOCK));
+}

@@ -61,8 +61,7 @@ impl Files {
         let spare = self.spares.lock().pop();
         let path = spare.map_or_else(|| self.dir.join(NEW), |(number, _)| self.path(number));
         let file = OpenOptions::new().write(true).create(true).truncate(spare.is_none()).open(&path)?;
-        // A small write into a large cached page costs more than one into a new page.
-        drop_cache(&file);
+        drop_cache_from(&file, 0);
         file.write_all_at(header, 0)?;
         self.sync(&file)?;
         fs::rename(&path, self.path(segment))?;
@@ -140,11 +139,12 @@ impl Files {
     }
 }
 
-/// Asks the kernel to forget the cached pages of a file.
+/// Asks the kernel to forget the cached pages of a file from `offset` on. A small write into a large cached
+/// page costs more than one into a new page.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
-pub(super) fn drop_cache(file: &File) {
+pub(super) fn drop_cache_from(file: &File, offset: u64) {
     #[cfg(target_os = "linux")]
-    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+    let _ = rustix::fs::fadvise(file, offset, None, rustix::fs::Advice::DontNeed);
 }
 
 fn delete(path: &Path) {

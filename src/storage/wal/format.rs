@@ -8,8 +8,9 @@
 //! record:  kind u8 | group u16 | index u64 | length u32 | bytes
 //! ```
 //!
-//! A reused file still holds the batches of its earlier use, and clients choose most of their bytes.
-//! So a batch's checksum covers its number, and is seeded with the random salt of its segment.
+//! Zeros can follow the last batch. A reused file still holds the batches of its earlier use, and clients
+//! choose most of their bytes. So a batch's checksum covers its number, and is seeded with the random salt
+//! of its segment.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

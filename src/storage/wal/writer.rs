@@ -9,10 +9,16 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::Wal;
-use super::format::{Frame, Header, Kind, Record};
+use super::files::drop_cache_from;
+use super::format::{BLOCK_BYTES, Frame, Header, Kind, Record};
 use super::index::Segment;
 use crate::engine::folder;
 use crate::interface::error::StorageError;
+
+/// The most zeros that are written ahead at a time.
+const ZEROS_MAX: u64 = 256 * 1024;
+/// Fewer zeros would save no more than they cost.
+const ZEROS_MIN: u64 = 8 * BLOCK_BYTES as u64;
 
 /// The only writer of the segments. After an error, it must not be used again.
 #[derive(Debug)]
@@ -22,6 +28,8 @@ pub(crate) struct Writer {
     open: Option<OpenSegment>,
     staged: Frame,
     is_complete: bool,
+    /// The bytes written since the last batch of more than one block.
+    small_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -30,13 +38,31 @@ struct OpenSegment {
     file: File,
     salt: u64,
     end: u64,
+    file_bytes: u64,
+}
+
+impl OpenSegment {
+    /// Writes zeros after the last batch, up to `limit`, if that batch has reached the end of the file. Returns whether it did.
+    ///
+    /// A flush that extends a file also writes its metadata, and takes about twice as long as one that overwrites. So with
+    /// zeros ahead, a series of small batches pays that once. Large batches would be written twice, and gain little.
+    fn write_zeros(&mut self, limit: u64) -> bool {
+        let bytes = limit.saturating_sub(self.end);
+        if self.end < self.file_bytes || bytes < ZEROS_MIN {
+            return false;
+        }
+        // The batches need no zeros, so a lack of space is reported when a batch meets it.
+        let _ = self.file.write_all_at(&vec![0; usize::try_from(bytes).unwrap_or(0)], self.end);
+        self.file_bytes = limit;
+        true
+    }
 }
 
 impl Writer {
     /// Continues a log that was loaded.
     pub(crate) fn resume(wal: Arc<Wal>) -> Self {
         wal.is_active.store(true, Ordering::Release);
-        Self { wal, open: None, staged: Frame::default(), is_complete: true }
+        Self { wal, open: None, staged: Frame::default(), is_complete: true, small_bytes: 0 }
     }
 
     /// Begins a log whose first batch follows `last_batch`. A start ignores it until `complete`.
@@ -46,7 +72,7 @@ impl Writer {
         let created = std::fs::create_dir(dir).and_then(|()| dir.parent().into_iter().try_for_each(folder::flush));
         created.map_err(|error| StorageError::io(dir, error))?;
         wal.index.write().last_batch = last_batch;
-        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false })
+        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false, small_bytes: 0 })
     }
 
     /// Atomically makes this the node's log. Durable on return.
@@ -73,13 +99,20 @@ impl Writer {
         };
         let (files, number) = (&self.wal.files, self.wal.last_batch() + 1);
         let (blocks, body) = self.staged.seal(number, open.salt);
-        let written = open.file.write_all_at(blocks, open.end).and_then(|()| files.sync(&open.file));
-        written.map_err(|error| StorageError::io(&files.dir, error))?;
+        let (failed, start) = (|error| StorageError::io(&files.dir, error), open.end);
+        open.file.write_all_at(blocks, start).map_err(failed)?;
+        open.end += blocks.len() as u64;
+        self.small_bytes = if blocks.len() == BLOCK_BYTES { self.small_bytes + BLOCK_BYTES as u64 } else { 0 };
+        let has_zeros = open.write_zeros((open.end + self.small_bytes.min(ZEROS_MAX)).min(self.wal.segment_bytes()));
+        files.sync(&open.file).map_err(failed)?;
+        if has_zeros {
+            drop_cache_from(&open.file, open.end);
+        }
         let mut index = self.wal.index.write();
-        assert!(index.apply(open.number, open.end, body).is_some(), "staged records belong to existing groups");
+        assert!(index.apply(open.number, start, body).is_some(), "staged records belong to existing groups");
+        index.segments.entry(open.number).and_modify(|segment| segment.file_bytes = segment.file_bytes.max(open.file_bytes));
         index.last_batch = number;
         drop(index);
-        open.end += blocks.len() as u64;
         self.open = Some(open);
         self.staged.clear();
         Ok(number)
@@ -112,8 +145,9 @@ impl Writer {
         let ((file, spare_bytes), end) = (files.create(number, blocks).map_err(failed)?, blocks.len() as u64);
         *self.wal.rolled_at.lock() = Some(Instant::now());
         let mut index = index.write();
-        index.segments.insert(number, Segment { file_bytes: spare_bytes.max(end), end, entry_bytes: 0 });
+        let file_bytes = spare_bytes.max(end);
+        index.segments.insert(number, Segment { file_bytes, end, entry_bytes: 0 });
         index.replay_start = header.replay_start;
-        Ok(OpenSegment { number, file, salt: header.salt, end })
+        Ok(OpenSegment { number, file, salt: header.salt, end, file_bytes })
     }
 }
