@@ -29,6 +29,7 @@ use crate::telemetry::rate_limited::RateLimited;
 use crate::visibility::Visibility;
 use crate::warn_limited;
 
+use crate::raft::state_machine::UNWRITTEN_RECORDS_MAX;
 use channel_watch::ChannelWatchers;
 use clock::ShardClock;
 use log_copies::AppliedEntries;
@@ -39,6 +40,9 @@ use submit::Submitter;
 /// Limits warnings about queues that are nearly full.
 static NEARLY_FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 
+/// This many new queue entries count as one record towards a write, up to the usual limit of records. A write packs those of
+/// one queue into one record, so with many queues, frequent writes leave more records to write, read and delete.
+const ENTRIES_PER_RECORD: usize = 8;
 /// Client reads pause while an outbox holds this many times the shard's resident bytes, and at least
 /// `OUTBOX_BYTES_MIN`.
 const OUTBOX_PER_RESIDENT: usize = 4;
@@ -307,7 +311,9 @@ impl Machine for Shard {
     }
 
     fn unwritten(&self) -> Unwritten {
-        self.state.read().unwritten()
+        let state = self.state.read();
+        let (all, entries) = (state.unwritten(), state.unwritten_entries().min(ENTRIES_PER_RECORD * UNWRITTEN_RECORDS_MAX));
+        Unwritten { records: all.records - entries + entries / ENTRIES_PER_RECORD, ..all }
     }
 
     fn publish(&self) -> io::Result<()> {

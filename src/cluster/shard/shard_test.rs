@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use super::*;
 use crate::mqtt::{Message, Origin, QoS, SubscriptionIds};
 use crate::protocol::peer_message::PeerMessage;
-use crate::raft::state_machine::{StateMachine, UNWRITTEN_RECORDS_MAX};
+use crate::raft::state_machine::StateMachine;
 use crate::raft::type_config::{LogId, TypeConfig};
 use crate::replica::command::{Batch, ConnectCommand, TakeOver};
 use crate::replica::event::Event;

@@ -142,7 +142,9 @@ impl Queues {
             payloads.release(slot.stored());
             let loss = match step {
                 QueueStep::Received => {
-                    mark_entry(owner, slot, dirty);
+                    if slot.is_written() {
+                        dirty.mark(RecordKey::Entry(owner.clone(), *seq));
+                    }
                     queue.forget_message(index);
                     continue;
                 }
@@ -172,14 +174,6 @@ impl Queues {
 
     fn uncount(&mut self, owner: &QueueOwner, slot: &Slot, dirty: &mut DirtyRecords) {
         self.entry_count -= 1;
-        dirty.entry_gone(slot.is_written());
-        mark_entry(owner, slot, dirty);
-    }
-}
-
-/// Marks the record of an entry that changed or left its queue, if the entry has one.
-fn mark_entry(owner: &QueueOwner, slot: &Slot, dirty: &mut DirtyRecords) {
-    if slot.is_written() {
-        dirty.mark(RecordKey::Entry(owner.clone(), slot.seq()));
+        dirty.entry_gone(owner, slot.seq(), slot.is_written());
     }
 }

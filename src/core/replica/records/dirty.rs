@@ -3,9 +3,11 @@
 //!
 //! New queue entries are not listed one by one. Their queue is listed once, and they are the unwritten
 //! slots at its end. A session is listed once too, and the write decides which records it gets.
+//! Written entries that left their queue are listed as ranges.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ahash::RandomState;
@@ -27,6 +29,9 @@ pub(crate) struct DirtyRecords {
     session_queues: HashSet<ByteString, RandomState>,
     group_queues: HashSet<GroupId, RandomState>,
     new_entries: usize,
+    /// Entries that left their queue and have a record, and their number.
+    removed: Vec<(QueueOwner, RangeInclusive<u64>)>,
+    removed_entries: usize,
     /// Queue entries removed since the last write, and between the two writes before that.
     entries_gone: usize,
     entries_gone_before: usize,
@@ -55,7 +60,7 @@ impl Change {
 }
 
 impl DirtyRecords {
-    /// The changed records, except for `sessions` and for the heads and new entries of `queues`.
+    /// The changed records, except for `sessions`, `take_removed`, and the heads and new entries of `queues`.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (&RecordKey, &Change)> {
         self.keys.iter()
     }
@@ -69,14 +74,26 @@ impl DirtyRecords {
         sessions.chain(self.group_queues.iter().cloned().map(QueueOwner::Group))
     }
 
+    /// The written entries that left their queue, by queue and in order. A new queue can have their keys by now.
+    pub(crate) fn take_removed(&mut self) -> Vec<(QueueOwner, RangeInclusive<u64>)> {
+        let mut removed = std::mem::take(&mut self.removed);
+        removed.sort_by_cached_key(|(owner, seqs)| owner.entry_key(*seqs.start()));
+        self.removed_entries = 0;
+        removed
+    }
+
+    pub(crate) fn new_entries(&self) -> usize {
+        self.new_entries
+    }
+
     /// Whether `changes` has the key.
     pub(crate) fn contains(&self, key: &RecordKey) -> bool {
         self.keys.contains_key(key)
     }
 
     pub(crate) fn unwritten(&self) -> Unwritten {
-        let records =
-            self.keys.len() + self.sessions.len() + self.session_queues.len() + self.group_queues.len() + self.new_entries;
+        let listed = self.keys.len() + self.sessions.len() + self.session_queues.len() + self.group_queues.len();
+        let records = listed + self.new_entries + self.removed_entries;
         Unwritten { records, passed: self.entries_gone.max(self.entries_gone_before) }
     }
 
@@ -90,7 +107,7 @@ impl DirtyRecords {
         self.session_queues.shrink_to(RESERVED_MAX);
         self.group_queues.clear();
         self.group_queues.shrink_to(RESERVED_MAX);
-        self.new_entries = 0;
+        (self.new_entries, self.removed, self.removed_entries) = (0, Vec::new(), 0);
         self.entries_gone_before = std::mem::take(&mut self.entries_gone);
     }
 
@@ -149,10 +166,18 @@ impl DirtyRecords {
         self.new_entries += 1;
     }
 
-    /// Counts an entry that left its queue. The caller marks the record of a written entry.
-    pub(crate) fn entry_gone(&mut self, is_written: bool) {
+    /// An entry left its queue.
+    pub(crate) fn entry_gone(&mut self, owner: &QueueOwner, seq: u64, is_written: bool) {
         self.entries_gone += 1;
-        self.new_entries -= usize::from(!is_written);
+        if !is_written {
+            self.new_entries -= 1;
+            return;
+        }
+        self.removed_entries += 1;
+        match self.removed.last_mut() {
+            Some((last, seqs)) if seqs.end().checked_add(1) == Some(seq) && last == owner => *seqs = *seqs.start()..=seq,
+            _ => self.removed.push((owner.clone(), seq..=seq)),
+        }
     }
 
     /// Forgets the changes of a removed session. The caller marks the records that it has on disk.

@@ -38,6 +38,17 @@ fn only_new_entries_that_remain_are_written() {
 }
 
 #[test]
+fn written_entries_that_leave_in_any_order_are_each_deleted_once() {
+    let mut bench = with_entries(7);
+    entries(&mut bench);
+    for seq in [5, 6, 1, 2, 4] {
+        bench.acknowledge("c", on(1, 1, 1), seq, QueueStep::Completed);
+    }
+    assert_eq!(entries(&mut bench), [1, 2, 4, 5, 6].map(|seq| (seq, false)));
+    assert_eq!(entries(&mut bench), []);
+}
+
+#[test]
 fn an_entry_that_lost_its_message_after_a_write_is_still_deleted() {
     let mut bench = with_entries(2);
     entries(&mut bench);

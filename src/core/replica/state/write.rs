@@ -66,10 +66,20 @@ impl State {
             };
             changes.push((key.encode(), value));
         }
+        let removed = dirty.take_removed();
         dirty.clear();
         self.dirty = dirty;
         new.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         changes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        if !removed.is_empty() {
+            for (owner, seqs) in removed {
+                let queue = self.queue_of(&owner);
+                let value = |seq| queue.and_then(|queue| self.slot_value(&owner, queue.entries.get(queue.find(seq)?)?));
+                changes.extend(seqs.map(|seq| (owner.entry_key(seq), value(seq))));
+            }
+            // The stable sort merges parts that are already in order.
+            changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        }
         let mut replacing = Vec::new();
         for NewEntries { owner, first } in &queues {
             let (start, slots) = (new.len(), self.queue_of(owner).into_iter().flat_map(|queue| queue.entries.range(*first..)));
@@ -161,5 +171,11 @@ impl State {
     /// How much differs from what was last written.
     pub fn unwritten(&self) -> Unwritten {
         self.dirty.unwritten()
+    }
+
+    /// The new queue entries among the `unwritten` records.
+    #[doc(hidden)]
+    pub fn unwritten_entries(&self) -> usize {
+        self.dirty.new_entries()
     }
 }
