@@ -48,6 +48,7 @@ fn survives<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
 fn handshake_fails(bytes: &[u8]) {
     let us = || Introduction {
         version: 0,
+        cluster_version: 0,
         name: "n".to_owned(),
         address: "n:1".to_owned(),
         incarnation: 1,

@@ -93,9 +93,6 @@ impl ClusterState {
             transport
         });
 
-        if let Some(transport) = &transport {
-            transport.set_versions(VERSION_MIN, settings.protocol.max);
-        }
         let config = raft_config(&settings)?;
         // A replica votes only if it is known to have kept its data. Otherwise its vote could undo
         // commits that it forgot (see `membership`).
@@ -111,6 +108,9 @@ impl ClusterState {
         };
         let meta_store = storage.state(META_GROUP)?;
         let meta = Meta::load(meta_store.as_ref())?;
+        if let Some(transport) = &transport {
+            transport.set_versions(meta.cluster_version().max(VERSION_MIN), settings.protocol.max);
+        }
         let machine: Arc<dyn Machine> = Arc::clone(&meta) as _;
         let log = storage.log(META_GROUP)?;
         let mut groups = vec![
@@ -122,7 +122,7 @@ impl ClusterState {
         let shards = load_shards(&settings, identity.incarnation, &storage, &hooks, &visibility).await?;
         let mut proposers = Vec::new();
         for (group, shard) in (1..).zip(&shards) {
-            shard.follow_cluster_version(&meta);
+            shard.follow_cluster_version(&meta, transport.clone());
             let store = storage.state(group)?;
             let machine: Arc<dyn Machine> = Arc::clone(shard) as _;
             let started = Group::start(group, network(group), Arc::clone(&config), storage.log(group)?, store, machine)

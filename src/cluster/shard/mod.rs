@@ -30,6 +30,7 @@ use crate::visibility::Visibility;
 use crate::warn_limited;
 
 use crate::raft::state_machine::UNWRITTEN_RECORDS_MAX;
+use crate::transport::Transport;
 use channel_watch::ChannelWatchers;
 use clock::ShardClock;
 use log_copies::AppliedEntries;
@@ -69,7 +70,7 @@ pub struct Shard {
     visibility: Arc<Visibility>,
     disk: Disk,
     /// The source of the cluster version. Without it, records have formats that all releases read.
-    meta: OnceLock<Arc<Meta>>,
+    cluster_version: OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>,
 }
 
 /// The store of queued messages, and the limit on those that are also kept in memory.
@@ -170,13 +171,18 @@ impl Shard {
             hooks,
             visibility,
             disk: Disk { store, resident_bytes_max, applied: Mutex::default() },
-            meta: OnceLock::new(),
+            cluster_version: OnceLock::new(),
         }))
     }
 
     /// Lets writes use the record formats that the cluster version allows.
-    pub(crate) fn follow_cluster_version(&self, meta: &Arc<Meta>) {
-        self.meta.get_or_init(|| Arc::clone(meta));
+    ///
+    /// A node that was away or lost its disk can apply a shard's entries before `meta` has caught up. It takes the version from its
+    /// peers until then, or it would write sessions in a format without their presence versions.
+    pub(crate) fn follow_cluster_version(&self, meta: &Arc<Meta>, transport: Option<Arc<Transport>>) {
+        let meta = Arc::clone(meta);
+        let version = move || meta.cluster_version().max(transport.as_ref().map_or(0, |peers| peers.peers_cluster_version()));
+        self.cluster_version.get_or_init(|| Box::new(version));
     }
 
     /// Reads the state, with message times on this node's wall clock. Returns `None` after a failed
@@ -225,7 +231,7 @@ impl Shard {
     }
 
     fn state_to_write(&self) -> io::Result<RwLockWriteGuard<'_, State>> {
-        let version = self.meta.get().map_or(0, |meta| meta.cluster_version());
+        let version = self.cluster_version.get().map_or(0, |version| version());
         let mut state = self.state.write();
         check_intact(&state)?;
         if version >= State::INLINE_SESSIONS_SINCE {

@@ -242,7 +242,7 @@ async fn a_session_is_one_record_only_from_the_cluster_version_that_reads_it() {
     let mut rig = Rig::new().await;
     let storage = Storage::open(std::path::Path::new(""), Mode::InMemory, "a", 1, 0).unwrap();
     let meta = Meta::load(storage.state(0).unwrap().as_ref()).unwrap();
-    rig.shard.follow_cluster_version(&meta);
+    rig.shard.follow_cluster_version(&meta, None);
     // The kind and the format of each record after the shard's head.
     for (level, expected) in [(6, vec![(0x10, 1), (0x11, 1)]), (7, vec![(0x10, 5)])] {
         meta.apply(u64::from(level), &Payload::Meta(vec![MetaCommand::Raise { level }]));

@@ -43,6 +43,9 @@ pub struct Introduction {
     /// The negotiated protocol version. Each side computes it, so it is not sent.
     #[serde(skip)]
     pub version: u16,
+    /// The cluster version that a dialer knows, which its `Hello` has as the lowest version. 0 for an acceptor.
+    #[serde(skip)]
+    pub cluster_version: u16,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -180,7 +183,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     match verdict {
         Ok(()) => {
             write_frame(stream, &Verdict::Welcome { mac: mac_bytes(secret, "acceptor", &transcript) }).await?;
-            Ok((Introduction { version, ..hello.who }, hello.class))
+            Ok((Introduction { version, cluster_version: hello.version_min, ..hello.who }, hello.class))
         }
         Err(refusal) => {
             write_frame(stream, &Verdict::Refused(refusal.clone())).await?;
@@ -250,6 +253,7 @@ mod tests {
             process: 1,
             shards: 6,
             version: 0,
+            cluster_version: 0,
         }
     }
 
@@ -270,7 +274,7 @@ mod tests {
         let (dialer, acceptor) = exchange("s", "s", Ok(())).await;
         let met = |name| Introduction { version: VERSION_MAX, ..who(name) };
         assert_eq!(dialer.unwrap(), met("b"));
-        assert_eq!(acceptor.unwrap(), (met("a"), Class::Messages));
+        assert_eq!(acceptor.unwrap(), (Introduction { cluster_version: VERSION_MIN, ..met("a") }, Class::Messages));
     }
 
     #[tokio::test]

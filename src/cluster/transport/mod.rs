@@ -21,7 +21,7 @@ mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -119,6 +119,7 @@ pub struct Transport {
     shards: u16,
     incarnation: AtomicU64,
     versions: Mutex<Versions>,
+    peers_cluster_version: AtomicU16,
     cluster_id: RwLock<Option<String>>,
     secret: String,
     tls: Option<Arc<Tls>>,
@@ -163,6 +164,7 @@ impl Transport {
             shards,
             incarnation: AtomicU64::new(incarnation),
             versions: Mutex::new(Versions { min: VERSION_MIN, max: VERSION_MAX }),
+            peers_cluster_version: AtomicU16::new(0),
             cluster_id: RwLock::default(),
             secret: secret.to_owned(),
             tls: tls.map(Arc::new),
@@ -210,6 +212,11 @@ impl Transport {
     /// Sets the protocol versions for new connections.
     pub fn set_versions(&self, min: u16, max: u16) {
         *self.versions.lock() = Versions { min, max };
+    }
+
+    /// The highest cluster version that a peer knew when it dialed this node.
+    pub fn peers_cluster_version(&self) -> u16 {
+        self.peers_cluster_version.load(Ordering::Acquire)
     }
 
     fn versions(&self) -> Versions {
@@ -450,6 +457,7 @@ impl Transport {
             process: self.process,
             shards: self.shards,
             version: 0,
+            cluster_version: 0,
         }
     }
 

@@ -218,6 +218,7 @@ mod tests {
             process: 9,
             shards: 1,
             version: 3,
+            cluster_version: 0,
         };
         peer.met(who);
         assert!(peer.takes_over((9, 1)) && !peer.is_newest((10, 3)), "the process began anew");

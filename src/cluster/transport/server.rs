@@ -152,6 +152,7 @@ pub(super) async fn meet(transport: &Transport, stream: Stream) -> Result<(Strea
         transport.check_name(names.as_deref(), &who.name)
     });
     let (who, class) = timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(io::Error::from)?.map_err(tls::classify_error)?;
+    transport.peers_cluster_version.fetch_max(who.cluster_version, Ordering::AcqRel);
     Ok((stream, who, class))
 }
 

@@ -104,6 +104,20 @@ async fn nodes_with_certificates_meet_and_everything_passes_both_ways() {
 }
 
 #[tokio::test]
+async fn a_node_learns_the_cluster_version_only_from_a_peer_that_it_admits() {
+    let (member, empty) = (node("a", None), node("b", None));
+    let stranger = Transport::new("c", "c:7000", 1, 1, "another secret", Duration::from_secs(60), None);
+    stranger.set_versions(7, 7);
+    assert!(meet(&stranger, &empty).await.1.is_err());
+    assert_eq!(empty.peers_cluster_version(), 0);
+    for (known, expected) in [(6, 6), (7, 7), (2, 7)] {
+        member.set_versions(known, 7);
+        assert!(meet(&member, &empty).await.1.is_ok());
+        assert_eq!(empty.peers_cluster_version(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_plain_node_and_a_tls_node_both_report_the_mismatch() {
     let rig = Rig::new();
     let (plain, secure) = (node("a", None), rig.node("b"));
