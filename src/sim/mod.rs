@@ -22,6 +22,7 @@ mod node;
 mod oracle;
 mod payload;
 mod pipe;
+mod refusals;
 mod replica_checks;
 mod restore;
 mod scenario;

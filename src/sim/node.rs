@@ -38,6 +38,7 @@ use super::disk::Disk;
 use super::external::External;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
+use super::refusals::Refusals;
 
 pub const SHARDS: u16 = 2;
 /// The number of Raft groups: `meta`, then the shards.
@@ -80,6 +81,7 @@ pub struct SimNode {
     pub external: Option<External>,
     /// The clients of queues and stores, if the scenario has them.
     pub channel_clients: Option<ChannelClients>,
+    pub refusals: Arc<Refusals>,
 }
 
 /// The parts of a running broker that the simulator uses. The fields drop in this order, so the
@@ -116,6 +118,7 @@ impl SimNode {
             disk_busy_until_ms: 0,
             sync_ms: 0,
             is_out: false,
+            refusals: Arc::default(),
             stored_terms: [0; GROUPS],
             external: None,
             channel_clients: None,
@@ -190,6 +193,7 @@ impl SimNode {
         let turn = simulated::swap(None);
         match started {
             Ok(((local, cluster, node), storage)) => {
+                node.observers.add(Arc::clone(&self.refusals) as _);
                 let turn = RefCell::new(turn);
                 self.process = Some(Process { stopping: None, local, cluster, node, storage, turn, pipes: Vec::new(), system });
                 self.restart_at_ms = None;

@@ -299,6 +299,9 @@ impl World {
             if !self.nodes[node].is_paused(now_ms) {
                 self.nodes[node].turn(&net, STEP_MS, now_ms);
             }
+            for message in self.nodes[node].refusals.take() {
+                self.oracle.refused_by_node(node, message, now_ms);
+            }
             if self.nodes[node].is_paused(now_ms) || self.nodes[node].is_stale() {
                 self.oracle.node_is_stale(node, now_ms);
             } else {

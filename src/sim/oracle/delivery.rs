@@ -54,8 +54,10 @@ pub(super) struct Deliveries {
     ended: Vec<(usize, Session)>,
     /// The reports on `$dropped`: the message, and a client id or a full shared subscription.
     dropped: BTreeSet<(usize, String)>,
-    /// Resent messages that reached a client after later ones. Their first copies must be in `dropped`.
+    /// Resent messages that reached a client after later ones. Their first copies must be in `dropped` or `refused`.
     overtaken: Vec<(usize, usize, String)>,
+    /// Messages of which a node refused a copy.
+    refused: BTreeSet<usize>,
     /// Clients whose sessions outlive their connections.
     persistent: Vec<bool>,
     /// Each client's share name, if it has a shared subscription.
@@ -75,6 +77,7 @@ impl Deliveries {
             ended: Vec::new(),
             dropped: BTreeSet::new(),
             overtaken: Vec::new(),
+            refused: BTreeSet::new(),
             persistent: profiles.iter().map(|profile| profile.persistent).collect(),
             shares: profiles.iter().map(share_of).collect(),
             shared_seen: BTreeMap::new(),
@@ -94,6 +97,10 @@ impl Deliveries {
 
     pub(super) fn dropped(&mut self, message: usize, receiver: &str) {
         self.dropped.insert((message, receiver.to_owned()));
+    }
+
+    pub(super) fn refused(&mut self, message: usize) {
+        self.refused.insert(message);
     }
 
     pub(super) fn is_dropped(&self, message: usize, receiver: &str) -> bool {
@@ -182,7 +189,7 @@ impl Deliveries {
     ) -> Result<(), String> {
         for (message, client, what) in &self.overtaken {
             let receiver = &profiles[*client].id;
-            if !(may_drop && self.is_dropped(*message, receiver)) {
+            if !(self.refused.contains(message) || (may_drop && self.is_dropped(*message, receiver))) {
                 return Err(format!("{receiver}: {what}"));
             }
         }
@@ -257,7 +264,7 @@ mod tests {
     use crate::sim::{Scenario, workload};
 
     /// Whether a message that was sent `sends` times may arrive after its successor.
-    fn may_be_overtaken(sends: u32, is_dropped: bool) -> bool {
+    fn may_be_overtaken(sends: u32, first_copy: fn(&mut Deliveries, &str)) -> bool {
         let profiles = workload::profiles(Scenario::SmallBudgets, 3, &mut SeedableRng::seed_from_u64(1));
         let (qos, mut deliveries) = (QoS::AtLeastOnce, Deliveries::new(&profiles));
         let messages = [sends, 1].map(|sends| Published {
@@ -276,15 +283,16 @@ mod tests {
         deliveries.subscribed(0, 0);
         let is_accepted =
             [(1, 1), (0, 2)].iter().all(|(message, id)| deliveries.delivered(&messages, 0, *message, qos, *id).is_ok());
-        if is_dropped {
-            deliveries.dropped(0, &profiles[0].id);
-        }
+        first_copy(&mut deliveries, &profiles[0].id);
         is_accepted && deliveries.at_rest(&messages, &profiles, &Expiries::default(), true).is_ok()
     }
 
     #[test]
-    fn only_the_resend_of_a_dropped_message_may_be_overtaken() {
-        assert!(may_be_overtaken(2, true));
-        assert!(!may_be_overtaken(2, false) && !may_be_overtaken(1, true));
+    fn only_the_resend_of_a_dropped_or_refused_message_may_be_overtaken() {
+        let dropped = |deliveries: &mut Deliveries, receiver: &str| deliveries.dropped(0, receiver);
+        let refused = |deliveries: &mut Deliveries, _: &str| deliveries.refused(0);
+        assert!(may_be_overtaken(2, dropped) && may_be_overtaken(2, refused));
+        assert!(!may_be_overtaken(1, dropped) && !may_be_overtaken(1, refused));
+        assert!(!may_be_overtaken(2, |deliveries, _| deliveries.refused(1)));
     }
 }

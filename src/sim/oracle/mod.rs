@@ -179,6 +179,11 @@ impl Oracle {
         }
     }
 
+    pub fn refused_by_node(&mut self, node: usize, message: usize, now_ms: u64) {
+        self.trace.record(now_ms, format_args!("node {node} refuses m{message}"));
+        self.deliveries.refused(message);
+    }
+
     fn check_refusal(&mut self, message: usize) {
         if self.refused.contains(&message) && self.arrived.contains(&message) {
             self.fail(format!("m{message} was refused with 0x97, but delivered"));

@@ -31,6 +31,10 @@ pub trait Observer: Send + Sync + 'static {
     #[doc(hidden)]
     fn not_queued(&self, _consumer: &str, _message: &Message) {}
 
+    /// A limit of this node refused a message. Its publisher may never get that answer.
+    #[doc(hidden)]
+    fn refused(&self, _message: &Message) {}
+
     /// A shard registered a connection of any node. `at_ms` is the time of the log entry.
     fn connection_registered(&self, _facts: &ConnectionFacts, _connection: ConnectionRef, _at_ms: u64) {}
 

@@ -113,6 +113,9 @@ pub(crate) fn admit(node: &ServerContext, message: &Arc<Message>, matches: &Matc
         }
     }
     if !is_delivered {
+        if refusal != Refusal::AlreadyAccepted {
+            node.observers.each(|observer| observer.refused(message));
+        }
         return Admission::Refuse(refusal);
     }
     if !is_from_client {

@@ -1,0 +1,24 @@
+//! Collects the messages that a node refused, also if the answer did not reach their publisher.
+
+use parking_lot::Mutex;
+
+use super::payload;
+use crate::actor::context::observers::Observer;
+use crate::mqtt::Message;
+
+#[derive(Default)]
+pub struct Refusals(Mutex<Vec<usize>>);
+
+impl Refusals {
+    /// The numbers of the messages that were refused since the last call.
+    pub fn take(&self) -> Vec<usize> {
+        std::mem::take(&mut self.0.lock())
+    }
+}
+
+impl Observer for Refusals {
+    fn refused(&self, message: &Message) {
+        let (label, _) = payload::split(&message.payload);
+        self.0.lock().extend(label.strip_prefix('m').and_then(|number| number.parse::<usize>().ok()));
+    }
+}
