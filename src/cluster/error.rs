@@ -1,5 +1,9 @@
 //! Errors of cluster startup and command submission.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::telemetry::{Metrics, SubmitFailure};
+
 /// Why the cluster cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
@@ -32,4 +36,37 @@ pub enum SubmitError {
     /// incarnation ended.
     #[error("the outcome of the command is unknown")]
     Unknown,
+}
+
+/// Failed commands that are not yet in `troupemq_submit_failures_total`.
+#[derive(Debug, Default)]
+pub(crate) struct FailureCounts {
+    unavailable: AtomicUsize,
+    overloaded: AtomicUsize,
+    unknown: AtomicUsize,
+}
+
+impl FailureCounts {
+    /// Counts `commands` that failed with `error`, and returns the error.
+    #[cold]
+    pub(crate) fn count(&self, error: SubmitError, commands: usize) -> SubmitError {
+        let count = match error {
+            SubmitError::Unavailable => &self.unavailable,
+            SubmitError::Overloaded => &self.overloaded,
+            SubmitError::Unknown => &self.unknown,
+        };
+        count.fetch_add(commands, Ordering::Relaxed);
+        error
+    }
+
+    /// Moves the counts to the metric, so that concurrent scrapes add each failure once.
+    pub(crate) fn report(&self, metrics: &Metrics) {
+        for (cause, count) in [
+            (SubmitFailure::Unavailable, &self.unavailable),
+            (SubmitFailure::Overloaded, &self.overloaded),
+            (SubmitFailure::Unknown, &self.unknown),
+        ] {
+            metrics.own.add_submit_failures(cause, count.swap(0, Ordering::Relaxed) as u64);
+        }
+    }
 }

@@ -135,7 +135,7 @@ impl Cluster {
             Some((shard, group)) if command.since() <= self.cluster_version() => {
                 shard.submitter.submit_volatile(command, &group.view())
             }
-            _ => Err(SubmitError::Unavailable),
+            _ => Err(self.refuse(shard, 1)),
         };
         async move { submitted?.await.unwrap_or(Err(SubmitError::Unknown)).map(|completed| completed.outcome) }
     }
@@ -186,7 +186,7 @@ impl Cluster {
         let visibility = Arc::clone(&self.inner.node.visibility);
         async move {
             let completed = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
-            visibility.await_peers(shard, completed.index).await?;
+            visibility.await_peers(shard, completed.index, 1).await?;
             Ok(completed.outcome)
         }
     }
@@ -202,13 +202,13 @@ impl Cluster {
     ) -> impl Future<Output = Result<Refusals, SubmitError>> + Send + use<> {
         let is_everywhere = run.commands.first().is_some_and(Command::is_acknowledged_as_effective);
         let visibility = is_everywhere.then(|| Arc::clone(&self.inner.node.visibility));
-        let version = self.cluster_version();
+        let (version, commands) = (self.cluster_version(), run.commands.len());
         let submitted = match self.shard(shard) {
             Some((shard, group)) if run.commands.iter().all(|command| command.since() <= version) => {
                 run.commands.iter_mut().for_each(|command| command.shift_messages(|| shard.clock.skew_ms()));
                 shard.submitter.submit_run(run, &group.view(), sequence)
             }
-            _ => Err(SubmitError::Unavailable),
+            _ => Err(self.refuse(shard, commands)),
         };
         if submitted.is_err() {
             sequence.mark_broken();
@@ -216,7 +216,7 @@ impl Cluster {
         async move {
             let (refusals, index) = submitted?.await.unwrap_or(Err(SubmitError::Unknown))?;
             if let Some(visibility) = visibility {
-                visibility.await_peers(shard, index).await?;
+                visibility.await_peers(shard, index, commands).await?;
             }
             Ok(refusals)
         }
@@ -239,7 +239,7 @@ impl Cluster {
         };
         replica.read(has_all)??;
         let (index, visibility) = (replica.last_connect_index()?, Arc::clone(&self.inner.node.visibility));
-        Some(async move { visibility.await_peers(shard, index).await })
+        Some(async move { visibility.await_peers(shard, index, 0).await })
     }
 
     fn enqueue(
@@ -255,9 +255,15 @@ impl Cluster {
             }
             _ => {
                 sequence.into_iter().for_each(|sequence| sequence.mark_broken());
-                Err(SubmitError::Unavailable)
+                Err(self.refuse(shard, 1))
             }
         }
+    }
+
+    /// Counts commands that are refused before they reach the shard's submitter.
+    fn refuse(&self, shard: ShardId, commands: usize) -> SubmitError {
+        let error = SubmitError::Unavailable;
+        self.shard(shard).map_or(error, |(shard, _)| shard.submitter.failures.count(error, commands))
     }
 
     /// Withdraws a `Connect` that has not been sent. Returns false if it may still take effect.

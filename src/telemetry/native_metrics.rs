@@ -353,7 +353,13 @@ impl NativeMetrics {
 
     /// Counts a failed shard command.
     pub fn submit_failed(&self, failure: SubmitFailure) {
-        self.submit_failures_total.with_label_values(&[failure.label()]).inc();
+        self.add_submit_failures(failure, 1);
+    }
+
+    /// Counts several failed shard commands.
+    #[doc(hidden)]
+    pub fn add_submit_failures(&self, failure: SubmitFailure, commands: u64) {
+        self.submit_failures_total.with_label_values(&[failure.label()]).inc_by(commands);
     }
 
     /// Replaces the Raft group samples, and removes the series of groups that no longer exist.

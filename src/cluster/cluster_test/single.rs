@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::SubmitError;
 use crate::replica::{Outcome, ShardId};
 use crate::storage::Mode;
+use crate::telemetry::Metrics;
 
 use super::kit::{Plan, SHARDS, log, retain};
 
@@ -80,6 +81,24 @@ async fn a_shard_that_does_not_exist_is_refused() {
     let node = plan.start(0).await;
     assert_eq!(node.cluster.submit(ShardId(SHARDS), retain("a")).await, Err(SubmitError::Unavailable));
     assert_eq!(node.cluster.read(ShardId(SHARDS), |_| ()), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_command_appears_in_the_metrics() {
+    let plan = Plan::new(1, Mode::InMemory);
+    let node = plan.start(0).await;
+    node.ready().await;
+    node.cluster.shutdown().await;
+    let metrics = Metrics::new().unwrap();
+    let unavailable = || {
+        node.cluster.local_shards().iter().for_each(|shard| shard.sample(&metrics));
+        let series = r#"troupemq_submit_failures_total{cause="unavailable"} "#;
+        let text = metrics.encode();
+        text.lines().find_map(|line| line.strip_prefix(series)).unwrap().parse::<u64>().unwrap()
+    };
+    let before = unavailable();
+    assert_eq!(node.cluster.submit(ShardId(0), retain("a")).await, Err(SubmitError::Unavailable));
+    assert!(unavailable() > before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -246,11 +246,13 @@ impl Shard {
         self.retained.copy(state);
     }
 
-    /// Sets this shard's gauges.
+    /// Sets this shard's gauges and reports failed commands.
     pub fn sample(&self, metrics: &Metrics) {
         metrics.vitals.set_shard_clock_skew(self.id.0, self.clock.skew_ms());
         let fetched_bytes = self.state.read().fetched_bytes();
         metrics.vitals.set_shard_bytes(self.id.0, self.stored_bytes(), self.outbox_bytes() as u64, fetched_bytes as u64);
+        self.submitter.failures.report(metrics);
+        self.visibility.failures.report(metrics);
     }
 
     pub fn set_leads(&self, leads: bool) {

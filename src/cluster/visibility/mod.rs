@@ -28,7 +28,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot};
 
 use crate::env::clock::monotonic_ms;
-use crate::error::SubmitError;
+use crate::error::{FailureCounts, SubmitError};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::protocol::control::Progress;
 use crate::replica::{Incarnation, NodeId, ShardId};
@@ -61,6 +61,8 @@ pub struct Visibility {
     serves_until_ms: AtomicU64,
     serving: AtomicU64,
     excluded_total: AtomicU64,
+    /// Commands that were not applied everywhere in time.
+    pub(crate) failures: FailureCounts,
     /// Wakes the acknowledgements that wait for this node to serve.
     resumed: Notify,
     /// Notified when a peer is excluded.
@@ -102,6 +104,7 @@ impl Visibility {
             serves_until_ms: AtomicU64::new(0),
             serving: AtomicU64::new(0),
             excluded_total: AtomicU64::new(0),
+            failures: FailureCounts::default(),
             resumed: Notify::new(),
             excluded: Notify::new(),
             catching_up: Notify::new(),
@@ -127,13 +130,16 @@ impl Visibility {
         }
     }
 
-    /// Like `everywhere`, for at most `EVERYWHERE_MAX`. After that some node may lack the entry, so it is not acknowledged.
-    pub(crate) async fn await_peers(&self, shard: ShardId, index: u64) -> Result<(), SubmitError> {
+    /// Like `everywhere`, for at most `EVERYWHERE_MAX`. After that some node may lack the entry, so it is not acknowledged,
+    /// and the caller's `commands` count as failed.
+    pub(crate) async fn await_peers(&self, shard: ShardId, index: u64, commands: usize) -> Result<(), SubmitError> {
         if self.transport.is_none() || is_injected(InjectedFault::SubackNotVisible) {
             return Ok(());
         }
         // Boxed, because a single node would pay for the size of this future.
-        Box::pin(tokio::time::timeout(EVERYWHERE_MAX, self.everywhere(shard, index))).await.map_err(|_| SubmitError::Unknown)
+        Box::pin(tokio::time::timeout(EVERYWHERE_MAX, self.everywhere(shard, index)))
+            .await
+            .map_err(|_| self.failures.count(SubmitError::Unknown, commands))
     }
 
     /// Whether `everywhere` would resolve at once.

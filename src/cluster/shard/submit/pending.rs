@@ -399,7 +399,7 @@ impl Pending {
     }
 
     /// Completes commands that were applied locally. A command up to `applied_seq` without an
-    /// answer was skipped by a snapshot, and fails with `Unknown`.
+    /// answer was skipped by a snapshot, and fails with `Unknown`. Failures come last in the replies.
     pub fn complete(&mut self, answers: Vec<Answer>, applied_seq: u64, now_ms: u64) -> Replies {
         let mut replies = Replies::with_capacity(answers.len());
         let mut applied_seq = applied_seq;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::env::clock::monotonic_ms;
-use crate::error::SubmitError;
+use crate::error::{FailureCounts, SubmitError};
 use crate::group::LeaderView;
 use crate::mqtt::ReasonCode;
 use crate::protocol::peer_message::PeerMessage;
@@ -24,7 +24,7 @@ use super::notify::Notifier;
 use super::pending::Pending;
 use super::resend::ResendTimer;
 use super::run::CommandRun;
-use super::waiter::{Completed, RunResult, Waiter, send_replies};
+use super::waiter::{Completed, Replies, RunResult, Waiter, send_replies};
 use super::{Proposer, PublishSequence};
 
 /// New commands are refused at once after this long without a leader.
@@ -42,6 +42,7 @@ pub struct Submitter {
     pending: Mutex<Pending>,
     notifier: Arc<Notifier>,
     closed: AtomicBool,
+    pub(crate) failures: FailureCounts,
 }
 
 impl Submitter {
@@ -52,6 +53,7 @@ impl Submitter {
             pending: Mutex::new(Pending::new(node, incarnation)),
             notifier: Arc::default(),
             closed: AtomicBool::new(false),
+            failures: FailureCounts::default(),
         }
     }
 
@@ -86,11 +88,12 @@ impl Submitter {
         leader: &LeaderView,
         sequence: &Arc<PublishSequence>,
     ) -> Result<oneshot::Receiver<RunResult>, SubmitError> {
-        self.check_available(leader, false)?;
+        let commands = run.commands.len();
+        self.check_available(leader, false).map_err(|error| self.failures.count(error, commands))?;
         let (answer, waiting) = oneshot::channel();
-        let waiter = Waiter::of_run(answer, run.commands.len().saturating_sub(1), sequence);
+        let waiter = Waiter::of_run(answer, commands.saturating_sub(1), sequence);
         let mut pending = self.pending.lock();
-        pending.push_run(run, waiter, monotonic_ms())?;
+        pending.push_run(run, waiter, monotonic_ms()).map_err(|error| self.failures.count(error, commands))?;
         let must_wake = pending.has_next();
         drop(pending);
         if must_wake {
@@ -118,7 +121,7 @@ impl Submitter {
             let _ = answer.send(Ok(Completed { outcome: Outcome::Refused(ReasonCode::QuotaExceeded), index: 0 }));
             return Ok(waiting);
         }
-        self.check_available(leader, is_end)?;
+        self.check_available(leader, is_end).map_err(|error| self.failures.count(error, 1))?;
         let hold_ms =
             |pending: &Pending, command: &Cut| if leader.leader == Some(self.node) { 0 } else { pending.storm_hold_ms(command) };
         self.push(command, Some(waiter(answer)), hold_ms)?;
@@ -134,7 +137,7 @@ impl Submitter {
     pub fn submit_nowait(&self, command: Command) -> Result<(), SubmitError> {
         let command = large_payload::cut(command);
         if self.is_too_large(&command) {
-            return Err(SubmitError::Overloaded);
+            return Err(self.failures.count(SubmitError::Overloaded, 1));
         }
         self.push(command, None, |_, _| 0)
     }
@@ -149,7 +152,7 @@ impl Submitter {
         let must_wake = {
             let mut pending = self.pending.lock();
             let hold_ms = hold_ms(&pending, &command);
-            pending.push_held(command, waiter, hold_ms, monotonic_ms())?
+            pending.push_held(command, waiter, hold_ms, monotonic_ms()).map_err(|error| self.failures.count(error, 1))?
         };
         if must_wake {
             self.notifier.wake_deferred();
@@ -186,16 +189,25 @@ impl Submitter {
             let replies = pending.complete(answers, applied_seq, monotonic_ms());
             (replies, pending.has_next())
         };
-        send_replies(replies);
+        self.reply(replies);
         if has_next {
             self.notifier.wake();
         }
     }
 
+    /// Counts the failures, which come last, and sends the replies.
+    fn reply(&self, replies: Replies) {
+        for (waiter, result) in replies.iter().rev() {
+            let Err(error) = result else { break };
+            self.failures.count(*error, waiter.commands());
+        }
+        send_replies(replies);
+    }
+
     /// Starts a new incarnation and fails the old one's commands.
     pub fn renew(&self, incarnation: Incarnation) {
         let replies = self.pending.lock().renew(incarnation);
-        send_replies(replies);
+        self.reply(replies);
     }
 
     /// Refuses further commands and fails the pending ones, because the node is stopping.
@@ -293,10 +305,14 @@ impl Submitter {
         }
         let replies = pending.give_up(now_ms);
         drop(pending);
-        send_replies(replies);
+        self.reply(replies);
     }
 }
 
 fn link_epoch(transport: Option<&Arc<Transport>>, leader: NodeId, own: NodeId) -> u64 {
     transport.filter(|_| leader != own).map_or(0, |transport| transport.link_epoch(leader))
 }
+
+#[cfg(test)]
+#[path = "submitter_test.rs"]
+mod submitter_test;

@@ -57,6 +57,14 @@ impl Waiter {
         Self { is_volatile: true, ..self }
     }
 
+    /// The number of commands that this waiter waits for.
+    pub(super) fn commands(&self) -> usize {
+        match self.answer {
+            Answer::One(_) => 1,
+            Answer::Run { earlier, .. } => earlier + 1,
+        }
+    }
+
     pub(super) fn follows_failure(&self) -> bool {
         self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
     }
