@@ -117,6 +117,22 @@ fn appends_truncations_votes_and_purges_survive_a_power_cut_in_new_and_reused_se
 }
 
 #[test]
+fn small_batches_survive_a_power_cut_while_zeros_are_written_and_overwritten() {
+    let mut run = Run::start(|_| {});
+    run.step(|storage| storage.migrate_logs().unwrap());
+    let mut had_zeros = 0;
+    for index in 0..20 {
+        // The last entry reaches over several blocks of zeros.
+        let entry = Bytes::from(message(index, if index == 19 { 9_000 } else { 100 }));
+        run.step(|storage| append(&storage.log(1).unwrap(), vec![(index, entry.clone())]).unwrap());
+        let newest = files(&run.dir.path().join("wal")).pop().unwrap();
+        had_zeros += usize::from(fs::metadata(newest).unwrap().len() > run.storage.wal().end().1);
+    }
+    assert!(had_zeros >= 10, "{had_zeros}");
+    run.check_images();
+}
+
+#[test]
 fn stored_messages_survive_a_power_cut_while_segments_are_retired_emptied_and_deleted() {
     let mut run = Run::start(|_| {});
     run.storage.wal().set_segment_bytes(128 * 1024);

@@ -14,11 +14,14 @@ use super::format::{BLOCK_BYTES, Frame, Header, Kind, Record};
 use super::index::Segment;
 use crate::engine::folder;
 use crate::interface::error::StorageError;
+use crate::interface::space;
 
 /// The most zeros that are written ahead at a time.
 const ZEROS_MAX: u64 = 256 * 1024;
 /// Fewer zeros would save no more than they cost.
 const ZEROS_MIN: u64 = 8 * BLOCK_BYTES as u64;
+/// With less free space there are no zeros, because a drain may need the rest.
+const ZEROS_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// The only writer of the segments. After an error, it must not be used again.
 #[derive(Debug)]
@@ -28,8 +31,6 @@ pub(crate) struct Writer {
     open: Option<OpenSegment>,
     staged: Frame,
     is_complete: bool,
-    /// The bytes written since the last batch of more than one block.
-    small_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -39,21 +40,23 @@ struct OpenSegment {
     salt: u64,
     end: u64,
     file_bytes: u64,
+    /// The bytes written since the last batch of more than one block. No more zeros than that are written.
+    small_bytes: u64,
 }
 
 impl OpenSegment {
-    /// Writes zeros after the last batch, up to `limit`, if that batch has reached the end of the file. Returns whether it did.
+    /// Writes zeros after the last batch, if that batch has reached the end of the file. Returns whether it did.
     ///
     /// A flush that extends a file also writes its metadata, and takes about twice as long as one that overwrites. So with
     /// zeros ahead, a series of small batches pays that once. Large batches would be written twice, and gain little.
-    fn write_zeros(&mut self, limit: u64) -> bool {
-        let bytes = limit.saturating_sub(self.end);
-        if self.end < self.file_bytes || bytes < ZEROS_MIN {
+    fn write_zeros(&mut self, wal: &Wal) -> bool {
+        let bytes = self.small_bytes.min(ZEROS_MAX).min(wal.segment_bytes().saturating_sub(self.end));
+        if self.end < self.file_bytes || bytes < ZEROS_MIN || !space::fits(wal.dir(), ZEROS_FREE_BYTES_MIN) {
             return false;
         }
         // The batches need no zeros, so a lack of space is reported when a batch meets it.
         let _ = self.file.write_all_at(&vec![0; usize::try_from(bytes).unwrap_or(0)], self.end);
-        self.file_bytes = limit;
+        self.file_bytes = self.end + bytes;
         true
     }
 }
@@ -62,7 +65,7 @@ impl Writer {
     /// Continues a log that was loaded.
     pub(crate) fn resume(wal: Arc<Wal>) -> Self {
         wal.is_active.store(true, Ordering::Release);
-        Self { wal, open: None, staged: Frame::default(), is_complete: true, small_bytes: 0 }
+        Self { wal, open: None, staged: Frame::default(), is_complete: true }
     }
 
     /// Begins a log whose first batch follows `last_batch`. A start ignores it until `complete`.
@@ -72,7 +75,7 @@ impl Writer {
         let created = std::fs::create_dir(dir).and_then(|()| dir.parent().into_iter().try_for_each(folder::flush));
         created.map_err(|error| StorageError::io(dir, error))?;
         wal.index.write().last_batch = last_batch;
-        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false, small_bytes: 0 })
+        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false })
     }
 
     /// Atomically makes this the node's log. Durable on return.
@@ -102,8 +105,8 @@ impl Writer {
         let (failed, start) = (|error| StorageError::io(&files.dir, error), open.end);
         open.file.write_all_at(blocks, start).map_err(failed)?;
         open.end += blocks.len() as u64;
-        self.small_bytes = if blocks.len() == BLOCK_BYTES { self.small_bytes + BLOCK_BYTES as u64 } else { 0 };
-        let has_zeros = open.write_zeros((open.end + self.small_bytes.min(ZEROS_MAX)).min(self.wal.segment_bytes()));
+        open.small_bytes = if blocks.len() == BLOCK_BYTES { open.small_bytes + BLOCK_BYTES as u64 } else { 0 };
+        let has_zeros = open.write_zeros(&self.wal);
         files.sync(&open.file).map_err(failed)?;
         if has_zeros {
             drop_cache_from(&open.file, open.end);
@@ -148,6 +151,6 @@ impl Writer {
         let file_bytes = spare_bytes.max(end);
         index.segments.insert(number, Segment { file_bytes, end, entry_bytes: 0 });
         index.replay_start = header.replay_start;
-        Ok(OpenSegment { number, file, salt: header.salt, end, file_bytes })
+        Ok(OpenSegment { number, file, salt: header.salt, end, file_bytes, small_bytes: 0 })
     }
 }
