@@ -1,6 +1,20 @@
 //! Runs blocking work off the async threads. A simulated node has one thread and runs it inline.
 
+use std::sync::LazyLock;
+
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinError;
+
+/// Has only blocking threads. A thread cannot raise its priority again, so they are not shared with other work.
+static LOW_PRIORITY: LazyLock<Option<Runtime>> =
+    LazyLock::new(|| Builder::new_current_thread().thread_name("queue-read").on_thread_start(lower_priority).build().ok());
+
+/// Lets threads that wake up run first, but keeps about two thirds of a thread's share of a busy CPU.
+fn lower_priority() {
+    // Elsewhere, the priority is that of the whole process.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(2);
+}
 
 /// Runs `work` on a thread that may block, and returns its result.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Result<R, JoinError> {
@@ -15,6 +29,20 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
     tokio::task::spawn_blocking(work).await
 }
 
+/// Like `blocking`, for reads of queued messages. A cached read uses the CPU throughout, and at the same priority it would
+/// delay the acknowledgements and flushes that every client waits for.
+#[doc(hidden)]
+pub async fn blocking_read<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Result<R, JoinError> {
+    #[cfg(feature = "sim")]
+    if super::simulated::is_on() {
+        return blocking(work).await;
+    }
+    match &*LOW_PRIORITY {
+        Some(threads) => threads.spawn_blocking(work).await,
+        None => blocking(work).await,
+    }
+}
+
 /// Runs `work` on a thread that may block, without waiting for it.
 pub fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     #[cfg(feature = "sim")]
@@ -22,4 +50,19 @@ pub fn spawn_detached(work: impl FnOnce() + Send + 'static) {
         return work();
     }
     tokio::task::spawn_blocking(work);
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_reads_run_at_a_lower_priority() {
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        let usual = niceness();
+        for _ in 0..3 {
+            assert_eq!(blocking_read(niceness).await.unwrap(), (usual + 2).min(19));
+            assert_eq!((blocking(niceness).await.unwrap(), niceness()), (usual, usual));
+        }
+    }
 }

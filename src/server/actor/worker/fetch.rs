@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use crate::actor::context::ServerContext;
-use crate::cluster::blocking::blocking;
+use crate::cluster::blocking::blocking_read;
 use crate::cluster::clock::monotonic_ms;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Fetch, ReadError};
@@ -28,7 +28,7 @@ pub(crate) async fn run(turns: Arc<Semaphore>, fetch: Fetch) -> Result<Vec<Queue
     loop {
         let Ok(turn) = Arc::clone(&turns).acquire_owned().await else { return Ok(Vec::new()) };
         let attempt = fetch.clone();
-        let reading = blocking(move || {
+        let reading = blocking_read(move || {
             let read = attempt.run_within_budget(force);
             drop(turn);
             read
