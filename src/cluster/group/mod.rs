@@ -8,6 +8,7 @@ pub mod placement;
 pub mod restart_lease;
 mod short_lease;
 mod silent_leader;
+mod stalled_stream;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

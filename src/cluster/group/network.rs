@@ -29,6 +29,7 @@ use crate::transport::{CallError, Transport};
 
 use super::accepted_loss::LongerLog;
 use super::restart_lease::RestartLease;
+use super::stalled_stream::until_stalled;
 
 /// Minimum timeout of an append with entries, which may wait for a busy disk. A broken link fails
 /// it at once.
@@ -216,7 +217,7 @@ impl RaftNetworkV2<TypeConfig> for Caller {
     {
         let this: &'s Self = self;
         let timeout = option.hard_ttl().max(APPEND_TIMEOUT_MIN);
-        let answers = input.map(move |rpc| this.begin_append(rpc, timeout)).buffered(APPENDS_IN_FLIGHT_MAX);
+        let answers = until_stalled(input).map(move |rpc| this.begin_append(rpc, timeout)).buffered(APPENDS_IN_FLIGHT_MAX);
         let answers = stream::unfold(Some(answers.boxed()), |answers| async {
             let mut answers = answers?;
             let answer = answers.next().await?;
