@@ -59,7 +59,8 @@ async fn a_declared_group_queues_without_members_on_every_node_and_over_restarts
     dropped.subscribe("$dropped/#", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(trio.mqtt(2), &Options::v5("publisher")).await;
     for number in 3..21 {
-        publisher.publish("shop/b", number.to_string().as_bytes(), QoS::AtLeastOnce).await;
+        let code = publisher.publish("shop/b", number.to_string().as_bytes(), QoS::AtLeastOnce).await;
+        assert_eq!(code, ReasonCode::Success, "message {number}");
     }
     let drop = dropped.message().await;
     assert_eq!((&*drop.topic, &*drop.payload), ("$dropped/shop/b", &b"20"[..]));
