@@ -1,15 +1,12 @@
 //! `troupemq health`: queries a node's health API, for containers that have no HTTP client.
 
-use std::io;
+use std::io::{self, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use reqwest::Url;
-use reqwest::header::ACCEPT;
 use serde_json::Value;
-use troupemq_config::tls::ClientTls;
-use troupemq_connectors::http_client::{self, describe};
 
 use super::write_line;
 
@@ -51,7 +48,7 @@ Examples:
 Exit status: 0 up, 1 down or no response, 2 usage error.";
 
 /// Maximum response size in bytes.
-const ANSWER_MAX: usize = 1 << 20;
+const ANSWER_MAX: u64 = 1 << 20;
 /// The default HTTP port.
 const PORT: u16 = 80;
 
@@ -95,25 +92,58 @@ fn base(text: &str) -> Result<Base, String> {
     Ok(Base { host: host.to_owned(), port })
 }
 
-fn query(arguments: &HealthArgs) -> Result<Verdict, String> {
+fn query(arguments: &HealthArgs) -> io::Result<Verdict> {
     let Base { host, port } = &arguments.url;
-    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-    let path = if arguments.liveness { "liveness" } else { "readiness" };
-    let url = Url::parse(&format!("http://{host}:{port}/api/v1/health/{path}")).map_err(|error| error.to_string())?;
     let timeout = Duration::from_secs(arguments.timeout.into());
-    let client = http_client::build(&url, &ClientTls::default(), timeout).map_err(|error| error.to_string())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
-    runtime.block_on(async {
-        let response = client.get(url).header(ACCEPT, "application/json").send().await.map_err(describe)?;
-        let code = response.status().as_u16();
-        let body = http_client::read_body(response, ANSWER_MAX).await.map_err(describe)?;
-        verdict(code, &body.ok_or("the response is too large")?)
-    })
+    let deadline = Instant::now() + timeout;
+    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
+    for address in (host.as_str(), *port).to_socket_addrs()? {
+        let answer = left(deadline).and_then(|left| TcpStream::connect_timeout(&address, left)).and_then(|stream| {
+            let path = if arguments.liveness { "liveness" } else { "readiness" };
+            get(stream, &format!("/api/v1/health/{path}"), host, deadline)
+        });
+        match answer {
+            Ok(answer) => return verdict(&answer),
+            Err(error) => refused = error,
+        }
+    }
+    Err(refused)
 }
 
-fn verdict(code: u16, body: &[u8]) -> Result<Verdict, String> {
-    let invalid = || "the response is not from a health API".to_owned();
-    let body: Value = serde_json::from_slice(body).map_err(|_| invalid())?;
+fn left(deadline: Instant) -> io::Result<Duration> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
+}
+
+/// Returns the response including its headers. With HTTP/1.0, the server does not use chunked
+/// encoding and closes the connection at the end.
+fn get(mut stream: TcpStream, path: &str, host: &str, deadline: Instant) -> io::Result<Vec<u8>> {
+    stream.set_write_timeout(Some(left(deadline)?))?;
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nAccept: application/json\r\n\r\n").as_bytes())?;
+    let mut answer = Vec::new();
+    let mut part = [0; 4096];
+    loop {
+        stream.set_read_timeout(Some(left(deadline)?))?;
+        match stream.read(&mut part) {
+            Ok(0) => return Ok(answer),
+            Ok(count) => answer.extend_from_slice(part.get(..count).unwrap_or_default()),
+            // A read timeout is reported as `WouldBlock`.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(io::ErrorKind::TimedOut.into()),
+            Err(error) => return Err(error),
+        }
+        if answer.len() as u64 > ANSWER_MAX {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the response is too large"));
+        }
+    }
+}
+
+fn verdict(answer: &[u8]) -> io::Result<Verdict> {
+    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the response is not from a health API");
+    let answer = str::from_utf8(answer).map_err(|_| invalid())?;
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(invalid)?;
+    let code = head.split(' ').nth(1).and_then(|code| code.parse::<u16>().ok()).ok_or_else(invalid)?;
+    let body: Value = serde_json::from_str(body).map_err(|_| invalid())?;
     match (code, body.get("status").and_then(Value::as_str)) {
         (200, Some("UP")) => Ok(Verdict { up: true, text: "UP".to_owned() }),
         (503, Some("DOWN")) => Ok(Verdict { up: false, text: format!("DOWN: {}", reasons(&body)) }),
@@ -143,7 +173,6 @@ fn reasons(body: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::thread;
 
@@ -213,7 +242,7 @@ mod tests {
             let verdict = query(&arguments(&url, !up)).unwrap();
             assert_eq!((verdict.up, verdict.text.as_str()), (up, text));
             let path = if up { "readiness" } else { "liveness" };
-            assert!(served.join().unwrap().starts_with(&format!("GET /api/v1/health/{path} HTTP/1.1\r\n")));
+            assert!(served.join().unwrap().starts_with(&format!("GET /api/v1/health/{path} HTTP/1.0\r\n")));
         }
     }
 
@@ -231,8 +260,8 @@ mod tests {
         }
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", silent.local_addr().unwrap());
-        assert!(query(&arguments(&url, false)).err().unwrap().ends_with("timed out"));
+        assert_eq!(query(&arguments(&url, false)).err().unwrap().kind(), io::ErrorKind::TimedOut);
         drop(silent);
-        assert!(query(&arguments(&url, false)).err().unwrap().contains("Connection refused"));
+        assert_eq!(query(&arguments(&url, false)).err().unwrap().kind(), io::ErrorKind::ConnectionRefused);
     }
 }
