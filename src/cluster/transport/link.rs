@@ -12,7 +12,6 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::env::clock::monotonic_ms;
-use crate::env::random;
 use crate::env::socket::{Reading, Stream, Writing};
 use crate::protocol::control::FEATURES;
 use crate::protocol::peer_message::PeerMessage;
@@ -24,6 +23,7 @@ use super::frame::{Class, Inbound, Outbound, frame, message_frames, read_frame};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
 use super::pings::Pings;
+use super::redial::Redial;
 use super::relay::{self, Connection};
 use super::{CallError, Transport, hints, tls};
 
@@ -38,8 +38,6 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Short, so that a busy node misses many pings before its peers find it silent, and a backlog shows at once.
 pub(super) const PING_MS: u64 = 100;
 const PING_INTERVAL: Duration = Duration::from_millis(PING_MS);
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// A refused connection means that the peer has ended only if there was contact within this time.
 /// After a longer silence, a firewall may be refusing.
@@ -252,22 +250,6 @@ pub(super) async fn keep(transport: Arc<Transport>, peer: Arc<Peer>, class: Clas
     peer.link(class).down();
 }
 
-/// The failed attempts since the link was last stable.
-struct Redial {
-    attempt: usize,
-    backoff: Duration,
-}
-
-impl Redial {
-    const FIRST: Self = Self { attempt: 0, backoff: BACKOFF_MIN };
-
-    async fn pause(&mut self) {
-        self.attempt += 1;
-        tokio::time::sleep(self.backoff.mul_f64(0.75 + random::random::<f64>() / 2.0)).await;
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
-    }
-}
-
 async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
     let mut redial = Redial::FIRST;
     loop {
@@ -284,12 +266,7 @@ async fn keep_up(transport: &Transport, peer: &Peer, class: Class) {
             up = Instant::now();
             next = serve_link(transport, peer, class, connection).await;
         }
-        if up.elapsed() >= BACKOFF_MAX {
-            // Redial at once: a refusal then distinguishes a crash from a broken connection.
-            redial = Redial::FIRST;
-        } else {
-            redial.pause().await;
-        }
+        redial.connection_ended(up.elapsed()).await;
     }
 }
 

@@ -14,6 +14,7 @@ mod link;
 mod pauses;
 mod peer;
 mod pings;
+mod redial;
 mod relay;
 mod seed;
 mod server;
