@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use troupemq_mqtt::packet::{Publish, SubscriptionOptions};
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -14,7 +15,7 @@ use super::node_loss::connect_soon;
 use crate::harness::client::{Client, Gone, Options, publish, user_property};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
-use crate::harness::trio::{Trio, wait_balanced};
+use crate::harness::trio::{Trio, leader_of, wait_balanced};
 use crate::harness::{QUIET, SOON, wait};
 
 const GROUP: &str = "$share/g/t/+";
@@ -122,6 +123,22 @@ async fn unacknowledged_messages_of_a_leaving_member_go_to_others_at_once_in_ord
             wait_sum(&trio, QUEUED, 0.0);
         }
     }
+}
+
+/// The new leader still has the lost member in its routing table.
+#[tokio::test]
+async fn messages_stay_in_order_when_the_leader_freezes_with_the_member_that_has_them() {
+    const MESSAGES: usize = 20;
+    let mut trio = Trio::ready(Weight::Cluster);
+    wait_balanced(&trio);
+    let leader = leader_of(&trio.nodes[0], GROUP).expect("the group's shard has a leader");
+    let mut leaver = member(&trio, leader, &Options::v5("leaver").manual_ack(), QoS::AtLeastOnce).await;
+    publish_numbers(&mut publisher(&trio, (leader + 1) % 3).await, 0..MESSAGES, QoS::AtLeastOnce).await;
+    assert_eq!(numbers(&mut leaver, MESSAGES).await.len(), MESSAGES);
+    let mut heir = member(&trio, (leader + 2) % 3, &Options::v5("heir"), QoS::AtLeastOnce).await;
+    trio.nodes[leader].signal(Signal::STOP);
+    let got: Vec<usize> = numbers(&mut heir, MESSAGES).await.iter().map(number).collect();
+    assert_eq!(got, (0..MESSAGES).collect::<Vec<_>>());
 }
 
 /// [MQTT-4.8.2-4] [MQTT-4.8.2-5]

@@ -405,6 +405,15 @@ impl Cluster {
         self.inner.node.is_connected_to(node)
     }
 
+    /// Whether a message sent to a node now will probably arrive. It is false for a leader that was replaced
+    /// for its silence.
+    #[doc(hidden)]
+    pub fn is_responsive(&self, peer: NodeId) -> bool {
+        let node = &self.inner.node;
+        let silent_ms = node.transport.as_ref().map_or(0, |transport| transport.observed_silence_ms(peer));
+        node.is_connected_to(peer) && silent_ms < node.settings.election_min_ms
+    }
+
     /// The other nodes that are alive.
     pub fn peers(&self) -> Vec<NodeId> {
         let node = &self.inner.node;

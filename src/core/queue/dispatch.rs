@@ -274,6 +274,20 @@ impl Dispatcher {
         self.wait(seq, bytes);
     }
 
+    /// Treats the members on the chosen nodes as if they had returned an entry. They keep the entries that
+    /// they have. Returns whether there are any such members.
+    #[doc(hidden)]
+    pub fn skip_nodes(&mut self, mut is_skipped: impl FnMut(u64) -> bool) -> bool {
+        let mut any = false;
+        for members in self.members.chunk_by_mut(|a, b| a.key.0 == b.key.0) {
+            if members.first().is_some_and(|member| is_skipped(member.key.0)) {
+                members.iter_mut().for_each(|member| member.refused = true);
+                any = true;
+            }
+        }
+        any
+    }
+
     /// Makes members that returned an entry eligible again. Call it after a delay, so that the
     /// entry does not bounce in a tight loop.
     pub fn retry(&mut self) {

@@ -24,6 +24,20 @@ fn group(windows: &[(u64, u32)], entries: u64) -> Dispatcher {
 }
 
 #[test]
+fn a_member_on_a_skipped_node_keeps_its_entries_and_gets_no_more_until_the_retry() {
+    let mut dispatcher = group(&[(1, 10), (2, 10)], 2);
+    assert!(!dispatcher.skip_nodes(|node| node == 3));
+    assert_eq!(dispatch(&mut dispatcher), [(1, 1), (2, 2)]);
+    assert!(dispatcher.skip_nodes(|node| node == 2));
+    dispatcher.offer(3..=4);
+    assert_eq!(dispatch(&mut dispatcher), [(3, 1), (4, 1)]);
+    assert_eq!(dispatcher.holder(2), Some(member(2)));
+    dispatcher.retry();
+    dispatcher.offer([5]);
+    assert_eq!(dispatch(&mut dispatcher), [(5, 2)]);
+}
+
+#[test]
 fn entries_go_in_turn_to_members_with_equally_many() {
     let mut dispatcher = group(&[(1, 10), (2, 10), (3, 10)], 6);
     assert_eq!(dispatch(&mut dispatcher), [(1, 1), (2, 2), (3, 3), (4, 1), (5, 2), (6, 3)]);

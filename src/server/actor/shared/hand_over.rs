@@ -24,7 +24,9 @@ use super::{BUSY_RETRY, RESEND, RETRY, SharedSubscription};
 impl SharedSubscription {
     pub(super) fn dispatch(&mut self, through: u64, ctx: &mut Context<Self>) {
         let version = self.node.cluster().map_or(0, |cluster| cluster.cluster_version());
-        let mut refused = None;
+        // Entries for an unresponsive node would come back, and reach the other members after later ones.
+        let is_unresponsive = |node| self.node.cluster().is_some_and(|cluster| !cluster.is_responsive(node));
+        let mut refused = self.dispatcher.skip_nodes(is_unresponsive).then_some(RETRY);
         let (mut assignments, mut busy) = (Vec::new(), AHashSet::new());
         let (mut local, mut steps) = (std::mem::take(&mut self.local), Vec::new());
         for handed in self.choose_members(through) {
