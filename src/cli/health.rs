@@ -1,12 +1,20 @@
 //! `troupemq health`: queries a node's health API, for containers that have no HTTP client.
 
-use std::io::{self, Read, Write};
+use std::error::Error;
+use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use clap::Args;
+use http_body_util::{BodyExt, Empty};
+use hyper::client::conn::http1;
+use hyper::header::{ACCEPT, HOST};
+use hyper::{Request, Response, Version};
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use tokio::io::AsyncReadExt;
 
 use super::write_line;
 
@@ -47,7 +55,7 @@ Examples:
 
 Exit status: 0 up, 1 down or no response, 2 usage error.";
 
-/// Maximum response size in bytes.
+/// Maximum response size in bytes, including the headers.
 const ANSWER_MAX: u64 = 1 << 20;
 /// The default HTTP port.
 const PORT: u16 = 80;
@@ -92,18 +100,20 @@ fn base(text: &str) -> Result<Base, String> {
     Ok(Base { host: host.to_owned(), port })
 }
 
+/// Opens the connection itself, because reqwest's URLs cannot have an IPv6 zone (`[fe80::1%eth0]`).
 fn query(arguments: &HealthArgs) -> io::Result<Verdict> {
     let Base { host, port } = &arguments.url;
     let timeout = Duration::from_secs(arguments.timeout.into());
     let deadline = Instant::now() + timeout;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut refused = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
     for address in (host.as_str(), *port).to_socket_addrs()? {
         let answer = left(deadline).and_then(|left| TcpStream::connect_timeout(&address, left)).and_then(|stream| {
             let path = if arguments.liveness { "liveness" } else { "readiness" };
-            get(stream, &format!("/api/v1/health/{path}"), host, deadline)
+            runtime.block_on(get(stream, &format!("/api/v1/health/{path}"), host, deadline))
         });
         match answer {
-            Ok(answer) => return verdict(&answer),
+            Ok(answer) => return verdict(answer),
             Err(error) => refused = error,
         }
     }
@@ -115,36 +125,38 @@ fn left(deadline: Instant) -> io::Result<Duration> {
     if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
 }
 
-/// Returns the response including its headers. With HTTP/1.0, the server does not use chunked
-/// encoding and closes the connection at the end.
-fn get(mut stream: TcpStream, path: &str, host: &str, deadline: Instant) -> io::Result<Vec<u8>> {
-    stream.set_write_timeout(Some(left(deadline)?))?;
+/// Returns `None` if the server does not send a complete HTTP response.
+async fn get(stream: TcpStream, path: &str, host: &str, deadline: Instant) -> io::Result<Option<Response<Bytes>>> {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nAccept: application/json\r\n\r\n").as_bytes())?;
-    let mut answer = Vec::new();
-    let mut part = [0; 4096];
-    loop {
-        stream.set_read_timeout(Some(left(deadline)?))?;
-        match stream.read(&mut part) {
-            Ok(0) => return Ok(answer),
-            Ok(count) => answer.extend_from_slice(part.get(..count).unwrap_or_default()),
-            // A read timeout is reported as `WouldBlock`.
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(io::ErrorKind::TimedOut.into()),
-            Err(error) => return Err(error),
-        }
-        if answer.len() as u64 > ANSWER_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the response is too large"));
-        }
+    let request = Request::get(path).version(Version::HTTP_10).header(HOST, host).header(ACCEPT, "application/json");
+    let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
+    stream.set_nonblocking(true)?;
+    let (reader, writer) = tokio::net::TcpStream::from_std(stream)?.into_split();
+    let mut reader = reader.take(ANSWER_MAX + 1);
+    let socket = TokioIo::new(tokio::io::join(&mut reader, writer));
+    let (mut sender, connection) = http1::handshake(socket).await.map_err(io::Error::other)?;
+    let response = async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        body.collect().await.map(|body| Response::from_parts(head, body.to_bytes()))
+    };
+    // The connection ends once `sender` is dropped, and passes its errors on to the response.
+    let exchange = tokio::time::timeout(left(deadline)?, futures_util::future::join(response, connection));
+    let (response, _) = exchange.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
+    if reader.limit() == 0 {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the response is too large"));
     }
+    response.map(Some).or_else(|error| socket_error(&error).map_or(Ok(None), Err))
 }
 
-fn verdict(answer: &[u8]) -> io::Result<Verdict> {
+fn socket_error(error: &hyper::Error) -> Option<io::Error> {
+    error.source()?.downcast_ref::<io::Error>()?.raw_os_error().map(io::Error::from_raw_os_error)
+}
+
+fn verdict(answer: Option<Response<Bytes>>) -> io::Result<Verdict> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the response is not from a health API");
-    let answer = str::from_utf8(answer).map_err(|_| invalid())?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(invalid)?;
-    let code = head.split(' ').nth(1).and_then(|code| code.parse::<u16>().ok()).ok_or_else(invalid)?;
-    let body: Value = serde_json::from_str(body).map_err(|_| invalid())?;
-    match (code, body.get("status").and_then(Value::as_str)) {
+    let answer = answer.ok_or_else(invalid)?;
+    let body: Value = serde_json::from_slice(answer.body()).map_err(|_| invalid())?;
+    match (answer.status().as_u16(), body.get("status").and_then(Value::as_str)) {
         (200, Some("UP")) => Ok(Verdict { up: true, text: "UP".to_owned() }),
         (503, Some("DOWN")) => Ok(Verdict { up: false, text: format!("DOWN: {}", reasons(&body)) }),
         _ => Err(invalid()),
@@ -173,6 +185,7 @@ fn reasons(body: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::thread;
 
@@ -247,15 +260,39 @@ mod tests {
     }
 
     #[test]
+    fn an_ipv6_address_may_have_a_zone() {
+        let (url, served) = server("HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{\"status\":\"UP\"}".to_owned());
+        // The IPv4-mapped loopback address also works in a container that has no `::1`.
+        let url = url.replace("127.0.0.1", "[::ffff:127.0.0.1%1]");
+        assert!(query(&arguments(&url, false)).unwrap().up);
+        assert!(served.join().unwrap().contains("host: [::ffff:127.0.0.1%1]\r\n"));
+    }
+
+    #[test]
+    fn the_size_limit_includes_the_headers() {
+        let max = usize::try_from(ANSWER_MAX).unwrap();
+        for (len, expected) in [(max, "UP"), (max + 1, "the response is too large")] {
+            let answer = "HTTP/1.1 200 OK\r\n\r\n{\"status\":\"UP\"}";
+            let (url, served) = server(format!("{answer}{}", " ".repeat(len - answer.len())));
+            let arguments = HealthArgs { timeout: 30, ..arguments(&url, false) };
+            assert_eq!(query(&arguments).map_or_else(|error| error.to_string(), |verdict| verdict.text), expected);
+            served.join().unwrap();
+        }
+    }
+
+    #[test]
     fn other_servers_and_silence_are_errors() {
         for answer in [
             "",
+            "not HTTP\r\n\r\n",
+            "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{",
             "HTTP/1.1 200 OK\r\n\r\n<html>",
             "HTTP/1.1 404 Not Found\r\n\r\n{}",
             "HTTP/1.1 200 OK\r\n\r\n{\"status\":\"DOWN\"}",
         ] {
             let (url, served) = server(answer.to_owned());
-            assert!(query(&arguments(&url, false)).is_err(), "{answer}");
+            let error = query(&arguments(&url, false)).err().unwrap();
+            assert_eq!(error.to_string(), "the response is not from a health API", "{answer}");
             served.join().unwrap();
         }
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
