@@ -1,9 +1,11 @@
 //! Tests of declared shared subscriptions, which queue messages even without members.
 
-use troupemq_mqtt::{QoS, ReasonCode};
+use troupemq_core::replica::ShardId;
+use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, SHARDS};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
@@ -77,6 +79,33 @@ async fn a_declared_group_queues_without_members_on_every_node_and_over_restarts
     let mut member = Client::connect(trio.mqtt(0), &Options::v5("member")).await;
     member.subscribe("$share/orders/shop/+", QoS::ExactlyOnce).await;
     assert_eq!(member.text().await, "later");
+}
+
+/// The shards load in parallel, and shard 0 takes longest because of its subscriptions.
+#[tokio::test]
+async fn a_declared_group_queues_after_a_restart_in_which_another_shard_loads_last() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config { declared: vec![("orders", "shop/+")], ..Config::default() });
+    assert_ne!(ShardId::of("$share/orders/shop/+", SHARDS), ShardId(0));
+    node.start();
+    let client_id = (0..100).map(|number| format!("c{number}")).find(|id| ShardId::of(id, SHARDS) == ShardId(0)).unwrap();
+    let mut client = Client::connect(node.mqtt(), &Options::v5(&client_id).persistent()).await;
+    let (qos, retain_handling) = (QoS::AtLeastOnce, RetainHandling::Send);
+    let options = SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling };
+    for round in 0..20 {
+        let filters = (0..50).map(|n| SubscriptionRequest { filter: format!("x/{round}/{n}").into(), options }).collect();
+        let packet_id = client.session.next_id();
+        let subscribe = Subscribe { packet_id, subscription_identifier: None, user_properties: Vec::new(), filters };
+        client.send(&Packet::Subscribe(Box::new(subscribe))).await.unwrap();
+        client.answer(packet_id).await.unwrap();
+    }
+    client.disconnect().await;
+    assert!(node.stop().success());
+    node.start();
+    let mut client = Client::connect(node.mqtt(), &Options::v5("client")).await;
+    assert_eq!(client.publish("shop/a", b"queued", QoS::AtLeastOnce).await, ReasonCode::Success);
+    client.subscribe("$share/orders/shop/+", QoS::AtLeastOnce).await;
+    assert_eq!(client.text().await, "queued");
 }
 
 #[tokio::test]

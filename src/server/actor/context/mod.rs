@@ -291,6 +291,7 @@ impl ServerContext {
         let _ = self.arbiters.set(arbiters);
     }
 
+    /// Sets the outbox consumer of each shard. Call it before the cluster starts.
     pub fn connect_outbox_consumers(&self, outbox_consumers: Vec<ConsumerMailbox>) {
         let _ = self.outbox_consumers.set(outbox_consumers);
     }
@@ -350,12 +351,17 @@ impl ServerContext {
 
     /// The shard that owns a key.
     pub fn shard_of(&self, key: &str) -> ShardId {
-        ShardId::of(key, self.cluster().map_or(1, Cluster::shards))
+        ShardId::of(key, self.shard_count())
     }
 
     /// The shard that owns a shared subscription's queue.
     pub fn shard_of_group(&self, group: &GroupId) -> ShardId {
-        ShardId::of_group(group, self.cluster().map_or(1, Cluster::shards))
+        ShardId::of_group(group, self.shard_count())
+    }
+
+    /// The shards load and apply entries before the cluster is connected. Each has its outbox consumer by then.
+    fn shard_count(&self) -> u16 {
+        self.cluster().map_or_else(|| u16::try_from(self.outbox_consumers().len()).unwrap_or(u16::MAX), Cluster::shards)
     }
 
     /// Allocates a connection reference. Its lowest 8 bits are the arbiter's index, so a delivery

@@ -279,3 +279,61 @@ impl NodeHooks {
 fn triple(connection: ConnectionRef) -> (u64, u64, u64) {
     (connection.node, connection.incarnation, connection.connection)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actor::fixture;
+    use crate::actor::mailbox::inbox::Mailbox;
+    use crate::mqtt::GroupId;
+    use crate::replica::command::DeclareCommand;
+    use crate::replica::{Batch, Command, Proposal};
+
+    const SHARDS: u16 = 3;
+
+    /// The hooks of a node whose cluster is not connected yet.
+    fn starting() -> NodeHooks {
+        let node = Arc::clone(fixture::local().node());
+        node.connect_outbox_consumers((0..SHARDS).map(|_| Mailbox::new(Arc::default())).collect());
+        NodeHooks(node)
+    }
+
+    fn group_in(shard: u16) -> GroupId {
+        let mut groups = (0..100).map(|number| GroupId { share: format!("g{number}").into(), filter: "t/+".into() });
+        groups.find(|group| ShardId::of_group(group, SHARDS) == ShardId(shard)).unwrap()
+    }
+
+    fn declaring(shard: u16) -> State {
+        let declare = DeclareCommand { node: 1, groups: vec![group_in(shard)], queue_limit: 10, discard_oldest: false };
+        let commands = Arc::new(vec![Command::Declare(declare)]);
+        let batch = Batch { node: 1, incarnation: 1, first_seq: 1, commands, is_volatile: false };
+        let mut state = State::new(ShardId(shard));
+        state.apply(1, &Proposal { at_ms: 1, batches: vec![batch] });
+        state
+    }
+
+    fn declared(hooks: &NodeHooks) -> [bool; 3] {
+        [0, 1, 2].map(|shard| hooks.0.routing.is_declared(&group_in(shard)))
+    }
+
+    #[actix_rt::test]
+    async fn declared_groups_are_routed_whichever_shard_loads_last() {
+        for order in [[0, 1, 2], [2, 0, 1], [1, 2, 0]] {
+            let hooks = starting();
+            for shard in order {
+                hooks.shard_loaded(ShardId(shard), &declaring(shard));
+            }
+            assert_eq!(declared(&hooks), [true; 3], "{order:?}");
+        }
+    }
+
+    #[actix_rt::test]
+    async fn a_snapshot_during_the_start_withdraws_only_the_declarations_of_its_shard() {
+        let hooks = starting();
+        for shard in 0..SHARDS {
+            hooks.shard_loaded(ShardId(shard), &declaring(shard));
+        }
+        hooks.shard_loaded(ShardId(1), &State::new(ShardId(1)));
+        assert_eq!(declared(&hooks), [true, false, true]);
+    }
+}
