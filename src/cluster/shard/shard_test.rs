@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::*;
-use crate::mqtt::{Message, Origin, QoS, SubscriptionIds};
+use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::type_config::{LogId, TypeConfig};
@@ -235,6 +235,23 @@ async fn changes_are_written_together_when_there_are_many_of_them() {
     let applied = rig.machine.applied().write().unwrap().last_log_id.map(|id| id.index());
     assert_eq!(applied, Some(rig.index));
     assert_eq!(rig.store.writes.load(Ordering::Relaxed), 1, "nothing is left to write");
+}
+
+#[tokio::test]
+async fn eight_new_queue_entries_count_as_one_record_towards_a_write() {
+    let mut rig = Rig::new().await;
+    let enqueue = || {
+        let group = GroupId { share: "g".into(), filter: "t".into() };
+        let target = Target::Group { group, queue_limit: u32::MAX, discard_oldest: false };
+        Command::Enqueue { message: message("t"), targets: vec![target] }
+    };
+    rig.apply(enqueue()).await.unwrap();
+    let heads = rig.shard.unwritten().records;
+    for entries in 2..=UNWRITTEN_RECORDS_MAX {
+        rig.apply(enqueue()).await.unwrap();
+        assert_eq!(rig.shard.unwritten().records, heads + entries / 8, "{entries} entries");
+    }
+    assert_eq!(rig.store.writes.load(Ordering::Relaxed), 0, "as many other records would have been written");
 }
 
 #[tokio::test]
