@@ -35,8 +35,18 @@ impl Volume {
     }
 }
 
+#[cfg(test)]
+thread_local! {
+    /// Replaces the result of `free_bytes` on a test's thread.
+    pub(crate) static FREE_BYTES: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+}
+
 /// The free bytes at `path`, or the maximum if they are unknown.
 pub(crate) fn free_bytes(path: &Path) -> u64 {
+    #[cfg(test)]
+    if let Some(bytes) = FREE_BYTES.get() {
+        return bytes;
+    }
     Volume::of(path).map_or(u64::MAX, |volume| volume.free_bytes)
 }
 

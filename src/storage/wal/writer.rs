@@ -154,3 +154,30 @@ impl Writer {
         Ok(OpenSegment { number, file, salt: header.salt, end, file_bytes, small_bytes: 0 })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_zeros_are_written_ahead_while_free_space_is_short() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut writer = Writer::begin(Arc::new(Wal::new(dir.path(), 1)), 0).unwrap();
+        writer.complete().unwrap();
+        // Writes one small batch, and returns the bytes of the file that follow it.
+        let mut zeros_after_batch = |index| {
+            writer.stage(Kind::Entry, 0, index, b"entry");
+            writer.flush().unwrap();
+            let open = writer.open.as_ref().unwrap();
+            open.file.metadata().unwrap().len() - open.end
+        };
+        let batches = 2 * ZEROS_MIN / BLOCK_BYTES as u64;
+        space::FREE_BYTES.set(Some(ZEROS_FREE_BYTES_MIN));
+        for index in 0..batches {
+            assert_eq!(zeros_after_batch(index), 0, "batch {index}");
+        }
+        space::FREE_BYTES.set(Some(2 * ZEROS_FREE_BYTES_MIN));
+        assert!(zeros_after_batch(batches) >= ZEROS_MIN, "only the lack of space prevented them");
+        space::FREE_BYTES.set(None);
+    }
+}
