@@ -29,7 +29,7 @@ const ENDED_BYTES_MAX: usize = 16 << 20;
 /// See `Hooks::presence_bytes`. A node that may have missed a subscription assumes that there is one.
 pub(crate) fn ended_bytes_max(node: &ServerContext) -> Option<usize> {
     let is_read = node.presence.is_enabled && (node.routing.has_presence_filters() || !node.knows_subscriptions());
-    let shards = || node.cluster().map_or(1, |cluster| usize::from(cluster.shards()));
+    let shards = || usize::from(node.shard_count().max(1));
     is_read.then(|| (node.resources().budget_share(BUDGET_PARTS) / shards()).min(ENDED_BYTES_MAX))
 }
 

@@ -360,7 +360,7 @@ impl ServerContext {
     }
 
     /// The shards load and apply entries before the cluster is connected. Each has its outbox consumer by then.
-    fn shard_count(&self) -> u16 {
+    pub(crate) fn shard_count(&self) -> u16 {
         self.cluster().map_or_else(|| u16::try_from(self.outbox_consumers().len()).unwrap_or(u16::MAX), Cluster::shards)
     }
 
