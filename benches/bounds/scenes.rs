@@ -30,12 +30,13 @@ pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
         let (disk, peak) = measure::peak(&trio, || {
             let firmware = loads::publish_firmware(nodes[0], "firmware");
             measure::settle(&trio);
-            let disk = measure::disk(&trio).saturating_sub(before);
+            // Negative if a node purges the log of the sessions meanwhile.
+            let disk = measure::disk(&trio).cast_signed() - before.cast_signed();
             loads::receive_firmware(&nodes, "firmware", sessions, &firmware);
             Ok(disk)
         })?;
-        let (above, disk_max) = (peak.saturating_sub(idle), 20 * MIB + 200 * sessions as u64);
-        let value = format!("{} MiB above idle, {} KiB of disk, all received", above / MIB, disk / 1024);
+        let (above, disk_max) = (peak.saturating_sub(idle), (20 * MIB + 200 * sessions as u64).cast_signed());
+        let value = format!("{} MiB above idle, {:+} KiB of disk, all received", above / MIB, disk / 1024);
         let goal = format!("100 MiB, {} KiB", disk_max / 1024);
         run.add_goal(&format!("1 MB for {sessions} offline sessions"), value, &goal, above <= 100 * MIB && disk <= disk_max);
     }
