@@ -189,15 +189,17 @@ struct LastRead {
     segment: u64,
     offset: u64,
     bytes: Vec<u8>,
+    has_prefetched: bool,
 }
 
 impl LastRead {
     /// The verified bytes at `position`. A new read includes those of the `later` positions that are near.
+    /// The first read that waits for the disk also requests the others.
     fn bytes(
         &mut self,
         shared: &Shared,
         position: Position,
-        later: impl Iterator<Item = Position>,
+        later: impl Iterator<Item = Position> + Clone,
     ) -> Result<&[u8], StorageError> {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         if position.segment != self.segment
@@ -205,7 +207,7 @@ impl LastRead {
             || position.end() > self.offset + self.bytes.len() as u64
         {
             let mut end = position.end();
-            for next in later {
+            for next in later.clone() {
                 let is_near = next.segment == position.segment && (position.offset..=end + GAP_BYTES_MAX).contains(&next.offset);
                 if !is_near || next.end() > position.offset + READ_BYTES_MAX {
                     break;
@@ -214,7 +216,13 @@ impl LastRead {
             }
             (self.segment, self.offset) = (position.segment, position.offset);
             self.bytes.resize(size(end - position.offset), 0);
-            shared.wal.read(self.segment, self.offset, &mut self.bytes)?;
+            let (read, has_prefetched) = (self.offset..end, &mut self.has_prefetched);
+            shared.wal.read(self.segment, self.offset, &mut self.bytes, || {
+                if !std::mem::replace(has_prefetched, true) {
+                    let others = later.filter(|next| next.segment != position.segment || !read.contains(&next.offset));
+                    shared.wal.prefetch(others, READ_BYTES_MAX);
+                }
+            })?;
         }
         let bytes = &self.bytes[size(position.offset - self.offset)..size(position.end() - self.offset)];
         shared.wal.verify(position, bytes).map(|()| bytes)

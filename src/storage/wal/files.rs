@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::page_cache;
 use crate::engine::folder;
 use crate::interface::error::StorageError;
 
@@ -61,7 +62,7 @@ impl Files {
         let spare = self.spares.lock().pop();
         let path = spare.map_or_else(|| self.dir.join(NEW), |(number, _)| self.path(number));
         let file = OpenOptions::new().write(true).create(true).truncate(spare.is_none()).open(&path)?;
-        drop_cache_from(&file, 0);
+        page_cache::drop_from(&file, 0);
         file.write_all_at(header, 0)?;
         self.sync(&file)?;
         fs::rename(&path, self.path(segment))?;
@@ -76,8 +77,23 @@ impl Files {
         file.sync_data()
     }
 
-    pub(super) fn read(&self, segment: u64, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
-        self.handle(segment).and_then(|file| file.read_exact_at(into, offset)).map_err(|error| self.error(segment, offset, error))
+    /// Calls `before_waiting` if the bytes are not in the page cache.
+    pub(super) fn read(
+        &self,
+        segment: u64,
+        offset: u64,
+        into: &mut [u8],
+        before_waiting: impl FnOnce(),
+    ) -> Result<(), StorageError> {
+        let read = |file: Arc<File>| page_cache::read(&file, offset, into, before_waiting);
+        self.handle(segment).and_then(read).map_err(|error| self.error(segment, offset, error))
+    }
+
+    /// Starts to read bytes into the page cache. The later `read` reports any error.
+    pub(super) fn prefetch(&self, segment: u64, offset: u64, len: u64) {
+        if let Ok(file) = self.handle(segment) {
+            page_cache::prefetch(&file, offset, len);
+        }
     }
 
     pub(super) fn error(&self, segment: u64, offset: u64, error: io::Error) -> StorageError {
@@ -137,14 +153,6 @@ impl Files {
         self.spares.lock().clear();
         folder::remove(&self.dir)
     }
-}
-
-/// Asks the kernel to forget the cached pages of a file from `offset` on. A small write into a large cached
-/// page costs more than one into a new page.
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
-pub(super) fn drop_cache_from(file: &File, offset: u64) {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::fs::fadvise(file, offset, None, rustix::fs::Advice::DontNeed);
 }
 
 fn delete(path: &Path) {

@@ -10,6 +10,7 @@
 mod files;
 mod format;
 mod index;
+mod page_cache;
 mod replay;
 mod writer;
 
@@ -120,7 +121,7 @@ impl Wal {
     pub(crate) fn entry(&self, group: u16, index: u64) -> Result<Option<(Position, Bytes)>, StorageError> {
         while let Some(position) = self.position(group, index) {
             let mut bytes = vec![0; position.len as usize];
-            match self.read(position.segment, position.offset, &mut bytes).and_then(|()| self.verify(position, &bytes)) {
+            match self.read(position.segment, position.offset, &mut bytes, || {}).and_then(|()| self.verify(position, &bytes)) {
                 Ok(()) => return Ok(Some((position, bytes.into()))),
                 Err(error) if self.position(group, index) == Some(position) => return Err(error),
                 // The entry was moved or removed meanwhile, and its segment released.
@@ -130,9 +131,25 @@ impl Wal {
         Ok(None)
     }
 
-    /// Reads bytes that the caller must `verify`.
-    pub(crate) fn read(&self, segment: u64, offset: u64, into: &mut [u8]) -> Result<(), StorageError> {
-        self.files.read(segment, offset, into)
+    /// Reads bytes that the caller must `verify`. Calls `before_waiting` if they are not in the page cache.
+    pub(crate) fn read(
+        &self,
+        segment: u64,
+        offset: u64,
+        into: &mut [u8],
+        before_waiting: impl FnOnce(),
+    ) -> Result<(), StorageError> {
+        self.files.read(segment, offset, into, before_waiting)
+    }
+
+    /// Starts to read the first `bytes_max` of these positions, so that the disk serves them in parallel.
+    pub(crate) fn prefetch(&self, positions: impl Iterator<Item = Position>, bytes_max: u64) {
+        let mut left = bytes_max;
+        for position in positions {
+            let Some(rest) = left.checked_sub(position.len.into()) else { break };
+            left = rest;
+            self.files.prefetch(position.segment, position.offset, position.len.into());
+        }
     }
 
     pub(crate) fn verify(&self, position: Position, bytes: &[u8]) -> Result<(), StorageError> {

@@ -2,10 +2,10 @@
 
 use std::fs::{self, File};
 
-use super::Wal;
-use super::files::{Files, drop_cache_from};
+use super::files::Files;
 use super::format::{BLOCK_BYTES, Body, Header};
 use super::index::{Index, Segment};
+use super::{Wal, page_cache};
 use crate::engine::folder;
 use crate::interface::error::StorageError;
 
@@ -22,7 +22,7 @@ impl Wal {
         let last = index.last_segment();
         // A killed process may have left its last batch or file name unflushed, and the node now relies on them.
         // After a failed flush, the cache can hold a batch that the disk lacks.
-        let flushed = File::open(files.path(last)).and_then(|file| files.sync(&file).map(|()| drop_cache_from(&file, 0)));
+        let flushed = File::open(files.path(last)).and_then(|file| files.sync(&file).map(|()| page_cache::drop_from(&file, 0)));
         flushed.and_then(|()| folder::flush(&files.dir)).map_err(|error| StorageError::io(&files.dir, error))?;
         let newest = read(files, last)?;
         let (header, _) = header_of(files, last, &newest)?;

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::Wal;
-use super::files::drop_cache_from;
 use super::format::{BLOCK_BYTES, Frame, Header, Kind, Record};
 use super::index::Segment;
+use super::{Wal, page_cache};
 use crate::engine::folder;
 use crate::interface::error::StorageError;
 use crate::interface::space;
@@ -109,7 +108,7 @@ impl Writer {
         let has_zeros = open.write_zeros(&self.wal);
         files.sync(&open.file).map_err(failed)?;
         if has_zeros {
-            drop_cache_from(&open.file, open.end);
+            page_cache::drop_from(&open.file, open.end);
         }
         let mut index = self.wal.index.write();
         assert!(index.apply(open.number, start, body).is_some(), "staged records belong to existing groups");
