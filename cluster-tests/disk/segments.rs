@@ -14,7 +14,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, program, script, wait};
 
-fn bytes_in(node: &Node, folder: &str) -> usize {
+pub(super) fn bytes_in(node: &Node, folder: &str) -> usize {
     let blocks = tree(&node.data().join(folder)).into_iter().filter_map(|path| Some(fs::metadata(path).ok()?.blocks()));
     usize::try_from(blocks.sum::<u64>() * 512).unwrap()
 }

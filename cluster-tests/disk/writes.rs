@@ -3,11 +3,14 @@
 use tokio::task::JoinSet;
 use troupemq_mqtt::{QoS, ReasonCode};
 
+use super::segments::bytes_in;
 use super::{create_session, payload};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports;
+use crate::kubemq::{enable, grammar_address};
 
 const LEN: usize = 200_000;
 const SESSIONS: usize = 40;
@@ -43,6 +46,33 @@ async fn large_queued_messages_are_written_once() {
     let percent = (written_bytes(&node) - before) * 100 / (count * LEN);
     println!("{megabytes} MB of payload were written {}.{:02} times", percent / 100, percent % 100);
     assert!((100..=130).contains(&percent), "{percent} %");
+}
+
+/// The webhook's port is closed, so its messages stay queued.
+#[tokio::test]
+async fn the_messages_of_a_store_a_kubemq_queue_and_a_connector_are_written_once() {
+    const MESSAGES: usize = 50;
+    let _permit = acquire(Weight::Node);
+    let url = format!("http://127.0.0.1:{}/", ports::reserve());
+    let more = format!("<webhooks><webhook><name>h</name><url>{url}</url><topic>hook</topic></webhook></webhooks>");
+    let mut config = Config { more, ..Config::default() };
+    enable(&mut config, "", "");
+    let mut node = Node::ready(config);
+    node.wait_for_segments();
+    let channels = grammar_address(&node);
+    for (address, topic) in [(channels, "store/log"), (channels, "queues/jobs"), (node.mqtt(), "hook")] {
+        let mut publisher = Client::connect(address, &Options::v5("publisher")).await;
+        for number in 0..MESSAGES {
+            assert_eq!(publisher.publish(topic, &payload(number, LEN), QoS::AtLeastOnce).await, ReasonCode::Success, "{topic}");
+        }
+    }
+    let payload_bytes = 3 * MESSAGES * LEN;
+    let appended = node.metric("troupemq_storage_log_appended_bytes_total");
+    assert!((1.0..1.1).contains(&(appended / payload_bytes as f64)), "{appended}");
+    // The stop writes the rest of the state.
+    assert!(node.stop().success());
+    let state_bytes = bytes_in(&node, "state");
+    assert!(state_bytes < MESSAGES * LEN / 4, "the state has {state_bytes} bytes, so it has copies");
 }
 
 /// The padding of the log's batches depends on timing, so this counts their entries and the files of the state.
