@@ -145,9 +145,9 @@ test-slow: test-needs test-build ## Run the long variants: the tests in modules 
 	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace --no-fail-fast ::slow::; \
 	fi
 
-test-install: test-build ## Build with cargo install, from git and from packages, and test both binaries
+test-install: test-build ## Install from git, from packaged crates and from an archive, and test each binary
 	cluster-tests/install/build.sh target/install $(ARGS)
-	for source in git package; do \
+	for source in git package archive; do \
 	  TROUPEMQ_BIN=$(CURDIR)/target/install/$$source/bin/troupemq $(CARGO) test --workspace --test cluster-tests install::; \
 	done
 

@@ -10,7 +10,7 @@ mod drain;
 mod growth;
 mod large;
 mod membership;
-mod node_loss;
+pub mod node_loss;
 mod node_tls;
 mod numbered;
 mod partition;

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the committed source with `cargo install`, from git and from packaged crates, into FOLDER/{git,package}/bin.
 # Both builds run outside the checkout and without the lock file, as a user's would.
+# A release archive of the first is unpacked into FOLDER/archive.
 #
 # usage: cluster-tests/install/build.sh FOLDER [OPTIONS OF CARGO INSTALL]
 set -euo pipefail
@@ -16,6 +17,11 @@ cd "$work"
 export CARGO_TARGET_DIR=$folder/target
 
 cargo install --force --git "file://$root" --root "$folder/git" "$@"
+
+archive=$("$root/config/dist/archive.sh" "$folder/git/bin/troupemq" "$work")
+rm -rf "$folder/archive"
+mkdir "$folder/archive"
+tar --strip-components 1 -xzf "$archive" -C "$folder/archive"
 
 git clone --quiet "$root" clone
 rm -rf "$CARGO_TARGET_DIR/package"

@@ -1,4 +1,4 @@
-//! Installed binaries and the release archive. `make test-install` runs these tests again on the binaries that `cargo install` builds.
+//! Installed binaries and the release archive. `make test-install` runs these tests again on the binaries of `cargo install` and the archive.
 
 use std::fs;
 use std::process::Command;
@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use troupemq_mqtt::QoS;
 
+use crate::cluster::node_loss::connect_soon;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
+use crate::harness::trio::Trio;
 use crate::harness::{program, repository};
 
 const WITHIN: Duration = Duration::from_secs(120);
@@ -28,6 +30,18 @@ async fn the_binary_keeps_a_queued_message_across_a_crash() {
     node.kill();
     node.start();
     assert_eq!(Client::connect(node.mqtt(), &session).await.text().await, "queued");
+}
+
+#[tokio::test]
+async fn three_nodes_of_the_binary_keep_a_queued_message_when_one_is_killed() {
+    let mut trio = Trio::ready(Weight::Cluster);
+    let session = Options::v5("subscriber").persistent();
+    let mut subscriber = Client::connect(trio.mqtt(0), &session).await;
+    subscriber.subscribe("a", QoS::AtLeastOnce).await;
+    subscriber.disconnect().await;
+    Client::connect(trio.mqtt(1), &Options::v5("publisher")).await.publish("a", b"queued", QoS::AtLeastOnce).await;
+    trio.nodes[0].kill();
+    assert_eq!(connect_soon(&trio, 2, &session).await.text().await, "queued");
 }
 
 #[test]
@@ -61,6 +75,7 @@ fn the_archive_has_a_stripped_binary_and_the_files_to_install_it() {
     for (file, text) in [
         ("LICENSE", "Apache License"),
         ("systemd/troupemq.service", "ExecStart=/usr/local/bin/troupemq start"),
+        ("config/cluster/run.sh", "node1 node2 node3"),
         ("completions/_troupemq", "#compdef troupemq"),
         ("completions/troupemq.fish", "complete -c troupemq"),
     ] {

@@ -30,7 +30,7 @@ cp "$root/config/default.xml" "$top/config/config.xml"
 for file in benches/RESULTS.md benches/storm.svg compose.yaml config/default.xml config/container/config.xml; do
   cp "$root/$file" "$top/$file"
 done
-cp "$root"/config/cluster/*.xml "$top/config/cluster"
+cp "$root"/config/cluster/{*.xml,run.sh} "$top/config/cluster"
 cp -R "$root"/config/{examples,monitoring,rbac} "$top/config"
 
 # Keys that certificate.sh made in a working copy must not be shipped.
