@@ -3,6 +3,9 @@
 //! The only state is the time at which the bucket will be full again, so taking tokens is one
 //! atomic update. Tokens can be reserved in advance. The caller learns how long to wait, and needs
 //! neither a wake-up nor polling.
+//!
+//! With `charge`, the caller holds that time, so many connections share one rate and capacity at 8
+//! bytes each.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,8 +45,26 @@ impl TokenBucket {
     /// tokens of `capacity`, and at least one.
     pub fn bulk(per_second: u64, capacity: Duration) -> Self {
         let tokens = per_second.max(1);
-        let capacity_ns = nanos(capacity).max(SECOND_NS.div_ceil(tokens));
-        Self { tokens, period_ns: SECOND_NS, capacity_ns, full_at_ns: AtomicU64::new(0) }
+        Self::exact(tokens, capacity.max(Duration::from_nanos(SECOND_NS.div_ceil(tokens))))
+    }
+
+    /// Holds the tokens of `capacity`, even if that is less than one. For use with `charge`.
+    pub fn exact(per_second: u64, capacity: Duration) -> Self {
+        Self { tokens: per_second.max(1), period_ns: SECOND_NS, capacity_ns: nanos(capacity), full_at_ns: AtomicU64::new(0) }
+    }
+
+    /// Takes tokens from the caller's state, which starts at 0, even if that overdraws it. Their
+    /// cost is rounded down to whole ns.
+    #[inline]
+    pub fn charge(&self, full_at_ns: &mut u64, tokens: usize, now_ms: u64) {
+        let cost_ns = u64::try_from(tokens as u128 * u128::from(self.period_ns) / u128::from(self.tokens)).unwrap_or(u64::MAX);
+        *full_at_ns = (*full_at_ns).max(now_ms.saturating_mul(MILLISECOND_NS)).saturating_add(cost_ns);
+    }
+
+    /// Whether `charge` has taken more tokens from the caller's state than it has held so far.
+    #[inline]
+    pub fn is_overdrawn(&self, full_at_ns: u64, now_ms: u64) -> bool {
+        full_at_ns.saturating_sub(now_ms.saturating_mul(MILLISECOND_NS)) > self.capacity_ns
     }
 
     /// Takes a token if there is one, without an atomic update.
@@ -160,6 +181,32 @@ mod tests {
         assert_eq!(waits, expected.map(|wait| wait.map(ms)));
         // The refused calls took no token.
         assert_eq!(bucket.reserve(ms(60), ms(45)), Some(ms(40)));
+    }
+
+    #[test]
+    fn a_charge_beyond_the_capacity_overdraws_until_it_is_refilled() {
+        let (bucket, mut full_at_ns) = (TokenBucket::exact(10, ms(1_000)), 0);
+        bucket.charge(&mut full_at_ns, 10, 5_000);
+        assert!(!bucket.is_overdrawn(full_at_ns, 5_000));
+        bucket.charge(&mut full_at_ns, 5, 5_000);
+        assert!(bucket.is_overdrawn(full_at_ns, 5_499) && !bucket.is_overdrawn(full_at_ns, 5_500));
+        assert_eq!(bucket.available(5_000), 10, "the bucket's own state is unchanged");
+    }
+
+    #[test]
+    fn an_exact_capacity_can_be_less_than_one_token() {
+        let (bucket, mut full_at_ns) = (TokenBucket::exact(1, ms(200)), 0);
+        bucket.charge(&mut full_at_ns, 1, 0);
+        assert!(bucket.is_overdrawn(full_at_ns, 799) && !bucket.is_overdrawn(full_at_ns, 800));
+    }
+
+    #[test]
+    fn a_charge_rounds_down_and_saturates() {
+        let (bucket, mut full_at_ns) = (TokenBucket::exact(3, ms(1_000)), 0);
+        bucket.charge(&mut full_at_ns, 1, 0);
+        assert_eq!(full_at_ns, 333_333_333);
+        bucket.charge(&mut full_at_ns, usize::MAX, u64::MAX);
+        assert_eq!(full_at_ns, u64::MAX);
     }
 
     #[test]

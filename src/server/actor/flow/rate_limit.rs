@@ -2,15 +2,15 @@
 //!
 //! A connection that is ahead of its rate is not read until it is back within it, so TCP slows the
 //! client down and no message is dropped. For each rate, a connection stores only the time at which
-//! its messages so far are paid for.
+//! its token bucket is full again.
+
+use std::time::Duration;
 
 use prometheus::IntCounter;
+use troupemq_core::token_bucket::TokenBucket;
 
 use crate::config::{CustomSection, Rule, Section, View};
 use crate::telemetry::{Metrics, MetricsError};
-
-const SECOND_NS: u64 = 1_000_000_000;
-const MILLISECOND_NS: u64 = 1_000_000;
 
 /// `<client-rate-limits>`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,10 +67,13 @@ impl CustomSection for RateLimitSettings {
 #[derive(Debug)]
 pub struct RateLimits {
     settings: RateLimitSettings,
+    /// `None` means no limit.
+    messages: Option<TokenBucket>,
+    bytes: Option<TokenBucket>,
     pauses: IntCounter,
 }
 
-/// Until when one connection's messages and bytes are paid for, in monotonic ns.
+/// When one connection's token buckets are full again, in monotonic ns.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RateUsage {
     messages_ns: u64,
@@ -83,7 +86,9 @@ impl RateLimits {
     pub fn new(settings: RateLimitSettings, metrics: &Metrics) -> Result<Self, MetricsError> {
         let pauses = IntCounter::new("troupemq_client_rate_limit_pauses_total", "Times that a client reached its rate limit.")?;
         metrics.register(Box::new(pauses.clone()))?;
-        Ok(Self { settings, pauses })
+        let burst = Duration::from_millis(settings.burst_ms);
+        let bucket = |per_s: u64| (per_s > 0).then(|| TokenBucket::exact(per_s, burst));
+        Ok(Self { messages: bucket(settings.messages_per_s), bytes: bucket(settings.bytes_per_s), settings, pauses })
     }
 
     pub(crate) fn exempts(&self, user_name: Option<&str>, listener: &str) -> bool {
@@ -93,19 +98,20 @@ impl RateLimits {
 
     /// Charges a message. One that exceeds the burst passes too, and is followed by a longer pause.
     pub(crate) fn charge(&self, usage: &mut RateUsage, bytes: usize, mono_ms: u64) {
-        let pay = |paid_ns: &mut u64, amount: u128, per_s: u64| {
-            let cost_ns = (amount * u128::from(SECOND_NS)).checked_div(per_s.into()).unwrap_or(0);
-            *paid_ns = (*paid_ns).max(mono_ms * MILLISECOND_NS).saturating_add(u64::try_from(cost_ns).unwrap_or(u64::MAX));
-        };
-        pay(&mut usage.messages_ns, 1, self.settings.messages_per_s);
-        pay(&mut usage.bytes_ns, bytes as u128, self.settings.bytes_per_s);
+        if let Some(bucket) = &self.messages {
+            bucket.charge(&mut usage.messages_ns, 1, mono_ms);
+        }
+        if let Some(bucket) = &self.bytes {
+            bucket.charge(&mut usage.bytes_ns, bytes, mono_ms);
+        }
         if self.is_exceeded(*usage, mono_ms) {
             self.pauses.inc();
         }
     }
 
     pub(crate) fn is_exceeded(&self, usage: RateUsage, mono_ms: u64) -> bool {
-        usage.messages_ns.max(usage.bytes_ns) > (mono_ms + self.settings.burst_ms) * MILLISECOND_NS
+        self.messages.as_ref().is_some_and(|bucket| bucket.is_overdrawn(usage.messages_ns, mono_ms))
+            || self.bytes.as_ref().is_some_and(|bucket| bucket.is_overdrawn(usage.bytes_ns, mono_ms))
     }
 }
 
