@@ -1,5 +1,8 @@
 //! Limits failed logins. A counter is reset a minute after its last failure, and blocks until then
 //! once it has reached its limit.
+//!
+//! MQTT's `auth::failures` cannot serve here: its counts decay by one per second, so that devices
+//! reconnect soon. A lockout needs a count and a deadline, and must count users in a full table.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
