@@ -7,6 +7,7 @@
     allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
 )]
 
+mod compat;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod mqtt;

@@ -21,6 +21,8 @@ use crate::settings::KubeMqSettings;
 use channels::{Channels, Traffic};
 use rpc::Rpc;
 
+pub use crate::compat::registered;
+
 /// The patterns of one node.
 pub struct Operations {
     pub settings: KubeMqSettings,
@@ -44,12 +46,6 @@ impl Operations {
     pub fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
         self.channels.count(pattern, channel, traffic);
     }
-}
-
-/// Returns its argument: the grammar and the channel registry have the same type. This is a released name.
-#[doc(hidden)]
-pub fn registered(pattern: Pattern) -> Pattern {
-    pattern
 }
 
 /// A random id for a message or a request, in the form that KubeMQ's SDKs use.
