@@ -23,7 +23,7 @@ fn node(more: &str, retained: usize) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
+async fn counters_match_the_dead_dropped_and_lifecycle_messages() {
     const CREATED_CLIENT: &str = "dropped.topic.message-created.client.count";
     let _permit = acquire(Weight::Node);
     let node = node("", 1);
@@ -108,7 +108,7 @@ async fn counters_of_dead_dropped_and_lifecycle_topics_move_by_what_happens() {
 
 /// Includes three expiry reports for an analyst whose queue holds two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn counters_of_expired_messages_move_by_what_happens() {
+async fn counters_match_the_expired_messages() {
     let _permit = acquire(Weight::Node);
     // Add-on messages expire too, within two seconds.
     let node = node("<message-expiry><max-interval>2</max-interval></message-expiry>", 100);

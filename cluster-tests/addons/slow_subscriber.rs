@@ -15,7 +15,7 @@ const QUEUE_SIZE: usize = 10;
 const DROPS: usize = 150;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_analyst_gets_what_its_queue_holds_and_the_rest_is_counted() {
+async fn a_slow_addon_subscriber_gets_its_queued_messages_and_drops_are_counted() {
     let _permit = acquire(Weight::Node);
     let mqtt = format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
     let node = Node::ready(Config { mqtt, ..Config::default() });

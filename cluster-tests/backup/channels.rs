@@ -89,7 +89,7 @@ async fn a_restore_never_displaces_the_events_of_a_full_store() {
 }
 
 #[tokio::test]
-async fn a_queue_takes_what_it_lacks_from_every_restore_in_order() {
+async fn every_restore_appends_the_missing_messages_to_a_queue_in_order() {
     let _permit = acquire(Weight::Node);
     let broker = Broker::start("");
     let mut backups = Vec::new();

@@ -58,7 +58,7 @@ async fn three_nodes_restore_into_one_with_sessions_queues_retained_messages_and
 }
 
 #[tokio::test]
-async fn a_restore_merges_with_what_is_there_and_its_repetition_adds_nothing() {
+async fn a_restore_merges_with_existing_data_and_is_idempotent() {
     let _permit = acquire(Weight::Cluster);
     let (old, new) = (lone_node(|_| {}), lone_node(|_| {}));
     for client in ["returned", "offline"] {

@@ -104,7 +104,7 @@ async fn retained_messages_are_sent_again_except_one_that_ends_the_connection() 
 }
 
 #[tokio::test]
-async fn an_mqtt_3_bridge_subscribes_only_to_what_its_session_lacks() {
+async fn an_mqtt_3_bridge_subscribes_only_to_filters_missing_from_its_session() {
     let mut remote = Mosquitto::new("log_type all", "");
     let topics = [topic("cmd/#", "SUB", ""), topic("old/#", "SUB", "")].concat();
     let (mut node, extension) = start(remote.port(), "<mqtt><version>3.1.1</version></mqtt>", &topics, "");

@@ -42,7 +42,7 @@ async fn an_offline_session_takes_messages_after_a_restart() {
 
 /// Case 6, time-compressed: consumed, overwritten and expired data is removed from the disk.
 #[tokio::test]
-async fn the_disk_does_not_grow_with_what_was_consumed() {
+async fn consumed_messages_do_not_accumulate_on_disk() {
     const ROUNDS: usize = 6;
     const MESSAGES: usize = 120;
     /// About 800 MiB go through the log and the state. A shard's log is purged at twice 32 MiB, and

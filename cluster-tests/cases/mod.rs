@@ -135,7 +135,7 @@ const TESTS: &[(u16, Where)] = &[
         ]),
     ),
     (8, Tests(&["cluster::damage::a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_peers"])),
-    (9, Tests(&["faults::cases::two_or_three_nodes_that_restart_together_come_back_with_what_they_had"])),
+    (9, Tests(&["faults::cases::two_or_three_nodes_that_restart_together_keep_their_data"])),
     (11, Tests(&["cluster::numbered::qos_1_publishes_acknowledged_while_nodes_are_killed_all_arrive"])),
     (
         12,
@@ -148,14 +148,14 @@ const TESTS: &[(u16, Where)] = &[
     (16, Tests(&["faults::partitions::the_loss_of_a_node_makes_no_other_refuse_and_the_loss_of_two_makes_the_third"])),
     (17, Tests(&["faults::partitions::blips_of_all_links_leave_the_same_views_on_all_nodes"])),
     (18, Tests(&["cases::pods::a_scaled_down_node_rejoins_with_its_old_volume_and_all_nodes_route"])),
-    (19, Tests(&["cases::pods::a_sigterm_takes_neither_a_membership_nor_what_is_queued"])),
+    (19, Tests(&["cases::pods::sigterm_keeps_the_membership_and_queued_messages"])),
     (20, Tests(&["cases::pods::a_node_that_cannot_join_is_never_ready_and_becomes_so_by_itself_once_it_can"])),
     (21, Tests(&["cases::pods::a_client_that_changes_nodes_while_they_restart_has_one_session_without_a_gap"])),
     (25, Tests(&["cases::pods::a_drain_disconnects_clients_at_its_rate_and_can_be_cancelled"])),
     // `cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load` also covers this,
     // but needs the previous release's binary. The cluster crate tests mixed versions without it.
     (26, Tests(&["cluster::upgrade::directories_of_the_release_before_are_served"])),
-    (36, Tests(&["faults::exactly_once::qos_2_is_exactly_once_in_every_phase_whatever_happens"])),
+    (36, Tests(&["faults::exactly_once::qos_2_is_exactly_once_in_every_phase_under_every_fault"])),
     (45, Tests(&["faults::cases::a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node"])),
     (
         53,
@@ -169,11 +169,11 @@ const TESTS: &[(u16, Where)] = &[
     (63, Tests(&["faults::wills::all_wills_of_a_node_that_is_killed_or_stopped_come_once"])),
     (69, Tests(&["cluster::shared::after_most_members_were_cut_off_all_messages_reach_those_that_are_left"])),
     (72, Tests(&["cluster::shared::no_removed_member_reappears_when_nodes_restart"])),
-    (74, Tests(&["cluster::shared::members_share_what_the_broker_publishes_on_all_nodes"])),
+    (74, Tests(&["cluster::shared::members_share_the_addon_messages_of_all_nodes"])),
     (75, Tests(&["cluster::visible::a_publish_on_any_node_matches_after_suback_and_not_after_unsuback"])),
     (100, Tests(&["faults::cases::a_storm_of_clients_that_give_up_and_retry_converges"])),
     (3, Tests(&["cases::durability::an_offline_session_takes_messages_after_a_restart"])),
-    (6, Tests(&["cases::durability::the_disk_does_not_grow_with_what_was_consumed"])),
+    (6, Tests(&["cases::durability::consumed_messages_do_not_accumulate_on_disk"])),
     (
         28,
         Tests(&[
@@ -240,7 +240,7 @@ const TESTS: &[(u16, Where)] = &[
     (
         104,
         Tests(&[
-            "cases::permissions::a_resumed_session_loses_what_its_client_may_not_have_any_more",
+            "cases::permissions::a_resumed_session_loses_subscriptions_that_are_no_longer_authorized",
             "defaults::logins::a_connected_client_loses_revoked_rights_at_the_reload",
         ]),
     ),

@@ -81,7 +81,7 @@ async fn a_permission_for_a_literal_topic_is_for_no_other() {
 /// offline session when it is resumed. Queued messages that matched only such a subscription are
 /// dropped and reported.
 #[tokio::test]
-async fn a_resumed_session_loses_what_its_client_may_not_have_any_more() {
+async fn a_resumed_session_loses_subscriptions_that_are_no_longer_authorized() {
     let _permit = acquire(Weight::Node);
     let files = files(&["t", "keep", "both/#", "group"]);
     let node = start(&files);

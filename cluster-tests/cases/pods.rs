@@ -74,7 +74,7 @@ async fn a_scaled_down_node_rejoins_with_its_old_volume_and_all_nodes_route() {
 
 /// Case 19: SIGTERM does not remove the node from the cluster or drop its sessions.
 #[tokio::test]
-async fn a_sigterm_takes_neither_a_membership_nor_what_is_queued() {
+async fn sigterm_keeps_the_membership_and_queued_messages() {
     const QUEUED: usize = 100;
     let expected: Vec<String> = (0..QUEUED).map(|number| number.to_string()).collect();
     let options = Options::v5("offline").persistent();

@@ -44,7 +44,7 @@ fn receivers_groups_transfers_and_reports_span_three_nodes() {
 }
 
 #[test]
-fn retention_and_limits_bound_what_is_stored() {
+fn retention_and_limits_bound_the_stored_messages() {
     if interop_skipped("channels") {
         return;
     }

@@ -119,7 +119,7 @@ async fn events_of_all_nodes_are_reported_once_to_watchers_at_all_nodes_and_coun
         publisher.disconnect().await;
     }
     counters.moved("three clients go", &moves(&[("client-lifecycle-topic.published.count", 3)]));
-    what_goes_to_a_node_that_has_just_died_is_told(&mut trio).await;
+    messages_to_a_killed_node_are_reported_as_dropped(&mut trio).await;
 }
 
 /// Clients connect and disconnect while the leadership of every shard rotates.
@@ -175,7 +175,7 @@ async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> u
 
 /// Live messages for clients of a killed node are reported as internal errors until the cluster
 /// detects the death. For QoS 0 on a shared subscription, the report names the chosen member.
-async fn what_goes_to_a_node_that_has_just_died_is_told(trio: &mut Trio) {
+async fn messages_to_a_killed_node_are_reported_as_dropped(trio: &mut Trio) {
     let mut clean = Client::connect(trio.mqtt(1), &Options::v5("watcher of losses")).await;
     clean.subscribe("$dropped/live/#", QoS::AtMostOnce).await;
     let mut lost = Vec::new();

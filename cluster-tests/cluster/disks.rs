@@ -268,7 +268,7 @@ fn keyspaces(node: &Node) -> usize {
 }
 
 #[tokio::test]
-async fn a_snapshot_interrupted_at_either_end_begins_anew_and_leaves_nothing() {
+async fn a_snapshot_interrupted_at_either_end_restarts_and_leaves_nothing() {
     // All go to one shard, so that its log is purged by size and the node needs a snapshot.
     const MESSAGES: usize = 100;
     const ROUNDS: usize = 4;

@@ -116,7 +116,7 @@ async fn retained_qos_0_messages_stay_over_a_stop_and_over_a_kill_after_a_moment
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_agree_on_what_publishers_on_all_of_them_retained_last() {
+async fn nodes_agree_on_retained_messages_after_concurrent_publishes() {
     const TOPICS: usize = 20;
     const ROUNDS: usize = 30;
     let trio = Trio::ready(Weight::Cluster);

@@ -390,7 +390,7 @@ async fn no_removed_member_reappears_when_nodes_restart() {
 
 /// Case 74.
 #[tokio::test]
-async fn members_share_what_the_broker_publishes_on_all_nodes() {
+async fn members_share_the_addon_messages_of_all_nodes() {
     const EACH: usize = 30;
     let trio = Trio::ready(Weight::Cluster);
     let mut members = Vec::new();

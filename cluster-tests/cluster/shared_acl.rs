@@ -34,7 +34,7 @@ async fn assert_dropped(watcher: &mut Client, payload: &str) {
     assert_eq!(user_property(&report, "hmq-drop-reason"), Some("Extension Prevented (outbound)"));
 }
 
-async fn each_member_gets_what_it_may_read([first, second, third]: [SocketAddr; 3]) {
+async fn members_get_only_authorized_messages([first, second, third]: [SocketAddr; 3]) {
     let mut publisher = Client::connect(third, &Options::v5("publisher")).await;
     let mut watcher = subscribed(third, &Options::v5("watcher"), "$dropped/#", QoS::AtLeastOnce).await;
     let mut narrow = Client::connect(first, &Options::v5("narrow").username("narrow")).await;
@@ -67,20 +67,20 @@ async fn each_member_gets_what_it_may_read([first, second, third]: [SocketAddr; 
 }
 
 #[tokio::test]
-async fn each_member_gets_what_it_may_read_on_one_node() {
+async fn members_get_only_authorized_messages_on_one_node() {
     let _permit = acquire(Weight::Node);
     let folder = tempfile::tempdir().unwrap();
     let node = Node::ready(Config { more: access(&folder.path().join("acl")), ..Config::default() });
-    each_member_gets_what_it_may_read([node.mqtt(); 3]).await;
+    members_get_only_authorized_messages([node.mqtt(); 3]).await;
 }
 
 #[tokio::test]
-async fn each_member_gets_what_it_may_read_on_three_nodes() {
+async fn members_get_only_authorized_messages_on_three_nodes() {
     let folder = tempfile::tempdir().unwrap();
     let more = access(&folder.path().join("acl"));
     let trio = Trio::ready_with(Weight::Cluster, |config| config.more.clone_from(&more));
     wait_balanced(&trio);
-    each_member_gets_what_it_may_read([0, 1, 2].map(|index| trio.mqtt(index))).await;
+    members_get_only_authorized_messages([0, 1, 2].map(|index| trio.mqtt(index))).await;
 }
 
 #[tokio::test]

@@ -212,7 +212,7 @@ async fn a_suback_comes_while_a_node_is_killed_or_stopped() {
 /// A SUBACK may be sent without waiting for a paused node. When that node resumes, it must learn of
 /// the subscription before it acknowledges its clients' messages, or else disconnect those clients.
 #[tokio::test]
-async fn a_node_that_was_stopped_knows_what_was_subscribed_before_it_reads_its_clients() {
+async fn a_resumed_node_learns_new_subscriptions_before_it_reads_its_clients() {
     let mut trio = quiet_trio(Weight::Cluster);
     let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5("subscriber")).await;
     for round in 0..4 {

@@ -85,7 +85,7 @@ async fn wildcard_filters_are_refused_where_there_are_none() {
 
 /// [MQTT-3.1.4-2], [MQTT-3.2.2-12], [MQTT-3.2.2-13]
 #[tokio::test]
-async fn a_connect_beyond_what_is_served_is_closed() {
+async fn a_connect_with_an_unsupported_will_is_refused() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(config());
     for (version, properties) in [(ProtocolVersion::V3_1_1, &[][..]), (ProtocolVersion::V5, &[0][..])] {

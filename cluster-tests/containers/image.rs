@@ -31,9 +31,9 @@ impl Drop for Lone<'_> {
 }
 
 #[test]
-fn the_image_is_small_has_no_shell_and_says_what_it_is() {
+fn the_image_is_small_has_no_shell_and_has_its_metadata() {
     let _permit = acquire(Weight::Node);
-    let Some(engine) = engine("the_image_is_small_has_no_shell_and_says_what_it_is") else { return };
+    let Some(engine) = engine("the_image_is_small_has_no_shell_and_has_its_metadata") else { return };
     let inspected: Value = serde_json::from_str(&engine.docker(&["image", "inspect", IMAGE])).expect("JSON");
     let (image, config) = (&inspected[0], &inspected[0]["Config"]);
     let bytes = image["Size"].as_u64().expect("a size");

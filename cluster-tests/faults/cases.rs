@@ -47,7 +47,7 @@ async fn a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down() 
 
 /// Case 9.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_or_three_nodes_that_restart_together_come_back_with_what_they_had() {
+async fn two_or_three_nodes_that_restart_together_keep_their_data() {
     let mut trio = Trio::ready(Weight::Cluster);
     let options = Options::v5("kept").persistent();
     let mut client = Client::connect(trio.mqtt(0), &options).await;

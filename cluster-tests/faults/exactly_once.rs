@@ -86,7 +86,7 @@ impl Phase {
 
 /// Case 36.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn qos_2_is_exactly_once_in_every_phase_whatever_happens() {
+async fn qos_2_is_exactly_once_in_every_phase_under_every_fault() {
     let mut trio = Trio::ready(Weight::Cluster);
     let mut failures = Vec::new();
     for happens in ALL {

@@ -93,7 +93,7 @@ async fn a_leader_behind_a_slow_link_delays_other_clients_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clean_subscriber_behind_a_slow_link_is_disconnected_and_what_it_missed_is_reported() {
+async fn a_clean_subscriber_behind_a_slow_link_is_disconnected_and_its_drops_are_reported() {
     let Some(islands) = block_in_place(|| cluster("slow-subscriber", 0, &[0, 1])) else { return };
     let trio = &islands.trio;
     let bulk = key_in_shard(0, "bulk");

@@ -38,7 +38,7 @@ fn every_object_fits_its_schema_and_stands_once() {
 
 /// The schema check detects a misspelt key, a wrong type, a duplicate key and an unknown kind.
 #[test]
-fn the_check_of_schemas_finds_what_is_wrong() {
+fn the_schema_check_rejects_invalid_objects() {
     let Some(tools) = tools("schemas that find") else { return };
     let _permit = acquire(Weight::Node);
     let service = |spec: &str| format!("apiVersion: v1\nkind: Service\nmetadata: {{name: x}}\nspec: {spec}\n");

@@ -14,7 +14,7 @@ use crate::harness::{ports, program};
 const REFUSED: &str = "troupemq_connects_refused_total";
 
 #[test]
-fn a_server_that_loses_what_it_acknowledged_gives_1() {
+fn the_exit_code_is_1_if_the_server_loses_acknowledged_messages() {
     let _permit = acquire(Weight::Node);
     let queues = "<queued-messages><max-queue-size>10</max-queue-size><strategy>discard</strategy></queued-messages>";
     let node = Node::ready(Config { mqtt: queues.to_owned(), ..Config::default() });

@@ -102,7 +102,7 @@ async fn a_share_name_in_the_remote_prefix_joins_a_shared_subscription() {
 }
 
 #[tokio::test]
-async fn a_bridge_sends_after_an_outage_what_its_session_would_have_queued() {
+async fn a_bridge_queues_messages_during_an_outage_according_to_its_session_options() {
     let _permit = acquire(Weight::Node);
     let cases = [
         ("cleansession true", &["end"][..]),

@@ -162,7 +162,7 @@ async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disc
 }
 
 #[tokio::test]
-async fn no_client_publishes_to_a_dollar_topic_whatever_it_may_do() {
+async fn no_permission_allows_publishing_to_a_dollar_topic() {
     let _permit = acquire(Weight::Node);
     let files = files();
     let node = start(&files);

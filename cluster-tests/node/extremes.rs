@@ -51,7 +51,7 @@ async fn the_longest_names_work_and_survive_kill_and_restart() {
 /// [MQTT-3.1.2-5]: an expiry of 0 ends the session with *this* connection, so its queued messages
 /// are still delivered.
 #[tokio::test]
-async fn a_session_resumed_with_expiry_0_gets_what_waits_for_it() {
+async fn a_session_resumed_with_expiry_0_gets_its_queued_messages() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut sleeper = Client::connect(node.mqtt(), &Options::v5("sleeper").persistent()).await;

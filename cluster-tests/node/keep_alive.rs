@@ -243,7 +243,7 @@ async fn a_client_that_takes_a_large_message_slowly_is_not_cut() {
 }
 
 #[tokio::test]
-async fn the_server_keep_alive_and_the_multiplier_are_what_is_enforced() {
+async fn the_server_keep_alive_and_the_multiplier_are_enforced() {
     let _permit = acquire(Weight::Node);
     let elements = "<policy>emqx</policy><server-keep-alive>1</server-keep-alive><multiplier>2.5</multiplier>";
     let node = node(elements);

@@ -81,7 +81,7 @@ async fn messages_of_a_publisher_arrive_in_their_order() {
 /// [MQTT-4.6.0-5]: when a session is resumed as non-persistent, its backlog arrives before new
 /// messages.
 #[tokio::test]
-async fn a_backlog_comes_before_what_is_published_after_a_resume_that_keeps_no_session() {
+async fn a_backlog_precedes_new_messages_after_a_non_persistent_resume() {
     const WINDOW: usize = 50;
     const QUEUED: usize = 130;
     let _permit = acquire(Weight::Node);

@@ -190,7 +190,7 @@ async fn clients_that_pinged_in_time_outlive_a_pause_of_the_node() {
 
 /// With many concurrent senders, no connection is starved or timed out.
 #[tokio::test]
-async fn throttled_clients_share_what_the_node_reads() {
+async fn throttled_clients_share_the_incoming_bandwidth() {
     const CLIENTS: usize = 20;
     let _permit = acquire(Weight::Node);
     let more = "<restrictions><incoming-bandwidth-throttling>200000</incoming-bandwidth-throttling></restrictions>".to_owned();

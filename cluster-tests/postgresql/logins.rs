@@ -47,7 +47,7 @@ pub fn authentication(postgres: &Postgres, inside: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_tables_of_emqx_decide_who_connects_and_with_which_permissions() {
+async fn emqx_tables_authenticate_and_authorize_clients() {
     let _permit = acquire(Weight::Node);
     let Some(postgres) = Postgres::ready() else { return };
     postgres.sql(EMQX);

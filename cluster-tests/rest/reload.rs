@@ -18,7 +18,7 @@ fn reload(node: &mut Node, xml: &str, expected: &str) -> String {
 }
 
 #[tokio::test]
-async fn sighup_reloads_access_and_names_what_needs_a_restart() {
+async fn sighup_reloads_access_and_names_the_settings_that_need_a_restart() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::new(crate::harness::config::Config { more: api::xml(&api::auth("old-password")), ..Default::default() });
     node.log = Some("info");

@@ -277,7 +277,7 @@ async fn frames_that_carry_no_mqtt_end_their_web_socket() {
     // Packets before the invalid frame take effect, even if they arrived in the same segment.
     let behind_disconnect = [client_frame(0x82, &[0xE0, 0]), text.clone()].concat();
     for kind in KINDS.into_iter().filter(|kind| kind.starts_with("Websocket")) {
-        nothing_is_told_of_who_never_connected(&node, kind, &pki, &[&text, &not_masked, &reserved]).await;
+        errors_before_connect_produce_no_lifecycle_event(&node, kind, &pki, &[&text, &not_masked, &reserved]).await;
         for (bytes, status, end) in [
             (&text, 1003_u16, "-SERVER/129"),
             (&close, 1000, "-UNSPECIFIED"),
@@ -320,7 +320,7 @@ async fn frames_that_carry_no_mqtt_end_their_web_socket() {
 }
 
 /// Errors in the PROXY header, HTTP or frames before CONNECT produce no lifecycle event.
-async fn nothing_is_told_of_who_never_connected(node: &Node, kind: &str, pki: &Pki, frames: &[&[u8]]) {
+async fn errors_before_connect_produce_no_lifecycle_event(node: &Node, kind: &str, pki: &Pki, frames: &[&[u8]]) {
     let broker = address(node, kind);
     let mut proxied = TcpStream::connect(broker).await.expect("connected");
     proxied.write_all(b"PROXY TCP4 nowhere\r\n").await.expect("sent");

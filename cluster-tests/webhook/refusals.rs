@@ -158,7 +158,7 @@ async fn a_backlog_that_keeps_growing_is_not_healthy() {
 }
 
 #[tokio::test]
-async fn one_closed_connection_is_no_failure() {
+async fn one_closed_connection_is_retried_without_counting_a_failure() {
     let _permit = acquire(Weight::Node);
     let mut statuses = [CLOSE].into_iter();
     let receiver = Receiver::start(move |_| (statuses.next().unwrap_or(200), ""));

@@ -117,7 +117,7 @@ async fn a_directory_with_a_long_path_works() {
 }
 
 #[tokio::test]
-async fn errors_say_what_to_do() {
+async fn errors_distinguish_a_missing_directory_from_a_stopped_node() {
     let directory = tempfile::tempdir().unwrap();
     let error = |result: Result<Answer, CallError>| result.unwrap_err().to_string();
     let missing = ask(&directory.path().join("none"), Command::Status).await.0;

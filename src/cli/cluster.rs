@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_shows_what_an_operator_asks_for() {
+    fn the_status_table_shows_members_and_groups() {
         let member = |name: &str, alive, connected| MemberReport {
             name: name.to_owned(),
             address: format!("{name}:7000"),

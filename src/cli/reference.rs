@@ -137,7 +137,7 @@ mod tests {
     use crate::config::tls::fixture::{Ca, put};
 
     #[test]
-    fn the_documentation_is_what_the_program_accepts() {
+    fn the_reference_pages_match_the_command_line() {
         let folder = tempfile::tempdir().unwrap();
         let reference = folder.path().join("reference.md");
         fs::write(&reference, document()).unwrap();

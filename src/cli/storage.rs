@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_no_nodes_is_refused_and_stays_as_it_is() {
+    fn a_directory_without_node_data_is_refused_and_left_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("hosts"), "x").unwrap();
         let (mut out, mut err) = (Vec::new(), Vec::new());

@@ -92,7 +92,7 @@ fn the_three_cluster_files_fit_together() {
 }
 
 #[test]
-fn the_skeleton_loads_once_it_has_what_we_require() {
+fn the_skeleton_loads_once_the_required_elements_are_added() {
     let errors = read(SKELETON).unwrap_err().errors;
     let texts: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(texts.len(), 2, "{texts:?}");
@@ -132,7 +132,7 @@ fn secrets_are_never_printed() {
 }
 
 #[test]
-fn bytes_that_are_no_configuration_give_an_error_with_a_line() {
+fn malformed_input_gives_an_error_with_a_line() {
     let cases: [(&[u8], &str); 6] = [
         (b"<hivemq>\n\xFF</hivemq>", "c.xml:2: not UTF-8 text"),
         (b"\xFF\xFE<\0h", "c.xml:1: not UTF-16LE text"),

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_emptied_set_is_as_one_that_never_held_anything() {
+    fn a_set_that_becomes_empty_equals_the_default() {
         let mut set = LazyBox::<BTreeSet<u16>>::default();
         assert!(!set.remove(&1) && set.pop_first().is_none() && set.get().is_none());
         assert!(set.insert(1) && set != LazyBox::default());

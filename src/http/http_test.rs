@@ -87,7 +87,7 @@ async fn the_root_is_a_page_for_browsers_and_metrics_for_scrapers() {
 }
 
 #[actix_web::test]
-async fn statuses_and_codes_follow_what_is_ready() {
+async fn statuses_and_codes_follow_component_readiness() {
     let unbound = || {
         let mut fixture = Fixture::ready();
         fixture.mqtt.listeners[0].running = false;

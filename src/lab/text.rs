@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn json_escapes_what_a_terminal_would_interpret() {
+    fn json_escapes_terminal_control_characters() {
         let text = "ü\u{9b}\u{202e}\u{7f}\u{e0001}";
         let encoded = json(&text).unwrap();
         assert_eq!(encoded, r#""ü\u009b\u202e\u007f\udb40\udc01""#);

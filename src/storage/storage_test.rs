@@ -130,7 +130,7 @@ fn disk_bytes(dir: &Path) -> u64 {
 }
 
 #[test]
-fn the_incarnation_grows_with_each_start_whatever_the_clock_says() {
+fn the_incarnation_grows_with_each_start_even_if_the_clock_goes_back() {
     let dir = tempfile::tempdir().unwrap();
     for (now_ms, expected) in [(5000, 5000), (5000, 5001), (10, 5002), (9000, 9000)] {
         let storage = Storage::open(dir.path(), Mode::File, NODE, SHARDS, now_ms).unwrap();
@@ -186,7 +186,7 @@ fn a_foreign_directory_is_refused_and_stays_usable_for_its_owner() {
 }
 
 #[test]
-fn data_keep_their_shards_where_no_number_is_asked_for() {
+fn the_stored_shard_count_applies_unless_one_is_configured() {
     let dir = tempfile::tempdir().unwrap();
     let open = |shards| Storage::open(dir.path(), Mode::File, NODE, shards, 1000).map(|storage| storage.identity().shards);
     assert_eq!(open(ShardCount::StoredOr(5)).unwrap(), 5);

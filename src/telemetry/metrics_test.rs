@@ -248,7 +248,7 @@ fn two_nodes_in_one_process_count_apart() {
 }
 
 #[test]
-fn meters_count_what_their_counters_do() {
+fn meters_match_their_counters() {
     let metrics = Metrics::new().unwrap();
     metrics.received_many(IncomingPacket::Publish, 3);
     metrics.received_many(IncomingPacket::ConnectMqtt5, 1);

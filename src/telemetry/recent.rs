@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_those_of_the_last_five_seconds() {
+    fn byte_gauges_cover_the_last_five_seconds() {
         let recent = RecentMetrics::register(&Registry::new()).unwrap();
         for second in 0..20_u32 {
             recent.tick(u64::from(second) * SECOND_MS, i64::from(second) * 10, i64::from(second.min(18)) * 7, 1);

@@ -40,7 +40,7 @@ pub async fn messages_wait_for_an_absent_client_in_their_order(mut stage: Stage)
 }
 
 /// [MQTT-3.3.1-1], [MQTT-4.3.2-3], [MQTT-4.3.3-3], [MQTT-4.4.0-1]; in the order in which they were sent
-pub async fn what_was_not_acknowledged_comes_again(mut stage: Stage) {
+pub async fn unacknowledged_messages_are_resent(mut stage: Stage) {
     let options = stage.kept("subscriber").manual_ack();
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;

@@ -17,7 +17,7 @@ pub const ALL: &[Scenario] = &[
     scenario!(subscriptions::subscription_options_last, true, false),
     scenario!(subscriptions::retain_handling_knows_an_existing_subscription, true, false),
     scenario!(deliveries::messages_wait_for_an_absent_client_in_their_order, false, true),
-    scenario!(deliveries::what_was_not_acknowledged_comes_again, false, false),
+    scenario!(deliveries::unacknowledged_messages_are_resent, false, false),
     scenario!(deliveries::a_release_comes_again_and_its_message_does_not, false, false),
     scenario!(deliveries::a_message_published_again_is_delivered_once, false, false),
     scenario!(limits::identifiers_in_flight_are_not_given_again, false, false),

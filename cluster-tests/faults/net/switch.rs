@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_link_sends_at_its_rate_and_drops_what_exceeds_its_queue() {
+    fn a_limited_link_sends_at_its_rate_and_drops_packets_when_its_queue_is_full() {
         let now = Instant::now();
         let mut table = table(Quality::default());
         table.links[0][1].bottleneck = Some(Bottleneck { kbit_per_s: 400, idle_at: now });

@@ -191,7 +191,7 @@ fn a_subscription_covers_only_the_topics_of_its_filter() {
 }
 
 #[test]
-fn a_group_loses_what_comes_to_none_of_its_members_and_gets_qos_2_once() {
+fn a_group_must_get_each_message_and_qos_2_only_once() {
     let group = |qos| {
         Story::default().subscribed("a", 1, "$share/g/t", qos).subscribed("b", 2, "$share/g/t", qos).connected("p", 3, false)
     };

@@ -134,7 +134,7 @@ fn a_damaged_file_is_reported_up_to_the_offset_of_the_damage() {
 }
 
 #[test]
-fn a_file_that_is_no_key_log_is_refused() {
+fn an_invalid_key_log_is_refused() {
     assert_error(&lab(&files(), "analyze ethernet.pcap --key-log absent"), "cannot open absent");
     assert_error(&lab(&files(), "analyze ethernet.pcap --key-log .gitattributes"), "holds no TLS secrets");
 }

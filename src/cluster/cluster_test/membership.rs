@@ -129,7 +129,7 @@ async fn an_empty_replica_with_a_bootstrap_vote_has_no_vote_in_the_old_cluster()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_can_give_up_what_only_lost_disks_held() {
+async fn accept_loss_restores_service_after_a_disk_is_lost() {
     log();
     let plan = Plan::new(3, Mode::File);
     let (empty, stale) = with_a_lost_disk(&plan).await;
@@ -416,7 +416,7 @@ async fn removing_a_dead_node_without_a_majority_reports_the_missing_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_started_anew_does_not_drain() {
+async fn a_restarted_node_is_not_draining() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;

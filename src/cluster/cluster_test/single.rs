@@ -30,7 +30,7 @@ async fn a_single_node_bootstraps_at_once_and_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_node_has_what_was_acknowledged() {
+async fn a_restarted_node_keeps_acknowledged_writes() {
     log();
     let plan = Plan::new(1, Mode::File);
     let node = plan.start(0).await;

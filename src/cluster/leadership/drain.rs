@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_successor_is_asked_again_for_as_long_as_it_may_take() {
+    fn a_leadership_transfer_keeps_its_target_until_the_timeout() {
         let asked = |term, to, since_ms| Successor { term, to, since_ms };
         let next = |before, now| Successor::next(Some(before), now, 600, |peer| peer != 9);
         assert_eq!(Successor::next(None, asked(1, 2, 5), 600, |_| true), asked(1, 2, 5));

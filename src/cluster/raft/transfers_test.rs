@@ -61,7 +61,7 @@ async fn a_new_transfer_of_a_sender_replaces_its_old_one_and_a_third_sender_wait
 }
 
 #[tokio::test]
-async fn a_whole_snapshot_ends_what_a_sender_that_died_had_begun() {
+async fn a_complete_snapshot_discards_the_partial_transfer_of_a_dead_sender() {
     let dir = tempfile::tempdir().unwrap();
     let (transfers, _storage) = transfers(Mode::File, dir.path());
     let keyspaces = || std::fs::read_dir(dir.path().join("state/keyspaces")).unwrap().count();

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_counts_no_more_releases_what_waited_for_it_alone() {
+    fn removing_a_peer_releases_entries_that_waited_only_for_it() {
         let mut ledger = waiting(&[5, 6]);
         ledger.applied(2, 5);
         assert!(ledger.release(&PEERS).is_empty());

@@ -63,7 +63,7 @@ fn port_and_address_of_the_cluster_are_taken_where_the_file_has_none() {
 }
 
 #[test]
-fn wrong_values_are_errors_that_say_what_is_allowed() {
+fn errors_for_wrong_values_name_the_allowed_values() {
     let anonymous = "<security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>";
     let cases = [
         (cluster(""), "HIVEMQ_CLUSTER_PORT", "0", "found \"0\"; allowed: 1 to 65535; correct"),

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unspecified_addresses_overlap_with_what_they_cover() {
+    fn unspecified_addresses_overlap_with_the_addresses_they_cover() {
         let cases = [
             ("127.0.0.1", "127.0.0.1", true),
             ("127.0.0.1", "127.0.0.2", false),

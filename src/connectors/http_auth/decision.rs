@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclear_response_is_no_answer() {
+    fn an_ambiguous_response_is_an_error() {
         assert_eq!(
             [Decision::of(401, b""), Decision::of(200, br#"{"result":"deny"}"#)],
             [Ok(Decision::Deny), Ok(Decision::Deny)]

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn start_at_applies_only_to_what_is_new_to_the_mapping() {
+    fn start_at_applies_only_to_topics_new_to_the_mapping() {
         let (first, mut history) = (mapping(&["a"], &["p-.*"]), History::default());
         assert_eq!(["a", "p-1"].map(|topic| history.novelty(&first, topic, false)), [New, New]);
         assert_eq!(history.novelty(&first, "a", true), Uncertain);

@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_code_is_no_refusal_of_the_document() {
+    fn an_unknown_error_code_is_a_failure_and_not_a_rejection() {
         let reply = doc! { "writeErrors": [{ "index": 0, "code": 999_999, "errmsg": "new" }] };
         let failed = Verdict::Failed("write error; see MongoDB's list of error codes (code 999999)".to_owned());
         assert_eq!(verdicts(&reply).unwrap(), [failed, Verdict::Stored, Verdict::Stored, Verdict::Stored]);

@@ -238,7 +238,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_queue_does_what_a_plain_list_does(ops in prop::collection::vec(op_strategy(), 1..300), discard_oldest: bool) {
+    fn a_queue_matches_a_list_model(ops in prop::collection::vec(op_strategy(), 1..300), discard_oldest: bool) {
         let limits = QueueLimits { max_queue_size: 8, discard_oldest, qos0_bytes_max: 1500 };
         let (mut queue, mut model) = (ClientQueue::new(), Vec::<Waiting>::new());
         let (mut now_s, mut qos0_turn) = (0, false);

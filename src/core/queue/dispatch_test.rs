@@ -77,7 +77,7 @@ fn a_member_gets_as_many_consecutive_entries_as_it_finished_together() {
 }
 
 #[test]
-fn a_run_is_at_most_an_equal_share_of_what_may_be_handed_out() {
+fn a_run_is_at_most_an_equal_share_of_the_dispatchable_entries() {
     for (last, through, expected) in [(10, u64::MAX, &[1, 2][..]), (13, u64::MAX, &[1, 1, 2, 2, 1]), (99, 12, &[1, 1, 2, 2])] {
         let mut dispatcher = after_batches(4);
         dispatcher.offer(9..=last);

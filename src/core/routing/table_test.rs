@@ -462,7 +462,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_table_finds_what_a_list_of_subscriptions_finds(
+    fn a_table_matches_a_list_model(
         ops in prop::collection::vec(op_strategy(), 1..400),
         probes in prop::collection::vec((topic_strategy(), 0..CLIENTS), 1..20),
     ) {

@@ -59,7 +59,7 @@ fn a_bare_fin_is_reported_only_if_it_must_be_the_first_close() {
 }
 
 #[test]
-fn both_legs_of_a_proxy_show_what_it_dropped_and_injected() {
+fn both_legs_of_a_proxy_show_dropped_and_injected_packets() {
     let front = |up, seq, payload| {
         let mut segment = segment(up, 0, seq, payload);
         let (client, proxy) =

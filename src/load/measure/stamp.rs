@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_template_gives_what_the_codec_reads_in_every_version() {
+    fn a_template_produces_decodable_packets_in_every_version() {
         for version in [ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
             for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
                 for payload_bytes in [STAMP_BYTES, 64, 20_000] {

@@ -87,7 +87,7 @@ fn qos_2_is_certain_with_pubrec_and_ends_with_pubcomp() {
 }
 
 #[test]
-fn the_open_loop_sends_what_is_due_with_the_time_it_was_due() {
+fn the_open_loop_stamps_due_messages_with_their_scheduled_time() {
     let (thread, mut out) = (thread(), Vec::new());
     let mut publisher = publisher(QoS::AtMostOnce, 1);
     publisher.schedule = Some(Schedule { start_ns: 0, first_ns: 0.0, interval_ns: 100.0 });
@@ -104,7 +104,7 @@ fn the_open_loop_sends_what_is_due_with_the_time_it_was_due() {
 }
 
 #[test]
-fn qos_0_in_the_closed_loop_waits_for_all_receivers_and_writes_off_what_does_not_come() {
+fn qos_0_in_the_closed_loop_waits_for_all_receivers_until_a_timeout() {
     let (thread, mut out) = (thread(), Vec::new());
     let mut publisher = publisher(QoS::AtMostOnce, 2);
     publisher.copies = 3;

@@ -69,7 +69,7 @@ fn a_packet_that_is_not_as_long_as_its_frame_is_refused() {
 }
 
 #[test]
-fn a_bare_acknowledgement_is_what_every_version_decodes() {
+fn a_bare_acknowledgement_decodes_the_same_in_every_version() {
     let mut bare = 0;
     for first_byte in 0..=u8::MAX {
         for [high, low] in [0, 1, 0x1234, u16::MAX].map(u16::to_be_bytes) {

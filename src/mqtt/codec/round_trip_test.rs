@@ -145,7 +145,7 @@ fn an_overlong_string_is_cut_between_characters() {
 }
 
 #[test]
-fn the_encoder_never_writes_what_no_receiver_may_accept() {
+fn the_encoder_omits_fields_that_the_protocol_forbids() {
     let id = PacketId::new(9).unwrap();
     let table: Vec<(Packet, ProtocolVersion, &[u8])> = vec![
         // DUP is 0 at QoS 0 [MQTT-3.3.1-2], and QoS 0 has no identifier [MQTT-2.2.1-2].

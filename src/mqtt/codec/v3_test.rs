@@ -126,14 +126,14 @@ fn connect_is_checked() {
 }
 
 #[test]
-fn an_unsupported_version_names_what_was_asked_for() {
+fn an_unsupported_version_error_names_the_requested_protocol() {
     let body = [b"\0\x40", &[b'x'; 64][..], b"\x07"].concat();
     let expected = DecodeError::UnsupportedProtocolVersion { name: "x".repeat(32), level: 7 };
     assert_eq!(read(&packet(0x10, &body), None), Err(expected));
 }
 
 #[test]
-fn a_3_1_client_may_leave_out_what_its_flags_announce() {
+fn a_3_1_client_may_omit_credentials_that_its_flags_announce() {
     let start = [b"\0\x06MQIsdp\x03", &[0b1100_0010, 0, 60][..], b"\0\x01c"].concat();
     let Ok(Packet::Connect(connect)) = read(&packet(0x10, &start), None) else { panic!("refused") };
     assert_eq!((connect.username, connect.password), (None, None));

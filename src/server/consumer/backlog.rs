@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_that_hardly_shrinks_is_no_recovery() {
+    fn a_barely_shrinking_backlog_does_not_count_as_recovered() {
         assert_eq!(changes(|second| second.min(30) * 100 - second / 15 * 15), [16]);
     }
 }

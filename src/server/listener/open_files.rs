@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_storage_and_http_leave() {
+    fn clients_get_the_descriptors_not_reserved_for_storage_and_http() {
         let table = [(300, 1, 207, 18), (1024, 3, 576, 64), (20_000, 1, 19_218, 78), (1 << 20, 2, (1 << 20) - 8896, 4096)];
         for (allowed, http_listeners, first_reserved, http_connections_max) in table {
             assert_eq!(FileBudget::of(allowed, 2, http_listeners), Ok(FileBudget { first_reserved, http_connections_max }));

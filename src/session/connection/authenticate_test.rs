@@ -78,7 +78,7 @@ fn connected_as(version: ProtocolVersion, principal: Arc<Principal>) -> Rig {
 }
 
 #[test]
-fn a_plain_login_hands_over_what_connect_says_and_hides_the_password() {
+fn a_plain_login_passes_on_the_connect_credentials_and_redacts_the_password() {
     for version in VERSIONS {
         let mut rig = Rig::new(settings());
         let mut wanted = connect(version);
@@ -272,7 +272,7 @@ fn an_authentication_has_its_time_and_no_more() {
 }
 
 #[test]
-fn a_challenge_that_does_not_fit_what_the_client_takes_ends_it() {
+fn a_challenge_over_the_maximum_packet_size_closes_the_connection() {
     let mut wanted = enhanced();
     wanted.properties.maximum_packet_size = Some(20);
     let mut rig = Rig::new(settings());
@@ -395,7 +395,7 @@ fn subscribing_is_limited_by_the_role() {
 }
 
 #[test]
-fn a_re_authentication_renews_what_is_allowed() {
+fn a_re_authentication_replaces_the_permissions() {
     let mut rig = Rig::new(settings());
     rig.ask(enhanced());
     rig.authenticated(Verdict::Accept { principal: limited("a", Activity::All), data: None });
@@ -453,7 +453,7 @@ fn the_keep_alive_ends_a_connection_before_its_proof_expires_and_after_it_does_n
 }
 
 #[test]
-fn a_clock_that_is_set_ends_nothing_early_and_what_never_expires_overflows_nothing() {
+fn credential_expiry_tolerates_a_clock_step_and_does_not_overflow() {
     let mut rig = Rig::new(settings());
     rig.ask(Connect { keep_alive: 0, ..connect(V5) });
     rig.authenticated(staying("u", 9_000, rig.now));

@@ -26,7 +26,7 @@ fn qos_0_is_routed_and_not_answered() {
 }
 
 #[test]
-fn a_message_takes_over_what_the_publish_carried() {
+fn a_message_keeps_the_fields_of_its_publish() {
     let properties = PublishProperties {
         payload_format_indicator: Some(true),
         message_expiry_interval: Some(30),
@@ -365,7 +365,7 @@ fn one_message_above_the_receive_maximum_ends_an_mqtt_5_connection() {
 }
 
 #[test]
-fn the_receive_maximum_counts_what_is_not_acknowledged() {
+fn the_receive_maximum_counts_unacknowledged_publishes() {
     let settings = SessionSettings { server_receive_maximum: 2, ..settings() };
     let mut rig = Rig::connected(settings.clone(), connect(V5));
     for round in 0..10 {

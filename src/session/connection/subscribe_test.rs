@@ -15,7 +15,7 @@ fn cancel(rig: &mut Rig, filters: &[&str]) -> Vec<Effect> {
 }
 
 #[test]
-fn suback_says_what_was_granted_in_the_order_of_the_filters() {
+fn suback_lists_the_granted_qos_in_filter_order() {
     for version in VERSIONS {
         let mut rig = Rig::of(version);
         let effects = ask(&mut rig, subscribe(7, &[("a", Q2), ("+/b", Q0), ("c/#", Q1), ("a", Q1)]));
@@ -140,7 +140,7 @@ fn answers_that_are_missing_are_failures() {
 }
 
 #[test]
-fn unsuback_says_what_existed_in_the_order_of_the_filters() {
+fn unsuback_lists_its_reason_codes_in_filter_order() {
     for version in VERSIONS {
         let mut rig = Rig::of(version);
         assert_eq!(briefs(&cancel(&mut rig, &["a", "b", "$share/g/a"])), ["unsubscribe a,b,$share/g/a as 1"]);

@@ -152,7 +152,7 @@ mod tests {
     /// and without a policy of 10 s, for requests of 0, 10 and 30 s. `overridden` means that
     /// CONNACK carries a Server Keep Alive.
     #[test]
-    fn each_policy_does_what_its_broker_was_seen_to_do() {
+    fn each_policy_matches_the_observed_behaviour_of_its_broker() {
         use ProtocolVersion::{V3_1, V3_1_1, V5};
         let hivemq = |max_s, allow_unlimited| KeepAlivePolicy::HiveMq { max_s, allow_unlimited };
         let emqx = |server_s| KeepAlivePolicy::Emqx { server_s };
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deadline_is_one_and_a_half_intervals_after_the_last_bytes_or_what_is_configured() {
+    fn the_deadline_is_the_interval_times_the_multiplier_after_the_last_bytes() {
         let mut clock = KeepAlive::new(3, 1500, HIVEMQ, 1_000);
         assert_eq!(clock.deadline_ms(), Some(5_501));
         clock.restart(2_000);

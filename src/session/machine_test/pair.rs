@@ -228,7 +228,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn qos_2_is_delivered_exactly_once_and_in_order_whatever_connection_is_lost(
+    fn qos_2_is_delivered_exactly_once_and_in_order_across_connection_losses(
         to_send in 1..8_u32,
         steps in prop::collection::vec(0..10_u8, 0..400),
         calm in prop::collection::vec(0..6_u8, 0..100),

@@ -345,7 +345,7 @@ proptest! {
     }
 
     #[test]
-    fn acknowledgements_leave_in_order_whatever_the_order_of_the_verdicts(
+    fn acknowledgements_are_sent_in_order_when_publishes_complete_out_of_order(
         publishes in prop::collection::vec((any::<bool>(), any::<prop::sample::Index>()), 1..60),
     ) {
         let mut rig = Rig::of(V3);

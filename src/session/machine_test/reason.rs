@@ -137,7 +137,7 @@ fn a_connect_with_properties_that_break_a_rule_is_refused() {
 }
 
 #[test]
-fn a_first_packet_that_is_no_good_connect_is_answered_where_its_version_can_be_known() {
+fn an_invalid_first_packet_is_answered_if_its_version_is_known() {
     // (bytes, the whole answer)
     let connect = |name: &[u8], level: u8| {
         let mut bytes = vec![0x10, 0, 0, u8::try_from(name.len()).unwrap()];
@@ -411,7 +411,7 @@ fn topic_alias_maximum_is_announced_while_there_is_memory() {
 }
 
 #[test]
-fn answers_of_mqtt_3_1_are_those_of_its_time() {
+fn mqtt_3_1_clients_get_mqtt_3_1_responses() {
     let mut rig = Rig::resumed(settings(), persistent(V3_1), Registered { session_present: true, ..Registered::default() });
     // DUP in SUBSCRIBE, UNSUBSCRIBE and PUBREL, as only that version has it.
     let (sent, closed) = answer(&feed(&mut rig, b"\x8A\x06\x00\x07\x00\x01t\x01"), V3_1);

@@ -147,7 +147,7 @@ fn failures_are_explained_where_the_client_wants_it_and_it_fits() {
 }
 
 #[test]
-fn disconnect_is_explained_whatever_was_asked_but_only_if_it_fits() {
+fn disconnect_has_a_reason_string_whenever_it_fits() {
     // MQTT 5 section 3.1.2.11.7 leaves it to the server for DISCONNECT and CONNACK.
     let mut unwanted = connect(V5);
     unwanted.properties.request_problem_information = Some(false);

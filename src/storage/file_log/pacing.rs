@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_is_no_shortage() {
+    fn a_single_stall_does_not_start_pacing() {
         assert_eq!(paced(1, Duration::from_secs(3)).interval(), Duration::ZERO);
     }
 }

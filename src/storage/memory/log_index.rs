@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_follow_each_other_wherever_the_first_one_is() {
+    fn entries_are_contiguous_from_any_first_index() {
         let mut log = LogIndex::default();
         log.append(&entries(5..8)).unwrap();
         assert!(log.append(&entries(7..9)).is_err());

@@ -104,7 +104,7 @@ fn entries_of_an_owner_with_a_long_name_are_found_by_key_and_by_range() {
 }
 
 #[test]
-fn replace_leaves_nothing_of_what_was_before() {
+fn replace_removes_all_previous_records() {
     let dir = tempfile::tempdir().unwrap();
     for round in 0..4u32 {
         let storage = open(dir.path());
@@ -222,7 +222,7 @@ fn deleted_records_do_not_keep_the_disk() {
 }
 
 #[test]
-fn after_a_flush_of_the_state_failed_nothing_is_taken_and_what_was_flushed_is_there_after_a_restart() {
+fn a_failed_state_flush_refuses_writes_and_flushed_data_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let copies = tempfile::tempdir().unwrap();
     let storage = open(dir.path());

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_returns_all_bytes_whatever_part_of_them_is_cached() {
+    fn a_read_returns_all_bytes_of_a_partly_cached_file() {
         const HALF: u64 = 4 << 20;
         let file = tempfile::tempfile().unwrap();
         let written: Vec<u8> = (0..=250).cycle().take(8 << 20).collect();

@@ -70,7 +70,7 @@ fn a_full_file_is_put_aside_and_the_oldest_goes() {
 }
 
 #[test]
-fn a_file_that_is_removed_or_moved_is_made_anew() {
+fn a_removed_or_moved_file_is_recreated() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::start(settings(folder.path()), counter(), clock, |_| false).unwrap();
     record(&log, "one");

@@ -144,7 +144,7 @@ fn a_command_skipped_by_a_snapshot_has_an_unknown_result() {
 }
 
 #[test]
-fn giving_up_withdraws_only_what_was_never_sent() {
+fn a_timeout_withdraws_only_unsent_commands() {
     let mut pending = pending();
     let mut sent = push(&mut pending, 0);
     send(&mut pending);
@@ -268,7 +268,7 @@ fn a_full_line_of_others_does_not_keep_a_large_payload_waiting() {
 }
 
 #[test]
-fn a_large_payload_is_given_up_only_when_nothing_moves_and_what_was_sent_of_it_is_ended() {
+fn a_large_payload_times_out_only_without_progress_and_its_sent_parts_are_discarded() {
     let mut pending = pending();
     let mut whole = push_large(&mut pending, large("p", PART_BYTES * 10), 0);
     let mut behind = push_large(&mut pending, large("p", 10), 0);

@@ -28,7 +28,7 @@ fn external_address_and_port_are_advertised() {
 }
 
 #[test]
-fn a_cluster_says_what_it_lacks() {
+fn cluster_errors_name_the_missing_setting() {
     let without = |part: &str| cluster_file("").replace(part, "");
     let secret = error(&without("<secret>0123456789abcdef</secret>"));
     assert!(secret.contains(": <cluster/secret>: there is no cluster secret; allowed: 16 characters or more"), "{secret}");
@@ -86,7 +86,7 @@ fn raft_times_must_fit_each_other() {
 }
 
 #[test]
-fn transports_and_discoveries_are_one_of_what_there_is() {
+fn a_cluster_takes_one_known_transport_and_one_known_discovery() {
     let udp = check_text(&cluster_file("").replace("tcp>", "udp>").replace("udp></udp-", "tcp></tcp-"));
     // The replacement does not touch `<tcp-listener>`.
     let cluster = udp.settings.unwrap().cluster;

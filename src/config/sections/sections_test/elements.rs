@@ -34,7 +34,7 @@ fn every_element_of_a_type_refuses_other_types_and_names_line_and_path() {
 }
 
 #[test]
-fn every_number_takes_its_bounds_and_replaces_or_refuses_what_is_beyond() {
+fn every_number_accepts_its_bounds_and_replaces_or_refuses_values_out_of_range() {
     for Rule { path, kind, .. } in Schema::builtin().rules() {
         let Kind::Number(number) = kind else { continue };
         for inside in [number.min.to_string(), number.max.to_string(), format!(" +{} ", number.max)] {

@@ -4,7 +4,7 @@ use super::*;
 use crate::diagnostic::Level;
 
 #[test]
-fn errors_name_file_line_element_value_and_what_is_allowed() {
+fn errors_name_file_line_element_value_and_allowed_values() {
     assert_eq!(
         error(&file("<mqtt>\n<queued-messages>\n<strategy>drop</strategy></queued-messages></mqtt>")),
         "c.xml:5: <mqtt/queued-messages/strategy>: found \"drop\"; allowed: discard or discard-oldest or reject; correct the value or remove the element"

@@ -159,7 +159,7 @@ fn a_message_without_receivers_leaves_no_payload() {
 
 /// Seconds may pass between the matching of a large message and its arrival.
 #[test]
-fn a_session_begun_anew_meanwhile_does_not_get_what_it_does_not_subscribe_to() {
+fn a_clean_start_during_a_large_message_cancels_its_delivery() {
     let mut bench = bench();
     let mut commands = parts(enqueue("t"));
     let last = commands.pop().unwrap();

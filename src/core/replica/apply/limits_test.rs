@@ -40,7 +40,7 @@ fn dropped(bench: &mut Bench, topic: &str, bytes: usize) -> String {
 }
 
 #[test]
-fn a_queue_drops_what_exceeds_its_bytes_and_takes_any_message_when_empty() {
+fn a_queue_drops_messages_over_its_byte_limit_unless_it_is_empty() {
     let mut bench = bench(false, false);
     assert_eq!([("a", 600), ("b", 401), ("c", 400)].map(|(topic, bytes)| dropped(&mut bench, topic, bytes)), ["", "drop b", ""]);
     bench.state = bench.reloaded();

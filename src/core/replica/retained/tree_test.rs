@@ -159,7 +159,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_tree_finds_what_a_list_finds(
+    fn a_tree_matches_a_list_model(
         changes in prop::collection::vec((topic_strategy(), prop::bool::weighted(0.8)), 1..200),
         filters in prop::collection::vec(filter_strategy(), 1..30),
     ) {

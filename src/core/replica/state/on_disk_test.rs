@@ -78,7 +78,7 @@ fn the_head_of_a_connected_sessions_queue_stays_in_memory_within_the_budget() {
 }
 
 #[test]
-fn a_session_that_is_taken_over_keeps_what_is_in_memory() {
+fn a_takeover_keeps_resident_messages_in_memory() {
     let (mut bench, disk) = bench(BUDGET_BYTES, 100, false);
     enqueue(&mut bench, 0..3);
     disk.write(&mut bench.state);
@@ -88,7 +88,7 @@ fn a_session_that_is_taken_over_keeps_what_is_in_memory() {
 }
 
 #[test]
-fn a_fetch_reads_a_run_at_once_and_leaves_out_what_is_gone() {
+fn a_fetch_reads_a_run_at_once_and_skips_removed_entries() {
     let (mut bench, disk) = bench(BUDGET_BYTES, 1000, false);
     offline(&mut bench);
     enqueue(&mut bench, 0..200);
@@ -126,7 +126,7 @@ fn a_fetch_reads_no_entries_of_others() {
 }
 
 #[test]
-fn an_answered_entry_is_stored_the_same_wherever_its_message_was() {
+fn an_entry_after_pubrec_is_stored_the_same_for_resident_and_on_disk_messages() {
     let stored = |resident: usize| {
         let (mut bench, disk) = bench(resident, 10, false);
         enqueue(&mut bench, 0..2);
@@ -226,7 +226,7 @@ fn entries_read_ahead_are_not_used_for_a_later_queue() {
 }
 
 #[test]
-fn a_queue_made_anew_under_the_same_name_is_another() {
+fn a_recreated_queue_has_a_new_identity() {
     let (mut bench, disk) = bench(0, 2, true);
     enqueue(&mut bench, 0..2);
     disk.write(&mut bench.state);

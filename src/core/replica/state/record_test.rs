@@ -155,7 +155,7 @@ fn each_kind_of_record_comes_back() {
 }
 
 #[test]
-fn an_entry_writes_only_what_it_changed() {
+fn an_entry_writes_only_the_changed_records() {
     let mut bench = full();
     bench.state.take_changes();
     let kinds = |bench: &mut Bench| -> Vec<u8> { bench.state.take_changes().iter().map(|(key, _)| key[0]).collect() };

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[actix_rt::test]
-    async fn declared_groups_are_routed_whichever_shard_loads_last() {
+    async fn declared_groups_are_routed_in_any_shard_load_order() {
         for order in [[0, 1, 2], [2, 0, 1], [1, 2, 0]] {
             let hooks = starting();
             for shard in order {

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_asked_at_the_rate_and_faster_where_time_is_short() {
+    fn clients_are_drained_at_the_rate_and_faster_near_the_deadline() {
         let ms = Duration::from_millis;
         // (clients per second, elapsed, asked, open, time left, expected)
         let cases = [
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn every_arbiter_gets_its_share_and_the_odd_ones_go_round() {
+    fn arbiters_get_equal_shares_and_the_remainder_rotates() {
         assert_eq!(shares(7, 3, 0).collect::<Vec<_>>(), [3, 2, 2]);
         assert_eq!(shares(1, 2, 0).collect::<Vec<_>>(), [1, 0]);
         assert_eq!(shares(1, 2, 1).collect::<Vec<_>>(), [0, 1]);

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_grows_with_what_comes_and_no_further_than_the_packet() {
+    fn a_buffer_grows_with_the_received_bytes_up_to_the_packet_size() {
         let budget = Arc::new(ReadBudget::new(MAX));
         for len in [100, 70_000, 3_000_000] {
             let packet = publish_of(len);

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_reads_ahead_after_two_reads_and_keeps_what_it_holds() {
+    fn a_queue_reads_ahead_after_two_reads_and_keeps_fetched_entries() {
         let mut fetched = Fetched::default();
         assert!(fetched.begin(1, 1) && fetched.end(Ok(entries(&[1]))) && fetched.take(1, 1).is_some());
         assert_eq!(fetched.ahead_of(1), None);

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_far_deadline_is_asked_about_sooner() {
+    fn a_far_deadline_is_capped_at_the_timer_horizon() {
         let mut timers = Timers::default();
         assert_eq!(timers.set(1, 98_302_500, 1_000), 1_000 + AHEAD_MAX_MS);
         assert_eq!(timers.set(2, 2_500, 1_000), 2_500);

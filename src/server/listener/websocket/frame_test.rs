@@ -34,7 +34,7 @@ fn decode(stream: &[u8], chunk: usize) -> Result<(Vec<u8>, Vec<Control>), FrameE
 }
 
 #[test]
-fn payload_comes_out_in_order_whatever_the_frames_and_the_reads() {
+fn payload_order_is_independent_of_frame_and_read_boundaries() {
     let long = vec![7; 70_000];
     let stream = [
         frame(FIN | BINARY, b"whole"),

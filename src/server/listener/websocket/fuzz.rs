@@ -13,7 +13,7 @@ pub fn websocket(data: &[u8]) {
         let chunks = draw.u32();
         pieces_do_not_matter(draw.rest(), chunks);
     } else {
-        what_is_sent_arrives(&mut draw);
+        valid_frames_decode_to_the_sent_payload(&mut draw);
     }
 }
 
@@ -61,7 +61,7 @@ fn pieces_do_not_matter(stream: &[u8], chunks: u32) {
 }
 
 /// A well-behaved client: messages in fragments, with control frames between them.
-fn what_is_sent_arrives(draw: &mut Draw<'_>) {
+fn valid_frames_decode_to_the_sent_payload(draw: &mut Draw<'_>) {
     let (mut stream, mut sent) = (Vec::new(), Reading { payload: Vec::new(), control: Vec::new(), error: None });
     let chunks = draw.u32();
     let mut in_message = false;

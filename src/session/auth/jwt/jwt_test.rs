@@ -273,7 +273,7 @@ fn dates_are_numbers_and_clocks_may_differ_by_the_leeway() {
 }
 
 #[test]
-fn issuer_audience_and_other_claims_are_what_is_configured() {
+fn issuer_audience_and_other_claims_must_match_the_settings() {
     let verify = |claim: &str, value: &str| {
         let value = match value {
             "client" => Template::Pieces(vec![crate::config::rbac::Piece::ClientId]),

@@ -79,7 +79,7 @@ fn staged(body: &str) -> Staged {
 }
 
 #[test]
-fn a_resuming_member_gets_exactly_what_it_has_not_seen() {
+fn a_resuming_member_gets_exactly_its_unseen_events() {
     for is_declared_dead in [true, false] {
         let mut rig = Rig::with_events(9);
         let (mut a, mut b) = (rig.join(1, 1, Start::First), rig.join(2, 2, Start::First));
