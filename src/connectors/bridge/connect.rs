@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
+use troupemq_client::websocket::{Options, Uri, WebSocket};
+use troupemq_client::{Peer, Stream, Tls, dial};
 use troupemq_mqtt::packet::{Connack, Connect, ConnectProperties, Will, WillProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
-use troupemq_websocket::{Options, Uri, WebSocket};
 
 use super::forwarding::Forwarding;
 use super::settings::Remote;
@@ -27,12 +27,9 @@ const RECEIVE_MAXIMUM: u16 = 1_000;
 /// In the protocol level, this bit tells Mosquitto and others that the client is a bridge.
 const BRIDGE_BIT: u8 = 0x80;
 
-pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
-
 /// A connection that the remote broker has accepted.
 pub(super) struct Connected {
-    pub stream: Box<dyn Transport>,
+    pub stream: Stream,
     /// The bytes that followed CONNACK.
     pub input: BytesMut,
     pub connack: Box<Connack>,
@@ -84,31 +81,20 @@ async fn tls_connector(remote: &Remote) -> Result<Option<TlsConnector>, String> 
     Ok(Some(Arc::new(config).into()))
 }
 
-async fn open(
-    remote: &Remote,
-    host: &str,
-    port: u16,
-    address: &str,
-    tls: Option<&TlsConnector>,
-) -> Result<Box<dyn Transport>, String> {
-    let socket = TcpStream::connect((host, port)).await.map_err(|error| format!("cannot connect: {error}"))?;
-    socket.set_nodelay(true).map_err(|error| error.to_string())?;
-    let stream: Box<dyn Transport> = match tls {
-        Some(tls) => {
-            let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-            Box::new(tls.connect(name, socket).await.map_err(|error| format!("the TLS handshake failed: {error}"))?)
-        }
-        None => Box::new(socket),
-    };
+async fn open(remote: &Remote, host: &str, port: u16, address: &str, tls: Option<&TlsConnector>) -> Result<Stream, String> {
+    let for_host =
+        |connector: &TlsConnector| ServerName::try_from(host.to_owned()).map(|name| Tls { connector: connector.clone(), name });
+    let handshake = tls.map(for_host).transpose().map_err(|error| error.to_string())?;
+    let stream = dial(Peer::Host(host, port), handshake).await.map_err(|error| error.to_string())?;
     let Some((path, subprotocol)) = &remote.websocket else { return Ok(stream) };
     let url = format!("{}://{address}{path}", if tls.is_some() { "wss" } else { "ws" });
     let uri: Uri = url.parse().map_err(|_| "<server-path> is not valid in a URL")?;
     let socket = WebSocket::connect(stream, uri, subprotocol, &WEBSOCKET).await;
-    Ok(Box::new(socket.map_err(|error| format!("the WebSocket handshake failed: {error}"))?))
+    Ok(Stream::WebSocket(Box::new(socket.map_err(|error| format!("the WebSocket handshake failed: {error}"))?)))
 }
 
 async fn log_in(
-    mut stream: Box<dyn Transport>,
+    mut stream: Stream,
     forwarding: &Forwarding,
     address: &str,
     as_bridge: bool,
@@ -120,7 +106,6 @@ async fn log_in(
     };
     unanswered.fetch_add(1, Ordering::Relaxed);
     stream.write_all(&connect_packet(forwarding, as_bridge)).await.map_err(closed)?;
-    stream.flush().await.map_err(closed)?;
     let mut input = BytesMut::new();
     let connack = loop {
         let decode = |(frame, bytes)| codec::decode(frame, bytes, Some(version));

@@ -161,11 +161,7 @@ impl<'a> Client<'a> {
     }
 
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Ending> {
-        let write = async {
-            self.stream.write_all(bytes).await?;
-            self.stream.flush().await
-        };
-        within_timeout(write).await.map_err(|error| Ending::new("tcp_error", error))
+        within_timeout(self.stream.write_all(bytes)).await.map_err(|error| Ending::new("tcp_error", error))
     }
 
     async fn act(&mut self, due: Due) -> Result<(), Ending> {

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{CertificateError, Error, KeyLogFile};
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{TlsAcceptor, TlsStream};
+use troupemq_client::Tls;
 use troupemq_config::tls::pem::{self, Trust};
 
-use super::{Dialer, Endpoint, Socket, Stream, with_advice};
+use super::{Dialer, Endpoint, Stream, with_advice};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 #[command(next_help_heading = "TLS to the broker (tls:// or wss://)")]
@@ -40,29 +40,17 @@ impl TlsArgs {
         Ok(Dialer { endpoint: endpoint.clone(), tls: endpoint.tls.then(|| self.client(&endpoint.host)).transpose()? })
     }
 
-    fn client(&self, host: &str) -> Result<Client, String> {
+    fn client(&self, host: &str) -> Result<Tls, String> {
         let trust = if self.insecure { Trust::Any } else { Trust::IssuedOrListed(self.ca_file.as_deref()) };
         let mut config = pem::client_config(trust, self.cert.as_deref().zip(self.key.as_deref()))?;
         // This writes only if SSLKEYLOGFILE names a file.
         config.key_log = Arc::new(KeyLogFile::new());
         let name = pem::server_name(self.server_name.as_deref().unwrap_or(host))?;
-        Ok(Client { connector: Arc::new(config).into(), name })
+        Ok(Tls { connector: Arc::new(config).into(), name })
     }
 }
 
-#[derive(Clone)]
-pub(crate) struct Client {
-    connector: TlsConnector,
-    name: ServerName<'static>,
-}
-
-impl Client {
-    pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<Stream> {
-        Ok(Box::new(TlsStream::from(Box::pin(self.connector.connect(self.name.clone(), tcp)).await.map_err(explain)?)))
-    }
-}
-
-fn explain(error: io::Error) -> io::Error {
+pub(super) fn explain(error: &io::Error) -> io::Error {
     let advice = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })) => {
             "pass a name from the certificate with --server-name, or skip the check with --insecure"
@@ -73,7 +61,7 @@ fn explain(error: io::Error) -> io::Error {
         Some(Error::AlertReceived(_)) => "if the broker requires a client certificate, pass --cert and --key",
         _ => "check that this port uses TLS",
     };
-    with_advice(&error, advice)
+    with_advice(error, advice)
 }
 
 pub(crate) fn acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, String> {
@@ -81,11 +69,5 @@ pub(crate) fn acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, String> {
 }
 
 pub(crate) async fn accept(acceptor: &TlsAcceptor, tcp: TcpStream) -> io::Result<Stream> {
-    Ok(Box::new(TlsStream::from(super::within_timeout(Box::pin(acceptor.accept(tcp))).await?)))
-}
-
-impl Socket for TlsStream<TcpStream> {
-    fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
-    }
+    Ok(Stream::Tls(Box::new(TlsStream::from(super::within_timeout(Box::pin(acceptor.accept(tcp))).await?))))
 }

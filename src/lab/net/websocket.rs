@@ -2,11 +2,10 @@
 
 use std::io;
 
-use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
-use troupemq_websocket::{Error, Options, Uri, WebSocket, io_error};
+use troupemq_client::websocket::{Error, Options, Uri, WebSocket, io_error};
 
-use super::{Endpoint, Socket, Stream, with_advice, within_timeout};
+use super::{Endpoint, Stream, with_advice, within_timeout};
 
 const SUBPROTOCOL: &str = "sec-websocket-protocol";
 const OPTIONS: Options = Options {
@@ -22,7 +21,7 @@ pub(crate) async fn connect(stream: Stream, endpoint: &Endpoint) -> io::Result<S
     let uri = endpoint.to_string().parse::<Uri>().map_err(|error| io_error(Error::from(error)))?;
     let handshake = async { WebSocket::connect(stream, uri, "mqtt", &OPTIONS).await.map_err(io_error) };
     let advise = |error| with_advice(&error, "check that this port and path serve MQTT over WebSocket");
-    Ok(Box::new(within_timeout(Box::pin(handshake)).await.map_err(advise)?))
+    Ok(Stream::WebSocket(Box::new(within_timeout(Box::pin(handshake)).await.map_err(advise)?)))
 }
 
 #[expect(clippy::result_large_err, reason = "the library defines the callback's type")]
@@ -41,11 +40,5 @@ pub(crate) async fn accept(stream: Stream) -> io::Result<Stream> {
             .await
             .map_err(io_error)
     };
-    Ok(Box::new(WebSocket::new(within_timeout(Box::pin(handshake)).await?, &OPTIONS)))
-}
-
-impl Socket for WebSocket<Stream> {
-    fn tcp(&self) -> &TcpStream {
-        self.socket().tcp()
-    }
+    Ok(Stream::WebSocket(Box::new(WebSocket::new(within_timeout(Box::pin(handshake)).await?, &OPTIONS))))
 }

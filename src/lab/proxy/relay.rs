@@ -100,9 +100,9 @@ impl Relay<'_> {
         let from_client = |error: io::Error| format!("the client's handshake failed: {error}");
         let to_broker = |error: io::Error| format!("cannot connect to {}: {error}", upstream.endpoint);
         tcp.set_nodelay(true).map_err(from_client)?;
-        let mut client: Stream = match &self.proxy.acceptor {
+        let mut client = match &self.proxy.acceptor {
             Some(acceptor) => net::tls::accept(acceptor, tcp).await.map_err(from_client)?,
-            None => Box::new(tcp),
+            None => Stream::Tcp(tcp),
         };
         if self.proxy.unwraps_websocket {
             client = net::accept_websocket(client).await.map_err(from_client)?;
@@ -137,8 +137,8 @@ impl Relay<'_> {
             }
         };
         if resets {
-            net::reset(from_client.unsplit(to_client));
-            net::reset(from_broker.unsplit(to_broker));
+            from_client.unsplit(to_client).reset();
+            from_broker.unsplit(to_broker).reset();
         }
     }
 

@@ -6,12 +6,10 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
+use troupemq_client::{DialError, Peer, Stream, dial};
 
 use super::inbox::Inbox;
-use super::stream::{Socket, Stream};
 use super::target::{Server, Target};
 use super::websocket;
 use crate::failure::Failure;
@@ -80,21 +78,7 @@ impl Client {
 
     async fn opened(target: &Target, number: usize, id: &str, session: &Session) -> Result<Self, Failure> {
         let server = target.server(number).ok_or_else(|| Failure::Plan("no server given".into()))?;
-        let address = server.address;
-        let unreachable = |error: std::io::Error| {
-            let hint = if error.kind() == ErrorKind::AddrNotAvailable { PORTS } else { "" };
-            Failure::Unreachable { address: address.to_string(), reason: format!("{error}{hint}") }
-        };
-        let socket =
-            if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(Failure::local("open a socket"))?;
-        if let Some(source) = target.source(number) {
-            socket.bind(SocketAddr::from((source, 0))).map_err(Failure::local("bind a local address"))?;
-        }
-        let stream = socket.connect(address).await.map_err(unreachable)?;
-        stream.set_nodelay(true).map_err(unreachable)?;
-        // Close with a reset, so that no local port is still in TIME_WAIT during the next run.
-        SockRef::from(&stream).set_linger(Some(Duration::ZERO)).map_err(unreachable)?;
-        let stream = upgrade(target, server, stream).await?;
+        let stream = open_stream(target, server, number).await?;
         let mut client = Self {
             stream,
             inbox: Inbox::for_handshake(),
@@ -104,7 +88,7 @@ impl Client {
         };
         client.send(&connect(target, id, session)).await?;
         match client.next_packet().await? {
-            Packet::Connack(connack) => client.accept_connack(&connack, address)?,
+            Packet::Connack(connack) => client.accept_connack(&connack, server.address)?,
             other => return Err(unexpected("CONNACK", &other)),
         }
         Ok(client)
@@ -213,26 +197,24 @@ impl Client {
     }
 }
 
-/// Performs the TLS and WebSocket handshakes that the target requires.
-async fn upgrade(target: &Target, server: &Server, stream: TcpStream) -> Result<Stream, Failure> {
-    let socket = match &target.tls {
-        None => Socket::Plain(stream),
-        Some(tls) => {
-            let failed = |error: std::io::Error| Failure::Unreachable {
-                address: server.address.to_string(),
-                reason: format!("TLS handshake: {error}"),
-            };
-            Socket::Tls(Box::new(tls.connector.connect(tls.server_name(&server.host)?, stream).await.map_err(failed)?))
-        }
-    };
-    Ok(match &target.websocket {
-        None => Stream::Direct(socket),
-        Some(path) => {
-            let host = if server.host.contains(':') { format!("[{}]", server.host) } else { server.host.clone() };
-            let authority = format!("{host}:{}", server.address.port());
-            Stream::WebSocket(Box::new(Box::pin(websocket::upgrade(socket, &authority, path)).await?))
-        }
-    })
+/// Connects, with the TLS and WebSocket handshakes that the target requires.
+async fn open_stream(target: &Target, server: &Server, number: usize) -> Result<Stream, Failure> {
+    let tls = target.tls.as_ref().map(|tls| tls.for_host(&server.host)).transpose()?;
+    // Close with a reset, so that no local port is still in TIME_WAIT during the next run.
+    let peer = Peer::Address { address: server.address, source: target.source(number), resets: true };
+    let stream = dial(peer, tls).await.map_err(|error| {
+        let reason = match error {
+            DialError::Local(what, error) => return Failure::local(what)(error),
+            DialError::Connect(error) if error.kind() == ErrorKind::AddrNotAvailable => format!("{error}{PORTS}"),
+            DialError::Connect(error) => error.to_string(),
+            DialError::Tls(error) => format!("TLS handshake: {error}"),
+        };
+        Failure::Unreachable { address: server.address.to_string(), reason }
+    })?;
+    let Some(path) = &target.websocket else { return Ok(stream) };
+    let host = if server.host.contains(':') { format!("[{}]", server.host) } else { server.host.clone() };
+    let authority = format!("{host}:{}", server.address.port());
+    Ok(Stream::WebSocket(Box::new(Box::pin(websocket::upgrade(stream, &authority, path)).await?)))
 }
 
 fn connect(target: &Target, id: &str, session: &Session) -> Packet {

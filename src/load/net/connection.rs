@@ -1,11 +1,14 @@
 //! A connection under load. It parses packets in place in the thread's read buffer and batches
 //! writes, so an idle connection owns no read buffer.
 
+use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use troupemq_client::Stream;
 
 use super::client::Client;
 use super::inbox::Inbox;
-use super::stream::Stream;
 use crate::failure::Failure;
 use crate::mqtt::ProtocolVersion;
 use crate::mqtt::codec::{self, Frame};
@@ -65,7 +68,9 @@ impl Connection {
         if std::mem::take(&mut self.unparsed) {
             return Poll::Ready(Ok(left));
         }
-        match ready!(self.stream.poll_read(cx, free))? {
+        let mut free = ReadBuf::new(free);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut free))?;
+        match free.filled().len() {
             0 => Poll::Ready(Err(Failure::Closed(None))),
             count => Poll::Ready(Ok(left + count)),
         }
@@ -97,10 +102,10 @@ impl Connection {
     /// Writes the batched output. Ready once all of it is written.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         while let Some(rest) = self.out.get(self.written..).filter(|rest| !rest.is_empty()) {
-            self.written += ready!(self.stream.poll_write(cx, rest))?;
+            self.written += ready!(Pin::new(&mut self.stream).poll_write(cx, rest))?;
         }
         self.out.clear();
         self.written = 0;
-        self.stream.poll_flush(cx).map_err(Failure::from)
+        Pin::new(&mut self.stream).poll_flush(cx).map_err(Failure::from)
     }
 }

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use super::stream::Stream;
+use troupemq_client::Stream;
+
 use crate::failure::Failure;
 use crate::mqtt::codec::{self, Frame, MAX_PACKET_SIZE};
 

@@ -5,7 +5,6 @@ pub(crate) mod connection;
 pub(crate) mod grpc;
 pub(crate) mod inbox;
 pub(crate) mod source;
-mod stream;
 pub(crate) mod target;
 mod tickets;
 pub(crate) mod tls;

@@ -30,7 +30,7 @@ pub struct TlsPlan {
 /// The loaded TLS configuration.
 #[derive(Clone)]
 pub(crate) struct Tls {
-    pub(crate) connector: TlsConnector,
+    connector: TlsConnector,
     server_name: Option<ServerName<'static>>,
     pub(crate) resume: bool,
 }
@@ -47,8 +47,9 @@ impl Tls {
         Ok(Self { connector: TlsConnector::from(Arc::new(config)), server_name, resume: plan.resume })
     }
 
-    pub(crate) fn server_name(&self, host: &str) -> Result<ServerName<'static>, Failure> {
-        self.server_name.clone().map_or_else(|| name(host), Ok)
+    pub(crate) fn for_host(&self, host: &str) -> Result<troupemq_client::Tls, Failure> {
+        let name = self.server_name.clone().map_or_else(|| name(host), Ok)?;
+        Ok(troupemq_client::Tls { connector: self.connector.clone(), name })
     }
 }
 

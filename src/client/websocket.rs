@@ -1,7 +1,4 @@
-//! MQTT over WebSocket for the bridge, the load generator and the lab: adapts the messages of
-//! tokio-tungstenite to a byte stream. This crate is internal and has no stable API.
-
-#![doc(hidden)]
+//! MQTT over WebSocket: adapts the messages of tokio-tungstenite to a byte stream.
 
 use std::io;
 use std::pin::Pin;
