@@ -95,6 +95,13 @@ class SetupTest(unittest.TestCase):
         self.assertEqual(self.calls("apt-get install"), ["apt-get install -y -q --no-install-recommends g++ perl"])
         self.assertEqual(self.calls("cargo"), ["cargo build --release --bin troupemq"])
 
+    def test_a_tool_is_found_in_a_folder_that_apt_has_just_created(self):
+        self.fake("id", "echo 0")
+        self.fake("apt-get", '[ "$1" = update ] || { mkdir -p postgresql/15/bin; ln bin/cc postgresql/15/bin/initdb; }')
+        result = self.make("test-commands", "TEST_COMMANDS=initdb:postgresql", "POSTGRESQL_ROOT=postgresql")
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertEqual(self.calls("apt-get install"), ["apt-get install -y -q --no-install-recommends postgresql"])
+
     def test_a_failed_or_ineffective_installation_stops_the_build(self):
         self.fake("id", "echo 0")
         for status in (100, 0):

@@ -2,10 +2,8 @@
 # Checks that tools are present. As root, installs the missing ones with apt; otherwise names them all in one message.
 #
 # usage: tools.sh TOOL[:PACKAGE,...]...     (a TOOL is a program, or a case of `is_present`; a PACKAGE is Debian's)
+# POSTGRESQL_ROOT replaces /usr/lib/postgresql in the tests of this script.
 set -euo pipefail
-
-# Debian keeps administrative programs and those of the PostgreSQL server off a user's PATH.
-folders=$(printf ':%s' /usr/sbin /usr/lib/postgresql/*/bin)
 
 is_present() {
   local cargo=${CARGO:-cargo}
@@ -18,7 +16,8 @@ is_present() {
     # A minimal Debian has `perl`, but not the modules that OpenSSL's build uses.
     perl) perl -MFindBin -MIPC::Cmd -MFile::Compare -MFile::Copy -e 1 ;;
     python3-venv) python3 -c 'import ensurepip' ;;
-    *) PATH=$PATH$folders command -v "$1" ;;
+    # Debian keeps these folders off a user's PATH. They are listed at each check, because apt may have just created one.
+    *) PATH=$PATH$(printf ':%s' /usr/sbin "${POSTGRESQL_ROOT:-/usr/lib/postgresql}"/*/bin) command -v "$1" ;;
   esac >/dev/null 2>&1
 }
 
