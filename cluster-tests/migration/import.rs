@@ -370,7 +370,7 @@ fn listeners_keep_their_tls_and_their_own_access_rules() {
     let _permit = acquire(Weight::Node);
     let (site, [open, closed, secure, web]) = (Site::new(), [(); 4].map(|()| reserve()));
     site.make_server_keys();
-    site.version_1("pump", "ca", 30);
+    site.version_1("pump", "ca");
     site.shell("mkdir cas; cp ca.crt cas; openssl rehash cas; mosquitto_passwd -b -c passwd ann word");
     site.put("acl", "pattern %u/#\n");
     site.put(

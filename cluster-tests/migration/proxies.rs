@@ -105,7 +105,7 @@ fn the_documented_haproxy_serves_a_modem_with_cbc_and_rsa_and_passes_its_identit
     let _permit = acquire(Weight::Node);
     let (site, front, back) = (Site::new(), reserve(), reserve());
     site.make_server_keys();
-    site.version_1("modem-7", "ca", 30);
+    site.version_1("modem-7", "ca");
     site.self_signed("stranger");
     let page = std::fs::read_to_string(repository().join("docs/migrating.md")).expect("the page");
     let section = page.split_once("## Devices with older TLS").expect("the section").1;

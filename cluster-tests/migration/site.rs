@@ -75,13 +75,22 @@ impl Site {
     }
 
     /// Creates `NAME.key` and an X.509 version 1 certificate `NAME.crt`.
-    pub fn version_1(&self, name: &str, issuer: &str, days: i32) {
+    pub fn version_1(&self, name: &str, issuer: &str) {
+        self.version_1_by("openssl", name, issuer);
+    }
+
+    /// The same, expired a day ago. OpenSSL 3.0.20 refuses a negative number of days.
+    pub fn expired_version_1(&self, name: &str, issuer: &str) {
+        self.version_1_by("faketime -f -31d openssl", name, issuer);
+    }
+
+    fn version_1_by(&self, openssl: &str, name: &str, issuer: &str) {
         // OpenSSL 3.2 and later make version 1 only on request.
         self.shell(&format!(
             "openssl req {EC_KEY} -subj /CN={name} -keyout {name}.key -out {name}.csr
-             openssl x509 -req -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial -days {days} -out {name}.crt
+             {openssl} x509 -req -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial -days 30 -out {name}.crt
              openssl x509 -in {name}.crt -noout -text | grep -q 'Version: 1' ||
-               openssl req -x509v1 -config /dev/null -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -days {days} -out {name}.crt"
+               {openssl} req -x509v1 -config /dev/null -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -days 30 -out {name}.crt"
         ));
     }
 

@@ -88,20 +88,20 @@ fn self_signed_and_version_1_client_certificates_need_the_trust_store() {
     site.make_server_keys();
     site.self_signed("meter");
     site.self_signed("stranger");
-    site.version_1("pump", "ca", 30);
-    site.version_1("expired", "ca", -1);
-    site.version_1("foreign", "stranger", 30);
+    site.version_1("pump", "ca");
+    site.expired_version_1("expired", "ca");
+    site.version_1("foreign", "stranger");
     // A version 1 certificate is not a CA, and a CA with the same name is not the same CA.
-    site.version_1("grandchild", "pump", 30);
+    site.version_1("grandchild", "pump");
     site.shell("cat pump.crt >> grandchild.crt; cp ca.crt real.crt; cp ca.key real.key");
     site.self_signed("ca");
-    site.version_1("namesake", "ca", 30);
+    site.version_1("namesake", "ca");
     site.shell(
         "mv real.crt ca.crt; mv real.key ca.key; echo basicConstraints=critical,CA:TRUE > ca.ext
          openssl req -new -key stranger.key -subj /CN=middle -out middle.csr; cp stranger.key middle.key
          openssl x509 -req -in middle.csr -CA ca.crt -CAkey ca.key -extfile ca.ext -out middle.crt",
     );
-    site.version_1("valve", "middle", 30);
+    site.version_1("valve", "middle");
     site.shell("cat middle.crt >> valve.crt");
     // Each part was saved by an editor that adds a byte order mark.
     site.put("trusted.pem", format!("\u{feff}{}\u{feff}{}", site.read("ca.crt"), site.read("meter.crt").replace('\n', "\r\n")));
@@ -123,8 +123,8 @@ fn a_revoked_version_1_certificate_is_refused() {
     let _permit = acquire(Weight::Node);
     let (site, ports) = (Site::new(), [reserve(), reserve()]);
     site.make_server_keys();
-    site.version_1("pump", "ca", 30);
-    site.version_1("stolen", "ca", 30);
+    site.version_1("pump", "ca");
+    site.version_1("stolen", "ca");
     site.put("ca.cnf", "[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\ndefault_crl_days=30\n");
     site.shell(
         ": > index; echo 01 > number; ca='openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key'
@@ -144,7 +144,7 @@ async fn a_version_1_server_certificate_is_served_and_verified_by_its_common_nam
     let (site, port) = (Site::new(), reserve());
     site.self_signed("ca");
     site.self_signed("stranger");
-    site.version_1("localhost", "ca", 30);
+    site.version_1("localhost", "ca");
     site.shell("cat localhost.crt localhost.key > server.pem");
     site.configure(&tls_listener(port, ""), "");
     let _node = site.start_node("conf/config.xml");

@@ -36,8 +36,8 @@ pub fn prepare(config: &str) -> (Site, u16) {
     }
     if config.contains("certfile") {
         site.make_server_keys();
-        site.version_1("pump", "ca", 30);
-        site.version_1("revoked", "ca", 30);
+        site.version_1("pump", "ca");
+        site.version_1("revoked", "ca");
         site.shell(REVOKE);
     }
     (site, port)
