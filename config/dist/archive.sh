@@ -17,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 top=$work/$name
 
 umask 022
-mkdir -p "$top"/{benches,bin,completions,config/cluster,config/container,docs,systemd} "$folder"
+mkdir -p "$top"/{bin,completions,config/cluster,docs,systemd} "$folder"
 strip -o "$top/bin/troupemq" "$program"
 "$program" completions bash >"$top/completions/troupemq.bash"
 "$program" completions zsh >"$top/completions/_troupemq"
@@ -27,8 +27,9 @@ cp -R "$root"/docs/{*.md,*.png,configuration} "$top/docs"
 cp "$root/config/dist/troupemq.service" "$top/systemd"
 cp "$root/config/default.xml" "$top/config/config.xml"
 # Files that the manual links to.
-for file in benches/RESULTS.md benches/storm.svg compose.yaml config/default.xml config/container/config.xml; do
-  cp "$root/$file" "$top/$file"
+for file in benches/RESULTS.md benches/storm.svg compose.yaml config/default.xml config/container/config.xml \
+  src/kubemq/grpc/proto/kubemq.proto; do
+  install -D -m 644 "$root/$file" "$top/$file"
 done
 cp "$root"/config/cluster/{*.xml,run.sh} "$top/config/cluster"
 cp -R "$root"/config/{examples,monitoring,rbac} "$top/config"
