@@ -57,7 +57,7 @@ export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PR
   fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build-tools:
 	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS)
