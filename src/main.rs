@@ -16,6 +16,7 @@ use troupemq::listener::open_files;
 use troupemq::service::ServiceContext;
 use troupemq::telemetry::logging;
 
+#[cfg(not(troupemq_system_allocator))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

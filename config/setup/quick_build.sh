@@ -36,11 +36,15 @@ done
 # Variables on make's command line would override those of the same name in the makefiles of the C libraries.
 unset MAKEFLAGS MFLAGS CONFIG FEATURES
 
+# jemalloc would take a quarter of the build time, and `make lint` runs the lints.
+flags='build.rustflags=["--cfg=troupemq_system_allocator","--cap-lints=allow"]'
+
 build() {
   local tools list=${features# }
   read -r -a tools <<<"$BUILD_TOOLS $([[ $features != *kafka* ]] || echo "$KAFKA_TOOLS")"
   "$here/tools.sh" "${tools[@]}"
-  CC=${CC:-${here%/config/setup}/.ci/cc} $CARGO build --profile fast --bin troupemq --no-default-features ${list:+--features "${list// /,}"}
+  CC=${CC:-${here%/config/setup}/.ci/cc} $CARGO build --profile fast --config "$flags" --bin troupemq --no-default-features \
+    ${list:+--features "${list// /,}"}
 }
 
 # The program's error names the feature that it lacks. Other errors are left to `troupemq start`.

@@ -18,7 +18,8 @@ while read -r feature; do
   case $built in *$feature*) ;; *) echo "error: use a build with the Cargo feature \\`$feature\\`" >&2; exit 2 ;; esac
 done <"$3"
 """
-BUILD = "cargo build --profile fast --bin troupemq --no-default-features"
+FLAGS = 'build.rustflags=["--cfg=troupemq_system_allocator","--cap-lints=allow"]'
+BUILD = f"cargo build --profile fast --config {FLAGS} --bin troupemq --no-default-features"
 
 
 class SetupTest(unittest.TestCase):
