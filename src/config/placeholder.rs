@@ -165,6 +165,8 @@ enum Place {
     Elsewhere,
     /// The whole content of a secret element. The variable's name reveals nothing of the secret.
     AsSecret,
+    /// The same inside a CDATA section, where nothing is escaped.
+    AsCdataSecret,
     /// Next to other content of a secret element. It may be part of the secret and only look like a
     /// placeholder.
     InSecret,
@@ -177,6 +179,8 @@ struct Tail {
     secret: bool,
     /// Whether that element has content other than white space so far.
     filled: bool,
+    /// Whether that content is only the start of a CDATA section.
+    opens_cdata: bool,
 }
 
 impl Tail {
@@ -190,6 +194,7 @@ impl Tail {
         let content = pieces.next().unwrap_or_default();
         self.filled |= self.secret && !content.trim().is_empty();
         for piece in pieces {
+            self.opens_cdata = self.secret && !self.filled && piece == "![CDATA[";
             // Inside a secret, `<` is content.
             self.filled |= self.secret;
             let (tag, content) = piece.split_once('>').unwrap_or((piece, ""));
@@ -203,6 +208,7 @@ impl Tail {
     /// Records a placeholder as content.
     fn fill(&mut self) {
         self.filled |= self.secret;
+        self.opens_cdata = false;
     }
 
     /// Classifies a placeholder that comes next and is followed by `after`.
@@ -212,6 +218,8 @@ impl Tail {
             Place::Elsewhere
         } else if alone() {
             Place::AsSecret
+        } else if self.opens_cdata && after.strip_prefix("]]>").is_some_and(|rest| rest.trim_start().starts_with("</")) {
+            Place::AsCdataSecret
         } else {
             Place::InSecret
         }
