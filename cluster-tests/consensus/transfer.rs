@@ -11,12 +11,9 @@ use crate::harness::{SOON, wait};
 fn a_transfer_to_a_node_that_just_fell_silent_is_refused_without_an_election() {
     let mut trio = Trio::ready(Weight::Cluster);
     wait_voters(&trio.nodes[0], 3);
-    // This also keeps the balancer from moving the group. A target can lose its election, and the command does not repeat it.
-    wait::until("meta is transferred to node3", SOON, || {
-        let moved = trio.nodes[0].admin(&["transfer-leadership", "--to", "node3", "--group", "meta"]);
-        assert!(moved.code == Some(0) || moved.stderr.contains("did not take over"), "{moved:?}");
-        (moved.code == Some(0)).then_some(())
-    });
+    // This also keeps the balancer from moving the group.
+    let moved = trio.nodes[0].admin(&["transfer-leadership", "--to", "node3", "--group", "meta"]);
+    assert_eq!(moved.code, Some(0), "{moved:?}");
     let meta = |trio: &Trio| {
         let status = trio.nodes[2].status().expect("a status");
         (status["groups"][0]["leader"].clone(), status["groups"][0]["term"].clone())

@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 
 use crate::env::clock::wall_ms;
+use crate::membership::bootstrap;
 use crate::replica::ShardId;
 use crate::storage::recover::{self, IdentityPolicy};
 use crate::storage::{Mode, Storage, StorageError};
@@ -47,6 +48,23 @@ async fn with_a_lost_disk(plan: &Plan) -> (TestNode, TestNode) {
     let empty = plan.start(1).await;
     wait_for("cluster id", || empty.cluster.status().cluster_id.is_some(), String::new).await;
     (empty, stale)
+}
+
+/// During a leadership transfer the old leader knows no leader either.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_bootstrap_node_forces_no_election_in_a_group_that_has_had_a_leader() {
+    log();
+    let plan = Plan::new(3, Mode::File);
+    let mut nodes = plan.start_all().await;
+    nodes.sort_by_key(|node| node.cluster.groups()[0].view().leads);
+    nodes.truncate(1);
+    let cluster = &nodes[0].cluster;
+    let group = &cluster.groups()[0];
+    group.raft.trigger().elect(false).await.unwrap();
+    wait_for("no leader", || group.view().leader.is_none(), || format!("{:?}", group.status())).await;
+    let term = group.view().term;
+    bootstrap::elect(cluster.state()).await.unwrap();
+    assert_eq!(group.view().term, term);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

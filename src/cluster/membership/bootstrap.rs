@@ -301,11 +301,12 @@ async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerN
 }
 
 /// Peers refuse to vote until they learn of the cluster, so this retries without waiting for an
-/// election timeout.
-async fn elect(node: &ClusterState) -> Result<(), ClusterError> {
+/// election timeout. A group that has applied an entry has had a leader. If it has none now, it may
+/// be in a leadership transfer, which an election without a pre-vote would undo.
+pub(crate) async fn elect(node: &ClusterState) -> Result<(), ClusterError> {
     for pause in [2, 5, 10, 10] {
         tokio::time::sleep(POLL_INTERVAL * pause).await;
-        for group in node.groups.iter().filter(|group| group.view().leader.is_none()) {
+        for group in node.groups.iter().filter(|group| group.view().leader.is_none() && group.applied_index() == 0) {
             group.raft.trigger().elect(false).await.map_err(|error| ClusterError::Raft(error.to_string()))?;
         }
     }
