@@ -104,6 +104,47 @@ async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
     }
 }
 
+/// With Nagle's algorithm, a client sends nothing behind a PUBACK until it has the TCP ACK, which Linux delays by at least
+/// 40 ms if no response carries it. So without an early ACK no round can be shorter than that, however fast the machine is.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_held_puback_does_not_stall_a_client_with_nagles_algorithm() {
+    use std::time::{Duration, Instant};
+    const WINDOW: usize = 16;
+    const ROUNDS: usize = 20;
+    const MESSAGES: usize = WINDOW * (ROUNDS + 1);
+    let _permit = acquire(Weight::Node);
+    let node = node_with(&queue_of(MESSAGES));
+    let options = receive_maximum(Options::v5("batches").persistent().manual_ack(), WINDOW as u16);
+    subscriber(node.mqtt(), &options, "t").await.disconnect().await;
+    let mut publisher = publisher(node.mqtt()).await;
+    for _ in 0..MESSAGES {
+        publisher.publish("t", b"x", QoS::AtLeastOnce).await;
+    }
+
+    let mut client = Client::connect(node.mqtt(), &options).await;
+    client.use_nagle();
+    let mut waits = Vec::new();
+    for _ in 0..ROUNDS {
+        let mut batch = Vec::new();
+        while batch.len() < WINDOW {
+            batch.push(client.message().await);
+        }
+        // The kernel delays ACKs once it has seen prompt responses.
+        for _ in 0..3 {
+            client.ping().await;
+        }
+        let began = Instant::now();
+        client.puback(&batch[0]).await;
+        client.ping().await;
+        waits.push(began.elapsed());
+        for message in &batch[1..] {
+            client.puback(message).await;
+        }
+    }
+    assert!(waits.iter().filter(|wait| **wait < Duration::from_millis(35)).count() >= ROUNDS / 4, "{waits:?}");
+}
+
 /// Case 43, with fewer messages, for replicated and in-memory queues.
 #[tokio::test]
 async fn a_client_that_never_acknowledges_has_a_bounded_queue_and_its_drops_are_reported() {

@@ -135,6 +135,11 @@ impl Client {
         Ok(client)
     }
 
+    /// Turns Nagle's algorithm on, as many client libraries leave it.
+    pub fn use_nagle(&self) {
+        self.stream.set_nodelay(false).expect("a socket");
+    }
+
     pub fn session_present(&self) -> bool {
         self.connack.as_ref().is_some_and(|connack| connack.session_present)
     }

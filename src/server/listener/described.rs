@@ -81,6 +81,10 @@ impl Transport for Described {
         self.inner.is_closed_by_peer()
     }
 
+    fn send_tcp_ack(&self) {
+        self.inner.send_tcp_ack();
+    }
+
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.inner.poll_write(cx, bytes)
     }

@@ -34,6 +34,8 @@ pub(super) trait PeerActivity {
     fn is_closed_by_peer(&self) -> bool {
         false
     }
+    /// See `Transport::send_tcp_ack`.
+    fn send_tcp_ack(&self) {}
 }
 
 impl PrefixedStream {
@@ -99,6 +101,15 @@ pub enum Socket {
     Tls(Box<TlsStream<PrefixedStream>>),
 }
 
+impl Socket {
+    fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(stream) => stream.tcp(),
+            Self::Tls(stream) => stream.get_ref().0.tcp(),
+        }
+    }
+}
+
 impl AsyncRead for Socket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
@@ -118,11 +129,13 @@ impl PeerActivity for Socket {
     }
 
     fn is_closed_by_peer(&self) -> bool {
-        let PrefixedStream { stream, .. } = match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.get_ref().0,
-        };
-        matches!(stream.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+        matches!(self.tcp().ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn send_tcp_ack(&self) {
+        // A broken socket shows at the next read.
+        let _ = socket2::SockRef::from(self.tcp()).set_tcp_quickack(true);
     }
 }
 
@@ -187,6 +200,10 @@ impl Transport for StreamTransport {
 
     fn is_closed_by_peer(&self) -> bool {
         self.socket.is_closed_by_peer()
+    }
+
+    fn send_tcp_ack(&self) {
+        self.socket.send_tcp_ack();
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {

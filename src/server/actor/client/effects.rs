@@ -378,6 +378,10 @@ impl Client {
         let expired = steps.iter().rfind(|(_, step)| *step == QueueStep::Expired).map(|(seq, _)| *seq);
         let delay = |state: &State| Some(ack_delay::of_session(state, state.session(identity.client())?, self.window, &steps));
         let delay_ms = cluster.read(identity.shard, delay).flatten().unwrap_or(0);
+        if delay_ms == ack_delay::BACKLOG_MS {
+            // The window is full, so nothing is written until the client's next acknowledgements have arrived.
+            self.transport.send_tcp_ack();
+        }
         let command = Command::Acknowledge { client: identity.client().clone(), connection: self.connection, steps };
         if received.is_empty() && expired.is_none() {
             if cluster.submit_with_next(identity.shard, command, delay_ms).is_err() {

@@ -6,7 +6,7 @@ use crate::replica::session::{Queue, QueueHead, Session};
 
 pub(crate) const SHORT_QUEUE_MS: u64 = 20;
 /// A slow client with a backlog would otherwise cost every node a commit for each message.
-const BACKLOG_MS: u64 = 100;
+pub(crate) const BACKLOG_MS: u64 = 100;
 /// At most this part of a window waits.
 const WINDOW_PART: usize = 8;
 const BYTES_MAX: u64 = 16 * 1024;

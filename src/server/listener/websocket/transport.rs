@@ -131,6 +131,10 @@ impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTr
         self.socket.is_closed_by_peer()
     }
 
+    fn send_tcp_ack(&self) {
+        self.socket.send_tcp_ack();
+    }
+
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.drain(cx) {
             Poll::Ready(Ok(())) => {}
