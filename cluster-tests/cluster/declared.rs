@@ -109,7 +109,7 @@ async fn a_declared_group_queues_after_a_restart_in_which_another_shard_loads_la
 }
 
 #[tokio::test]
-async fn a_group_that_no_node_declares_any_more_goes_with_a_warning_and_not_before() {
+async fn a_group_is_removed_with_a_warning_only_when_no_node_declares_it() {
     let mut trio = Trio::new(Weight::Cluster, |config| declared(config, &[("g", "t")]));
     trio.start_all();
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;

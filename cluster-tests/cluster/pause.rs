@@ -54,7 +54,7 @@ async fn clients_of_a_paused_node_end_once_and_the_node_rejoins() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_while_its_connect_is_agreed_on_leaves_nothing_behind() {
+async fn a_client_that_closes_before_its_connect_is_committed_leaves_nothing_behind() {
     const CLIENTS: usize = 20;
     let mut trio = Trio::ready(Weight::Cluster);
     let options = Options::v5("watcher").persistent();

@@ -238,7 +238,7 @@ async fn pods_with_tls_between_them_find_each_other() {
 }
 
 #[tokio::test]
-async fn with_tls_clients_come_by_the_certificate_and_no_other_way() {
+async fn with_tls_clients_connect_only_with_the_certificate() {
     let _permit = acquire(Weight::Node);
     let values = format!("replicas: 1\n{CERT_MANAGER}");
     let Some(mut pods) = pods("pod with TLS", &values) else { return };

@@ -139,7 +139,7 @@ async fn clients_cannot_publish_into_the_namespaces_and_wildcards_do_not_reach_t
 }
 
 #[tokio::test]
-async fn an_add_on_that_is_off_says_nothing() {
+async fn a_disabled_add_on_publishes_nothing() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config { addons: false, ..Config::default() });
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;

@@ -10,7 +10,7 @@ use crate::harness::trio::{Trio, alive, leader_of};
 use crate::harness::{SOON, wait};
 
 #[tokio::test]
-async fn the_old_death_comes_first_whether_the_old_node_runs_is_frozen_or_is_dead() {
+async fn the_old_ndeath_comes_first_whether_the_old_node_runs_is_frozen_or_is_dead() {
     let mut trio = Trio::ready_with(Weight::Cluster, make_aware);
     let mut hosts = Host::of_each_kind(&trio, &[1, 2], "spBv1.0/#").await;
     let mut first = connect_edge(trio.mqtt(1), "first", "line", 0).await;

@@ -157,7 +157,7 @@ async fn a_required_certificate_is_enforced_and_appears_in_the_lifecycle_event()
 }
 
 #[tokio::test]
-async fn mosquittos_client_comes_over_tls_with_its_certificate() {
+async fn mosquittos_client_connects_over_tls_with_its_certificate() {
     if interop_skipped("mosquitto") {
         return;
     }

@@ -8,7 +8,7 @@ use crate::storage::Mode;
 use super::kit::{Plan, SHARDS, log, retain_bytes, wait_same_state};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_retain_to_the_same_topics_at_once_come_to_the_same() {
+async fn nodes_that_retain_to_the_same_topics_at_once_converge() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let nodes = plan.start_all().await;

@@ -89,7 +89,7 @@ mod tests {
     use crate::replica::command::SubscriptionRecord;
 
     #[test]
-    fn a_subscribe_of_long_filters_is_as_large_as_it_is() {
+    fn the_estimate_of_a_subscribe_counts_its_long_filters() {
         let options = SubscriptionOptions {
             qos: QoS::AtMostOnce,
             no_local: false,

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn another_release_may_say_more_or_less() {
+    fn node_info_accepts_unknown_and_missing_fields() {
         let more: NodeInfo = serde_json::from_str(r#"{"program":"9.9","mood":"good"}"#).unwrap();
         assert_eq!((more.program.as_str(), more.must_agree.len()), ("9.9", 0));
     }

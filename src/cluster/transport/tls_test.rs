@@ -165,7 +165,7 @@ async fn a_certificate_that_is_not_good_is_named_at_both_ends() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_for_the_name_that_the_node_says() {
+async fn a_certificate_must_match_the_announced_node_name() {
     let rig = Rig::new();
     let (good, other) = (rig.node("good"), rig.settings("posing", &rig.ca.node(&["other"], 1)));
     let posing = node("posing", Some(other.clone()));

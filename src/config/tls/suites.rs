@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suites_go_by_their_iana_names() {
+    fn suites_use_their_iana_names() {
         for known in [
             "TLS_AES_128_GCM_SHA256",
             "TLS_AES_256_GCM_SHA384",

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_comes_round_is_stopped() {
+    fn a_looping_message_is_stopped() {
         let loops: [&[Hop<'_>]; 8] = [
             &[(1, Out, "t"), (2, Out, "t"), (1, Out, "t")],
             &[(1, IN, "t"), (1, ECHO, "t")],

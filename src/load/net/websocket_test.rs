@@ -140,7 +140,7 @@ async fn text_frames_are_skipped_if_the_options_say_so() {
 }
 
 #[tokio::test]
-async fn a_frame_is_masked_and_says_its_length() {
+async fn a_frame_is_masked_and_has_its_length() {
     for len in [0, 125, 126, 65_535, 65_536, 65_537] {
         let (mut client, mut server) = connected().await;
         let bytes = vec![b'a'; len];

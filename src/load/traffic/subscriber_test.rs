@@ -43,7 +43,7 @@ fn every_qos_is_acknowledged_as_it_must_be() {
 }
 
 #[test]
-fn a_qos_2_message_that_comes_again_before_its_pubrel_is_the_same() {
+fn a_qos_2_message_resent_before_its_pubrel_counts_once() {
     let (thread, mut subscriber) = (thread(), subscriber());
     let packet = publish(QoS::ExactlyOnce, 7, 3, 0, 9);
     handle(&mut subscriber, &thread, &packet);

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_do_not_come_are_written_off() {
+    fn missing_messages_are_counted_as_lost() {
         let control = Control::default();
         control.add_received();
         control.tick(0);

@@ -36,7 +36,7 @@ fn named(client_id: &str, username: Option<&str>) -> ConnectionFacts {
 }
 
 #[test]
-fn a_connect_event_is_the_one_of_the_seed() {
+fn a_connect_event_has_the_specified_json() {
     let expected = concat!(
         r#"{"Event type":"CONNECTED","Timestamp":1756377600000,"Client IP address":"192.168.0.1","Client ID":"sensor-42","#,
         r#""Was client ID broker-assigned?":false,"Node IP address":"10.0.0.7","Listener port":1883,"#,
@@ -46,7 +46,7 @@ fn a_connect_event_is_the_one_of_the_seed() {
 }
 
 #[test]
-fn a_disconnect_event_is_the_one_of_the_seed() {
+fn a_disconnect_event_has_the_specified_json() {
     let expected = concat!(
         r#"{"Event type":"DISCONNECTED","Disconnect initiator":"CLIENT","Disconnect reason code":0,"#,
         r#""Timestamp":1756377900000,"Time elapsed since connect":300000,"Client IP address":"192.168.0.1","#,

@@ -166,7 +166,7 @@ mod tests {
     use crate::telemetry::Metrics;
 
     #[test]
-    fn connections_beyond_the_rate_wait_or_are_refused_and_places_come_back() {
+    fn connections_beyond_the_rate_wait_or_are_refused_and_slots_are_released() {
         let metrics = Metrics::new().unwrap();
         let admission = Admission::new("l".to_owned(), Some(ConnectOverload { rate: 1.0, burst: 3.0 }));
         let mut outcomes: Vec<_> = (0..12).map(|_| admission.admit(&metrics.own)).collect();

@@ -499,7 +499,7 @@ fn a_new_proof_takes_the_place_of_the_one_that_expires() {
 }
 
 #[test]
-fn a_user_name_that_was_the_proof_goes_no_further() {
+fn a_user_name_that_was_the_credential_is_not_passed_on() {
     for (user, expected) in [(Some("ann"), Some("ann")), (None, None)] {
         let mut rig = Rig::new(settings());
         rig.ask(Connect { username: Some("a token".into()), ..connect(V3) });

@@ -131,7 +131,7 @@ fn the_server_keep_alive_is_the_one_enforced() {
 }
 
 #[test]
-fn packets_that_may_not_come_end_the_connection() {
+fn unexpected_packets_end_the_connection() {
     let suback = Suback { packet_id: id(1), reason_codes: vec![], reason_string: None, user_properties: vec![] };
     let unsuback = Unsuback { packet_id: id(1), reason_codes: vec![], reason_string: None, user_properties: vec![] };
     let connack = Connack { session_present: false, reason_code: ReasonCode::Success, properties: ConnackProperties::default() };

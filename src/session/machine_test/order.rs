@@ -25,7 +25,7 @@ fn packets_behind_connect_are_taken_in_order_after_connack() {
 }
 
 #[test]
-fn a_client_that_says_all_at_once_and_leaves_is_served_whole() {
+fn all_packets_of_a_client_that_pipelines_and_closes_are_handled() {
     let mut rig = Rig::new(settings());
     rig.connect(connect(V5));
     rig.publish(publish("a", Q0, 0));

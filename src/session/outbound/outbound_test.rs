@@ -114,7 +114,7 @@ fn the_identifier_of_a_queue_entry_is_a_function_of_its_position() {
 }
 
 #[test]
-fn identifiers_of_other_sources_go_round_in_the_upper_half() {
+fn identifiers_of_other_sources_wrap_in_the_upper_half() {
     let mut rig = Rig::of(V5);
     // One stays in flight over the whole round.
     assert_eq!(sent_id(&mut rig, delivery(Q1, Source::Local)), 32_768);

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_any_length_come_back() {
+    fn keys_of_any_length_round_trip() {
         for length in [1, 1080, SHORT_LEN_MAX, SHORT_LEN_MAX + 1, 65_536, 140_000] {
             round(&vec![b'k'; length]);
         }

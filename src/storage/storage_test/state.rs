@@ -161,7 +161,7 @@ fn a_replace_that_is_interrupted_has_not_begun() {
 }
 
 #[test]
-fn keys_are_refused_or_come_back_as_they_were() {
+fn keys_are_refused_or_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let state = storage.state(1).unwrap();

@@ -50,7 +50,7 @@ fn lines_are_written_in_order_and_behind_those_of_an_earlier_start() {
 }
 
 #[test]
-fn a_full_file_is_put_aside_and_the_oldest_goes() {
+fn a_full_file_is_rotated_and_the_oldest_is_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::start(settings(folder.path()), counter(), clock, |_| false).unwrap();
     for number in 0..60 {

@@ -117,7 +117,7 @@ fn a_batch_not_sent_is_given_again() {
 }
 
 #[test]
-fn the_window_makes_later_commands_go_together() {
+fn the_window_batches_later_commands() {
     let mut pending = pending();
     let waiting: Vec<_> = (0..WINDOW_BATCHES)
         .map(|_| {
@@ -236,7 +236,7 @@ fn send_shown(pending: &mut Pending) -> Vec<String> {
 }
 
 #[test]
-fn a_large_payload_goes_in_parts_between_which_others_go_on_but_not_its_publisher() {
+fn a_large_payload_is_sent_in_parts_and_blocks_only_its_own_publisher() {
     let mut pending = pending();
     let mut whole = push_large(&mut pending, large("p", LARGE), 0);
     let _a = push(&mut pending, 0);
@@ -312,7 +312,7 @@ fn push_in(pending: &mut Pending, command: Cut, sequence: &Arc<PublishSequence>,
 }
 
 #[test]
-fn behind_a_message_that_is_given_up_nothing_of_its_connection_goes_in() {
+fn a_timed_out_message_fails_all_later_messages_of_its_connection() {
     let mut pending = pending();
     let (one, other, again) = (Arc::default(), Arc::default(), Arc::default());
     let mut first = push_in(&mut pending, message("p"), &one, 0).unwrap();

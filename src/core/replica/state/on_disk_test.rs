@@ -345,7 +345,7 @@ fn sessions_that_end_are_taken_out_in_parts() {
 
 /// A queue has one due time, however many of its messages have expired.
 #[test]
-fn all_messages_of_a_queue_expire_in_one_go() {
+fn all_messages_of_a_queue_expire_together() {
     let (mut bench, _) = bench(BUDGET_BYTES, 100, false);
     bench.connect(ConnectCommand { queue_limit: 100, lifecycle: false, ..connect("c", on(1, 1, 1)) });
     let now_ms = bench.now_ms;

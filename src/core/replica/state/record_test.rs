@@ -140,7 +140,7 @@ fn a_record_twice_or_out_of_order_is_refused() {
 }
 
 #[test]
-fn each_kind_of_record_comes_back() {
+fn each_kind_of_record_round_trips() {
     let bench = full();
     let kinds: std::collections::BTreeSet<u8> = bench.state.records().map(|(key, _)| key[0]).collect();
     assert_eq!(kinds.into_iter().collect::<Vec<_>>(), [0x01, 0x10, 0x11, 0x12, 0x13, 0x14, 0x16, 0x20, 0x21, 0x30, 0x40]);

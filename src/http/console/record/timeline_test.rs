@@ -109,7 +109,7 @@ fn a_node_that_falls_silent_before_its_first_sample_is_dated_from_when_it_began_
 }
 
 #[test]
-fn a_drain_becomes_a_stop_only_if_the_node_goes() {
+fn a_drain_becomes_a_stop_only_if_the_node_goes_down() {
     let mut bench = Bench::new(1);
     bench.at(1_000, |view| view.members[2].draining = true);
     bench.client(900, 1, 3, false);
