@@ -21,7 +21,7 @@ pub(super) use scenes::FlowArgs;
 use scenes::{ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs, SharedArgs};
 use values::{Milliseconds, duration, version};
 
-/// Exit status if the scene failed, or the broker lost, duplicated or reordered messages in
+/// Exit status if the scenario failed, or the broker lost, duplicated or reordered messages in
 /// violation of their QoS.
 const EXIT_FAULT: u8 = 1;
 
@@ -60,7 +60,7 @@ pub enum BenchCommand {
     Failover(FailoverArgs),
 }
 
-/// Options common to all scenes.
+/// Options common to all scenarios.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ServerArgs {
     /// Servers, assigned to clients round-robin; the default port is 1883, or 8883 with --tls, 8000
@@ -130,7 +130,7 @@ pub struct ServerArgs {
     pub server_name: Option<String>,
 
     /// Resume TLS sessions from shared tickets instead of making full handshakes; in the connect
-    /// scene, each client first connects once to get a ticket
+    /// scenario, each client first connects once to get a ticket
     #[arg(long, requires = "tls", help_heading = "TLS")]
     pub tls_resume: bool,
 
@@ -152,7 +152,7 @@ pub struct ServerArgs {
     pub quiet: bool,
 }
 
-/// Runs the scene and returns the exit status.
+/// Runs the scenario and returns the exit status.
 pub fn run(arguments: &BenchArgs) -> ExitCode {
     ExitCode::from(bench(&arguments.scene, &mut io::stdout(), &mut io::stderr()))
 }

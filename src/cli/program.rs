@@ -41,7 +41,7 @@ pub enum AddedCommand {
     ConfigImport(ImportArgs),
     #[command(flatten)]
     Remote(Box<super::remote::RemoteCommand>),
-    /// A scene of `bench` that the released `BenchCommand` lacks.
+    /// A scenario of `bench` that the released `BenchCommand` lacks.
     #[command(skip)]
     Bench(Box<PatternCommand>),
 }

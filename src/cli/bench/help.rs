@@ -1,4 +1,4 @@
-//! Examples and notes for the `--help` of each scene.
+//! Examples and notes for the `--help` of each scenario.
 
 pub const BENCH: &str = "\
 Examples:
@@ -8,9 +8,9 @@ Examples:
 
 Works with any MQTT server; queue, store, replay and rpc need KubeMQ's patterns.
 Latency counts from a message's scheduled send time, so it includes server stalls. Measurement starts after a
-warm-up. Ctrl-C ends a scene and prints the results so far. `troupemq bench SCENE --help` lists a scene's options.
+warm-up. Ctrl-C ends a scenario and prints the results so far. `troupemq bench SCENARIO --help` lists a scenario's options.
 
-Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
 pub const CONNECT: &str = "\
 Examples:
@@ -37,7 +37,7 @@ Examples:
   troupemq bench pubsub broker.example:8000 --ws /mqtt --qos 0
 
 Units: messages per second; milliseconds from a message's scheduled send time to its receipt, and to its acknowledgement.
-Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
 pub const FANOUT: &str = "\
 Examples:
@@ -45,7 +45,7 @@ Examples:
   troupemq bench fanout --subscribers 1000 --qos 1 --rate 50
 
 Units: messages received per second by all subscribers together (--rate is the publish rate); milliseconds.
-Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
 pub const FANIN: &str = "\
 Examples:
@@ -55,7 +55,7 @@ Examples:
       Use a closed loop that waits for the subscriber, so that its queue cannot overflow
 
 Units: messages per second; milliseconds.
-Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
 pub const SHARED: &str = "\
 Examples:
@@ -64,7 +64,7 @@ Examples:
 
 Each message must reach a member: at least once with QoS 1, exactly once with QoS 2. Order is not checked.
 Units: messages per second; milliseconds.
-Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scenario failed, 2 usage error.";
 
 pub const RETAINED: &str = "\
 Examples:
@@ -74,7 +74,7 @@ Examples:
       Leave house/0000000 to house/0000999 on the server; without --keep they are removed
 
 Units: messages per second, from the SUBSCRIBE to the last message of all subscribers.
-Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scenario failed, 2 usage error.";
 
 pub const OFFLINE: &str = "\
 Examples:
@@ -83,7 +83,7 @@ Examples:
 
 The server's queue limit per session must be at least --messages. Otherwise it drops acknowledged messages, and the exit status is 1.
 Units: messages per second, acknowledged while the sessions are offline, and received after the first reconnect.
-Exit status: 0 success, 1 messages were lost, duplicated (QoS 2) or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost, duplicated (QoS 2) or out of order, or the scenario failed, 2 usage error.";
 
 pub const FAILOVER: &str = "\
 Examples:
@@ -94,7 +94,7 @@ Examples:
 
 Units: milliseconds; a gap is the longest time a client went without an acknowledgement or a message. With --rate, only gaps longer than the
 interval between a client's messages are meaningful.
-Exit status: 0 success, 1 persistent sessions were lost, messages were lost, duplicated (QoS 0 and 2) or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 persistent sessions were lost, messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
 pub const QUEUE: &str = "\
 Examples:
@@ -103,7 +103,7 @@ Examples:
 
 Needs a listener with KubeMQ's topic grammar. Each message must reach a consumer at least once. Order is not checked.
 Units: messages per second; milliseconds.
-Exit status: 0 success, 1 messages were lost, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 messages were lost, or the scenario failed, 2 usage error.";
 
 pub const STORE: &str = "\
 Examples:
@@ -112,7 +112,7 @@ Examples:
 
 Needs a listener with KubeMQ's topic grammar. The events stay on the server until its retention removes them.
 Units: events per second; milliseconds.
-Exit status: 0 success, 1 events were lost or out of order, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 events were lost or out of order, or the scenario failed, 2 usage error.";
 
 pub const REPLAY: &str = "\
 Examples:
@@ -121,7 +121,7 @@ Examples:
 Stores the events over a listener with KubeMQ's topic grammar, then reads them from the first over gRPC. They stay on the server until its
 retention removes them.
 Units: events per second.
-Exit status: 0 success, 1 the replay had gaps or repeats, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 the replay had gaps or repeats, or the scenario failed, 2 usage error.";
 
 pub const RPC: &str = "\
 Examples:
@@ -131,4 +131,4 @@ Examples:
 
 Needs a listener with KubeMQ's topic grammar. The responders echo each query. The server refuses queries beyond its rpc-max-pending.
 Units: responses per second; milliseconds from a query's scheduled send time to its response.
-Exit status: 0 success, 1 accepted queries got no response, or the scene failed, 2 usage error.";
+Exit status: 0 success, 1 accepted queries got no response, or the scenario failed, 2 usage error.";

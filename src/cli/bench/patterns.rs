@@ -118,7 +118,7 @@ pub struct RpcArgs {
 }
 
 impl PatternCommand {
-    /// Runs the scene and returns the exit status.
+    /// Runs the scenario and returns the exit status.
     pub fn run(&self) -> ExitCode {
         let (server, plan) = self.prepare();
         let run = |plan: &PatternPlan| load::run_pattern(plan, &mut NoObserver);

@@ -77,7 +77,7 @@ impl ConnectArgs {
     }
 }
 
-/// Options of the scenes that publish for a fixed time.
+/// Options of the scenarios that publish for a fixed time.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FlowArgs {
     /// QoS of messages and subscriptions: 0, 1 or 2

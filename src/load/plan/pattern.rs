@@ -105,7 +105,7 @@ impl PatternPlan {
                 is_window(replay.in_flight)
             }
             PatternScene::Queue { .. } | PatternScene::Store { .. } | PatternScene::Rpc { .. } => {
-                invalid("the shape of the flow does not fit the scene")
+                invalid("the shape of the flow does not fit the scenario")
             }
         }
     }

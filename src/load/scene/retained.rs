@@ -82,7 +82,7 @@ pub(super) async fn run(
     conclude(&mut pool, threads, false, outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),
-        Err(Halt::TooLong) => outcome.faults.push("the scene timed out".into()),
+        Err(Halt::TooLong) => outcome.faults.push("the scenario timed out".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
     Ok(())

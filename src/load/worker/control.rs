@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_messages_are_counted_as_lost() {
+    fn missing_messages_are_written_off_after_two_idle_ticks() {
         let control = Control::default();
         control.add_received();
         control.tick(0);
