@@ -47,18 +47,20 @@ def release(version: str) -> str:
     if not branch:
         raise ReleaseError("HEAD is detached; switch to the branch to release")
     current = read_version("Cargo.toml", WORKSPACE)
-    if numbers(version) <= numbers(current):
+    is_prepared = version == current and has_newest_section(version)
+    if numbers(version) <= numbers(current) and not is_prepared:
         raise ReleaseError(f"{version} is not higher than the current version, {current}")
     tag = f"v{version}"
     if git("tag", "--list", tag):
         raise ReleaseError(f"the tag {tag} exists already; choose another version")
 
-    files = edited_files(current, version)
+    files = {} if is_prepared else edited_files(current, version)
     start = git("rev-parse", "HEAD")
     try:
         for name, text in files.items():
             (ROOT / name).write_text(text, encoding="utf-8")
-        git("commit", "--all", "--message", f"Release {version}", "--message", "Set the version and date the changelog.")
+        if files:
+            git("commit", "--all", "--message", f"Release {version}", "--message", "Set the version and date the changelog.")
         git("tag", "--annotate", "--message", f"TroupeMQ {version}", tag)
     except (ReleaseError, OSError):
         # The tree was clean, so this removes only the edits above.
@@ -66,6 +68,12 @@ def release(version: str) -> str:
         raise
     remote = git("config", "--default", "origin", "--get", f"branch.{branch}.remote")
     return f"git push --atomic {remote} {branch} {tag}"
+
+
+def has_newest_section(version: str) -> bool:
+    """Whether the changelog starts with this version, so that it lists no later change."""
+    newest = re.search(r"^## (\S+)", read("CHANGELOG.md"), re.MULTILINE)
+    return newest is not None and newest[1] == version
 
 
 def edited_files(current: str, version: str) -> dict[str, str]:
@@ -123,7 +131,7 @@ def main() -> int:
     except (ReleaseError, OSError) as error:
         print(f"release: {error}", file=sys.stderr)
         return 1
-    print(f"Committed and tagged {sys.argv[1]}. To publish it, run:\n  {push}")
+    print(f"Tagged {sys.argv[1]}. To publish it, run:\n  {push}")
     return 0
 
 

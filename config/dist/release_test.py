@@ -65,6 +65,14 @@ class Release(unittest.TestCase):
         self.release(NEXT)
         self.assert_refused("100.9.0", "is not higher")
 
+    def test_a_version_that_is_set_and_dated_is_only_tagged(self) -> None:
+        self.commit("CHANGELOG.md", f"# Changelog\n\n## {CURRENT} - 2021-01-01\n\nA change.\n{OLDER_SECTION}")
+        head = self.git("rev-parse", "HEAD")
+        result = self.release(CURRENT)
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertEqual((self.git("describe"), self.git("rev-parse", "HEAD")), (f"v{CURRENT}", head))
+        self.assert_refused(CURRENT, "exists already")
+
     def test_a_dirty_tree_is_refused(self) -> None:
         for name in ["untracked", "Dockerfile"]:
             (self.root / name).write_text("changed")
