@@ -62,9 +62,11 @@ async fn the_bootstrap_node_forces_no_election_in_a_group_that_has_had_a_leader(
     let group = &cluster.groups()[0];
     group.raft.trigger().elect(false).await.unwrap();
     wait_for("no leader", || group.view().leader.is_none(), || format!("{:?}", group.status())).await;
-    let term = group.view().term;
+    // The view may still show an earlier election, which the loss of the leader's node caused.
+    let term = async || group.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await.unwrap();
+    let before = term().await;
     bootstrap::elect(cluster.state()).await.unwrap();
-    assert_eq!(group.view().term, term);
+    assert_eq!(term().await, before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -110,7 +110,7 @@ fn three_of_four_members_vote_if_only_that_tolerates_the_loss_of_a_zone() {
 }
 
 #[test]
-fn leadership_is_transferred_to_each_node_in_turn() {
+fn preferred_leaders_rotate_over_the_voters() {
     let leaders: Vec<_> = (0..6).filter_map(|group| preferred_leader(group, &nodes(0..3))).collect();
     assert_eq!(leaders, [0, 1, 2, 0, 1, 2]);
     assert_eq!(preferred_leader(1, &BTreeSet::new()), None);
