@@ -8,9 +8,10 @@
 /// * 5: acknowledged peer deliveries, shared payloads and byte limits.
 /// * 6: durable consumers, KubeMQ channels, calls between nodes, and short leases for shard leaders.
 /// * 7: short serving leases, restores that identify each item, and stored positions of store subscribers.
+/// * 8: repair of damaged data from peers, and counts of undelivered messages.
 pub const VERSION_MIN: u16 = 2;
 
-pub const VERSION_MAX: u16 = 7;
+pub const VERSION_MAX: u16 = 8;
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;
