@@ -3,7 +3,7 @@
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::access::AccessChanges;
 use crate::replica::event::Event;
-use crate::replica::{NodeId, ShardId, State, StoredLimits};
+use crate::replica::{NodeId, QueueEvent, ShardId, State, StoredLimits};
 
 /// Called from the cluster's threads. Methods must return quickly and never block on a client.
 pub trait Hooks: Send + Sync + 'static {
@@ -13,6 +13,9 @@ pub trait Hooks: Send + Sync + 'static {
     /// true if this node leads the shard. Local submissions complete after this returns, so routing
     /// is up to date when a CONNACK or SUBACK is sent.
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool);
+    /// The other events of applied entries, in log order. It precedes `applied` for the same entries.
+    #[doc(hidden)]
+    fn queues_changed(&self, _shard: ShardId, _events: &[QueueEvent]) {}
     /// Applied entries have changed the access table. Peers learn that this node has applied them after this returns.
     #[doc(hidden)]
     fn access_changed(&self, _changes: &AccessChanges) {}
@@ -41,6 +44,11 @@ pub trait Hooks: Send + Sync + 'static {
     }
     /// The queue limits for the shards that this node leads. `None` leaves them as they are.
     fn stored_limits(&self) -> Option<StoredLimits> {
+        None
+    }
+    /// Like `stored_limits`, for `Extension::SetMemberWait`.
+    #[doc(hidden)]
+    fn member_wait_s(&self) -> Option<u32> {
         None
     }
     /// `Cluster::suspected_peers` has changed.

@@ -1,6 +1,8 @@
 //! Deliberate faults that test whether the simulator detects bugs. They exist only in builds with
 //! the `sim` feature.
 
+use crate::signal::removal::RemovalReason;
+
 /// A broker bug that the simulator must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum InjectedFault {
@@ -92,6 +94,56 @@ pub enum ServingFault {
 
 impl ServingFault {
     pub const ALL: &[Self] = &[Self::CatchUpEndsByTimer, Self::LaggingNodeNotExcluded, Self::RefusalEndsLease];
+}
+
+/// A bug in the accounting of queued messages that the simulator must detect.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum QueueFault {
+    /// Messages that are removed for this reason are not counted.
+    NotCounted(RemovalReason),
+    /// A shared subscription does not wait for a member whose node has failed.
+    MemberNotAwaited,
+}
+
+impl QueueFault {
+    pub const ALL: &[Self] = &[
+        Self::NotCounted(RemovalReason::GroupEnded),
+        Self::NotCounted(RemovalReason::SessionExpired),
+        Self::NotCounted(RemovalReason::CleanStart),
+        Self::MemberNotAwaited,
+    ];
+}
+
+#[cfg(feature = "sim")]
+mod enabled_in_queues {
+    use std::cell::Cell;
+
+    use super::QueueFault;
+
+    thread_local! {
+        static IN_QUEUES: Cell<Option<QueueFault>> = const { Cell::new(None) };
+    }
+
+    /// Sets or clears the queue fault that is active on this thread.
+    pub fn inject_queue_fault(fault: Option<QueueFault>) {
+        IN_QUEUES.set(fault);
+    }
+
+    pub fn is_queue_fault(fault: QueueFault) -> bool {
+        IN_QUEUES.get() == Some(fault)
+    }
+}
+
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub use enabled_in_queues::{inject_queue_fault, is_queue_fault};
+
+/// Always false in a build without the simulator.
+#[cfg(not(feature = "sim"))]
+pub(crate) const fn is_queue_fault(_: QueueFault) -> bool {
+    false
 }
 
 #[cfg(feature = "sim")]

@@ -1,7 +1,7 @@
 //! The metric registry of one node.
 
 use parking_lot::Mutex;
-use prometheus::{IntGauge, Registry, TextEncoder};
+use prometheus::{IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 
 use super::addon_counter::AddonCounter;
 use super::disk_metrics::DiskMetrics;
@@ -9,7 +9,7 @@ use super::histogram::Histogram;
 use super::hivemq::HiveMqMetrics;
 use super::memory_metrics::MemoryMetrics;
 use super::naming::{self, Kind};
-use super::native_metrics::NativeMetrics;
+use super::native_metrics::{NativeMetrics, added};
 use super::node_metrics::NodeMetrics;
 use super::packet_type::{IncomingPacket, OutgoingPacket, PacketCounts};
 use super::per_thread::PerThread;
@@ -17,6 +17,7 @@ use super::process::ProcessMetrics;
 use super::recent::RecentMetrics;
 use super::system::SystemMetrics;
 use crate::mqtt::{Packet, ReasonCode};
+use crate::signal::removal::{Removal, RemovalReason};
 use crate::signal::{DropReason, Initiator};
 
 /// All metrics of one node, shared through an `Arc`. Updating a counter takes no lock.
@@ -40,6 +41,7 @@ pub struct Metrics {
     /// move a counter backwards.
     summing: Mutex<()>,
     addon: Vec<IntGauge>,
+    removed: IntCounterVec,
     process: ProcessMetrics,
     system: SystemMetrics,
     recent: RecentMetrics,
@@ -64,6 +66,9 @@ impl Metrics {
             .iter()
             .map(|counter| naming::register(&registry, Kind::Counter, counter.name()))
             .collect::<Result<_, _>>()?;
+        let removed = Opts::new("troupemq_messages_removed_total", "Queued messages that were removed undelivered.");
+        let removed = added(&registry, IntCounterVec::new(removed, &["reason"])?)?;
+        RemovalReason::ALL.iter().for_each(|reason| _ = removed.with_label_values(&[reason.label()]));
         let metrics = Self {
             hivemq: HiveMqMetrics::register(&registry)?,
             own: NativeMetrics::register(&registry)?,
@@ -74,6 +79,7 @@ impl Metrics {
             transferred: PerThread::default(),
             summing: Mutex::default(),
             addon,
+            removed,
             process: ProcessMetrics::register(&registry)?,
             system: SystemMetrics::register(&registry)?,
             recent: RecentMetrics::register(&registry)?,
@@ -188,6 +194,12 @@ impl Metrics {
         } else if reason == DropReason::ExtensionPreventedOutbound {
             self.own.deliveries_prevented_total.inc();
         }
+    }
+
+    /// Counts queued messages that were removed undelivered. Call it once in the cluster.
+    #[doc(hidden)]
+    pub fn removed(&self, removal: &Removal) {
+        self.removed.with_label_values(&[removal.reason.label()]).inc_by(removal.messages);
     }
 
     /// Adds to an add-on counter.

@@ -96,7 +96,13 @@ pub(super) fn undelivered(arguments: &UndeliveredArgs) -> Result<(), Error> {
             UndeliveredKind::Expired => "expired",
             UndeliveredKind::Dead => "dead",
         };
-        [kind.to_owned(), it.reason, it.count.to_string(), time(it.last_at), or_dash(it.examples.first().map(|last| &last.topic))]
+        [
+            kind.to_owned(),
+            it.reason,
+            it.count.to_string(),
+            time(it.last_at),
+            or_dash(it.examples.first().map(|last| &last.topic).filter(|topic| !topic.is_empty())),
+        ]
     };
     let titles = ["KIND", "REASON", ">COUNT", "LAST", "LAST TOPIC"];
     output::print_list(json, &api.list("mqtt/undelivered", &[], None)?, titles, row, "no undelivered messages")

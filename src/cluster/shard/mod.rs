@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
-use crate::replica::event::Applied;
+use crate::replica::event::{Applied, QueueEvent};
 use crate::replica::time;
 use crate::replica::{
     Batch, Command, ConnectionRef, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten,
@@ -111,6 +111,7 @@ impl StoredRecords for Records {
 #[derive(Default)]
 struct Unpublished {
     applied: Applied,
+    queue_events: Vec<QueueEvent>,
     /// The index of the last such entry.
     index: u64,
     /// Peers that wait for this node to apply these entries before they acknowledge them to
@@ -276,17 +277,19 @@ impl Machine for Shard {
             self.connect_index.store(0, Ordering::Release);
         }
         let presence_bytes = self.hooks.presence_bytes();
-        let mut applied = {
+        let (mut applied, mut queue_events) = {
             let mut state = self.state.write();
             state.keep_presence(presence_bytes);
-            state.apply(index, proposal)
+            (state.apply(index, proposal), state.take_queue_events())
         };
         if self.disk.store.refers_to_log() {
             self.disk.applied.lock().push(index, proposal);
         }
         self.clock.follow(proposal.at_ms);
         time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
+        time::shift_queue_events(&mut queue_events, || self.clock.skew_ms().saturating_neg());
         let mut unpublished = self.unpublished.lock();
+        unpublished.queue_events.append(&mut queue_events);
         unpublished.applied.answers.append(&mut applied.answers);
         unpublished.applied.events.append(&mut applied.events);
         unpublished.index = index;
@@ -339,8 +342,11 @@ impl Machine for Shard {
         if let Some(owner) = filling.filter(|_| self.leads()) {
             warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped or refused when it is full");
         }
-        let Unpublished { applied: Applied { answers, events }, index, origins, connect_index } =
+        let Unpublished { applied: Applied { answers, events }, queue_events, index, origins, connect_index } =
             std::mem::take(&mut *self.unpublished.lock());
+        if !queue_events.is_empty() {
+            self.hooks.queues_changed(self.id, &queue_events);
+        }
         if !events.is_empty() {
             self.hooks.applied(self.id, &events, self.leads());
         }

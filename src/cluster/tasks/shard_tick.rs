@@ -19,7 +19,7 @@ use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::protocol::ids::META_GROUP;
-use crate::replica::{Command, ExpiryBatch, Incarnation, NodeId, Position, ShardId};
+use crate::replica::{Command, ExpiryBatch, Extension, Incarnation, NodeId, Position, ShardId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -45,6 +45,7 @@ struct InFlight {
     expire: bool,
     trim: bool,
     limits: bool,
+    member_wait: bool,
     dead: HashSet<(NodeId, Incarnation)>,
 }
 
@@ -77,6 +78,7 @@ async fn tick(node: Arc<ClusterState>) {
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
         for (shard, in_flight) in node.shards.iter().zip(&in_flight) {
             set_limits(&node, shard, in_flight);
+            set_member_wait(&node, shard, in_flight);
             if shard.leads() {
                 expire(&node, shard, in_flight);
                 end_dead(&node, shard, in_flight);
@@ -135,6 +137,15 @@ fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mute
     let is_due = shard.state.read().limits().is_none_or(|present| present != wanted && shard.leads());
     if is_due && !std::mem::replace(&mut in_flight.lock().limits, true) {
         submit(node, shard, Command::SetLimits(wanted), in_flight, |in_flight| in_flight.limits = false);
+    }
+}
+
+/// Like `set_limits`, for the time that shared subscriptions wait for their members.
+fn set_member_wait(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
+    let Some(seconds) = node.hooks.member_wait_s().filter(|_| node.cluster_version() >= Extension::SINCE) else { return };
+    let is_due = shard.state.read().member_wait_s().is_none_or(|present| present != seconds && shard.leads());
+    if is_due && !std::mem::replace(&mut in_flight.lock().member_wait, true) {
+        submit(node, shard, Extension::SetMemberWait { seconds }.into(), in_flight, |in_flight| in_flight.member_wait = false);
     }
 }
 

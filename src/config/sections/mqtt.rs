@@ -68,6 +68,8 @@ pub(crate) const REJECT: &str = "reject";
 pub(crate) const BACKPRESSURE: &str = "queued-messages/backpressure";
 pub(crate) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
 pub(crate) const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
+pub(crate) const MEMBER_WAIT: &str = "shared-subscriptions/member-wait";
+pub(crate) const MEMBER_WAIT_DEFAULT_S: u32 = 60;
 pub(crate) const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] =
     &[("auto", Backpressure::Auto), ("always", Backpressure::Always), ("off", Backpressure::Off)];
 
@@ -201,6 +203,17 @@ fn messaging_rules() -> Vec<Rule> {
         Rule::flag("shared-subscriptions/enabled", true, "Allows `$share/` subscriptions.")
             .hivemq()
             .prints(|s| s.mqtt.shared_subscriptions),
+        Rule::number(
+            MEMBER_WAIT,
+            0..=86_400,
+            "How long a shared subscription [keeps its queue](reliability.md#when-a-shared-subscription-ends) after a node's \
+             stop, crash or lag has ended a member's connection. With 0, it does not wait.",
+        )
+        .default(MEMBER_WAIT_DEFAULT_S)
+        .unit("s")
+        // `Settings` lacks this value, so nodes cannot compare it, and `Config::render` fills it in.
+        .per_node()
+        .prints(|_| MEMBER_WAIT_DEFAULT_S),
         Rule::number("quality-of-service/max-qos", 0..=2, "The highest QoS for messages and subscriptions.")
             .default(2)
             .clamped(|_| 2)

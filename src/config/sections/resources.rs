@@ -2,7 +2,10 @@
 //!
 //! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
-use super::mqtt::{BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT, REJECT, STRATEGY};
+use super::mqtt::{
+    BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT, MEMBER_WAIT, MEMBER_WAIT_DEFAULT_S,
+    REJECT, STRATEGY,
+};
 use crate::render::{line, word};
 use crate::schema::{CustomSection, Rule, Section, View};
 
@@ -30,6 +33,9 @@ pub struct ResourceSettings {
     pub backpressure: Backpressure,
     #[doc(hidden)]
     pub max_in_flight: Option<u16>,
+    /// From `<mqtt/shared-subscriptions>`.
+    #[doc(hidden)]
+    pub member_wait_s: u32,
 }
 
 impl ResourceSettings {
@@ -39,6 +45,7 @@ impl ResourceSettings {
             reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
             backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
             max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
+            member_wait_s: mqtt.get(MEMBER_WAIT),
             ..self
         }
     }
@@ -49,6 +56,10 @@ impl ResourceSettings {
         text.replace(&line(STRATEGY, "discard"), &line(STRATEGY, if self.reject_when_full { REJECT } else { "discard" }))
             .replace(&line(BACKPRESSURE, "auto"), &line(BACKPRESSURE, word(BACKPRESSURE_MODES, &self.backpressure)))
             .replace(&line(MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT), &line(MAX_IN_FLIGHT, max_in_flight))
+            .replace(
+                &line(MEMBER_WAIT, format!("{MEMBER_WAIT_DEFAULT_S} s")),
+                &line(MEMBER_WAIT, format!("{} s", self.member_wait_s)),
+            )
     }
 }
 
@@ -63,6 +74,7 @@ impl Default for ResourceSettings {
             reject_when_full: false,
             backpressure: Backpressure::Auto,
             max_in_flight: None,
+            member_wait_s: MEMBER_WAIT_DEFAULT_S,
         }
     }
 }
@@ -197,6 +209,15 @@ mod tests {
         for (mode, max, wrong) in [("on", "1", BACKPRESSURE), ("auto", "0", MAX_IN_FLIGHT), ("always", "65536", MAX_IN_FLIGHT)] {
             assert!(parse(mode, max).unwrap_err().to_string().contains(wrong));
         }
+    }
+
+    #[test]
+    fn the_wait_for_members_is_read_and_printed() {
+        let text = "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>\
+                    </listeners><mqtt><shared-subscriptions><member-wait>5</member-wait></shared-subscriptions></mqtt></hivemq>";
+        let config = Schema::new().with::<ResourceSettings>().parse(text.as_bytes(), "c.xml", &|_| None).unwrap();
+        assert_eq!(config.section(), Some(&ResourceSettings { member_wait_s: 5, ..Default::default() }));
+        assert!(config.render().contains(&line(MEMBER_WAIT, "5 s")), "{}", config.render());
     }
 
     #[test]

@@ -204,6 +204,12 @@ impl ClientQueue {
         self.normal.len()
     }
 
+    /// The deliveries of `counted_len`.
+    #[doc(hidden)]
+    pub fn counted(&self) -> impl Iterator<Item = &Delivery> {
+        self.normal.slots.iter().filter_map(|(_, delivery)| delivery.as_deref())
+    }
+
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytestring::ByteString;
 
 use super::records::{ChannelId, QueueOwner};
+use crate::mqtt::GroupId;
 
 /// An item with a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +20,8 @@ pub(super) enum DueKey {
     Retained(ByteString),
     /// A channel has work that is due.
     Channel(ChannelId),
+    /// A shared subscription stops waiting for its members.
+    Waiting(GroupId),
 }
 
 /// All due times of a shard.

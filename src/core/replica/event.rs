@@ -10,6 +10,7 @@ use super::ids::{ConnectionRef, Incarnation, NodeId};
 use super::sessions::SubscriptionRecord;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{GroupId, ReasonCode, SubscriptionFilter};
+use crate::signal::removal::Removal;
 use crate::signal::{ConnectionFacts, Lifecycle};
 
 pub use super::outbox::OutboxEvent;
@@ -134,4 +135,15 @@ pub enum Event {
         position: Position,
         event: Arc<OutboxEvent>,
     },
+}
+
+/// What every node observes besides `Event`, which is released and cannot gain a variant.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum QueueEvent {
+    /// The submitter of the command counts the removal, as for `Event::Unheard`. `index` is that of the log entry.
+    Removed { removal: Removal, index: u64, node: NodeId, incarnation: Incarnation },
+    /// A shared subscription has begun or ceased to wait for members whose sessions belong to this shard.
+    Waiting { group: GroupId, is_waiting: bool },
 }

@@ -38,12 +38,16 @@ mod testing;
 pub mod time;
 
 pub use apply::{CONTENT_OMITTED, ExpiryBatch};
+#[doc(hidden)]
+pub use command::Extension;
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
+#[doc(hidden)]
+pub use event::QueueEvent;
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 #[doc(hidden)]
-pub use records::{NewRecord, PayloadSpan};
+pub use records::{NewRecord, PayloadSpan, QueueOwner};
 pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
 pub use state::State;
 

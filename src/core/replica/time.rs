@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::command::Command;
-use super::event::Event;
+use super::event::{Event, QueueEvent};
 use super::large_payload::messages_mut;
 use super::message::shift;
 use super::outbox::{OutboxEvent, message_of_event_mut};
@@ -58,6 +58,16 @@ pub fn shift_events(events: &mut [Event], by_ms: i64) {
             | Event::GroupQueued { .. }
             | Event::GroupRemoved { .. }
             | Event::GroupDeclared { .. } => {}
+        }
+    }
+}
+
+/// Like `shift_events`.
+#[doc(hidden)]
+pub fn shift_queue_events(events: &mut [QueueEvent], by_ms: impl Fn() -> i64) {
+    for event in events {
+        if let QueueEvent::Removed { removal, .. } = event {
+            removal.at_ms = shift(removal.at_ms, by_ms());
         }
     }
 }

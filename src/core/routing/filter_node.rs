@@ -55,11 +55,19 @@ pub(super) struct Group {
     members: SmallSet<Subscriber>,
     /// Member counts by granted QoS, so that matching need not visit the members.
     by_qos: [u32; 3],
-    /// A declared group exists even without members, and queues QoS 1 and 2 messages for future
-    /// ones.
-    declared: bool,
+    /// While it has any, the group exists even without members, and queues QoS 1 and 2 messages for
+    /// future ones.
+    keepers: Vec<Keeper>,
     /// Counts the QoS 0 messages that this node gave to members.
     pub(super) turn: AtomicUsize,
+}
+
+/// A reason for a group to exist without members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keeper {
+    Declaration,
+    /// It waits for members whose sessions belong to this shard.
+    Wait(u16),
 }
 
 /// The result of an insertion.
@@ -124,13 +132,13 @@ impl FilterNode {
         Inserted { new: group.insert(subscriber), share: Some(share), group_made }
     }
 
-    /// Marks a group as declared or not. Returns whether the group exists afterwards.
-    pub(super) fn set_declared(&mut self, share: &str, filter: &str, declared: bool) -> bool {
-        if !declared {
+    /// Adds or removes a keeper. Returns whether the group exists afterwards.
+    pub(super) fn set_keeper(&mut self, share: &str, filter: &str, keeper: Keeper, keeps: bool) -> bool {
+        if !keeps {
             let Some(groups) = &mut self.groups else { return false };
             let Some(group) = groups.get_mut(share) else { return false };
-            group.declared = false;
-            if group.members.is_empty() {
+            group.keepers.retain(|other| *other != keeper);
+            if group.members.is_empty() && group.keepers.is_empty() {
                 groups.remove(share);
                 if groups.is_empty() {
                     self.groups = None;
@@ -140,7 +148,10 @@ impl FilterNode {
             return true;
         }
         let groups = self.groups.get_or_insert_default();
-        groups.entry(Arc::from(share)).or_insert_with(|| Group::new(share, filter)).declared = true;
+        let keepers = &mut groups.entry(Arc::from(share)).or_insert_with(|| Group::new(share, filter)).keepers;
+        if !keepers.contains(&keeper) {
+            keepers.push(keeper);
+        }
         true
     }
 
@@ -151,7 +162,7 @@ impl FilterNode {
         let Some(groups) = &mut self.groups else { return Removed::default() };
         let Some(group) = groups.get_mut(share) else { return Removed::default() };
         let existed = group.remove(route);
-        if group.declared || !group.members.is_empty() {
+        if !group.keepers.is_empty() || !group.members.is_empty() {
             return Removed { existed, group_gone: None };
         }
         let group_gone = groups.remove(share).map(|group| group.id);
@@ -165,7 +176,7 @@ impl FilterNode {
 impl Group {
     fn new(share: &str, filter: &str) -> Self {
         let id = GroupId { share: share.into(), filter: filter.into() };
-        Self { id, members: SmallSet::Empty, by_qos: [0; 3], declared: false, turn: AtomicUsize::new(0) }
+        Self { id, members: SmallSet::Empty, by_qos: [0; 3], keepers: Vec::new(), turn: AtomicUsize::new(0) }
     }
 
     pub(super) fn id(&self) -> &GroupId {
@@ -176,13 +187,13 @@ impl Group {
         self.members.iter()
     }
 
-    pub(super) fn is_declared(&self) -> bool {
-        self.declared
+    pub(super) fn keepers(&self) -> &[Keeper] {
+        &self.keepers
     }
 
     pub(super) fn highest_qos(&self) -> QoS {
         let [_, at_least_once, exactly_once] = self.by_qos;
-        if exactly_once > 0 || self.declared {
+        if exactly_once > 0 || !self.keepers.is_empty() {
             QoS::ExactlyOnce
         } else if at_least_once > 0 {
             QoS::AtLeastOnce

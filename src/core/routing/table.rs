@@ -18,7 +18,7 @@ use hashbrown::HashTable;
 use parking_lot::RwLock;
 
 use super::collect::{MatchedNodes, Matches, collect};
-use super::filter_node::{FilterNode, Group, Inserted, Removed, Subscriber};
+use super::filter_node::{FilterNode, Group, Inserted, Keeper, Removed, Subscriber};
 use super::route::{ClientRoute, RouteKey, RouteState};
 use super::small_set::SmallSet;
 use super::trie::Trie;
@@ -204,15 +204,26 @@ impl Table {
 
     /// Marks a shared subscription as declared or not. A declared one matches even without members.
     pub fn set_declared(&self, group: &GroupId, declared: bool) {
+        self.set_keeper(group, Keeper::Declaration, declared);
+    }
+
+    /// Sets whether a shared subscription waits for members whose sessions belong to `shard`. While it waits
+    /// for any, it matches like a declared one.
+    #[doc(hidden)]
+    pub fn set_waiting(&self, group: &GroupId, shard: u16, is_waiting: bool) {
+        self.set_keeper(group, Keeper::Wait(shard), is_waiting);
+    }
+
+    fn set_keeper(&self, group: &GroupId, keeper: Keeper, keeps: bool) {
         let GroupId { share, filter } = group;
         let set = |node: &mut FilterNode| {
-            let was_declared = node.group(share).is_some_and(Group::is_declared);
-            match (was_declared, declared) {
+            let kept = node.group(share).is_some_and(|group| group.keepers().contains(&keeper));
+            match (kept, keeps) {
                 (false, true) => _ = self.count_of(filter).map(|count| count.fetch_add(1, Ordering::AcqRel)),
                 (true, false) => _ = self.count_of(filter).map(|count| count.fetch_sub(1, Ordering::AcqRel)),
                 _ => {}
             }
-            let exists = node.set_declared(share, filter, declared);
+            let exists = node.set_keeper(share, filter, keeper, keeps);
             let mut groups = self.groups.write();
             if exists {
                 groups.entry(group.clone()).or_insert_with(|| self.generation());
@@ -222,7 +233,7 @@ impl Table {
         };
         if has_wildcard(filter) {
             let mut trie = self.wildcards.write();
-            if declared {
+            if keeps {
                 set(&mut trie.entry(filter).node);
             } else {
                 trie.change(filter, set);
@@ -232,7 +243,7 @@ impl Table {
             return;
         }
         let mut part = self.exact.part(filter).write();
-        if declared && !part.contains_key(&**filter) {
+        if keeps && !part.contains_key(&**filter) {
             part.insert(Arc::from(&**filter), FilterNode::default());
         }
         if let Some(node) = part.get_mut(&**filter) {
@@ -245,10 +256,27 @@ impl Table {
     }
 
     pub fn is_declared(&self, group: &GroupId) -> bool {
-        self.with_node(&group.filter, |node| node.group(&group.share).is_some_and(Group::is_declared)).unwrap_or(false)
+        self.has_keeper(group, |keeper| *keeper == Keeper::Declaration)
     }
 
-    /// Whether the shared subscription has a member, or is declared.
+    /// Whether the shared subscription waits for members whose sessions belong to `shard`.
+    #[doc(hidden)]
+    pub fn is_waiting(&self, group: &GroupId, shard: u16) -> bool {
+        self.has_keeper(group, |keeper| *keeper == Keeper::Wait(shard))
+    }
+
+    /// Whether the shared subscription is declared or waits for members.
+    #[doc(hidden)]
+    pub fn is_kept(&self, group: &GroupId) -> bool {
+        self.has_keeper(group, |_| true)
+    }
+
+    fn has_keeper(&self, group: &GroupId, is_wanted: impl Fn(&Keeper) -> bool) -> bool {
+        let has = |group: &Group| group.keepers().iter().any(&is_wanted);
+        self.with_node(&group.filter, |node| node.group(&group.share).is_some_and(has)).unwrap_or(false)
+    }
+
+    /// Whether the shared subscription has a member, is declared or waits for members.
     pub fn group_exists(&self, group: &GroupId) -> bool {
         self.groups.read().contains_key(group)
     }

@@ -4,6 +4,8 @@ pub mod namespace;
 #[doc(hidden)]
 pub mod presence_topic;
 #[doc(hidden)]
+pub mod removal;
+#[doc(hidden)]
 pub mod sparkplug;
 
 use std::sync::{Arc, OnceLock};

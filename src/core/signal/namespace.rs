@@ -2,6 +2,9 @@
 //! nest.
 
 use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
+
+use crate::mqtt::{Message, Origin, QoS, UserProperties};
 
 #[doc(hidden)]
 pub use crate::compat::is_told_already;
@@ -37,6 +40,42 @@ impl Namespace {
 
     fn of_level(level: &str) -> Option<Self> {
         [Self::Expired, Self::Dropped, Self::Dead].into_iter().find(|namespace| namespace.level() == level)
+    }
+}
+
+/// What a message gains when it is republished. The order of the fields is part of the data format.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Annotation {
+    properties: UserProperties,
+    message_expiry_interval: Option<u32>,
+}
+
+impl Annotation {
+    pub fn new(properties: UserProperties, message_expiry_interval: Option<u32>) -> Self {
+        Self { properties, message_expiry_interval }
+    }
+
+    /// A copy of `original` with the properties appended. Its topic, QoS, expiry, arrival time and origin
+    /// are replaced.
+    pub fn republish(self, original: &Message, topic: ByteString, qos: QoS, now_ms: u64) -> Message {
+        let mut user_properties = self.properties;
+        user_properties.splice(..0, original.user_properties.iter().cloned());
+        Message {
+            topic,
+            payload: original.payload.clone(),
+            qos,
+            retain: original.retain,
+            payload_format_indicator: original.payload_format_indicator,
+            content_type: original.content_type.clone(),
+            response_topic: original.response_topic.clone(),
+            correlation_data: original.correlation_data.clone(),
+            user_properties,
+            message_expiry_interval: self.message_expiry_interval,
+            received_at_ms: now_ms,
+            origin: Origin::Extension,
+        }
     }
 }
 

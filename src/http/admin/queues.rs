@@ -6,7 +6,7 @@
 use bytestring::ByteString;
 use troupemq_core::replica::command::QueueStep;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
-use troupemq_core::replica::{Command, ConnectionRef, QueueRead, ShardId, State};
+use troupemq_core::replica::{self, Command, ConnectionRef, Extension, QueueRead, ShardId, State};
 use troupemq_mqtt::{GroupId, Message, QoS};
 use troupemq_server::actor::worker::inspection;
 
@@ -133,6 +133,9 @@ impl Admin {
             (after, removed) = (*last, removed + seqs.len());
             let command = match owner {
                 QueueOwner::Client(client) => Command::Discard { client: client.clone(), seqs },
+                QueueOwner::Group(group) if self.cluster.cluster_version() >= Extension::SINCE => {
+                    Extension::Purge { owner: replica::QueueOwner::Group(group.clone()), seqs }.into()
+                }
                 QueueOwner::Group(group) => Command::AcknowledgeShared {
                     group: group.clone(),
                     steps: seqs.into_iter().map(|seq| (seq, QueueStep::Completed)).collect(),

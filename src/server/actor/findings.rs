@@ -44,11 +44,19 @@ pub struct Incident<'a> {
     pub subject: &'a str,
     /// Every node sees it.
     pub is_replicated: bool,
+    count: u64,
 }
 
 impl<'a> Incident<'a> {
     pub fn new(kind: Kind, cause: &'a str, subject: &'a str, at_ms: u64) -> Self {
-        Self { kind, at_ms, cause, subject, is_replicated: false }
+        Self { kind, at_ms, cause, subject, is_replicated: false, count: 1 }
+    }
+
+    /// Makes it stand for `count` events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn times(self, count: u64) -> Self {
+        Self { count, ..self }
     }
 
     #[must_use]
@@ -127,12 +135,12 @@ impl Table {
 }
 
 /// Keeps the latest finding first.
-fn add(findings: &mut Vec<Finding>, Incident { kind, at_ms, cause, subject, is_replicated }: Incident<'_>) {
+fn add(findings: &mut Vec<Finding>, Incident { kind, at_ms, cause, subject, is_replicated, count }: Incident<'_>) {
     let [cause, subject] = [cause, subject].map(|text| text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default());
     let is_same = |known: &Finding| known.kind == kind && known.is_replicated == is_replicated && known.cause == cause;
     let new = || Finding { kind, cause: cause.to_owned(), is_replicated, count: 0, last_at_ms: 0, subjects: Vec::new() };
     let finding = move_to_front(findings, FINDINGS_PER_CLIENT_MAX, is_same, new);
-    (finding.count, finding.last_at_ms) = (finding.count + 1, finding.last_at_ms.max(at_ms));
+    (finding.count, finding.last_at_ms) = (finding.count + count, finding.last_at_ms.max(at_ms));
     if !subject.is_empty() {
         move_to_front(&mut finding.subjects, SUBJECTS_MAX, |known| known == subject, || subject.to_owned());
     }

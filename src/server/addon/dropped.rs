@@ -1,10 +1,11 @@
 //! `$dropped/<topic>`: one message for each receiver that missed a message.
 
 use super::counters;
-use super::render::{Count, Counts, Property, Rendered, rendered, republish, timestamp};
+use super::render::{Count, Counts, Property, Rendered, annotation, rendered, republish, timestamp};
 use super::settings::AddonSettings;
-use crate::mqtt::QoS;
-use crate::signal::namespace::Namespace;
+use crate::mqtt::{GroupId, QoS};
+use crate::signal::namespace::{Annotation, Namespace};
+use crate::signal::removal::RemovalReason;
 use crate::signal::{DropReason, Dropped, Receiver};
 use crate::telemetry::AddonCounter;
 
@@ -13,8 +14,15 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     if !settings.dropped {
         return rendered(Ok(None), counts, None);
     }
-    let outcome = republish(Namespace::Dropped, &dropped.message, dropped.qos, properties(dropped), settings, now_ms);
+    let properties = properties(&dropped.receiver, names_member(dropped), dropped.reason.text(), dropped.at_ms);
+    let outcome = republish(Namespace::Dropped, &dropped.message, dropped.qos, properties, settings, now_ms);
     rendered(outcome, counts, Some(created(&dropped.receiver)))
+}
+
+/// The shard republishes the messages of an ended shared subscription itself, with this annotation.
+pub(super) fn of_ended_group(group: &GroupId, settings: &AddonSettings, now_ms: u64) -> Option<Annotation> {
+    let receiver = Receiver::SharedSubscription(group.full());
+    settings.dropped.then(|| annotation(properties(&receiver, false, RemovalReason::GroupEnded.text(), now_ms), settings))
 }
 
 /// The counts that apply whether or not a message is published.
@@ -32,9 +40,9 @@ pub(super) fn created(receiver: &Receiver) -> AddonCounter {
     }
 }
 
-fn properties(dropped: &Dropped) -> Vec<Property> {
-    let mut properties = vec![("hmq-drop-timestamp", timestamp(dropped.at_ms))];
-    match &dropped.receiver {
+fn properties(receiver: &Receiver, names_member: bool, reason: &'static str, at_ms: u64) -> Vec<Property> {
+    let mut properties = vec![("hmq-drop-timestamp", timestamp(at_ms))];
+    match receiver {
         Receiver::Client(id) => {
             properties.push(("hmq-drop-origin", "client".into()));
             properties.push(("hmq-drop-client", id.clone()));
@@ -45,7 +53,7 @@ fn properties(dropped: &Dropped) -> Vec<Property> {
         }
         Receiver::SharedSubscriptionMember { shared_subscription, client } => {
             properties.push(("hmq-drop-origin", "shared subscription".into()));
-            if names_member(dropped) {
+            if names_member {
                 properties.push(("hmq-drop-client", client.clone()));
             }
             properties.push(("hmq-drop-shared-subscription", shared_subscription.clone()));
@@ -55,7 +63,7 @@ fn properties(dropped: &Dropped) -> Vec<Property> {
             properties.push(("hmq-drop-consumer", id.clone()));
         }
     }
-    properties.push(("hmq-drop-reason", dropped.reason.text().into()));
+    properties.push(("hmq-drop-reason", reason.into()));
     properties
 }
 

@@ -7,9 +7,9 @@ use smallvec::{SmallVec, smallvec};
 
 use super::settings::AddonSettings;
 use super::{counters, dropped, expired, lifecycle};
-use crate::mqtt::{Message, Origin, QoS, UserProperties};
+use crate::mqtt::{Message, QoS};
 use crate::signal::Signal;
-use crate::signal::namespace::{Namespace, chain};
+use crate::signal::namespace::{Annotation, Namespace, chain};
 use crate::telemetry::{AddonCounter, Metrics};
 
 /// The result of rendering a signal.
@@ -126,22 +126,12 @@ pub(super) fn republish(
         return Ok(None);
     }
     let topic = namespace.wrap(&original.topic).ok_or(Skipped::TopicTooLong)?;
-    let added = properties.into_iter().map(|(name, value)| (ByteString::from_static(name), value));
-    let user_properties: UserProperties = original.user_properties.iter().cloned().chain(added).collect();
-    Ok(Some(Message {
-        topic,
-        payload: original.payload.clone(),
-        qos,
-        retain: original.retain,
-        payload_format_indicator: original.payload_format_indicator,
-        content_type: original.content_type.clone(),
-        response_topic: original.response_topic.clone(),
-        correlation_data: original.correlation_data.clone(),
-        user_properties,
-        message_expiry_interval: settings.message_expiry_max_s,
-        received_at_ms: now_ms,
-        origin: Origin::Extension,
-    }))
+    Ok(Some(annotation(properties, settings).republish(original, topic, qos, now_ms)))
+}
+
+pub(super) fn annotation(properties: impl IntoIterator<Item = Property>, settings: &AddonSettings) -> Annotation {
+    let properties = properties.into_iter().map(|(name, value)| (ByteString::from_static(name), value));
+    Annotation::new(properties.collect(), settings.message_expiry_max_s)
 }
 
 /// Assembles the result. `created` is counted only if there is a message.

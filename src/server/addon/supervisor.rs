@@ -22,9 +22,9 @@ use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, InboxPressure, Mailbox, watch_inbox};
 use crate::actor::publish::Stored;
 use crate::internal_client::InternalClient;
-use crate::mqtt::Message;
+use crate::mqtt::{GroupId, Message};
 use crate::replica::OutboxEvent;
-use crate::signal::namespace::{Namespace, is_in_namespace};
+use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::event_log::Event;
 use crate::telemetry::{EventLog, Metrics, RateLimited};
@@ -175,6 +175,10 @@ impl Renderer for AddonRenderer {
             self.metrics.addon(AddonCounter::LifecyclePublished, ordinary);
             record_without_subscribers(&self.metrics, (None, lifecycle::ORDINARY_TOPIC), ordinary, &self.settings);
         }
+    }
+
+    fn annotate_ended(&self, group: &GroupId, now_ms: u64) -> Option<Annotation> {
+        super::dropped::of_ended_group(group, &self.settings, now_ms)
     }
 
     fn enqueued(&self, message: &Message, receivers: usize) {

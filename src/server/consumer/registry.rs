@@ -15,10 +15,11 @@ use super::live::LiveSession;
 use super::metrics::{ConnectorMetrics, Sample};
 use super::status::{ConnectorState, ConnectorStatus, Reported, Reporter};
 use crate::actor::context::ServerContext;
-use crate::actor::context::observers::Observer;
+use crate::actor::context::observers::{Observer, Seen};
 use crate::internal_client::InternalClient;
 use crate::mqtt::Message;
 use crate::replica::{Event, NodeId, OutboxEvent, ShardId, State, consumer};
+use crate::signal::removal::Removal;
 use crate::signal::{Dropped, Expired, Receiver, Signal};
 
 const STATUS_SERVICE: &str = "connectors";
@@ -138,6 +139,14 @@ impl Observer for Registry {
             Signal::Dropped(dropped) => self.dropped(dropped),
             Signal::Expired(expired) => self.expired(expired),
             Signal::Dead(_) | Signal::Lifecycle(_) => {}
+        }
+    }
+
+    fn removed(&self, removal: &Removal, seen: Seen) {
+        if let Receiver::Consumer(name) = &removal.receiver
+            && let Some(reporter) = self.find(name).filter(|_| seen.is_counted_here)
+        {
+            reporter.left_out(LeftOut::Discarded, removal.messages, format_args!("{}", removal.reason.text()));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Does the due work of channels, and reports the messages that their queues lose.
+//! Applies the commands and the due work of channels, and reports the messages that their queues lose.
 
 use std::sync::Arc;
 
@@ -6,15 +6,37 @@ use bytestring::ByteString;
 
 use super::scope::Scope;
 use crate::mqtt::{Message, Origin, QoS};
-use crate::replica::channel::{ChannelId, ChannelKey, Content, Entry};
+use crate::replica::channel::{ChannelCommand, ChannelId, ChannelKey, ChannelOutcome, Content, Entry, Pattern};
 use crate::replica::records::ReadError;
 use crate::replica::state::State;
+use crate::signal::removal::RemovalReason;
 use crate::signal::{DropReason, Receiver};
 
 /// The user property that says why a queue discarded a message.
 const DROP_CAUSE: (&str, &str) = ("troupemq-drop-cause", "max-receive-count");
 
 impl State {
+    /// Counts the messages that a purge or the deletion of a queue removes.
+    pub(super) fn apply_channel(&mut self, scope: &Scope, command: &ChannelCommand) -> ChannelOutcome {
+        let deleted = if let ChannelCommand::Delete { key } = command {
+            self.channels.find(key).map(|(_, channel)| (key.clone(), channel.queue.own_messages()))
+        } else {
+            None
+        };
+        let outcome =
+            self.update_channels().apply((scope.origin.0, scope.origin.1), command).unwrap_or_else(ChannelOutcome::Refused);
+        let removed = if let (ChannelCommand::Purge { name, .. }, ChannelOutcome::Purged { messages, .. }) = (command, &outcome) {
+            Some((ChannelKey::new(Pattern::Queues, name.clone()), *messages))
+        } else {
+            deleted
+        };
+        if let Some((key, messages)) = removed {
+            let messages = (0..messages).map(|_| QoS::AtLeastOnce);
+            self.count_removed(scope, messages, || Receiver::Consumer(key.topic()), RemovalReason::Purged);
+        }
+        outcome
+    }
+
     /// Does one step for a channel whose deadline the caller has popped. The channel gets its next
     /// deadline from `reschedule_channels`, so one command does one step, as `due_within` assumes.
     pub(super) fn step_channel(&mut self, scope: &mut Scope, id: ChannelId, is_heard: bool) {

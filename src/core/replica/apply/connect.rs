@@ -13,6 +13,7 @@ use crate::replica::queues::QueueHead;
 use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::sessions::{Ending, Session, Stored, WillAction};
 use crate::replica::state::State;
+use crate::signal::removal::RemovalReason;
 use crate::signal::{Initiator, LifecycleEvent};
 
 impl State {
@@ -66,7 +67,8 @@ impl State {
             will: WillAction::TakenOver,
             sent_seq: None,
             session_expiry_interval_s: None,
-            remove: clean_start,
+            is_due_to_node: lost,
+            remove: clean_start.then_some(RemovalReason::CleanStart),
         };
         self.end_connection(scope, client, &ending);
     }
@@ -75,8 +77,13 @@ impl State {
     /// if it has expired [MQTT-4.1.0-2].
     fn may_resume(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool) -> bool {
         let Some(session) = self.sessions.get(client) else { return false };
-        if clean_start || session.is_expired(scope.now_ms) {
-            self.remove_session(scope, client);
+        let is_expired = session.is_expired(scope.now_ms);
+        if clean_start || is_expired {
+            self.remove_session(
+                scope,
+                client,
+                if is_expired { RemovalReason::SessionExpired } else { RemovalReason::CleanStart },
+            );
             return false;
         }
         true

@@ -14,7 +14,14 @@ use crate::replica::presence::Status;
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::{Ending, WillAction, WillRecord};
 use crate::replica::state::State;
+use crate::signal::removal::RemovalReason;
 use crate::signal::{Initiator, LifecycleEvent};
+
+/// Whether a connection that the broker ends with this code ends for the node's sake, and not for the client's.
+pub(super) fn is_due_to_node(reason_code: u8) -> bool {
+    use ReasonCode::{ServerBusy, ServerShuttingDown, ServerUnavailable};
+    [ServerShuttingDown, ServerUnavailable, ServerBusy].iter().any(|code| code.byte() == reason_code)
+}
 
 impl State {
     /// Ends a connection if it is still the session's.
@@ -40,7 +47,8 @@ impl State {
             will: WillAction::Published,
             sent_seq: None,
             session_expiry_interval_s: None,
-            remove: false,
+            is_due_to_node: true,
+            remove: None,
         };
         for client in &clients {
             self.end_connection(scope, client, &ending);
@@ -59,14 +67,15 @@ impl State {
                 will: WillAction::of(will),
                 sent_seq: None,
                 session_expiry_interval_s: None,
-                remove,
+                is_due_to_node: is_due_to_node(reason_code),
+                remove: remove.then_some(RemovalReason::SessionDeleted),
             };
             self.end_connection(scope, client, &ending);
         } else if remove {
             if !will {
                 self.sessions.take_will(client, &mut self.due, &mut self.dirty);
             }
-            self.remove_session(scope, client);
+            self.remove_session(scope, client, RemovalReason::SessionDeleted);
         }
     }
 
@@ -80,6 +89,9 @@ impl State {
             self.disconnected.push(client.clone());
         }
         self.return_unsent(scope, client);
+        if ending.is_due_to_node {
+            self.await_member(scope, client);
+        }
 
         let status = if ended.session_ends { Status::Ended } else { Status::Offline };
         let version = self.change_presence(scope, client, status, Some((ending.initiator, ending.reason_code)));
@@ -88,7 +100,7 @@ impl State {
             self.raise_lifecycle(scope, event, facts, version);
         }
         if ended.session_ends {
-            self.discard_session(scope, client);
+            self.discard_session(scope, client, ending.remove.unwrap_or(RemovalReason::SessionEnded));
         } else {
             scope.emit(Event::Disconnected { client: client.clone(), connection: ended.connection });
         }
@@ -98,18 +110,17 @@ impl State {
     }
 
     /// Ends a session that has no connection.
-    pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString) {
+    pub(super) fn remove_session(&mut self, scope: &mut Scope, client: &ByteString, reason: RemovalReason) {
         self.change_presence(scope, client, Status::Ended, None);
-        self.discard_session(scope, client);
+        self.discard_session(scope, client, reason);
     }
 
     /// Removes a session with its subscriptions and queue, and publishes a pending Will
-    /// [MQTT-3.1.2-8]. Queued messages are not reported as dropped.
-    fn discard_session(&mut self, scope: &mut Scope, client: &ByteString) {
+    /// [MQTT-3.1.2-8].
+    fn discard_session(&mut self, scope: &mut Scope, client: &ByteString, reason: RemovalReason) {
         let Some(session) = self.sessions.remove(client, &mut self.due, &mut self.dirty) else { return };
         debug_assert!(session.connection.is_none(), "a connection ends before its session");
-        let owner = QueueOwner::Session(client.clone());
-        self.queues.forget_queue(&session.queue, &owner, &mut self.due, &mut self.dirty, &mut self.payloads);
+        self.remove_queue(scope, &QueueOwner::Session(client.clone()), &session.queue, reason);
         self.retained.forget_cursors(client, &mut self.dirty);
         self.update_channels().forget_store_positions(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);

@@ -120,20 +120,6 @@ impl State {
         }
     }
 
-    /// Removes queued messages on an operator's request.
-    pub(super) fn discard(&mut self, scope: &mut Scope, client: &ByteString, seqs: &[u64]) {
-        let Some(session) = self.sessions.get_mut(client) else { return };
-        let queue = &mut session.queue;
-        let allowed = seqs.iter().filter(|seq| queue.find(**seq).is_some_and(|index| queue.may_discard(index)));
-        let steps: Vec<(u64, QueueStep)> = allowed.map(|seq| (*seq, QueueStep::Completed)).collect();
-        let owner = QueueOwner::Session(client.clone());
-        let lost = self.queues.apply_steps(queue, &owner, &steps, &mut self.due, &mut self.dirty, &mut self.payloads);
-        self.report_lost(scope, &owner, lost);
-        for (seq, _) in steps {
-            self.sessions.forget_assigned(&owner, seq, &mut self.dirty);
-        }
-    }
-
     /// Reports the entries that delivery steps dropped or expired.
     pub(super) fn report_lost(&mut self, scope: &mut Scope, owner: &QueueOwner, lost: Vec<(Slot, Loss)>) {
         self.report_lost_with(scope, owner, lost, None);

@@ -8,6 +8,7 @@ use super::scope::Scope;
 use crate::replica::due::DueKey;
 use crate::replica::records::QueueOwner;
 use crate::replica::state::{State, queue_mut};
+use crate::signal::removal::RemovalReason;
 
 /// Bounds on the work of one `Expire` or `ExpireUnheard`.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +88,8 @@ impl State {
             let Some(key) = self.due.pop_due(scope.now_ms) else { break };
             match key {
                 DueKey::Will(client) => self.publish_pending_will(scope, &client),
-                DueKey::Session(client) => self.remove_session(scope, &client),
+                DueKey::Session(client) => self.remove_session(scope, &client, RemovalReason::SessionExpired),
+                DueKey::Waiting(group) => self.end_wait(group),
                 DueKey::Queue(owner) => self.expire_queued(scope, owner, is_heard),
                 DueKey::Retained(topic) => self.retained.remove(&topic, &mut self.due, &mut self.dirty),
                 DueKey::Channel(id) => {

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::scope::Scope;
+use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::command::{Assignment, DeclareCommand};
-use crate::replica::event::Event;
+use crate::replica::event::{Event, QueueEvent};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Bounds, Pushed, QueueEntry, QueueHead, QueueStep};
 use crate::replica::records::QueueOwner;
+use crate::replica::sessions::{SubscriptionRecord, is_internal};
 use crate::replica::state::State;
 use crate::signal::Receiver;
+use crate::signal::removal::RemovalReason;
 
 impl State {
     /// Queues one message, creating the queue if needed. The given limits replace the stored ones.
@@ -116,9 +119,20 @@ impl State {
         }
     }
 
-    /// Appends a message that a member was never sent. It is ignored if the queue has been removed.
+    /// Appends a message that a member was never sent. A queue that has been removed is created again, so
+    /// that its end reports this message too. Before cluster version 8, the message is only counted.
     pub(super) fn take_back(&mut self, scope: &mut Scope, id: &GroupId, message: &Arc<Message>) {
-        let Some(group) = self.groups.get(id) else { return };
+        if self.waits.seconds.is_some() && !message.is_expired(scope.now_ms) {
+            self.groups.create_if_missing(id, &QueueHead::new(u32::MAX, false), &mut self.dirty);
+        }
+        let Some(group) = self.groups.get(id) else {
+            return self.count_removed(
+                scope,
+                [message.qos],
+                || Receiver::SharedSubscription(id.full()),
+                RemovalReason::GroupEnded,
+            );
+        };
         let (limit, discard_oldest) = (group.queue_head.limit, group.queue_head.discard_oldest);
         self.enqueue_for_group(scope, id, (u32::MAX, discard_oldest), message, QueueEntry::for_group(message), Bounds::NONE);
         if let Some(group) = self.groups.get_mut(id) {
@@ -132,16 +146,22 @@ impl State {
         self.groups.declare(declare.node, &declare.groups, &head, &mut self.dirty, emit);
     }
 
-    /// Removes a shared subscription's queue without reporting its messages.
-    pub(super) fn remove_group(&mut self, scope: &mut Scope, id: &GroupId, next_seq: u64) {
-        let Some(group) = self.groups.remove(id, next_seq, &mut self.dirty) else { return };
-        self.queues.forget_queue(
-            &group.queue,
-            &QueueOwner::Group(id.clone()),
-            &mut self.due,
-            &mut self.dirty,
-            &mut self.payloads,
-        );
-        scope.emit_group_removed(id.clone());
+    /// Makes the shared subscriptions of a client wait for it, except those that queue nothing for it.
+    pub(super) fn await_member(&mut self, scope: &Scope, client: &str) {
+        let Some(session) = self.sessions.get(client).filter(|_| !is_internal(client)) else { return };
+        for SubscriptionRecord { filter, options, .. } in session.subscriptions.values() {
+            let Some(share) = filter.share.as_ref().filter(|_| options.qos != QoS::AtMostOnce) else { continue };
+            let group = GroupId { share: share.clone(), filter: filter.filter.clone() };
+            if !is_queue_fault(QueueFault::MemberNotAwaited)
+                && self.waits.start(&group, scope.now_ms, &mut self.due, &mut self.dirty)
+            {
+                self.queue_events.push(QueueEvent::Waiting { group, is_waiting: true });
+            }
+        }
+    }
+
+    pub(super) fn end_wait(&mut self, group: GroupId) {
+        self.waits.end(&group, &mut self.dirty);
+        self.queue_events.push(QueueEvent::Waiting { group, is_waiting: false });
     }
 }

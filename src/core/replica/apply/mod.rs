@@ -8,6 +8,7 @@ mod expiry;
 mod group;
 mod outbox;
 mod presence;
+mod removal;
 mod restore;
 mod scope;
 mod session;
@@ -32,18 +33,20 @@ mod property_test;
 #[cfg(test)]
 mod queue_test;
 #[cfg(test)]
+mod removal_test;
+#[cfg(test)]
 mod retained_cursor_test;
 
 use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::ReasonCode;
-use crate::replica::channel::ChannelOutcome;
-use crate::replica::command::{Batch, Command, Proposal};
+use crate::replica::command::{Batch, Command, Extension, Proposal};
 use crate::replica::event::{Answer, Applied, Outcome};
 use crate::replica::ids::{Incarnation, NodeId};
-use crate::replica::records::RecordKey;
+use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::sessions::{Ending, WillAction};
 use crate::replica::state::State;
+use crate::signal::Initiator;
 
 pub use expiry::ExpiryBatch;
 pub use outbox::CONTENT_OMITTED;
@@ -66,6 +69,7 @@ impl State {
         self.head.last_at_ms = now_ms;
         self.dirty.mark(RecordKey::Head);
         self.presence.begin_entry(index, &mut self.dirty);
+        self.queue_events.clear();
         let mut scope = Scope::new(index, now_ms);
         scope.out.answers.reserve(proposal.batches.iter().map(|batch| batch.commands.len()).sum());
         for batch in &proposal.batches {
@@ -101,6 +105,7 @@ impl State {
             progress.incarnation = incarnation;
             progress.last_seq = 0;
             self.payloads.discard_upload(node, incarnation - 1, &mut self.dirty);
+            self.waits.restart(self.head.last_at_ms, &mut self.due, &mut self.dirty);
         }
         let progress = self.head.nodes.entry(node).or_default();
         if seq <= progress.last_seq {
@@ -123,11 +128,12 @@ impl State {
             Command::Disconnect { client, connection, initiator, reason_code, will, session_expiry_interval_s, sent_seq } => {
                 let ending = Ending {
                     initiator: *initiator,
-                    reason_code: *reason_code,
+                    reason_code: reason_code.filter(|_| *initiator != Initiator::Unspecified),
+                    is_due_to_node: *initiator != Initiator::Client && reason_code.is_some_and(ending::is_due_to_node),
                     will: WillAction::of(*will),
                     sent_seq: Some(*sent_seq),
                     session_expiry_interval_s: *session_expiry_interval_s,
-                    remove: false,
+                    remove: None,
                 };
                 self.disconnect(scope, client, *connection, &ending);
             }
@@ -157,10 +163,11 @@ impl State {
             Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
             Command::QueueRetained(page) => return self.queue_retained(scope, page),
             Command::Restore(restore) => self.restore(scope, restore),
-            Command::Channel(command) => {
-                let outcome = self.update_channels().apply((scope.origin.0, scope.origin.1), command);
-                return Outcome::Channel(outcome.unwrap_or_else(ChannelOutcome::Refused));
-            }
+            Command::Channel(command) => match Extension::of(command) {
+                Some(Ok(extension)) => self.apply_extension(scope, &extension),
+                Some(Err(_)) => return Outcome::Refused(ReasonCode::UnspecifiedError),
+                None => return Outcome::Channel(self.apply_channel(scope, command)),
+            },
             Command::Consumer(command) => return self.apply_consumer(scope, command),
             Command::Retain { message } => self.retained.retain(scope.now_ms, message, &mut self.due, &mut self.dirty),
             Command::Take(take) => return self.take(scope, take),
@@ -170,7 +177,7 @@ impl State {
             Command::SetLimits(limits) => self.queues.set_limits(*limits, &mut self.dirty),
             Command::RemoveSession { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, true),
             Command::Kick { client, reason_code, will } => self.kick(scope, client, *reason_code, *will, false),
-            Command::Discard { client, seqs } => self.discard(scope, client, seqs),
+            Command::Discard { client, seqs } => self.purge(scope, &QueueOwner::Session(client.clone()), seqs),
             Command::Declare(declare) => self.declare(scope, declare),
             Command::Part(part) => self.take_part(scope, part),
             Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),
@@ -178,6 +185,16 @@ impl State {
             Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
         }
         Outcome::Done
+    }
+
+    fn apply_extension(&mut self, scope: &mut Scope, extension: &Extension) {
+        match extension {
+            Extension::DiscardDamaged { owner, seqs } => self.discard_damaged(scope, owner, seqs),
+            Extension::Purge { owner, seqs } => self.purge(scope, owner, seqs),
+            Extension::EndGroup { group, next_seq, annotation } => self.end_group(scope, group, *next_seq, annotation),
+            Extension::SetMemberWait { seconds } => self.waits.set_seconds(*seconds, &mut self.dirty),
+            Extension::AwaitMember { client } => self.await_member(scope, client),
+        }
     }
 
     fn store_clock_skew(&mut self, node: NodeId, skew_ms: i64) {

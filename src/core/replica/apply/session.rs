@@ -18,6 +18,7 @@ use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
 use crate::replica::sessions::{Checkpoint, ConsumerAction, ConsumerCommand, SubscriptionRecord, client_id};
 use crate::replica::state::State;
+use crate::signal::removal::RemovalReason;
 
 impl State {
     pub(super) fn subscribe(
@@ -125,7 +126,7 @@ impl State {
             }
             ConsumerAction::RemoveIfUnused => {
                 if session.is_some_and(|session| session.subscriptions.is_empty() && session.queue.entries.is_empty()) {
-                    self.remove_session(scope, &client);
+                    self.remove_session(scope, &client, RemovalReason::SessionDeleted);
                 }
             }
         }

@@ -139,6 +139,8 @@ impl<'a> Exporter<'a> {
             | RecordKey::Window(_)
             | RecordKey::Group(_)
             | RecordKey::Declared(_)
+            | RecordKey::MemberWait
+            | RecordKey::Waiting(_)
             | RecordKey::Outbox(_) => {}
         }
         Ok(())

@@ -118,6 +118,12 @@ impl Queue {
         if is_full { Err(Refusal::QueueFull) } else { Ok(()) }
     }
 
+    /// The messages that end with the queue. Its transfers continue.
+    pub(crate) fn own_messages(&self) -> u64 {
+        let leased: usize = self.leases.values().map(|lease| lease.entries.len()).sum();
+        (self.waiting.len() + self.delayed.len() + self.lost.len() + leased) as u64
+    }
+
     pub(super) fn count_in(&mut self, entry: &Entry) {
         self.messages += 1;
         self.bytes += u64::from(entry.bytes);

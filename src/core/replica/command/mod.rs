@@ -19,10 +19,13 @@ use crate::replica::retained::cursor::RetainedPage;
 use crate::replica::sessions::{ConsumerAction, ConsumerCommand};
 use crate::signal::{ConnectionFacts, Initiator};
 
+mod extension;
 pub(super) mod restore;
 
 pub use crate::replica::queues::QueueStep;
 pub use crate::replica::sessions::{SubscriptionRecord, WillRecord};
+#[doc(hidden)]
+pub use extension::Extension;
 
 /// The cluster version that introduced `Command::ConnectWithin`.
 const CONNECT_WITHIN_SINCE: u16 = 3;
@@ -69,6 +72,8 @@ pub enum Command {
         client: ByteString,
         connection: ConnectionRef,
         initiator: Initiator,
+        /// With `Initiator::Unspecified`, it says that the node is stopping or lagging, and events omit it.
+        /// That needs cluster version 8.
         reason_code: Option<u8>,
         /// Whether the Will is to be published (after its delay).
         will: bool,
@@ -162,8 +167,7 @@ pub enum Command {
     Channel(Box<ChannelCommand>),
     /// Adds parts of a backup. Outcome: `Done`.
     Restore(Box<Restore>),
-    /// Removes entries from a session's queue without reporting them, except those that may be in
-    /// flight. Outcome: `Done`.
+    /// Like `Extension::Purge`, for a session's queue. Outcome: `Done`.
     Discard { client: ByteString, seqs: Vec<u64> },
 }
 
@@ -210,6 +214,8 @@ impl Command {
             Self::Consumer(command) => command.since(),
             Self::Subscribe { connection: ConnectionRef::OPERATOR, .. }
             | Self::Unsubscribe { connection: ConnectionRef::OPERATOR, .. } => ConnectionRef::OPERATOR_SINCE,
+            Self::Channel(command) if Extension::is_carried_by(command) => Extension::SINCE,
+            Self::Disconnect { initiator: Initiator::Unspecified, reason_code: Some(_), .. } => Extension::SINCE,
             Self::Channel(command) => command.since(),
             Self::Restore(_) => Restore::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),

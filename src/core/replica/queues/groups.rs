@@ -97,11 +97,14 @@ impl Groups {
         }
     }
 
-    /// Removes a shared subscription, unless it is declared or its queue is not at `next_seq`.
+    /// A shared subscription, unless it is declared or its queue is not at `next_seq`.
+    pub(crate) fn removable(&self, id: &GroupId, next_seq: u64) -> Option<&Group> {
+        self.get(id).filter(|group| group.queue_head.next_seq == next_seq && !self.declared.contains_key(id))
+    }
+
+    /// Removes a shared subscription if it is `removable`.
     pub(crate) fn remove(&mut self, id: &GroupId, next_seq: u64, dirty: &mut DirtyRecords) -> Option<Group> {
-        if self.declared.contains_key(id) || self.get(id)?.queue_head.next_seq != next_seq {
-            return None;
-        }
+        self.removable(id, next_seq)?;
         dirty.group_gone(id);
         self.by_id.remove(id)
     }

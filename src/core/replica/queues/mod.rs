@@ -8,6 +8,7 @@ mod queue;
 mod read;
 mod shard;
 mod slot;
+mod waits;
 
 pub use groups::Group;
 pub use limits::StoredLimits;
@@ -22,3 +23,4 @@ pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries
 pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
 pub(super) use shard::{Loss, NewEntries, Queues};
 pub(super) use slot::SEQ_MAX;
+pub(super) use waits::Waits;

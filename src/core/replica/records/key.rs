@@ -22,9 +22,11 @@ pub struct Position {
     pub ordinal: u32,
 }
 
-/// The owner of a queue.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum QueueOwner {
+/// The owner of a queue. The order of the variants is part of the data format.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum QueueOwner {
+    /// A session or a durable consumer, by client id.
     Session(ByteString),
     Group(GroupId),
 }
@@ -73,6 +75,10 @@ pub(crate) enum RecordKey {
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
     Declared(GroupId),
+    /// How long shared subscriptions wait for a member. This and the next exist since cluster version 8.
+    MemberWait,
+    /// Until when a shared subscription waits for members whose sessions belong to this shard.
+    Waiting(GroupId),
     Retained(ByteString),
     Outbox(Position),
     Channel(ChannelRecord),
@@ -97,6 +103,8 @@ const ENDED: u8 = 0x1A;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
+const MEMBER_WAIT: u8 = 0x23;
+const WAITING: u8 = 0x24;
 const RETAINED: u8 = 0x30;
 const OUTBOX: u8 = 0x40;
 const CHANNEL: u8 = 0x50;
@@ -166,6 +174,8 @@ impl RecordKey {
             Self::Ended(version) => joined(ENDED, &[&version.to_be_bytes()]),
             Self::Group(GroupId { share, filter }) => joined(GROUP, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Declared(GroupId { share, filter }) => joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()]),
+            Self::MemberWait => vec![MEMBER_WAIT],
+            Self::Waiting(GroupId { share, filter }) => joined(WAITING, &[&length(share), share.as_ref(), filter.as_ref()]),
             Self::Channel(record) => record.encode(CHANNEL),
             Self::Access(AccessRecord::Import) => vec![ACCESS, ACCESS_IMPORT],
             Self::Access(AccessRecord::Staged(key)) => joined(ACCESS, &[&[ACCESS_STAGED], key.as_bytes()]),
@@ -181,7 +191,8 @@ impl RecordKey {
         Ok(match *kind {
             HEAD if rest.is_empty() => Self::Head,
             LIMITS if rest.is_empty() => Self::Limits,
-            HEAD | LIMITS => return Err("the key is too long"),
+            MEMBER_WAIT if rest.is_empty() => Self::MemberWait,
+            HEAD | LIMITS | MEMBER_WAIT => return Err("the key is too long"),
             PAYLOAD_PART => {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::PayloadPart(PayloadId::decode(id).ok_or("the payload id has the wrong size")?, u32::from_be_bytes(*ordinal))
@@ -218,6 +229,7 @@ impl RecordKey {
             ENDED => Self::Ended(u64::from_be_bytes(rest.try_into().map_err(|_| "the version has the wrong size")?)),
             GROUP => Self::Group(group(rest)?),
             DECLARED => Self::Declared(group(rest)?),
+            WAITING => Self::Waiting(group(rest)?),
             GROUP_ENTRY => {
                 let (id, seq) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::Entry(QueueOwner::Group(group(id)?), u64::from_be_bytes(*seq))

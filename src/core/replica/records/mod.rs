@@ -10,7 +10,7 @@ mod stored;
 
 pub use codec::{Record, RecordError};
 pub use dirty::Unwritten;
-pub use key::{ChannelId, Position, is_queue_entry};
+pub use key::{ChannelId, Position, QueueOwner, is_queue_entry};
 pub use new::{NewRecord, PayloadSpan};
 pub use stored::{ReadError, StoredRecords};
 
@@ -19,7 +19,7 @@ pub(super) use codec::{
     encode_referring, encode_versioned,
 };
 pub(super) use dirty::DirtyRecords;
-pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, QueueOwner, RecordKey};
+pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, RecordKey};
 pub(super) use new::SUMMARY;
 pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};
 pub(super) use stored::missing;

@@ -10,6 +10,7 @@ use crate::fault_injection::{InjectedFault, is_injected};
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::records::{DirtyRecords, QueueOwner};
+use crate::signal::removal::RemovalReason;
 use crate::signal::{ConnectionFacts, Initiator};
 
 /// The Session Expiry Interval that means "never expires" [MQTT 5 section 3.1.2.11.2].
@@ -25,8 +26,10 @@ pub(crate) struct Ending {
     pub sent_seq: Option<u64>,
     /// Seconds; `None` keeps the value from CONNECT.
     pub session_expiry_interval_s: Option<u32>,
-    /// Also remove the session, even if it is persistent.
-    pub remove: bool,
+    /// A node's stop, crash or lag is the cause, so the client is expected to return.
+    pub is_due_to_node: bool,
+    /// Also remove the session for this reason, even if it is persistent.
+    pub remove: Option<RemovalReason>,
 }
 
 /// What to do with the Will when the connection ends.
@@ -88,7 +91,7 @@ impl Sessions {
         {
             session.session_expiry_interval_s = interval_s;
         }
-        let session_ends = ending.remove || !session.is_persistent();
+        let session_ends = ending.remove.is_some() || !session.is_persistent();
         let highest_seq = session.queue_head.next_seq.saturating_sub(1);
         let sent_seq =
             ending.sent_seq.map_or_else(|| session.queue.last_possibly_sent(session.window()), |seq| seq.min(highest_seq));

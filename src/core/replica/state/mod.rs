@@ -32,12 +32,13 @@ use crate::mqtt::{GroupId, Message};
 use crate::replica::access::{AccessChanges, AccessTable};
 use crate::replica::channel::{ChannelTable, ChannelUpdate};
 use crate::replica::due::DueTimes;
+use crate::replica::event::QueueEvent;
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
 use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
 use crate::replica::payloads::{DiskReader, PayloadStore};
 use crate::replica::presence::PresenceLog;
-use crate::replica::queues::{Group, Groups, NewEntries, Queue, Queues};
+use crate::replica::queues::{Group, Groups, NewEntries, Queue, Queues, Waits};
 use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
@@ -56,6 +57,7 @@ pub struct State {
     pub(super) head: Head,
     pub(super) sessions: Sessions,
     pub(super) groups: Groups,
+    pub(super) waits: Waits,
     pub(super) queues: Queues,
     pub(super) channels: ChannelTable,
     pub(super) access: AccessTable,
@@ -83,6 +85,8 @@ pub struct State {
     is_writing: bool,
     /// Sessions whose connections ended since the last `written`.
     pub(super) disconnected: Vec<ByteString>,
+    /// Those of the last log entry.
+    pub(super) queue_events: Vec<QueueEvent>,
     /// A backup was restored since the last `take_changes`.
     pub(super) has_restored: bool,
     failure: OnceLock<ReadError>,
@@ -127,6 +131,7 @@ impl State {
             head: Head::default(),
             sessions: Sessions::default(),
             groups: Groups::default(),
+            waits: Waits::default(),
             queues: Queues::default(),
             channels: ChannelTable::default(),
             access: AccessTable::default(),
@@ -142,6 +147,7 @@ impl State {
             just_written: Vec::new(),
             is_writing: false,
             disconnected: Vec::new(),
+            queue_events: Vec::new(),
             has_restored: false,
             failure: OnceLock::new(),
             local_skew_ms: AtomicI64::new(0),
@@ -261,6 +267,24 @@ impl State {
 
     pub fn is_declared(&self, group: &GroupId) -> bool {
         self.groups.declared.contains_key(group)
+    }
+
+    /// The shared subscriptions that wait for members whose sessions belong to this shard.
+    #[doc(hidden)]
+    pub fn waiting_groups(&self) -> impl Iterator<Item = &GroupId> {
+        self.waits.until_ms.keys()
+    }
+
+    /// The value of the last `Extension::SetMemberWait`.
+    #[doc(hidden)]
+    pub fn member_wait_s(&self) -> Option<u32> {
+        self.waits.seconds
+    }
+
+    /// The rest of the last `apply`'s output.
+    #[doc(hidden)]
+    pub fn take_queue_events(&mut self) -> Vec<QueueEvent> {
+        std::mem::take(&mut self.queue_events)
     }
 
     /// Retained messages of this shard whose topic matches `filter`, none expired at `now_ms`.

@@ -47,6 +47,8 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Window("c".into()),
         RecordKey::Ended(0x6162),
         RecordKey::Declared(group("g", "t")),
+        RecordKey::MemberWait,
+        RecordKey::Waiting(group("g", "t")),
         RecordKey::Retained("t".into()),
         RecordKey::Outbox(Position { index: 1, ordinal: 2 }),
     ];

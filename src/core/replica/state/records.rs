@@ -90,6 +90,7 @@ impl State {
                 .chain(groups)
                 .chain(group_entries)
                 .chain(declared)
+                .chain(self.waits.records())
                 .chain(retained)
                 .chain(outbox)
                 .chain(self.channels.records(|key| self.stored_value(key)))
@@ -182,6 +183,8 @@ impl State {
             RecordKey::Declared(id) => {
                 self.groups.declared.insert(id, decode(key, value)?);
             }
+            RecordKey::MemberWait => self.waits.seconds = Some(decode(key, value)?),
+            RecordKey::Waiting(id) => _ = self.waits.until_ms.insert(id, decode(key, value)?),
             RecordKey::Group(id) => {
                 let group = decode::<Group>(key, value)?;
                 check_head(key, &group.queue_head)?;
@@ -226,6 +229,7 @@ impl State {
         self.sessions.finish_load(&mut self.due);
         self.queues.finish_load(all_queues(&self.sessions, &self.groups), &mut self.due);
         self.retained.finish_load(&mut self.due);
+        self.waits.finish_load(&mut self.due);
         if let Err(error) = self.update_channels().finish_load() {
             self.fail(error);
         }
@@ -278,6 +282,8 @@ impl State {
             RecordKey::Consumer(ConsumerRecord::Limit(client)) => self.sessions.consumers.get(client).map(encode),
             RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => self.sessions.checkpoints.get(name).map(encode),
             RecordKey::Declared(id) => self.groups.declared.get(id).map(encode),
+            RecordKey::MemberWait => self.waits.seconds.as_ref().map(encode),
+            RecordKey::Waiting(id) => self.waits.until_ms.get(id).map(encode),
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => {
                 let queue = self.queue_of(owner)?;

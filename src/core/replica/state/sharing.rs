@@ -137,6 +137,8 @@ impl State {
                 | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)
                 | RecordKey::Declared(_)
+                | RecordKey::MemberWait
+                | RecordKey::Waiting(_)
                 | RecordKey::Group(_) => continue,
             };
             match message.filter(|message| !is_small(message)).cloned() {

@@ -1,6 +1,7 @@
 //! The sentences of a diagnosis: what has happened, and what to do.
 
 use troupemq_core::signal::DropReason;
+use troupemq_core::signal::removal::RemovalReason;
 use troupemq_server::actor::auth::explain::{DISABLED_USER, NO_VERIFIER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
 use troupemq_server::actor::findings::{Finding, Kind};
 
@@ -147,7 +148,24 @@ fn drop_cause(reason: &str) -> (&str, &'static str) {
             "Add a permission to subscribe, if the client should get them.",
         ),
     ];
-    let found = known.into_iter().find(|(known, ..)| known.text() == reason);
+    let removed = [
+        (RemovalReason::SessionExpired, "the session expired", "Connect sooner, or raise the client's Session Expiry Interval."),
+        (
+            RemovalReason::CleanStart,
+            "the client connected with Clean Start",
+            "Connect without Clean Start to resume the session.",
+        ),
+        (
+            RemovalReason::SessionEnded,
+            "the session ended with its connection",
+            "Use a persistent session, if the client should get them later.",
+        ),
+        (RemovalReason::SessionDeleted, "an operator deleted the session", "The audit log shows who did it."),
+        (RemovalReason::Purged, "an operator purged the queue", "The audit log shows who did it."),
+        (RemovalReason::Damaged, "every stored copy was damaged", "Check the disks of the nodes. Their logs have the details."),
+    ];
+    let known = known.into_iter().map(|(known, why, remedy)| (known.text(), why, remedy));
+    let found = known.chain(removed.map(|(known, why, remedy)| (known.text(), why, remedy))).find(|(known, ..)| *known == reason);
     found
         .map_or(("of an internal error", "Look for the cause in the log of the client's node."), |(_, why, remedy)| (why, remedy))
 }

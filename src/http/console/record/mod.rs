@@ -24,9 +24,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use troupemq_config::settings::{PersistenceMode, TlsSettings};
 use troupemq_core::replica::{ConnectionRef, Event, NodeId, ShardId, consumer};
+use troupemq_core::signal::removal::Removal;
 use troupemq_core::signal::{ConnectionFacts, Initiator, Signal};
 use troupemq_mqtt::ReasonCode;
-use troupemq_server::actor::context::observers::Observer;
+use troupemq_server::actor::context::observers::{Observer, Seen};
 use troupemq_server::actor::findings::{Incident, Kind};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::ServiceContext;
@@ -114,7 +115,7 @@ impl Recorder {
 
     fn begin(self: &Arc<Self>) {
         if !self.context.stopping().is_cancelled() && !self.is_recording.swap(true, Ordering::AcqRel) {
-            self.context.node().observers.add(Arc::<Self>::clone(self));
+            self.context.node().observers.add_recorder(Arc::<Self>::clone(self));
             self.context.spawn(watch::run(Arc::clone(self)));
             self.persist(None);
         }
@@ -182,6 +183,19 @@ impl Observer for Recorder {
             let mut losses = self.losses.lock();
             losses.local.record(&loss);
             loss.count_in(&mut losses.totals);
+        }
+    }
+
+    fn removed(&self, removal: &Removal, seen: Seen) {
+        let (loss, is_replicated) = (Loss::of_removal(removal), seen.entry.is_some());
+        if is_replicated && !seen.is_counted_here && loss.at_ms < self.started_ms {
+            return;
+        }
+        loss.note_in(&self.context.node().findings, is_replicated);
+        let Losses { local, replicated, totals } = &mut *self.losses.lock();
+        if is_replicated { replicated } else { local }.record(&loss);
+        if seen.is_counted_here {
+            loss.count_in(totals);
         }
     }
 

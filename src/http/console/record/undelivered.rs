@@ -8,8 +8,9 @@ use utoipa::ToSchema;
 use super::{Timestamp, clip};
 use crate::rest::model::PayloadEncoding;
 use troupemq_core::replica::OutboxEvent;
+use troupemq_core::signal::removal::Removal;
 use troupemq_core::signal::{Dropped, Expired, Receiver, Signal};
-use troupemq_mqtt::{Message, Origin};
+use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::findings::{Findings, Incident, Kind};
 
 pub const EXAMPLES_MAX: usize = 20;
@@ -43,6 +44,7 @@ pub struct UndeliveredReason {
 #[serde(rename_all = "camelCase")]
 pub struct UndeliveredExample {
     pub at: Timestamp,
+    /// Empty if the example stands for several messages that were removed without being read.
     pub topic: String,
     pub qos: u8,
     /// The client that published the message.
@@ -75,11 +77,14 @@ pub struct Undelivered {
     restored: Vec<UndeliveredReason>,
 }
 
-/// One message that was not delivered.
+/// One message that was not delivered, or those that a queue lost at once.
 pub struct Loss<'a> {
     kind: UndeliveredKind,
     reason: &'static str,
-    message: &'a Message,
+    count: u64,
+    qos: QoS,
+    /// `None` for messages that were removed without being read.
+    message: Option<&'a Message>,
     /// Whether `message` has its content.
     is_whole: bool,
     receiver: Option<&'a Receiver>,
@@ -95,7 +100,9 @@ impl<'a> Loss<'a> {
             Signal::Dead(dead) => Some(Self {
                 kind: UndeliveredKind::Dead,
                 reason: dead_reason(&dead.message),
-                message: &dead.message,
+                count: 1,
+                qos: dead.message.qos,
+                message: Some(&dead.message),
                 is_whole: true,
                 receiver: None,
                 at_ms: dead.at_ms,
@@ -112,14 +119,50 @@ impl<'a> Loss<'a> {
         }
     }
 
+    pub(super) fn of_removal(Removal { receiver, reason, messages, qos, at_ms, .. }: &'a Removal) -> Self {
+        let (kind, reason) = (UndeliveredKind::Dropped, reason.text());
+        Self {
+            kind,
+            reason,
+            count: *messages,
+            qos: *qos,
+            message: None,
+            is_whole: false,
+            receiver: Some(receiver),
+            at_ms: *at_ms,
+        }
+    }
+
+    fn topic(&self) -> &'a str {
+        self.message.map_or("", |message| &message.topic)
+    }
+
     fn dropped(Dropped { message, receiver, reason, at_ms, .. }: &'a Dropped) -> Self {
         let (kind, reason) = (UndeliveredKind::Dropped, reason.text());
-        Self { kind, reason, message, is_whole: true, receiver: Some(receiver), at_ms: *at_ms }
+        Self {
+            kind,
+            reason,
+            count: 1,
+            qos: message.qos,
+            message: Some(message),
+            is_whole: true,
+            receiver: Some(receiver),
+            at_ms: *at_ms,
+        }
     }
 
     fn expired(Expired { message, receiver, at_ms, .. }: &'a Expired, is_whole: bool) -> Self {
         let (kind, reason) = (UndeliveredKind::Expired, expiry_reason(receiver));
-        Self { kind, reason, message, is_whole, receiver: Some(receiver), at_ms: *at_ms }
+        Self {
+            kind,
+            reason,
+            count: 1,
+            qos: message.qos,
+            message: Some(message),
+            is_whole,
+            receiver: Some(receiver),
+            at_ms: *at_ms,
+        }
     }
 
     /// Adds the loss to the findings of the client that missed the message, if it was a client.
@@ -127,14 +170,15 @@ impl<'a> Loss<'a> {
         if let Some(Receiver::Client(client) | Receiver::SharedSubscriptionMember { client, .. }) = self.receiver {
             let (kind, cause) =
                 if self.kind == UndeliveredKind::Dropped { (Kind::Dropped, self.reason) } else { (Kind::Expired, "") };
-            findings.record(client, Incident::new(kind, cause, &self.message.topic, self.at_ms).replicated(is_replicated));
+            findings
+                .record(client, Incident::new(kind, cause, self.topic(), self.at_ms).times(self.count).replicated(is_replicated));
         }
     }
 
     /// Adds the loss to the numbers of dropped, expired and dead messages. An add-on event without
     /// a subscriber does not count, because no client's message was lost.
     pub fn count_in(&self, totals: &mut [u64; 3]) {
-        totals[self.kind as usize] += u64::from(self.reason != UNHEARD_EVENT);
+        totals[self.kind as usize] += if self.reason == UNHEARD_EVENT { 0 } else { self.count };
     }
 }
 
@@ -145,7 +189,7 @@ impl Undelivered {
         if at_ms / 1000 != tally.last_ms / 1000 {
             tally.taken = 0;
         }
-        (tally.count, tally.last_ms) = (tally.count + 1, at_ms);
+        (tally.count, tally.last_ms) = (tally.count + loss.count, at_ms);
         if tally.taken < EXAMPLES_MAX {
             tally.taken += 1;
             tally.examples.truncate(EXAMPLES_MAX - 1);
@@ -193,7 +237,7 @@ fn expiry_reason(receiver: &Receiver) -> &'static str {
     }
 }
 
-fn example(&Loss { message, is_whole, receiver, at_ms, .. }: &Loss<'_>) -> UndeliveredExample {
+fn example(loss @ &Loss { qos, message, is_whole, receiver, at_ms, .. }: &Loss<'_>) -> UndeliveredExample {
     let excerpt = |text: &str| clip(text, EXCERPT_BYTES_MAX).into_owned();
     let name = |receiver: &Receiver| match receiver {
         Receiver::Client(name)
@@ -201,17 +245,17 @@ fn example(&Loss { message, is_whole, receiver, at_ms, .. }: &Loss<'_>) -> Undel
         | Receiver::SharedSubscriptionMember { client: name, .. }
         | Receiver::Consumer(name) => excerpt(name),
     };
-    let (payload, payload_encoding) = PayloadEncoding::encode(&message.payload, EXCERPT_BYTES_MAX);
+    let (payload, payload_encoding) = PayloadEncoding::encode(message.map_or(&[], |message| &message.payload), EXCERPT_BYTES_MAX);
     UndeliveredExample {
         at: Timestamp(at_ms),
-        topic: excerpt(&message.topic),
-        qos: message.qos as u8,
-        publisher: message.publisher().map(|client| excerpt(client)),
+        topic: excerpt(loss.topic()),
+        qos: qos as u8,
+        publisher: message.and_then(Message::publisher).map(|client| excerpt(client)),
         receiver: receiver.map(name),
         receiver_is_client: matches!(receiver, Some(Receiver::Client(_) | Receiver::SharedSubscriptionMember { .. })),
         payload,
         payload_encoding,
-        payload_bytes: is_whole.then_some(message.payload.len()),
+        payload_bytes: message.filter(|_| is_whole).map(|message| message.payload.len()),
     }
 }
 
@@ -243,7 +287,6 @@ mod tests {
 
     use super::*;
     use troupemq_core::signal::Dead;
-    use troupemq_mqtt::QoS;
 
     fn dead(topic: &str, origin: Origin, at_ms: u64) -> Signal {
         let message = Message {

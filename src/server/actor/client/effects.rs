@@ -14,7 +14,7 @@ use crate::actor::worker::ack_delay;
 use crate::cluster::Cluster;
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source};
 use crate::replica::command::{QueueStep, TakeOver, WillRecord};
-use crate::replica::{Command, ConnectCommand, ConnectionRef, IN_FLIGHT_MAX, State};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, IN_FLIGHT_MAX, State};
 use crate::session::{AckOutcome, Effect, End, Registered, Registration, Stage};
 use crate::signal::{ConnectionFacts, DropReason, Initiator, Receiver, TlsNames};
 use crate::telemetry::RateLimited;
@@ -430,6 +430,17 @@ impl Client {
         });
     }
 
+    /// Says that this node is stopping or lagging, so that the client's shared subscriptions wait for it.
+    fn node_condition(&self) -> Option<ReasonCode> {
+        let cluster = self.local.node().cluster()?;
+        let code = if self.flags.node_stopping || cluster.is_draining_or_stopping() {
+            ReasonCode::ServerShuttingDown
+        } else {
+            cluster.is_stale().then_some(ReasonCode::ServerBusy)?
+        };
+        (cluster.cluster_version() >= Extension::SINCE).then_some(code)
+    }
+
     fn propose_end(&self, end: End) {
         let Some(identity) = &self.identity else { return };
         // As in HiveMQ, a stopping node reports its disconnects as UNSPECIFIED, without a reason
@@ -443,7 +454,11 @@ impl Client {
             client: identity.client().clone(),
             connection: self.connection,
             initiator,
-            reason_code,
+            reason_code: if initiator == Initiator::Unspecified {
+                self.node_condition().map(ReasonCode::byte)
+            } else {
+                reason_code
+            },
             will: end.will && !self.flags.will_revoked,
             session_expiry_interval_s: end.session_expiry_interval_s,
             sent_seq: self.sent_seq,

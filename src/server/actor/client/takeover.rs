@@ -21,7 +21,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, SubmitError};
 use crate::replica::command::TakeOver;
-use crate::replica::{Command, ConnectCommand, ConnectionRef, NodeId, Outcome, ShardId};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, NodeId, Outcome, ShardId};
 
 /// How long a CONNECT waits for a flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -214,6 +214,9 @@ pub fn for_peer(
             return; // no response: the connection ended with this node's previous process
         }
         if is_local {
+            if cluster.is_stale() && cluster.cluster_version() >= Extension::SINCE {
+                let _ = cluster.submit(shard, Extension::AwaitMember { client: client.clone() }.into()).await;
+            }
             let _ = timeout(FLUSH_TIMEOUT, read_out(&node, connection.connection)).await;
             // A no-op that is applied after all earlier commands of this node.
             let last = Command::Acknowledge { client, connection, steps: Vec::new() };

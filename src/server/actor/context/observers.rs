@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::{ConnectionRef, Event, ShardId, State};
 use crate::routing::Table;
+use crate::signal::removal::Removal;
 use crate::signal::{ConnectionFacts, Initiator, Signal};
 
 /// Receives a node's events. The methods run on the broker's own threads, some under a shard's
@@ -27,6 +28,10 @@ pub trait Observer: Send + Sync + 'static {
     /// A signal that only this node knows: a dead message, or a loss of an in-memory queue.
     fn local_signal(&self, _signal: &Signal) {}
 
+    /// A queue lost messages. Every node sees a removal from a replicated queue, also a replayed one.
+    #[doc(hidden)]
+    fn removed(&self, _removal: &Removal, _seen: Seen) {}
+
     /// A storage limit kept a message from a durable consumer's queue, and its publisher gets no error.
     #[doc(hidden)]
     fn not_queued(&self, _consumer: &str, _message: &Message) {}
@@ -45,18 +50,59 @@ pub trait Observer: Send + Sync + 'static {
     fn connection_closed(&self, _client: &str, _connection: ConnectionRef, _initiator: Initiator, _code: Option<ReasonCode>) {}
 }
 
+/// How a node has learned of a removal.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Seen {
+    /// The shard and the index of the log entry. `None` for an in-memory queue.
+    pub entry: Option<(ShardId, u64)>,
+    /// This is the one node that counts it.
+    pub is_counted_here: bool,
+}
+
 /// A node's observers. Without any, an event costs one atomic load.
 #[derive(Default)]
 pub struct Observers {
     any: AtomicBool,
     list: RwLock<Vec<Arc<dyn Observer>>>,
+    early: Mutex<EarlyRemovals>,
 }
+
+/// The removals that this node has counted before its recorder started. Sessions that have expired while
+/// all nodes were down are removed at the very start.
+#[derive(Default)]
+struct EarlyRemovals {
+    list: Vec<(Removal, Seen)>,
+    bytes: usize,
+    is_taken: bool,
+}
+
+const EARLY_BYTES_MAX: usize = 1024 * 1024;
 
 impl Observers {
     /// Adds an observer until the node stops. It gets no earlier events.
     pub fn add(&self, observer: Arc<dyn Observer>) {
         self.list.write().push(observer);
         self.any.store(true, Ordering::Release);
+    }
+
+    /// Like `add`, but the first such observer also gets the removals so far.
+    #[doc(hidden)]
+    pub fn add_recorder(&self, observer: Arc<dyn Observer>) {
+        let mut early = self.early.lock();
+        early.is_taken = true;
+        std::mem::take(&mut early.list).iter().for_each(|(removal, seen)| observer.removed(removal, *seen));
+        self.add(observer);
+    }
+
+    pub(super) fn removed(&self, removal: &Removal, seen: Seen) {
+        let mut early = self.early.lock();
+        if seen.is_counted_here && !early.is_taken && early.bytes < EARLY_BYTES_MAX {
+            early.bytes += size_of::<(Removal, Seen)>() + removal.queue().len();
+            early.list.push((removal.clone(), seen));
+        }
+        self.each(|observer| observer.removed(removal, seen));
     }
 
     pub(crate) fn each(&self, notify: impl Fn(&dyn Observer)) {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use crate::mqtt::Message;
+use crate::mqtt::{GroupId, Message};
 use crate::replica::OutboxEvent;
+use crate::signal::namespace::Annotation;
 use crate::signal::{Lifecycle, Signal};
 
 /// Renders signals as messages, and updates their metrics.
@@ -35,6 +36,11 @@ pub trait Renderer: Send + Sync + 'static {
     fn count_unheard_lifecycle(&self, events: &mut dyn Iterator<Item = &Lifecycle>);
     /// Counts an outbox event. Called once in the cluster.
     fn count_outbox(&self, event: &OutboxEvent, now_ms: u64);
+    /// What the messages of an ended shared subscription gain on `$dropped`. `None` if that add-on is off.
+    #[doc(hidden)]
+    fn annotate_ended(&self, _group: &GroupId, _now_ms: u64) -> Option<Annotation> {
+        None
+    }
     /// Records how many queues received a message on an add-on topic.
     fn enqueued(&self, message: &Message, receivers: usize);
     /// Whether lifecycle events are enabled.

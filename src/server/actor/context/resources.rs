@@ -29,6 +29,7 @@ pub struct Resources {
     pub(crate) backpressure: Backpressure,
     /// The in-flight window, if it is configured.
     pub(crate) max_in_flight: Option<u16>,
+    pub(crate) member_wait_s: u32,
 }
 
 impl Default for Resources {
@@ -54,6 +55,7 @@ impl Resources {
             reject_when_full: settings.reject_when_full,
             backpressure: settings.backpressure,
             max_in_flight: settings.max_in_flight,
+            member_wait_s: settings.member_wait_s,
             stored_max_bytes: settings.stored_max_bytes,
             memory_queue_max_bytes: settings.memory_queue_max_bytes.unwrap_or((budget / 16).min(MEMORY_QUEUE_DEFAULT_MAX)),
         }

@@ -1,10 +1,12 @@
 //! Converts cluster events into routing changes, and into messages for hubs, outbox consumers and
 //! the signal bus.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::actor::client::{takeover, will_order};
 use crate::actor::context::ServerContext;
+use crate::actor::context::observers::Seen;
 use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::member_backlog::Arrival;
@@ -14,7 +16,7 @@ use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, ReasonCode, Source};
 use crate::replica::access::{self, AccessChanges};
-use crate::replica::{ConnectionRef, Event, NodeId, ShardId, State, StoredLimits, consumer};
+use crate::replica::{ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, consumer};
 use crate::routing::RouteState;
 use crate::signal::Lifecycle;
 use crate::telemetry::event_log::Event as Recorded;
@@ -29,6 +31,8 @@ impl Hooks for NodeHooks {
         let routing = &self.0.routing;
         // Update the table in place. Publishers keep matching while a snapshot replaces a running
         // replica.
+        let waiting: BTreeSet<_> = state.waiting_groups().collect();
+        waiting.iter().for_each(|group| routing.set_waiting(group, shard.0, true));
         for session in state.sessions() {
             for (filter, _, _) in routing.subscriptions_of(&session.client) {
                 if !session.subscriptions.contains_key(&filter) {
@@ -50,6 +54,9 @@ impl Hooks for NodeHooks {
             routing.set_declared(group, true);
         }
         routing.for_each_group(|group| {
+            if routing.is_waiting(group, shard.0) && !waiting.contains(group) {
+                routing.set_waiting(group, shard.0, false);
+            }
             if self.0.shard_of_group(group) == shard && routing.is_declared(group) && !state.is_declared(group) {
                 routing.set_declared(group, false);
             }
@@ -88,6 +95,18 @@ impl Hooks for NodeHooks {
             self.0.outbox_handled.lock().insert(shard, position);
             for consumer in self.0.outbox_consumers() {
                 consumer.post(ConsumerItem::Look);
+            }
+        }
+    }
+
+    fn queues_changed(&self, shard: ShardId, events: &[QueueEvent]) {
+        for event in events {
+            if let QueueEvent::Removed { removal, index, node, incarnation } = event {
+                let is_counted_here = self.0.is_local((*node, *incarnation, 0));
+                self.0.report_removal(removal, Seen { entry: Some((shard, *index)), is_counted_here });
+            } else if let QueueEvent::Waiting { group, is_waiting } = event {
+                self.0.routing.set_waiting(group, shard.0, *is_waiting);
+                self.0.groups.notify(std::slice::from_ref(group));
             }
         }
     }
@@ -170,6 +189,10 @@ impl Hooks for NodeHooks {
     fn stored_limits(&self) -> Option<StoredLimits> {
         let resources = self.0.resources();
         Some(StoredLimits { queue_bytes_max: resources.queue_max_bytes, reject: resources.reject_when_full })
+    }
+
+    fn member_wait_s(&self) -> Option<u32> {
+        Some(self.0.resources().member_wait_s)
     }
 
     fn suspects_changed(&self) {

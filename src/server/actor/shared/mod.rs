@@ -120,8 +120,9 @@ pub struct SharedSubscription {
     retrying: bool,
     /// When the group was last seen in use, no node declared it. A new leader may never have seen it in use.
     was_undeclared: bool,
-    /// The barriers that precede the queue's removal are pending.
+    /// A step of the queue's removal, or the barriers before it, are pending.
     removing: bool,
+    has_logged_removal: bool,
 }
 
 impl SharedSubscription {
@@ -155,6 +156,7 @@ impl SharedSubscription {
             retrying: false,
             was_undeclared: false,
             removing: false,
+            has_logged_removal: false,
         };
         match arbiter {
             Some(arbiter) => Self::start_in_arbiter(&arbiter, move |_| actor),
@@ -168,14 +170,14 @@ impl SharedSubscription {
             return;
         }
         let all = self.node.routing.members(&self.group);
-        let is_declared = self.node.routing.is_declared(&self.group);
-        let is_unused = all.is_empty() && !is_declared;
+        let is_unused = all.is_empty() && !self.node.routing.is_kept(&self.group);
         self.set_members(all);
         if is_unused {
             self.remove_queue(ctx);
             return;
         }
-        self.was_undeclared = !is_declared;
+        self.was_undeclared = !self.node.routing.is_declared(&self.group);
+        self.has_logged_removal = false;
         self.forget_moved();
         self.read_ahead(ctx);
         let through = self.reserve(ctx);

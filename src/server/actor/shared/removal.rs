@@ -1,4 +1,4 @@
-//! Removes the queue of a group that has no members and is not declared.
+//! Removes the queue of a group that has no members, is not declared and waits for no member.
 
 use std::time::Duration;
 
@@ -6,49 +6,73 @@ use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 use futures_util::future::join_all;
 
-use crate::replica::{Command, ShardId, State};
+use crate::actor::mailbox::clock;
+use crate::replica::{Command, Extension, Position, ShardId, State};
 use crate::telemetry::RateLimited;
 
-use super::{SharedSubscription, barrier};
+use super::{RETRY, SharedSubscription, barrier};
+
+/// The next step waits while the shard's outbox holds this much. So reports go at the pace of the outbox
+/// consumers, and never pause clients.
+const OUTBOX_EVENTS_MAX: usize = 16_384;
+const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Limits the warnings about removed queues that clients can cause.
 static ABANDONED: RateLimited = RateLimited::new(Duration::from_secs(1));
 
 impl SharedSubscription {
-    /// Removes the queue after its last member has left, as HiveMQ does. The routing table may lag
-    /// for another shard that has a member, so this first catches up with all shards. A queue from a
-    /// backup may have to wait for its members.
+    /// Does the next step of removing the queue. The routing table may lag for another shard that has a
+    /// member, so this first catches up with all shards. A queue from a backup may have to wait for its members.
     pub(super) fn remove_queue(&mut self, ctx: &mut Context<Self>) {
         let Some(cluster) = self.node.cluster().filter(|_| !self.removing) else { return };
         let queue = |state: &State| {
             let group = state.group(&self.group).filter(|_| !state.waits_for_member(&self.group))?;
-            Some((group.queue_head.next_seq, group.queue.entries.len()))
+            let is_busy =
+                state.outbox_bytes() >= OUTBOX_BYTES_MAX || state.outbox_len_after(Position::default()) >= OUTBOX_EVENTS_MAX;
+            Some((group.queue_head.next_seq, group.queue.entries.len(), is_busy))
         };
-        let Some((next_seq, messages)) = cluster.read(self.shard, queue).flatten() else { return };
+        let Some((next_seq, messages, is_busy)) = cluster.read(self.shard, queue).flatten() else { return };
+        if is_busy && self.has_logged_removal {
+            return self.retry_after(RETRY, ctx);
+        }
         let barriers: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit(ShardId(shard), barrier())).collect();
         self.removing = true;
-        ctx.spawn(join_all(barriers).into_actor(self).map(move |reached, actor, _| {
+        ctx.spawn(join_all(barriers).into_actor(self).map(move |reached, actor, ctx| {
             actor.removing = false;
-            let routing = &actor.node.routing;
-            let is_unused = routing.members(&actor.group).is_empty() && !routing.is_declared(&actor.group);
-            if !is_unused || reached.iter().any(Result::is_err) {
-                return; // the timer checks again
-            }
-            let group = actor.group.full();
-            if messages > 0 && actor.was_undeclared {
-                crate::warn_limited!(
-                    ABANDONED,
-                    ?group,
-                    messages,
-                    "a shared subscription lost its last member; removing its queue"
-                );
-            } else if messages > 0 {
-                tracing::warn!(?group, messages, "a shared subscription is not declared and has no members; removing its queue");
-            }
-            let command = Command::RemoveGroup { group: actor.group.clone(), next_seq };
-            if actor.node.cluster().is_none_or(|cluster| cluster.submit_nowait(actor.shard, command).is_err()) {
-                tracing::debug!(%group, "postponed removing the queue: the shard is overloaded");
+            // Otherwise the timer checks again.
+            if !actor.node.routing.group_exists(&actor.group) && reached.iter().all(Result::is_ok) {
+                actor.submit_removal(next_seq, messages, ctx);
             }
         }));
+    }
+
+    /// The messages are read only if `$dropped` may have a subscriber. Otherwise one step removes them all.
+    fn submit_removal(&mut self, next_seq: u64, messages: usize, ctx: &mut Context<Self>) {
+        if messages > 0 && !std::mem::replace(&mut self.has_logged_removal, true) {
+            self.log_removal(messages);
+        }
+        // A member that joins between two steps must not be offered the entries that are gone.
+        self.restart();
+        let Some(cluster) = self.node.cluster() else { return };
+        let is_heard = messages > 0 && self.node.routing.has_dollar_filters() && cluster.cluster_version() >= Extension::SINCE;
+        let group = self.group.clone();
+        let command = match is_heard.then(|| self.node.renderer.annotate_ended(&group, clock::wall_ms())).flatten() {
+            Some(annotation) => Extension::EndGroup { group, next_seq, annotation }.into(),
+            None => Command::RemoveGroup { group, next_seq },
+        };
+        self.removing = true;
+        ctx.spawn(cluster.submit(self.shard, command).into_actor(self).map(|outcome, actor, ctx| {
+            actor.removing = false;
+            if outcome.is_ok() { actor.advance(ctx) } else { actor.retry_after(RETRY, ctx) }
+        }));
+    }
+
+    fn log_removal(&self, messages: usize) {
+        let group = self.group.full();
+        if self.was_undeclared {
+            crate::warn_limited!(ABANDONED, ?group, messages, "a shared subscription lost its last member; removing its queue");
+        } else {
+            tracing::warn!(?group, messages, "a shared subscription is not declared and has no members; removing its queue");
+        }
     }
 }

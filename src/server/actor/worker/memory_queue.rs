@@ -269,10 +269,10 @@ impl MemoryQueue {
         listed.set(self.queue.len() + in_flight, self.waiting_bytes + behind.unwritten_bytes, percent);
     }
 
-    /// Discards the waiting messages, except retained ones, and returns their number.
-    pub(super) fn purge(&mut self, local: &Local) -> usize {
+    /// Discards the waiting messages, except retained ones, and returns the QoS of each.
+    pub(super) fn purge(&mut self, local: &Local) -> Vec<QoS> {
         let take = || self.take(local, QoS::AtMostOnce, End::Oldest).or_else(|| self.take(local, QoS::AtLeastOnce, End::Oldest));
-        std::iter::from_fn(take).count()
+        std::iter::from_fn(take).map(|delivery| delivery.qos).collect()
     }
 
     /// Discards everything without reporting it.

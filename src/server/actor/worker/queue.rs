@@ -25,7 +25,8 @@ use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::Pop;
 use crate::replica::command::QueueStep;
 use crate::replica::session::QueueEntry;
-use crate::replica::{Command, Fetch, Found, IN_FLIGHT_MAX, QueueRead, State};
+use crate::replica::{Command, Fetch, Found, IN_FLIGHT_MAX, QueueRead, State, consumer};
+use crate::signal::removal::{Removal, RemovalReason};
 use crate::signal::sparkplug::certificate_of;
 use crate::signal::{DropReason, Receiver};
 
@@ -328,8 +329,17 @@ impl Queue {
             let is_stored = self.grant.as_ref().is_some_and(|grant| grant.may_have_entries);
             let len = queue.len() + if is_stored { 0 } else { self.own.fast_path.in_flight() };
             let first = queue.oldest(peek).cloned().collect();
-            let purged = if purge { self.waiting.purge(&self.local) } else { 0 };
-            drop(reply.send(QueueView { len, first, purged }));
+            let purged = if purge { self.waiting.purge(&self.local) } else { Vec::new() };
+            self.report_removed(purged.iter().copied(), RemovalReason::Purged);
+            drop(reply.send(QueueView { len, first, purged: purged.len() }));
+        }
+    }
+
+    fn report_removed(&self, messages: impl Iterator<Item = QoS>, reason: RemovalReason) {
+        let Some(grant) = &self.grant else { return };
+        let receiver = || consumer::reported(Receiver::Client(grant.client().clone()));
+        if let Some(removal) = Removal::of(messages, receiver, reason, clock::wall_ms()) {
+            self.local.node().report_local_removal(&removal);
         }
     }
 
@@ -540,7 +550,9 @@ impl Actor for Queue {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        // As in HiveMQ, messages in memory end with the connection and are not counted as dropped.
+        if self.waiting.queue().counted_len() > 0 {
+            self.report_removed(self.waiting.queue().counted().map(|delivery| delivery.qos), RemovalReason::SessionEnded);
+        }
         self.waiting.clear(&self.local, self.connection);
         self.own.retained.take();
         self.own.presence.take();

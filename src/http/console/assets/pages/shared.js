@@ -44,7 +44,7 @@ function one(context, id) {
   /** @returns {unknown} */
   const then = () => region.refresh();
   const region = live(context, load, ([found, queue]) => {
-    if (!found) return notice("plain", "This shared subscription does not exist. It ends with its last member, unless it is declared.");
+    if (!found) return notice("plain", "This shared subscription does not exist. It ends when its last member leaves, unless it is declared.");
     const { members = [], memberCount, connectedCount, messageQueueSize, queuedBytes } = found.sharedSubscription;
     return [
       tiles([

@@ -19,6 +19,13 @@ const ADVICE = {
   "QoS 0 Channel Not Writable": "The receiver does not read its socket fast enough. With QoS 1, messages would wait for it.",
   "Maximum Packet Size Exceeded": "The message is larger than the Maximum Packet Size that the receiver set in its CONNECT.",
   "Retained Message Limit Reached": "The message was not retained. Delete retained messages, or raise their limits.",
+  "Shared Subscription Ended": "Its last member left. Use persistent sessions, or declare the shared subscription.",
+  "Session Expired": "The client was offline for longer than its Session Expiry Interval.",
+  "Clean Start": "The client connected with Clean Start, which discards its session.",
+  "Session Ended": "The session ended with its connection. A persistent session would have kept the messages.",
+  "Session Deleted": "An operator deleted the session. The audit log shows who did it.",
+  "Queue Purged": "An operator purged the queue. The audit log shows who did it.",
+  "Message Damaged": "Every stored copy was damaged. Check the disks of the nodes.",
   "Internal Error": "The receiver's node failed, or a connector rejected the message. The log has the cause.",
   "No Matching Subscription": "No client subscribed to the topic. Check it for typing errors. A message with the Retain flag was still retained.",
   [UNHEARD]: "No client subscribed to this add-on topic. No client's message was lost.",
@@ -33,7 +40,7 @@ export default function undelivered(context) {
     return [
       missing(missingNodes),
       tiles([
-        ["Dropped", total("DROPPED"), "A limit kept it from a receiver"],
+        ["Dropped", total("DROPPED"), "A limit applied, or its queue was removed"],
         ["Expired", total("EXPIRED"), "It waited too long in a queue"],
         ["Dead", total("DEAD"), "No subscription matched"],
       ]),
@@ -72,7 +79,7 @@ function exampleTable(context, kind, examples) {
   const receiver = (/** @type {Undelivered["examples"][0]} */ { receiver = "", receiverIsClient }) =>
     receiverIsClient ? clientLink(receiver) : receiver.startsWith("$share/") ? sharedLink(receiver) : code(receiver);
   return table(examples, (_, index) => index, [
-    ["Topic", (example) => code(example.topic)],
+    ["Topic", (example) => (example.topic ? code(example.topic) : dim("–"))],
     ["Time", (example) => time(example.at)],
     ["Publisher", (example) => (example.publisher ? clientLink(example.publisher) : dim("–"))],
     kind !== "DEAD" && ["Receiver", receiver],

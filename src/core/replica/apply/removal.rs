@@ -1,0 +1,121 @@
+//! Removes queued messages that were not delivered, and counts them by queue and reason.
+
+use std::sync::Arc;
+
+use super::scope::Scope;
+use crate::fault_injection::{QueueFault, is_queue_fault};
+use crate::mqtt::{GroupId, QoS};
+use crate::replica::event::QueueEvent;
+use crate::replica::outbox::OutboxEvent;
+use crate::replica::queues::{Queue, QueueStep, Slot};
+use crate::replica::records::QueueOwner;
+use crate::replica::sessions::reported;
+use crate::replica::state::{State, queue_mut};
+use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
+use crate::signal::removal::{Removal, RemovalReason};
+use crate::signal::{DropReason, Receiver};
+
+/// One `EndGroup` removes this many entries, or ends with the one that reaches this many bytes. Changing
+/// either needs a new cluster version.
+const END_ENTRIES_MAX: usize = 256;
+const END_BYTES_MAX: u64 = 1024 * 1024;
+
+impl State {
+    /// Counts a message for each item of `messages`.
+    pub(super) fn count_removed(
+        &mut self,
+        scope: &Scope,
+        messages: impl IntoIterator<Item = QoS>,
+        receiver: impl FnOnce() -> Receiver,
+        reason: RemovalReason,
+    ) {
+        let removal = Removal::of(messages, receiver, reason, scope.now_ms);
+        if let Some(removal) = removal.filter(|_| !is_queue_fault(QueueFault::NotCounted(reason))) {
+            let (node, incarnation, _) = scope.origin;
+            self.queue_events.push(QueueEvent::Removed { removal, index: scope.index, node, incarnation });
+        }
+    }
+
+    /// The receiver of an entry without a message has already sent its PUBREC.
+    fn count_slots<'a>(
+        &mut self,
+        scope: &Scope,
+        owner: &QueueOwner,
+        slots: impl IntoIterator<Item = &'a Slot>,
+        reason: RemovalReason,
+    ) {
+        let messages = slots.into_iter().filter(|slot| slot.has_message()).map(Slot::qos);
+        self.count_removed(scope, messages, || reported(owner.receiver()), reason);
+    }
+
+    /// Forgets and counts all entries of a queue whose owner was removed.
+    pub(super) fn remove_queue(&mut self, scope: &Scope, owner: &QueueOwner, queue: &Queue, reason: RemovalReason) {
+        self.queues.forget_queue(queue, owner, &mut self.due, &mut self.dirty, &mut self.payloads);
+        self.count_slots(scope, owner, &queue.entries, reason);
+    }
+
+    /// Removes and counts those of `seqs` that a queue has, without reading them, and returns them.
+    fn remove_entries(&mut self, scope: &Scope, owner: &QueueOwner, seqs: &[u64], reason: RemovalReason) -> Vec<Slot> {
+        let Some(queue) = queue_mut(&mut self.sessions, &mut self.groups, owner) else { return Vec::new() };
+        // `apply_steps` returns the entries of any such step. Its reason is not used.
+        let steps: Vec<_> = seqs.iter().map(|seq| (*seq, QueueStep::Dropped(DropReason::InternalError))).collect();
+        let lost = self.queues.apply_steps(queue, owner, &steps, &mut self.due, &mut self.dirty, &mut self.payloads);
+        let slots: Vec<Slot> = lost.into_iter().map(|(slot, _)| slot).collect();
+        for slot in &slots {
+            self.sessions.forget_assigned(owner, slot.seq(), &mut self.dirty);
+        }
+        self.count_slots(scope, owner, &slots, reason);
+        slots
+    }
+
+    pub(super) fn purge(&mut self, scope: &Scope, owner: &QueueOwner, seqs: &[u64]) {
+        let Some(queue) = self.queue_of(owner) else { return };
+        let may_discard = |seq: &u64| queue.find(*seq).is_some_and(|index| queue.may_discard(index));
+        let allowed: Vec<u64> = seqs.iter().copied().filter(may_discard).collect();
+        self.remove_entries(scope, owner, &allowed, RemovalReason::Purged);
+    }
+
+    /// The queue's reader is woken, because it may be waiting for one of these entries.
+    pub(super) fn discard_damaged(&mut self, scope: &mut Scope, owner: &QueueOwner, seqs: &[u64]) {
+        if self.remove_entries(scope, owner, seqs, RemovalReason::Damaged).is_empty() {
+            return;
+        }
+        match owner {
+            QueueOwner::Session(client) => scope.emit_queued(client),
+            QueueOwner::Group(group) => scope.emit_group_queued(group),
+        }
+    }
+
+    /// Removes a shared subscription's queue. Its messages are only counted.
+    pub(super) fn remove_group(&mut self, scope: &mut Scope, id: &GroupId, next_seq: u64) {
+        let Some(group) = self.groups.remove(id, next_seq, &mut self.dirty) else { return };
+        self.remove_queue(scope, &QueueOwner::Group(id.clone()), &group.queue, RemovalReason::GroupEnded);
+        scope.emit_group_removed(id.clone());
+    }
+
+    /// Moves the oldest messages of a shared subscription to `$dropped`, and removes its queue once that is empty.
+    pub(super) fn end_group(&mut self, scope: &mut Scope, id: &GroupId, next_seq: u64, annotation: &Annotation) {
+        let Some(group) = self.groups.removable(id, next_seq) else { return };
+        let mut bytes = 0;
+        let has_room = |slot: &&Slot| {
+            let has_room = bytes < END_BYTES_MAX;
+            bytes += slot.bytes();
+            has_room
+        };
+        let seqs: Vec<u64> = group.queue.entries.iter().take(END_ENTRIES_MAX).take_while(has_room).map(Slot::seq).collect();
+        let (is_last, owner) = (seqs.len() == group.queue.entries.len(), QueueOwner::Group(id.clone()));
+        for slot in self.remove_entries(scope, &owner, &seqs, RemovalReason::GroupEnded) {
+            let qos = slot.qos();
+            if let Some(message) = self.message_to_report(scope, &owner, slot)
+                && !is_in_namespace(&message.topic, Namespace::Dropped)
+                && let Some(topic) = Namespace::Dropped.wrap(&message.topic)
+            {
+                let message = Arc::new(annotation.clone().republish(&message, topic, qos, scope.now_ms));
+                self.append_outbox(scope, OutboxEvent::Publish { message, dead_known: false });
+            }
+        }
+        if is_last {
+            self.remove_group(scope, id, next_seq);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The commands of cluster version 8 and later.
+//!
+//! `Command` is released as an exhaustive enum, so all newer commands are variants of `Extension`. It
+//! travels as the body of an `Append` to a store without a name. Only this file knows that.
+
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use crate::mqtt::GroupId;
+use crate::replica::channel::{ChannelCommand, Content, Retention};
+use crate::replica::records::{QueueOwner, RecordError, decode, encode};
+use crate::signal::namespace::Annotation;
+
+/// The metadata of the `Append` that carries an extension.
+const CARRIER: &str = "x";
+
+/// Submit it with `into()`. The outcome is `Done`. The order of variants and fields is part of the disk and
+/// wire format, so a new command is a new variant at the end.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Extension {
+    /// Removes entries whose messages no node can read, whatever their delivery state, and counts them.
+    /// It reads nothing from disk, and skips entries that are gone.
+    DiscardDamaged { owner: QueueOwner, seqs: Vec<u64> },
+    /// Removes and counts entries on an operator's request, except those that may be in flight.
+    Purge { owner: QueueOwner, seqs: Vec<u64> },
+    /// One step of `Command::RemoveGroup` that publishes the removed messages on `$dropped`. The step that
+    /// empties the queue removes it.
+    EndGroup { group: GroupId, next_seq: u64, annotation: Annotation },
+    /// Sets how long a shared subscription waits for a member whose connection a node has ended.
+    SetMemberWait { seconds: u32 },
+    /// Starts that wait for the shared subscriptions of a client that is leaving a lagging node.
+    AwaitMember { client: ByteString },
+}
+
+impl Extension {
+    /// The cluster version that introduced the carrier, and all commands so far.
+    pub const SINCE: u16 = 8;
+
+    pub(crate) fn is_carried_by(command: &ChannelCommand) -> bool {
+        body(command).is_some()
+    }
+
+    /// `None` for a command that concerns a channel.
+    pub(crate) fn of(command: &ChannelCommand) -> Option<Result<Self, RecordError>> {
+        body(command).map(|body| decode(&[], body))
+    }
+}
+
+fn body(command: &ChannelCommand) -> Option<&[u8]> {
+    let ChannelCommand::Append { name, content, .. } = command else { return None };
+    (name.is_empty() && content.metadata == CARRIER).then_some(&content.body)
+}
+
+impl From<Extension> for Command {
+    fn from(extension: Extension) -> Self {
+        let content =
+            Content { metadata: ByteString::from_static(CARRIER), body: encode(&extension).into(), ..Content::default() };
+        ChannelCommand::Append {
+            name: ByteString::new(),
+            content: Arc::new(content),
+            retention: Retention::default(),
+            channels_max: 0,
+        }
+        .into()
+    }
+}
