@@ -7,6 +7,7 @@ mod health;
 #[cfg(test)]
 mod in_process_test;
 mod mosquitto;
+mod restart;
 mod sample;
 mod services;
 mod session_stats;
@@ -83,7 +84,7 @@ pub enum BrokerError {
 struct ServiceFailure(String);
 
 fn is_service_failure(error: &std::io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<ServiceFailure>())
+    error.get_ref().is_some_and(|inner| inner.is::<ServiceFailure>() || inner.is::<restart::RestartNeeded>())
 }
 
 thread_local! {
@@ -197,7 +198,7 @@ impl Broker {
         let zone = sections.and_then(Config::zone).map(str::to_owned);
         let starting =
             Cluster::start_in_zone(settings::cluster(settings, shards), zone, Arc::clone(&storage), Arc::clone(&hooks));
-        let cluster = runtime.spawn(starting).await??;
+        let cluster = runtime.spawn(starting).await?.map_err(|error| restart::after_failed_start(error, &storage))?;
         node.connect_cluster(cluster.clone());
         // Repeat the leadership events that fired before the cluster handle was connected.
         for shard in (0..cluster.shards()).map(ShardId) {
@@ -308,10 +309,15 @@ impl Broker {
         }
     }
 
-    /// The fatal error that requires the broker to stop, such as a disk failure.
+    /// The fatal error that requires the broker to stop, such as a disk failure. A member with damaged data
+    /// also reports here that it must be started again, in order to be refilled by its peers.
     pub fn failure(&self) -> Option<String> {
         // A storage failure also stops the Raft groups, whose errors name no remedy.
-        self.storage.failure().or_else(|| self.cluster.failure())
+        let failure = self.storage.failure().or_else(|| self.cluster.failure());
+        if failure.is_some() {
+            restart::quarantine_damage(&self.storage);
+        }
+        self.storage.restart_reason().map(str::to_owned).or(failure)
     }
 }
 
@@ -358,7 +364,7 @@ fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageErro
         PersistenceMode::InMemory => Mode::InMemory,
     };
     let shards = settings.cluster.shards.map_or(ShardCount::StoredOr(SHARDS), ShardCount::Exactly);
-    let open = if settings.cluster.enabled { Storage::open_clustered } else { Storage::open };
+    let open = if settings.cluster.enabled { Storage::open_refillable } else { Storage::open };
     open(data, mode, &settings.cluster.node_name, shards, clock::wall_ms())
 }
 

@@ -1,6 +1,7 @@
 //! The `troupemq` binary: parses the command line, starts the broker and stops it on a signal.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -85,8 +86,10 @@ async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
     };
     let broker = match started {
         Ok(broker) => broker,
+        Err(error) if error.needs_restart() => restart(&error.to_string()),
         Err(error) => return fail(&error.to_string()),
     };
+    let mut restart_reason = None;
     let mut watch = actix_rt::time::interval(Duration::from_millis(500));
     let mut ready = false;
     loop {
@@ -104,6 +107,12 @@ async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
             }
             _ = watch.tick() => {
                 if let Some(failure) = broker.failure() {
+                    if broker.needs_restart() && broker.is_serving() {
+                        restart_reason = Some(failure);
+                        break;
+                    } else if broker.needs_restart() {
+                        restart(&failure);
+                    }
                     tracing::error!("stopping: {failure}");
                     // Dropping the broker could block on the disk, or log further errors after the remedy.
                     std::process::exit(1);
@@ -128,8 +137,23 @@ async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
         tracing::warn!("received another stop signal; stopping quickly");
         fast.cancel();
     }
+    if let Some(reason) = restart_reason.filter(|_| !fast.is_cancelled()) {
+        restart(&reason);
+    }
     tracing::info!("stopped");
     ExitCode::SUCCESS
+}
+
+/// Runs the program again in this process, so that a refill needs no supervisor. A stopped storage may have threads
+/// that never end, and only a new program image is certain to release its files.
+fn restart(reason: &str) -> ! {
+    tracing::warn!("restarting: {reason}");
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let error = std::env::current_exe()
+        .map_or_else(|error| error, |program| std::process::Command::new(program).arg0(name).args(arguments).exec());
+    tracing::error!(%error, "cannot restart; start the node again");
+    std::process::exit(1);
 }
 
 #[expect(clippy::print_stdout, reason = "the start banner is for the terminal, not the log")]

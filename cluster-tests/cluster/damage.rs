@@ -219,26 +219,27 @@ async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_
 
         let checked = storage(&["check"], node);
         assert!(checked.code == Some(1) && checked.stdout.contains("damaged: "), "{}: {checked:?}", fault.what);
-        if fault.what == "tail of the log" {
-            // The node catches up without an operator.
-            node.launch();
-            trio.wait_ready_one(VICTIM);
-            assert!(trio.nodes[VICTIM].stderr().contains("the end of the log is missing"));
-            continue;
+        if fault.what.contains("identity") {
+            // The node cannot tell whose data it has.
+            let refusal = node.refused();
+            let names_remedy = refusal.stderr.contains("damaged") && refusal.stderr.contains("storage recover");
+            assert!(!refusal.status.success() && names_remedy, "{}: {}", fault.what, refusal.stderr);
+            let asked = storage(&["recover"], node);
+            assert!(asked.code == Some(1) && asked.stdout.contains("--yes"), "{asked:?}");
+            let recovered = storage(&["recover", "--yes"], node);
+            assert_eq!(recovered.code, Some(0), "{recovered:?}");
         }
-        let refusal = node.refused();
-        let names_remedy = refusal.stderr.contains("damaged") && refusal.stderr.contains("storage recover");
-        assert!(!refusal.status.success() && names_remedy, "{}: {}", fault.what, refusal.stderr);
-        let asked = storage(&["recover"], node);
-        assert!(asked.code == Some(1) && asked.stdout.contains("--yes"), "{asked:?}");
-        let recovered = storage(&["recover", "--yes"], node);
-        assert_eq!(recovered.code, Some(0), "{recovered:?}");
-        assert!(!target.exists() || fault.what.contains("identity"), "it is set aside");
         node.launch();
         // The cluster keeps working while the node is down.
         queue(&trio, 0, count..count + 10).await;
         count += 10;
         trio.wait_ready_one(VICTIM);
+        let log = trio.nodes[VICTIM].stderr();
+        match fault.what {
+            "tail of the log" => assert!(log.contains("the end of the log is missing") && !log.contains("given up"), "{log}"),
+            "tail of `identity`" | "a deleted `identity`" => {}
+            what => assert!(log.contains(" is damaged at ") && log.contains("the damaged data is given up"), "{what}: {log}"),
+        }
     }
     // The repaired node must be able to stand in for an undamaged one.
     wait::until("the node votes again", SOON, || {

@@ -15,9 +15,9 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
-const LEN: usize = 100;
+pub(super) const LEN: usize = 100;
 
-async fn queue(address: SocketAddr, numbers: Range<usize>) {
+pub(super) async fn queue(address: SocketAddr, numbers: Range<usize>) {
     let mut publisher = Client::connect(address, &Options::v5("publisher")).await;
     for number in numbers {
         assert!(!publisher.publish("queue", &payload(number, LEN), QoS::AtLeastOnce).await.is_error());
@@ -38,7 +38,7 @@ fn cut_log_at(node: &Node, number: usize) {
 }
 
 /// Waits until `asked` sees three voters in every group.
-fn wait_for_three_voters(asked: &Node) {
+pub(super) fn wait_for_three_voters(asked: &Node) {
     wait::until("all nodes are voters", 3 * SOON, || {
         let is_whole =
             |group: &serde_json::Value| group["voters"].as_array().is_some_and(|all| all.len() == 3) && group["changing"] != true;
@@ -46,7 +46,7 @@ fn wait_for_three_voters(asked: &Node) {
     });
 }
 
-async fn trio_with_a_queue() -> Trio {
+pub(super) async fn trio_with_a_queue() -> Trio {
     let trio = Trio::ready(Weight::Cluster);
     trio.nodes.iter().for_each(wait_for_three_voters);
     trio.nodes.iter().for_each(Node::wait_for_segments);
@@ -55,7 +55,7 @@ async fn trio_with_a_queue() -> Trio {
 }
 
 /// Waits until the node has been without a leader for longer than several elections take.
-fn assert_stays_unready(node: &Node) {
+pub(super) fn assert_stays_unready(node: &Node) {
     wait::until("the node answers", SOON, || node.status());
     let began = std::time::Instant::now();
     wait::until("several election timeouts pass", SOON, || {

@@ -2,6 +2,7 @@
 
 mod lost_tail;
 mod process;
+mod refill;
 mod reserve;
 mod segments;
 mod volume;

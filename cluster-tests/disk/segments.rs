@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::process::Command;
 
 use troupemq_mqtt::QoS;
 
@@ -12,7 +11,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, program, script, wait};
+use crate::harness::{SOON, wait};
 
 pub(super) fn bytes_in(node: &Node, folder: &str) -> usize {
     let blocks = tree(&node.data().join(folder)).into_iter().filter_map(|path| Some(fs::metadata(path).ok()?.blocks()));
@@ -46,7 +45,7 @@ async fn an_abandoned_queue_does_not_keep_the_log() {
 #[tokio::test]
 async fn a_damaged_message_is_not_delivered_and_peers_refill_its_node() {
     const LEN: usize = 10_000;
-    let mut trio = Trio::ready(Weight::Cluster);
+    let trio = Trio::ready(Weight::Cluster);
     trio.nodes.iter().for_each(Node::wait_for_segments);
     create_session(trio.mqtt(0), "queue").await;
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
@@ -60,13 +59,10 @@ async fn a_damaged_message_is_not_delivered_and_peers_refill_its_node() {
     if let Ok(mut client) = Client::try_connect(trio.mqtt(2), &consumer("queue")).await {
         assert!(client.try_message(SOON).await.is_err());
     }
-    let node = &mut trio.nodes[2];
-    assert_eq!(node.wait_ended().code(), Some(1));
-    assert!(node.stderr().contains(".seg is damaged at byte") && node.stderr().contains("storage recover"), "{}", node.stderr());
-    let recovered = script::run(Command::new(program()).args(["storage", "recover", "--yes", "--data"]).arg(node.data()), SOON);
-    assert_eq!(recovered.code, Some(0), "{recovered:?}");
-    node.launch();
-    trio.wait_ready();
+    let node = &trio.nodes[2];
+    wait::until("the node is refilled", 3 * SOON, || node.stderr().contains("may vote in all groups").then_some(()));
+    assert!(node.stderr().contains(".seg is damaged at byte"), "{}", node.stderr());
+    wait::until("the node serves", SOON, || node.is_up().then_some(()));
     drain(trio.mqtt(2), "queue", 0..200, LEN).await;
 }
 

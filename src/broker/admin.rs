@@ -211,7 +211,13 @@ impl Handler for NodeAdmin {
     }
 
     fn accept_loss(&self) -> Outcome {
-        describe_loss(&self.cluster.accept_loss(), || self.cluster.reachability())
+        let loss = self.cluster.accept_loss();
+        if self.cluster.has_quarantined_data() && !loss.accepted.is_empty() && loss.hopeless.is_empty() {
+            let text = "data loss accepted: this node deletes its damaged data and restarts; if it then stays not ready, run \
+                        the command again";
+            return Ok(text.to_owned());
+        }
+        describe_loss(&loss, || self.cluster.reachability())
     }
 }
 

@@ -142,6 +142,7 @@ impl Sampled for Sampler {
         let (log_bytes, state_bytes) = self.storage.disk_bytes();
         metrics.vitals.set_disk(DiskSample { log_bytes, state_bytes, log_bytes_appended: stats.log_bytes_appended });
         metrics.vitals.set_flushes(self.storage.flush_seconds());
+        metrics.own.set_refills(self.storage.refills());
         metrics.own.storage_poisoned.set(i64::from(stats.poisoned));
     }
 }

@@ -617,6 +617,12 @@ impl Cluster {
         loss
     }
 
+    /// Whether this node keeps damaged data that waits to be replaced.
+    #[doc(hidden)]
+    pub fn has_quarantined_data(&self) -> bool {
+        self.inner.node.storage.quarantined().is_some()
+    }
+
     /// A sentence for operators: which voters are reachable.
     pub fn reachability(&self) -> String {
         reachability(&self.inner.node)

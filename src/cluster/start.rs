@@ -12,23 +12,28 @@ use tracing::{Instrument, Span};
 
 use crate::config::settings::MembershipPolicy;
 use crate::env::blocking::blocking;
+use crate::env::clock::monotonic_ms;
 use crate::env::socket::Listener;
 use crate::error::ClusterError;
 use crate::group::network::Network;
 use crate::group::restart_lease::RestartLease;
+use crate::group::stale_data::DataCheck;
 use crate::group::{Group, raft_config};
 use crate::hooks::Hooks;
 use crate::leadership::{balancer, congestion, drain, early_election, fast_election, transfer};
 use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
-use crate::membership::{self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, versions, voters, zones};
+use crate::membership::{
+    self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, refill, stale_data, versions, voters, zones,
+};
+use crate::protocol::codec::encode;
 use crate::protocol::control::{Control, LeaderId, Progress};
 use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::PeerNode;
 use crate::raft::rpc::{Request, Response};
-use crate::raft::state_machine::Machine;
+use crate::raft::state_machine::{AppliedMarker, Machine};
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
@@ -61,7 +66,13 @@ impl ClusterState {
         storage: Arc<Storage>,
         hooks: Arc<dyn Hooks>,
     ) -> BoxFuture<'static, Result<Arc<Self>, ClusterError>> {
-        Box::pin(Self::load_and_start(settings, policy, storage, hooks))
+        Box::pin(async move {
+            let started = Self::load_and_start(settings, policy, Arc::clone(&storage), hooks).await;
+            if let Err(ClusterError::Storage(error)) = &started {
+                storage.note_damage(error);
+            }
+            started
+        })
     }
 
     async fn load_and_start(
@@ -94,6 +105,9 @@ impl ClusterState {
         });
 
         let config = raft_config(&settings)?;
+        clear_discarded(&storage).await?;
+        let members = storage.peer_names().unwrap_or_default().iter().map(|name| node_id(name)).collect();
+        let data_check = Arc::new(DataCheck::new(storage.unconfirmed_data(), members));
         // A replica votes only if it is known to have kept its data. Otherwise its vote could undo
         // commits that it forgot (see `membership`).
         let was_there = |group| identity.cluster_id.is_some() && storage.votes_in(group);
@@ -104,6 +118,8 @@ impl ClusterState {
             group,
             may_vote: may_vote(group),
             longer_log: Arc::default(),
+            data_check: Arc::clone(&data_check),
+            is_quarantined: storage.quarantined().is_some_and(|damage| damage.affects(group)),
             restart_lease: RestartLease::default(),
         };
         let meta_store = storage.state(META_GROUP)?;
@@ -148,10 +164,12 @@ impl ClusterState {
             meta,
             visibility,
             controls,
+            data_check,
         }));
         node.spawn_tasks(control_queue);
         if let (Some(transport), Some(listener)) = (&node.transport, listener) {
             let inbox = Arc::new(Inbox { node: Arc::downgrade(&node) });
+            node.data_check.begin();
             transport.start(listener, &node.settings.seeds, node.settings.dns.clone(), inbox);
         }
         Ok(node)
@@ -185,6 +203,8 @@ impl ClusterState {
             self.spawn(failure_detector::run(Arc::clone(self)));
             self.spawn(balancer::run(Arc::clone(self)));
             self.spawn(node_info::run(Arc::clone(self)));
+            self.spawn(refill::run(Arc::clone(self)));
+            self.spawn(stale_data::run(Arc::clone(self)));
             self.spawn(dead_voters::run(Arc::clone(self)));
             self.spawn(zones::run(Arc::clone(self)));
             self.spawn(voters::run(Arc::clone(self)));
@@ -207,6 +227,13 @@ impl ClusterState {
             }
         });
     }
+}
+
+/// Empties the replicas whose damaged data was given up before this start.
+async fn clear_discarded(storage: &Arc<Storage>) -> Result<(), ClusterError> {
+    let applied = encode(&AppliedMarker::default()).map_err(|error| ClusterError::Raft(error.to_string()))?;
+    let storage = Arc::clone(storage);
+    Ok(blocking(move || storage.clear_discarded(&applied)).await.map_err(|_| ClusterError::Stopped)??)
 }
 
 /// Loads the stored state of all shards, each on its own thread.
@@ -290,8 +317,9 @@ impl Receiver for Inbox {
         }
     }
 
-    fn link_up(&self, _peer: NodeId) {
+    fn link_up(&self, peer: NodeId) {
         if let Some(node) = self.node.upgrade() {
+            stale_data::ask(&node, peer);
             node.shards.iter().for_each(|shard| shard.submitter.wake());
         }
     }
@@ -318,8 +346,15 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
             }
             Control::Join { name, address } => membership::admit(&node, from, PeerNode { name, address }, None),
             Control::JoinEmpty { name, address, process, groups } => {
+                node.refills.lock().record_empty(from, groups.clone(), monotonic_ms());
                 membership::send_terms(&node, from, process, &groups);
                 membership::admit(&node, from, PeerNode { name, address }, Some(Empty { process, groups }));
+            }
+            Control::Damaged { groups } => node.refills.lock().record_damaged(from, groups, monotonic_ms()),
+            Control::DataVersion(version) => stale_data::on_version(&node, from, version),
+            Control::AskKnownData { process } => stale_data::on_request(&node, from, process),
+            Control::KnownData { process, version, acknowledged } => {
+                stale_data::on_response(&node, from, process, version, &acknowledged).await;
             }
             Control::Counted { group, index, process } => membership::counted(&node, from, group, index, process),
             Control::Terms { process, groups } => {

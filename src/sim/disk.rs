@@ -203,6 +203,22 @@ impl Disk {
         *self.written.lock()
     }
 
+    /// A new disk with what this one has synced, like a snapshot of a volume.
+    #[cfg(test)]
+    pub fn snapshot(&self) -> Arc<Self> {
+        let copy = Self::new(u16::try_from(self.logs.len()).unwrap(), self.total_bytes);
+        copy.identity.lock().clone_from(&self.identity.lock());
+        for (from, to) in self.logs.iter().zip(&copy.logs) {
+            let synced = from.lock().synced.clone();
+            *to.lock() = Log { now: synced.clone(), synced, ..Log::default() };
+        }
+        for (from, to) in self.states.iter().zip(&copy.states) {
+            let synced = from.lock().synced.clone();
+            *to.lock() = State { now: synced.clone(), synced, ..State::default() };
+        }
+        copy
+    }
+
     pub fn set_stalled(&self, is_stalled: bool) {
         self.stall.lock().is_stalled = is_stalled;
     }

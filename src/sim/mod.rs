@@ -133,4 +133,6 @@ mod silence_test;
 #[cfg(test)]
 mod sim_test;
 #[cfg(test)]
+mod stale_disk_test;
+#[cfg(test)]
 mod test_kit;

@@ -49,7 +49,8 @@
 //! - The loss of the oldest of several log journals after a crash, until one of its entries is
 //!   read.
 //!
-//! `check` reads all data of a stopped node. `recover` moves it aside, so that peers can refill the
+//! A member with peers does not refuse damaged data. It keeps it in quarantine until they can refill the
+//! node (`store/quarantine.rs`). `check` reads all data of a stopped node. `recover` moves it aside, so that peers can refill the
 //! node.
 
 #![cfg_attr(
@@ -78,6 +79,8 @@ pub use offline::{check, recover};
 
 pub use error::StorageError;
 pub use identity::Identity;
+#[doc(hidden)]
+pub use interface::damage::Damage;
 pub use log::LogStore;
 pub use space::{DiskSpace, Volume};
 pub use state::StateStore;

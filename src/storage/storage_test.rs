@@ -18,6 +18,7 @@ mod lost_tail;
 pub(crate) mod names;
 pub(crate) mod power;
 mod power_cut;
+mod quarantine;
 mod reclaim;
 mod references;
 mod state;

@@ -1,11 +1,15 @@
 //! `Storage`, the handle to a whole data directory.
 
+mod data_version;
+mod quarantine;
+
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use crate::directory::identity::{ClosedAt, Identity, IdentityFile, Stored};
+use crate::directory::identity::{ClosedAt, Identity, IdentityFile, Repair, Stored};
 use crate::directory::{Directory, access, ballast};
 use crate::engine::journal_reset;
 use crate::file_log::flushed_mark::{self, FlushedMark};
@@ -19,6 +23,7 @@ use crate::interface::stats::{Health, StorageStats};
 use crate::memory::Memory;
 use crate::telemetry::Histogram;
 use crate::wal::Wal;
+use quarantine::Quarantine;
 
 /// `persistence/mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +55,12 @@ pub struct Storage {
     backend: Backend,
     /// The configured disk reserve in bytes.
     reserve: Mutex<Option<u64>>,
+    /// Whether a start puts damaged data in quarantine.
+    may_refill: bool,
+    quarantine: Option<Quarantine>,
+    restart: OnceLock<String>,
+    /// A copy of the stored count, because `identity` is locked while the disk is used.
+    refills: AtomicU64,
 }
 
 /// The response to a log that lost flushed entries in a crash.
@@ -57,6 +68,8 @@ pub struct Storage {
 enum OnLostTail {
     Refuse,
     CatchUp,
+    /// Like `CatchUp`, and any other damage is put in quarantine.
+    Refill,
 }
 
 enum Backend {
@@ -128,6 +141,32 @@ impl Storage {
         Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::CatchUp)
     }
 
+    /// Like `open_clustered`, but damaged data of a member with peers is put in quarantine instead of being refused.
+    #[doc(hidden)]
+    pub fn open_refillable(
+        path: &Path,
+        mode: Mode,
+        node_name: &str,
+        shards: impl Into<ShardCount>,
+        now_ms: u64,
+    ) -> Result<Self, StorageError> {
+        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::Refill)
+            .or_else(|error| Self::open_quarantined(path, error, now_ms))
+    }
+
+    fn new(stored: Stored, health: Arc<Health>, backend: Backend) -> Self {
+        Self {
+            refills: stored.repair.refills.into(),
+            identity: Mutex::new(stored),
+            health,
+            backend,
+            reserve: Mutex::default(),
+            may_refill: false,
+            quarantine: None,
+            restart: OnceLock::new(),
+        }
+    }
+
     fn open_with(
         path: &Path,
         mode: Mode,
@@ -151,7 +190,12 @@ impl Storage {
                 (Backend::File(files), identity)
             }
         };
-        Ok(Self { identity: Mutex::new(identity), health, backend, reserve: Mutex::default() })
+        let mut storage = Self::new(identity, health, backend);
+        if on_lost_tail == OnLostTail::Refill {
+            storage.may_refill = true;
+            storage.quarantine = Quarantine::of_groups(storage.identity.get_mut(), &storage.health);
+        }
+        Ok(storage)
     }
 
     /// Opens the disk of a simulated node, which may be empty.
@@ -159,14 +203,10 @@ impl Storage {
     pub fn simulated(disk: Arc<dyn SimulatedDisk>, node_name: &str, shards: u16, now_ms: u64) -> Result<Self, StorageError> {
         let stored = disk.identity().and_then(|json| serde_json::from_slice(&json).ok());
         let mut stored = stored.unwrap_or_else(|| new_identity(node_name, shards, 0));
+        stored.note_start(Some(0));
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         write_simulated(disk.as_ref(), &stored)?;
-        Ok(Self {
-            identity: Mutex::new(stored),
-            health: Arc::default(),
-            backend: Backend::Simulated(disk),
-            reserve: Mutex::default(),
-        })
+        Ok(Self::new(stored, Arc::default(), Backend::Simulated(disk)))
     }
 
     pub fn identity(&self) -> Identity {
@@ -199,8 +239,7 @@ impl Storage {
 
     /// Whether the node may vote in a group: it is not an empty replica, or has caught up there.
     pub fn votes_in(&self, group: u16) -> bool {
-        let stored = self.identity.lock();
-        !stored.empty_replica || stored.voting.contains(&group)
+        self.substitutes(group).is_none() && self.identity.lock().votes_in(group)
     }
 
     /// Sets or clears the empty replica mark for all groups. Durable on return.
@@ -244,7 +283,7 @@ impl Storage {
 
     /// Whether stored data survives a restart.
     pub fn is_on_disk(&self) -> bool {
-        !matches!(self.backend, Backend::Memory(_))
+        !matches!(self.backend, Backend::Memory(_)) || self.quarantine.is_some()
     }
 
     /// Stores the node that this one chose to bootstrap the cluster. Durable on return.
@@ -271,7 +310,7 @@ impl Storage {
             Backend::Simulated(disk) => disk.log(group),
             Backend::File(files) => files.logs.group(group),
         };
-        log.ok_or_else(|| no_group(group))
+        self.substitutes(group).map_or(log, |empty| empty.log(group)).ok_or_else(|| no_group(group))
     }
 
     pub fn state(&self, group: u16) -> Result<Arc<dyn StateStore>, StorageError> {
@@ -281,7 +320,7 @@ impl Storage {
             Backend::Simulated(disk) => disk.state(group),
             Backend::File(files) => files.states.group(group),
         };
-        state.ok_or_else(|| no_group(group))
+        self.substitutes(group).map_or(state, |empty| empty.state(group)).ok_or_else(|| no_group(group))
     }
 
     /// Reclaims the disk space of purged log entries. This can be slow, so call it when idle.
@@ -445,7 +484,14 @@ impl Storage {
         let mut current = self.identity.lock();
         let mut changed = current.clone();
         let result = match &self.backend {
-            Backend::Memory(_) => change(&mut changed, Path::new("in-memory"))?,
+            Backend::Memory(_) => match self.quarantine.as_ref().and_then(|it| it.unopened.as_ref()) {
+                Some(unopened) => {
+                    let result = change(&mut changed, unopened.identity.path())?;
+                    unopened.identity.write(&changed)?;
+                    result
+                }
+                None => change(&mut changed, Path::new("in-memory"))?,
+            },
             #[cfg(feature = "sim")]
             Backend::Simulated(disk) => {
                 let result = change(&mut changed, Path::new("simulated"))?;
@@ -460,6 +506,7 @@ impl Storage {
                 result
             }
         };
+        self.refills.store(changed.repair.refills, Ordering::Relaxed);
         *current = changed;
         Ok(result)
     }
@@ -537,6 +584,16 @@ impl Files {
                 stored
             }
         };
+        if on_lost_tail == OnLostTail::Refill
+            && stored.has_peers()
+            && let Some(damage) = stored.repair.damage.as_ref().filter(|damage| damage.groups.is_none())
+        {
+            return Err(StorageError::damaged(path, "an earlier start", damage.reason.as_str()));
+        }
+        if !stored.initialised {
+            // The new databases may need the space of discarded ones.
+            quarantine::delete_data(path)?;
+        }
         let (initialised, closed_at) = (stored.initialised, stored.closed_at);
         let marked = if stored.marked { read_mark(path)? } else { None };
         let groups = stored.identity.shards.saturating_add(1);
@@ -557,6 +614,7 @@ impl Files {
         }
         let state_closed_at = closed_at.map(|at| at.state);
         let states = FileStates::open(directory.state(), groups, initialised, state_closed_at, health.clone(), Arc::clone(&wal))?;
+        stored.note_start(Some(wal.last_batch()));
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         stored = Stored { initialised: true, closed_at: None, marked: true, ..stored };
         file.write(&stored)?;
@@ -619,9 +677,8 @@ fn accept_lost_tail(
     file: &IdentityFile,
 ) -> Result<(), StorageError> {
     let StorageError::Damaged { file: log, offset, what } = error else { return Err(error) };
-    let has_peers = stored.identity.cluster_id.is_some() && stored.others.as_ref().is_some_and(|others| !others.is_empty());
     // After a clean close, a crash cannot explain the loss.
-    if policy == OnLostTail::Refuse || !has_peers || stored.closed_at.is_some() {
+    if policy == OnLostTail::Refuse || !stored.has_peers() || stored.closed_at.is_some() {
         return Err(StorageError::Damaged { file: log, offset, what });
     }
     tracing::warn!(
@@ -629,7 +686,7 @@ fn accept_lost_tail(
         ends_at = offset,
         "{what}; this node keeps its other data, and will not vote until it has caught up with a majority of its peers"
     );
-    (stored.empty_replica, stored.voting, stored.identity.promised_to) = (true, Vec::new(), None);
+    stored.withhold_votes(|_| true);
     file.write(stored)
 }
 
@@ -657,6 +714,7 @@ fn new_identity(node_name: &str, shards: u16, incarnation: u64) -> Stored {
         closed_at: None,
         marked: false,
         allows_wal: false,
+        repair: Repair::default(),
     }
 }
 

@@ -116,6 +116,7 @@ pub struct RaftGroupSample {
 #[derive(Debug)]
 pub struct NativeMetrics {
     storage_flushes_total: IntCounter,
+    storage_refills_total: IntCounter,
     storage_flush_seconds_total: Counter,
     /// 1 once the data directory can no longer be written.
     pub storage_poisoned: IntGauge,
@@ -199,6 +200,11 @@ impl NativeMetrics {
             )?,
             unstable_clients_total: added(registry, IntCounterVec::new(unstable, &["cause"])?)?,
             login_failures_total: added(registry, IntCounterVec::new(logins, &["cause"])?)?,
+            storage_refills_total: counter(
+                registry,
+                "storage_refills_total",
+                "Refills from the peers after damaged or stale data, since the data directory was created.",
+            )?,
             storage_flushes_total: counter(registry, "storage_flushes_total", "Flushes of the Raft log to disk.")?,
             storage_flush_seconds_total: added(
                 registry,
@@ -334,6 +340,12 @@ impl NativeMetrics {
     /// Counts a PUBLISH that the broker did not accept.
     pub fn publish_refused(&self, refusal: PublishRefusal) {
         self.publishes_refused_total.with_label_values(&[refusal.label()]).inc();
+    }
+
+    /// Raises the counter of refills to the storage's total.
+    #[doc(hidden)]
+    pub fn set_refills(&self, refills: u64) {
+        self.storage_refills_total.inc_by(refills.saturating_sub(self.storage_refills_total.get()));
     }
 
     /// Raises the flush counters to the storage's totals.

@@ -4,6 +4,7 @@ pub mod kit;
 mod large;
 mod membership;
 mod partition;
+mod refill;
 mod retained;
 mod sessions;
 mod several;

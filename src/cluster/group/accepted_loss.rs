@@ -75,7 +75,7 @@ impl Group {
         Some(Response::Vote(VoteResponse::new(metrics.vote, last_log_id, false)))
     }
 
-    async fn last_log_id(&self) -> Option<LogId> {
+    pub(super) async fn last_log_id(&self) -> Option<LogId> {
         let stored = self.log.clone().get_log_state().await.ok().and_then(|state| state.last_log_id);
         stored.max(self.applied.last_applied())
     }

@@ -47,6 +47,13 @@ impl TermReports {
         !self.of.is_empty()
     }
 
+    /// Whether `leader` has reported a vote for itself, and `own` may follow it in that term.
+    pub fn confirm(&self, own: NodeId, leader: NodeId) -> bool {
+        self.of
+            .get(&leader)
+            .is_some_and(|report| report.leader.node == leader && self.may_follow(own, leader, report.leader.term))
+    }
+
     /// Whether the empty replica `own` may accept data from this leader.
     pub fn may_follow(&self, own: NodeId, leader: NodeId, term: u64) -> bool {
         let Some(report) = self.of.get(&leader) else { return false };

@@ -8,6 +8,7 @@ pub mod placement;
 pub mod restart_lease;
 mod short_lease;
 mod silent_leader;
+pub mod stale_data;
 mod stalled_stream;
 
 use std::collections::BTreeSet;
@@ -33,7 +34,7 @@ use crate::raft::log_store::RaftLog;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedState, Machine, StateMachine};
 use crate::raft::transfers::Transfers;
-use crate::raft::type_config::{LogId, StoredMembership};
+use crate::raft::type_config::{LogId, StoredMembership, Vote};
 use crate::raft::{Raft, TypeConfig};
 use crate::replica::{NodeId, ShardId};
 use crate::settings::ClusterSettings;
@@ -48,6 +49,7 @@ use network::Network;
 use placement::preferred_leader;
 use restart_lease::RestartLease;
 use short_lease::ShortLease;
+use stale_data::DataCheck;
 
 /// Entries between snapshots. A snapshot is only a state flush, so frequent ones are cheap and keep
 /// the log short.
@@ -116,6 +118,9 @@ pub struct Group {
     /// The terms that peers reported to an empty replica.
     term_reports: Mutex<TermReports>,
     longer_log: Arc<LongerLog>,
+    data_check: Arc<DataCheck>,
+    /// See `Network::is_quarantined`.
+    pub is_quarantined: bool,
     /// The error of a replica whose state the leader's log contradicts.
     divergence: OnceLock<String>,
     /// A membership change is in progress.
@@ -180,6 +185,7 @@ impl Group {
         let node = network.node;
         let may_vote = Arc::clone(&network.may_vote);
         let longer_log = Arc::clone(&network.longer_log);
+        let (data_check, is_quarantined) = (Arc::clone(&network.data_check), network.is_quarantined);
         let lease_ms = config.election_timeout_max;
         let silence_ms = (config.election_timeout_min + config.heartbeat_interval).min(lease_ms);
         let transport = network.transport.clone();
@@ -187,10 +193,9 @@ impl Group {
         let serving = Arc::new(AtomicBool::new(false));
         let (stored, log) = (Arc::clone(&log), RaftLog::new(log));
         let failed = |error| ClusterError::Raft(format!("group {}: {error}", group_name(index)));
-        let machine = StateMachine::new(machine, state, stored, Arc::clone(&serving))
-            .await
-            .and_then(|machine| machine.check_no_gap(&log).map(|()| machine))
-            .map_err(failed)?;
+        let unloaded = |error: std::io::Error| error.downcast().map_or_else(failed, ClusterError::Storage);
+        let machine = StateMachine::new(machine, state, stored, Arc::clone(&serving)).await.map_err(unloaded)?;
+        machine.check_no_gap(index, &log).map_err(unloaded)?;
         let applied = machine.applied();
         if let Some(last_applied) = applied.last_applied().filter(|_| !may_vote.load(Ordering::Relaxed)) {
             log.remove_superseded(last_applied).await.map_err(failed)?;
@@ -219,6 +224,8 @@ impl Group {
             counts_from: AtomicU64::new(0),
             term_reports: Mutex::default(),
             longer_log,
+            data_check,
+            is_quarantined,
             divergence: OnceLock::new(),
             changing: Arc::default(),
             transport,
@@ -288,6 +295,23 @@ impl Group {
         let voters: Vec<Vec<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
         let leader = LeaderId { term: metrics.vote.leader_id.term, node: metrics.vote.leader_id.node_id };
         (!voters.is_empty()).then_some(TermReport { leader, voters })
+    }
+
+    /// The last index that `peer` has acknowledged, and this node's leader id, if this node leads.
+    pub fn acknowledged_by(&self, peer: NodeId) -> Option<(LeaderId, u64)> {
+        self.read_metrics(|metrics| {
+            let matched = (*metrics.replication.as_ref()?.get(&peer)?)?;
+            let leader = LeaderId { term: metrics.vote.leader_id.term, node: metrics.vote.leader_id.node_id };
+            (metrics.state.is_leader() && leader.node == self.node).then_some((leader, matched.index()))
+        })
+    }
+
+    /// Whether this replica lacks the entry at `index`, although no leader after `leader` can have removed it.
+    pub async fn has_lost(&self, leader: LeaderId, index: u64) -> bool {
+        // The vote is read last, because it is stored before the truncation that it allows.
+        let has_entry = self.last_log_id().await.is_some_and(|last| last.index() >= index);
+        let is_later = |vote: Vote| LeaderId { term: vote.leader_id.term, node: vote.leader_id.node_id } > leader;
+        !has_entry && self.log.clone().read_vote().await.is_ok_and(|vote| !vote.is_some_and(is_later))
     }
 
     /// The leader whose entries precede those that this node appended as leader in `term`. Any
@@ -403,6 +427,12 @@ impl Group {
     pub async fn execute(&self, from: NodeId, request: Request) -> Response {
         if let Some(response) = self.answer_inquiry(&request).await {
             return response;
+        }
+        if self.is_quarantined {
+            return Response::Refused("this replica is damaged and waits to be refilled".to_owned());
+        }
+        if self.transport.as_ref().is_some_and(|transport| self.data_check.blocks(transport, from, request.is_for_election())) {
+            return Response::Refused("this replica has just restarted, and its peers have not checked its data yet".to_owned());
         }
         if request.is_for_election() && !self.may_vote() {
             return Response::Refused("this replica lost its data and is being filled again".to_owned());

@@ -29,6 +29,7 @@ use crate::transport::{CallError, Transport};
 
 use super::accepted_loss::LongerLog;
 use super::restart_lease::RestartLease;
+use super::stale_data::DataCheck;
 use super::stalled_stream::until_stalled;
 
 /// Minimum timeout of an append with entries, which may wait for a busy disk. A broken link fails
@@ -54,6 +55,9 @@ pub struct Network {
     /// See `Group::set_may_vote`.
     pub may_vote: Arc<AtomicBool>,
     pub longer_log: Arc<LongerLog>,
+    pub data_check: Arc<DataCheck>,
+    /// The stored replica is damaged, and an empty one stands in for it (`membership::refill`).
+    pub is_quarantined: bool,
     /// Set by `Group::start`.
     pub restart_lease: RestartLease,
 }
@@ -73,6 +77,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             may_vote,
             longer_log: Arc::clone(&self.longer_log),
+            data_check: Arc::clone(&self.data_check),
             restart_lease: self.restart_lease,
         }
     }
@@ -86,6 +91,7 @@ pub struct Caller {
     target: NodeId,
     may_vote: Arc<AtomicBool>,
     longer_log: Arc<LongerLog>,
+    data_check: Arc<DataCheck>,
     restart_lease: RestartLease,
 }
 
@@ -103,6 +109,9 @@ impl Caller {
         let Some(transport) = &self.transport else {
             return Err(Unreachable::from_string("no peer transport").into());
         };
+        if request.is_for_election() && self.data_check.blocks(transport, self.target, true) {
+            return Err(Unreachable::from_string("the peers have not checked this node's data yet").into());
+        }
         match transport.call(self.target, self.group, request, timeout).await {
             Ok(Response::Refused(reason)) => Err(NetworkError::from_string(reason).into()),
             Ok(response) => Ok(response),

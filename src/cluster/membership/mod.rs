@@ -27,6 +27,9 @@
 //! The same applies to a node that gave a bootstrap vote before it learned of its cluster. That
 //! vote counts only in a cluster that the chosen node says it created (`Control::Founded`).
 //!
+//! A node with damaged data (`refill`), or with an older copy of its data (`stale_data`), recovers in the
+//! same way.
+//!
 //! If a majority lost its data or stays away, there is no automatic recovery. An operator must
 //! accept the loss (`Cluster::accept_loss`). With in-memory persistence, restarting a majority is
 //! an accepted loss, and replicas vote after `VOTELESS_MS_MAX`.
@@ -38,7 +41,9 @@ pub mod failure_detector;
 pub mod leave;
 pub mod liveness;
 pub mod node_info;
+pub mod refill;
 pub mod removal;
+pub mod stale_data;
 pub mod versions;
 pub mod voters;
 pub mod zones;
@@ -98,6 +103,7 @@ pub async fn keep_member(node: Arc<ClusterState>) {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         }
+        stale_data::conclude(&node).await;
         ask_to_join(&node);
         wait_for_longer_logs(&node).await;
         allow_votes(&node).await;
@@ -105,7 +111,7 @@ pub async fn keep_member(node: Arc<ClusterState>) {
         finish_changes(&node);
         // Acknowledgements wait for every live node, so a node registers only once it can apply new
         // entries promptly. Until then it serves no clients.
-        let is_catching_up = !node.is_established() && !node.replicas_are_current();
+        let is_catching_up = !node.is_established() && !may_register(&node);
         if !node.is_established() && !is_catching_up {
             let member = Member {
                 name: node.settings.node_name.clone(),
@@ -128,8 +134,12 @@ pub async fn keep_member(node: Arc<ClusterState>) {
     }
 }
 
+fn may_register(node: &ClusterState) -> bool {
+    node.data_check.is_over() && node.replicas_are_current()
+}
+
 async fn wait_for_replicas(node: &ClusterState) {
-    while !node.replicas_are_current() {
+    while !may_register(node) && !stale_data::is_decided(node) {
         tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }
@@ -251,7 +261,7 @@ async fn find_longer_log(group: &Group) {
 
 /// Lets each empty replica vote once that is safe (see the module comment), and stores the result.
 async fn allow_votes(node: &ClusterState) {
-    for group in node.groups.iter().filter(|group| !group.may_vote()) {
+    for group in node.groups.iter().filter(|group| !group.may_vote() && !group.is_quarantined) {
         let view = group.view();
         let applied = group.applied_index();
         let caught_up = view.reachable && view.caught_up;
@@ -322,9 +332,11 @@ fn leader_is_older(node: &ClusterState, group: &Group) -> bool {
 /// Handles `Control::Counted`, if it comes from the leader and is meant for this process.
 pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, process: u64) {
     let meant = node.transport.as_ref().is_some_and(|transport| transport.process() == process);
-    let group = node.groups.get(usize::from(group));
-    if let Some(group) = group.filter(|group| meant && group.view().leader == Some(from)) {
+    let Some(group) = node.groups.get(usize::from(group)).filter(|_| meant) else { return };
+    if group.view().leader == Some(from) {
         group.set_counts_from(index);
+    } else if group.is_quarantined && group.term_reports().confirm(node.id, from) {
+        node.refills.lock().record_release(group.index, monotonic_ms());
     }
 }
 

@@ -13,7 +13,7 @@ use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::peers::NodeInfo;
 
-use super::zones;
+use super::{refill, zones};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The info is resent at this interval, because a message may be lost.
@@ -60,8 +60,8 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     }
 }
 
-/// Warnings for operators: dead members, too few zones, settings that differ between members, and
-/// unencrypted links.
+/// Warnings for operators: damaged data, dead members, too few zones, settings that differ between
+/// members, and unencrypted links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
     let of_zones = zones::warning(node);
@@ -84,7 +84,7 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
             node.settings.node_name
         )
     });
-    dead_members(node).into_iter().chain(of_zones).chain(sent).chain(plain).collect()
+    refill::warning(node).into_iter().chain(dead_members(node)).chain(of_zones).chain(sent).chain(plain).collect()
 }
 
 fn dead_members(node: &ClusterState) -> Option<String> {

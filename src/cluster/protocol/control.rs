@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::meta::MetaCommand;
 use crate::replica::{Incarnation, NodeId, ShardId};
+use crate::storage::identity::DataVersion;
 
 use super::lease::{LeaseReply, LeaseRequest, MAJORITY_LEASES};
 
@@ -19,6 +20,8 @@ pub const LEADER_IDS: u16 = 5;
 pub const ZONES: u16 = 7;
 /// The first protocol version that has `AskShardTimes` and `ShardTimes`.
 const SHARD_TIMES: u16 = 7;
+/// The first protocol version that has the messages from `Damaged` to `KnownData`.
+pub const REFILLS: u16 = 8;
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.
@@ -83,6 +86,15 @@ pub enum Control {
     ShardTimes { sent_ms: u64, times_ms: Vec<Option<u64>> },
     /// Like `Transfer`, from a node whose link to the leader is congested.
     Congested { group: u16, to: NodeId },
+    /// The sender has damaged replicas of these groups, and waits for its turn to be refilled.
+    Damaged { groups: Vec<u16> },
+    /// The sender's data has at least this version.
+    DataVersion(DataVersion),
+    /// The sender has started with stored data, and asks for `KnownData`.
+    AskKnownData { process: u64 },
+    /// For the receiver's `process`: the newest version that its data is known to have had, and the last entry
+    /// that it has acknowledged in each group that the sender leads, as (group, leader id, index).
+    KnownData { process: u64, version: DataVersion, acknowledged: Vec<(u16, LeaderId, u64)> },
 }
 
 impl Control {
@@ -111,6 +123,7 @@ impl Control {
             Self::NoMajority { .. } => ZONES,
             Self::AskShardTimes { .. } | Self::ShardTimes { .. } => SHARD_TIMES,
             Self::Congested { .. } => MAJORITY_LEASES,
+            Self::Damaged { .. } | Self::DataVersion(_) | Self::AskKnownData { .. } | Self::KnownData { .. } => REFILLS,
         }
     }
 }

@@ -89,3 +89,15 @@ fn released_encodings_are_as_they_were() {
     let found_lines: String = found.iter().map(|(name, hex)| format!("{name}: {hex}\n")).collect();
     assert!(found.iter().map(|(name, hex)| (*name, hex.as_str())).eq(released), "found:\n{found_lines}");
 }
+
+#[test]
+fn the_messages_for_refills_keep_their_bytes() {
+    let acknowledged = vec![(4, crate::protocol::control::LeaderId { term: 5, node: 6 }, 7)];
+    let messages = [
+        Control::Damaged { groups: vec![1, 2] },
+        Control::DataVersion((1, 2)),
+        Control::AskKnownData { process: 1 },
+        Control::KnownData { process: 1, version: (2, 3), acknowledged },
+    ];
+    assert_eq!(messages.each_ref().map(hex), ["0119020102", "011a0102", "011b01", "011c0102030104050607"]);
+}

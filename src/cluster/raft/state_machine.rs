@@ -288,14 +288,14 @@ impl StateMachine {
 
     /// Fails if the state ends before the log starts. The log is purged only up to the flushed
     /// state, so a gap means that the state is damaged.
-    pub fn check_no_gap(&self, log: &RaftLog) -> io::Result<()> {
+    pub fn check_no_gap(&self, group: u16, log: &RaftLog) -> io::Result<()> {
         let (purged, applied) = (log.purged()?, self.state.last_applied());
         if purged.is_none_or(|purged| applied.is_some_and(|applied| applied.index() >= purged.index())) {
             return Ok(());
         }
         let end = |id: Option<LogId>| id.map_or_else(|| "nothing".to_owned(), |id| format!("entry {}", id.index()));
         let what = format!("holds {} but the log starts after {}", end(applied), end(purged));
-        Err(io::Error::other(StorageError::Damaged { file: "state".into(), offset: "its end".to_owned(), what }))
+        Err(io::Error::other(StorageError::Damaged { file: "state".into(), offset: format!("group {group} end"), what }))
     }
 }
 

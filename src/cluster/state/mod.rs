@@ -6,6 +6,7 @@ pub mod majority;
 pub mod operator;
 pub mod peers;
 pub mod queries;
+mod refills;
 mod serving;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use crate::env::blocking::blocking;
 use crate::env::clock::wall_ms;
 use crate::error::ClusterError;
 use crate::group::Group;
+use crate::group::stale_data::DataCheck;
 use crate::hooks::Hooks;
 use crate::protocol::control::Control;
 use crate::protocol::ids::{META_GROUP, group_name};
@@ -31,6 +33,7 @@ use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::meta::Meta;
 use crate::shard::submit::Proposer;
+use crate::storage::identity::DataVersion;
 use crate::storage::{Identity, Storage};
 use crate::transport::Transport;
 use crate::visibility::Visibility;
@@ -38,6 +41,7 @@ use crate::visibility::Visibility;
 use majority::LeaderReports;
 use operator::Operator;
 use peers::FailureReports;
+use refills::Refills;
 
 /// The state that all cluster tasks of a node share.
 pub struct ClusterState {
@@ -87,6 +91,10 @@ pub struct ClusterState {
     minority: watch::Sender<bool>,
     leader_reports: LeaderReports,
     pub operator: Operator,
+    pub refills: Mutex<Refills>,
+    pub data_check: Arc<DataCheck>,
+    /// The version of its data that each peer has reported last.
+    pub peer_data: Mutex<BTreeMap<NodeId, DataVersion>>,
     /// What the node waits for before it is ready, and since when.
     waiting_for: Mutex<Option<(String, u64)>>,
     /// The readiness that was logged last. A planned leadership transfer does not change it.
@@ -109,6 +117,7 @@ pub struct Parts {
     pub meta: Arc<Meta>,
     pub visibility: Arc<Visibility>,
     pub controls: mpsc::Sender<(NodeId, Control)>,
+    pub data_check: Arc<DataCheck>,
 }
 
 impl ClusterState {
@@ -127,7 +136,9 @@ impl ClusterState {
             meta,
             visibility,
             controls,
+            data_check,
         } = parts;
+        let peer_data = Mutex::new(storage.peer_data().into_iter().collect());
         Self {
             id,
             settings,
@@ -159,6 +170,9 @@ impl ClusterState {
             minority: watch::Sender::new(false),
             leader_reports: LeaderReports::default(),
             operator: Operator::default(),
+            refills: Mutex::default(),
+            data_check,
+            peer_data,
             waiting_for: Mutex::default(),
             logged_ready: Mutex::default(),
             cancel: CancellationToken::new(),
@@ -220,6 +234,10 @@ impl ClusterState {
                 Ok(Err(error)) => tracing::error!(group = group.name(), %error, "cannot flush the state"),
                 Err(error) => tracing::error!(group = group.name(), %error, "cannot flush the state"),
             }
+        }
+        let (storage, peers) = (Arc::clone(&self.storage), self.peer_data.lock().clone().into_iter().collect());
+        if let Ok(Err(error)) = blocking(move || storage.set_peer_data(peers)).await {
+            tracing::warn!(%error, "cannot store the versions of the peers' data");
         }
     }
 
@@ -349,6 +367,10 @@ impl ClusterState {
                 _ => self.bootstrap_obstacle().unwrap_or_else(|| "the cluster to be bootstrapped or discovered".to_owned()),
             });
         }
+        if self.storage.quarantined().is_some() {
+            let waiting_for = self.refills.lock().waiting_for.clone();
+            return Some(waiting_for.unwrap_or_else(|| "its peers to refill its damaged data".to_owned()));
+        }
         if let Some((group, peer)) = self.groups.iter().find_map(|group| Some((group, group.longer_log_holder()?))) {
             return Some(format!(
                 "{peer}, which has the longest log of group {}; if it is damaged too, run `troupemq cluster accept-loss` there",
@@ -375,8 +397,8 @@ impl ClusterState {
                     format!("a leader of group {name}")
                 } else {
                     format!(
-                        "a leader of group {name}: this node started without data and cannot vote; start the other nodes \
-                         or, if their data is permanently lost, run `troupemq cluster accept-loss`"
+                        "a leader of group {name}: this node started without data, or with older data, and cannot vote; start \
+                         the other nodes or, if their data is permanently lost, run `troupemq cluster accept-loss`"
                     )
                 });
             }

@@ -1,11 +1,13 @@
 //! The identity file, which ties a data directory to one node and cluster.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::interface::damage::Damage;
 use crate::interface::error::StorageError;
 
 /// The format version of the whole directory. A newer version is refused.
@@ -60,12 +62,65 @@ pub(crate) struct Stored {
     /// The directory may have a write-ahead log. It is stored as the format version.
     #[serde(skip)]
     pub(crate) allows_wal: bool,
+    #[serde(default, skip_serializing_if = "Repair::is_empty")]
+    pub(crate) repair: Repair,
+}
+
+/// A node's incarnation and the number of its last flushed log batch. It never decreases, unless the data is
+/// replaced by an older copy.
+#[doc(hidden)]
+pub type DataVersion = (u64, u64);
+
+/// What a member must remember in order to be refilled after damage or the return of older data. Releases before
+/// cluster version 8 ignore it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Repair {
+    /// Damage that a start puts in quarantine, because it might not find it by itself.
+    pub(crate) damage: Option<Damage>,
+    /// The groups whose log and state are given up, and not yet emptied.
+    pub(crate) discarded: BTreeSet<u16>,
+    pub(crate) refills: u64,
+    /// See `Storage::unconfirmed_data`. It is stored because each start raises the incarnation.
+    pub(crate) unconfirmed: Option<DataVersion>,
+    /// The versions that the peers had reported at the last clean stop, by node id.
+    pub(crate) peers: Vec<(u64, DataVersion)>,
+}
+
+impl Repair {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl Stored {
     /// Whether the node is known to be its cluster's only member.
     pub(crate) fn is_alone(&self) -> bool {
         self.others.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Whether the node is known to belong to a cluster with other members.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.identity.cluster_id.is_some() && self.others.as_ref().is_some_and(|others| !others.is_empty())
+    }
+
+    pub(crate) fn votes_in(&self, group: u16) -> bool {
+        !self.empty_replica || self.voting.contains(&group)
+    }
+
+    /// Makes the replicas that have `lost` data empty replicas, and counts the refill.
+    pub(crate) fn withhold_votes(&mut self, lost: impl Fn(u16) -> bool) {
+        self.voting = (0..=self.identity.shards).filter(|group| self.votes_in(*group) && !lost(*group)).collect();
+        (self.empty_replica, self.identity.promised_to) = (true, None);
+        self.repair.refills += 1;
+    }
+
+    /// Keeps the version of the data for the peers' check. Call it before the incarnation is raised. `batch` is the
+    /// last one of the log, or `None` if the log is unreadable. A node without votes needs no check.
+    pub(crate) fn note_start(&mut self, batch: Option<u64>) {
+        let votes = self.has_peers() && (0..=self.identity.shards).any(|group| self.votes_in(group));
+        let version = (self.identity.incarnation, batch.unwrap_or(u64::MAX));
+        self.repair.unconfirmed = votes.then(|| self.repair.unconfirmed.unwrap_or(version));
     }
 }
 
@@ -167,6 +222,7 @@ mod tests {
             closed_at: Some(ClosedAt { log: 7, state: 3 }),
             marked: true,
             allows_wal: false,
+            repair: Repair::default(),
         }
     }
 
@@ -188,6 +244,32 @@ mod tests {
         });
         assert_eq!(serde_json::to_value(stored()).unwrap(), released);
         assert_eq!(serde_json::from_value::<Stored>(released).unwrap(), stored());
+    }
+
+    #[test]
+    fn the_keys_of_a_repair_do_not_change() {
+        let json = serde_json::json!({
+            "damage": { "groups": [2], "reason": "why" }, "discarded": [1], "refills": 3, "unconfirmed": [4, 5],
+            "peers": [[u64::MAX, [6, 7]]],
+        });
+        let mut whole = serde_json::to_value(stored()).unwrap();
+        whole["repair"] = json;
+        let read: Stored = serde_json::from_str(&whole.to_string()).unwrap();
+        assert_eq!(serde_json::to_value(read).unwrap(), whole);
+    }
+
+    #[test]
+    fn further_starts_do_not_hide_the_version_that_the_peers_have_yet_to_check() {
+        let mut stored = stored();
+        stored.note_start(Some(7));
+        stored.identity.incarnation += 1;
+        stored.note_start(Some(9));
+        assert_eq!(stored.repair.unconfirmed, Some((1_700_000_000_000, 7)));
+        stored.withhold_votes(|group| group == 3);
+        assert_eq!(stored.voting, [0]);
+        stored.withhold_votes(|_| true);
+        stored.note_start(Some(9));
+        assert_eq!((stored.repair.unconfirmed, stored.repair.refills), (None, 2));
     }
 
     #[test]

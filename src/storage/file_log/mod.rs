@@ -26,7 +26,7 @@ use crate::interface::log::{Flushed, LogStore};
 use crate::interface::space::Usage;
 use crate::interface::stats::{self, Health};
 use crate::memory::log_index::LogIndex;
-use crate::wal::{Wal, Writer};
+use crate::wal::{CLEAR, Wal, Writer};
 use committer::{Change, Group, Shared, Target, Urgency};
 use engine_log::{BATCH_NUMBER_KEY, LogEngine};
 use flushed_mark::FlushedMark;
@@ -205,6 +205,16 @@ impl FileLogs {
         Some(Arc::new(FileLog { shared: self.shared.clone(), group }))
     }
 
+    /// Removes a group's entries and its purge mark, and keeps its vote. The log must not be in use.
+    pub(super) fn clear(&self, id: u16) -> Result<(), StorageError> {
+        assert!(self.shared.wal.is_active(), "only the write-ahead log can clear a group");
+        let group = self.groups.get(usize::from(id)).ok_or_else(closed)?.clone();
+        FileLog { shared: self.shared.clone(), group }.change(|index, done| {
+            let removed = std::mem::replace(index, LogIndex::fresh(index.vote.clone())).bounds();
+            Some(Change::Purge { removed, through: CLEAR, marker: Bytes::new(), done })
+        })
+    }
+
     /// The bytes that a compaction may reclaim, once the logs are purged.
     pub(super) fn table_bytes(&self) -> u64 {
         match self.shared.engine() {
@@ -335,6 +345,7 @@ impl LogStore for FileLog {
                 Err(error) => {
                     let index = self.group.index.read();
                     if (index.epoch(), index.bounds().start) == (epoch, first) {
+                        self.shared.health.note_damage(&error);
                         return Err(error);
                     }
                     // A concurrent truncation or purge removed the entries, so try again.

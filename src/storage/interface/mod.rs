@@ -1,5 +1,6 @@
 //! The traits, errors and statistics that both storage modes share.
 
+pub(crate) mod damage;
 pub mod error;
 pub mod log;
 pub mod space;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::damage::Damage;
 use super::error::StorageError;
 use crate::telemetry::histogram::{Histogram, SECONDS};
 
@@ -51,6 +52,9 @@ pub(crate) struct Health {
     last_flush_us: AtomicU64,
     log_bytes_appended: AtomicU64,
     poison: OnceLock<String>,
+    damage: Mutex<Option<Damage>>,
+    /// Damage in groups that nothing but maintenance reads.
+    ignored: OnceLock<Damage>,
 }
 
 impl Default for Health {
@@ -62,6 +66,8 @@ impl Default for Health {
             last_flush_us: AtomicU64::default(),
             log_bytes_appended: AtomicU64::default(),
             poison: OnceLock::default(),
+            damage: Mutex::default(),
+            ignored: OnceLock::default(),
         }
     }
 }
@@ -82,9 +88,34 @@ impl Health {
     /// Refuses all further operations, and keeps the first reason. A failed fsync may have
     /// discarded dirty pages, so a retry could report success for lost data.
     pub(crate) fn poison(&self, reason: &StorageError) {
+        if self.is_ignored(reason) {
+            return;
+        }
+        self.note_damage(reason);
         if self.poison.set(reason.to_string()).is_ok() {
             tracing::error!(%reason, "storage stopped: cannot read or write the data directory");
         }
+    }
+
+    /// Records damage without stopping the storage. A member with peers then keeps serving and voting until they
+    /// can do without it, and has them refill it. Other errors are ignored.
+    pub(crate) fn note_damage(&self, error: &StorageError) {
+        if let Some(damage) = Damage::of(error).filter(|_| !self.is_ignored(error)) {
+            damage.add_to(&mut self.damage.lock());
+        }
+    }
+
+    pub(crate) fn damage(&self) -> Option<Damage> {
+        self.damage.lock().clone()
+    }
+
+    /// Keeps further findings in groups that are in quarantine from stopping the other groups.
+    pub(crate) fn ignore(&self, quarantined: Damage) {
+        self.ignored.get_or_init(|| quarantined);
+    }
+
+    fn is_ignored(&self, error: &StorageError) -> bool {
+        self.ignored.get().zip(Damage::of(error)).is_some_and(|(ignored, found)| ignored.covers(&found))
     }
 
     /// Why the storage was poisoned.

@@ -95,6 +95,7 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
             closed_at: None,
             marked: false,
             allows_wal: stored.allows_wal,
+            repair: Default::default(),
         };
         IdentityFile::in_directory(path).write(&empty)?;
     }

@@ -22,13 +22,17 @@ const MAGIC: &[u8; 7] = b"TMQWAL\x01";
 /// A buffer that a large batch has grown is cut back to this size.
 const KEPT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
+/// A purge up to this index also removes the purge mark, so the log can start again anywhere. It needs cluster
+/// version 8.
+pub(crate) const CLEAR: u64 = u64::MAX;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// An entry, or a newer copy of one that is moved out of an old segment.
     Entry = 1,
     /// Removes the entries from the index on.
     Truncate = 2,
-    /// Removes the entries up to the index. The bytes are the purge marker.
+    /// Removes the entries up to the index. The bytes are the purge marker. See also `CLEAR`.
     Purge = 3,
     Vote = 4,
 }

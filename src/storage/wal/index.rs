@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::format::{Body, Kind, RECORD_HEAD_BYTES};
+use super::format::{Body, CLEAR, Kind, RECORD_HEAD_BYTES};
 
 /// Where some bytes are stored, and their checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Index {
                     while let Some(first) = log.entries.first_entry().filter(|first| *first.key() <= record.index) {
                         remove(first.remove());
                     }
-                    log.purged = Some((record.index, Bytes::copy_from_slice(record.bytes)));
+                    log.purged = (record.index != CLEAR).then(|| (record.index, Bytes::copy_from_slice(record.bytes)));
                 }
                 Kind::Vote => log.vote = Some(Bytes::copy_from_slice(record.bytes)),
             }

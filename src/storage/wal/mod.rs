@@ -27,7 +27,7 @@ use crate::interface::space::Volume;
 use files::Files;
 use index::Index;
 
-pub(crate) use format::Kind;
+pub(crate) use format::{CLEAR, Kind};
 pub(crate) use index::{GroupLog, Position};
 pub(crate) use writer::Writer;
 

@@ -1,0 +1,48 @@
+//! The restarts with which a member puts damaged data in quarantine and then gives it up. The library only asks for
+//! them, and the program carries them out.
+
+use super::{Broker, BrokerError};
+use crate::cluster::ClusterError;
+use crate::storage::Storage;
+
+/// Marks a request for a restart inside `BrokerError::Runtime`. The released enum cannot gain a variant.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct RestartNeeded(String);
+
+impl BrokerError {
+    /// Whether the start found damaged data, which the next start puts in quarantine.
+    #[doc(hidden)]
+    pub fn needs_restart(&self) -> bool {
+        matches!(self, Self::Runtime(error) if error.get_ref().is_some_and(|inner| inner.is::<RestartNeeded>()))
+    }
+}
+
+impl Broker {
+    /// Whether `failure` asks for a restart.
+    #[doc(hidden)]
+    pub fn needs_restart(&self) -> bool {
+        self.storage.restart_reason().is_some()
+    }
+
+    /// Whether the node still serves clients, so that it should stop gracefully before a restart.
+    #[doc(hidden)]
+    pub fn is_serving(&self) -> bool {
+        self.cluster.is_ready() && self.storage.failure().is_none() && self.cluster.failure().is_none()
+    }
+}
+
+pub(super) fn after_failed_start(error: ClusterError, storage: &Storage) -> BrokerError {
+    quarantine_damage(storage);
+    match storage.restart_reason() {
+        Some(reason) => BrokerError::Runtime(std::io::Error::other(RestartNeeded(reason.to_owned()))),
+        None => error.into(),
+    }
+}
+
+/// Blocks on the disk if there is damage.
+pub(super) fn quarantine_damage(storage: &Storage) {
+    if let Err(error) = storage.quarantine_found_damage() {
+        tracing::error!(%error, "cannot record the damage, so this node cannot be refilled by itself");
+    }
+}
