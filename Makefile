@@ -14,7 +14,7 @@ CLUSTER_DATA ?= data-cluster
 TARGET ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 TIME ?= 60
 # The released commits, for `make test-upgrade`.
-RELEASES ?= 5cd2421 f9ac5ac6
+RELEASES ?= 5cd2421 f9ac5ac6 94c5fd8c
 # The crate whose unit tests `make check` runs: a folder of src/, or `root`.
 CRATE ?= server
 # For `cargo test`. Tests mostly wait, so three at a time keep two processors busy.
@@ -264,11 +264,16 @@ fuzz: ## Fuzz every target, or TARGET=name, for TIME=60 seconds each (nightly, c
 sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 10'
 	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
 
-# The second clippy run checks the production build, which has no simulator or test hooks.
-lint: $(LINT)/.done licences test-release test-setup ## Check the format and the licences, and run the linters
+lint: lint-quick lint-production ## Check the format and the licences, and run the linters
+
+# The production build has no simulator or test hooks. CI checks it nightly and for a release.
+.PHONY: lint-quick lint-production
+lint-production: build-tools
+	$(CARGO) clippy --workspace --lib --bins -- -D warnings
+
+lint-quick: $(LINT)/.done licences test-release test-setup
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
-	$(CARGO) clippy --workspace --lib --bins -- -D warnings
 	.ci/lint/scripts.sh
 
 .PHONY: licences

@@ -27,6 +27,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
+      - run: make lint-production
       - run: make test-slow
       - if: failure()
         uses: actions/upload-artifact@v4
