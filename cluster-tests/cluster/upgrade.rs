@@ -212,6 +212,16 @@ async fn the_backup_of_commit_f9ac5ac6_is_restored() {
 }
 
 #[tokio::test]
+async fn directories_of_commit_94c5fd8c_are_served() {
+    directories_are_served("94c5fd8c").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_commit_94c5fd8c_is_restored() {
+    backup_is_restored("94c5fd8c").await;
+}
+
+#[tokio::test]
 async fn directories_of_protocol_7_are_served() {
     directories_are_served("protocol-7").await;
 }

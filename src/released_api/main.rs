@@ -1,5 +1,5 @@
 //! Names every public module, type, function, constant, field, variant and method of the releases, as `cargo doc` lists them.
-//! The files beside this one are of commit 5cd2421, and those in `f9ac5ac6/` of that commit.
+//! The files beside this one are of commit 5cd2421, and `f9ac5ac6/` and `94c5fd8c.rs` are of those commits.
 //!
 //! The lists are frozen. If this test stops compiling, add an alias to the `compat` module of the crate that changed.
 
@@ -82,6 +82,7 @@ mod cli;
 mod cluster;
 mod config;
 mod edge;
+#[macro_use]
 mod f9ac5ac6;
 mod internal_client;
 mod listener;
@@ -97,6 +98,8 @@ mod session;
 mod signal;
 mod storage;
 mod telemetry;
+#[path = "94c5fd8c.rs"]
+mod v0_2_0;
 
 #[test]
 fn renamed_types_are_aliases_of_the_new_ones() {
