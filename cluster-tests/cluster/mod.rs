@@ -21,6 +21,7 @@ mod reclaim;
 mod redelivery;
 mod restart;
 mod retained;
+mod retained_order;
 mod routing;
 mod shared;
 mod shared_acl;

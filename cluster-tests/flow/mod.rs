@@ -3,6 +3,7 @@
 mod backpressure;
 mod forwarding;
 mod groups;
+mod hung_members;
 mod in_flight;
 mod rate_limits;
 mod slow_receivers;

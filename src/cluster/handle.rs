@@ -421,6 +421,12 @@ impl Cluster {
         members.filter(|(id, member)| *id != node.id && member.alive).map(|(id, _)| id).collect()
     }
 
+    /// Whether the cluster has another member, alive or not.
+    #[doc(hidden)]
+    pub fn has_peers(&self) -> bool {
+        self.inner.node.meta.members().len() > 1
+    }
+
     /// Whether no link goes through a relay.
     #[cfg(test)]
     pub fn links_are_direct(&self) -> bool {

@@ -299,6 +299,18 @@ impl Dispatcher {
         self.in_flight.get(&seq).map(|(key, _)| *key)
     }
 
+    /// The highest entry in flight.
+    #[doc(hidden)]
+    pub fn last_in_flight(&self) -> Option<u64> {
+        self.in_flight.last_key_value().map(|(seq, _)| *seq)
+    }
+
+    /// The entries in flight up to `last`, with their sizes.
+    #[doc(hidden)]
+    pub fn in_flight_through(&self, last: u64) -> impl Iterator<Item = (u64, usize)> {
+        self.in_flight.range(..=last).map(|(seq, (_, bytes))| (*seq, *bytes))
+    }
+
     /// Entries a member has in flight.
     pub fn in_flight_of(&self, member: MemberKey) -> u32 {
         self.index_of(member).and_then(|index| self.members.get(index)).map_or(0, |member| member.held)

@@ -89,6 +89,8 @@ pub mod retained_cursor {
 
 /// Sessions and queues as the shard stores them.
 pub mod session {
+    #[doc(hidden)]
+    pub use super::queues::Held;
     pub use super::queues::{Group, Queue, QueueEntry, QueueHead};
     pub use super::sessions::Session;
 }

@@ -68,12 +68,6 @@ impl Retained {
         let Some(visit) = &mut self.visits[client] else { return Ok(()) };
         visit.excused |= cut_off;
         let topic = &messages[message].topic;
-        // The copy that its publisher left on another node, unacknowledged, may be retained after newer ones.
-        let message = if retain && messages[message].sends > 1 {
-            message.max(visit.expected.get(topic).copied().unwrap_or(0))
-        } else {
-            message
-        };
         let given = visit.given.entry(topic.clone()).or_default();
         *given = (*given).max(message);
         match visit.expected.get(topic) {

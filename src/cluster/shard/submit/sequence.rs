@@ -5,16 +5,20 @@
 //! after the first failure the sequence accepts nothing more, and the connection is woken so that
 //! it closes.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use futures_util::task::AtomicWaker;
+
+use crate::replica::ShardId;
 
 /// The publish sequence of one connection.
 #[derive(Debug, Default)]
 pub struct PublishSequence {
     broken: AtomicBool,
     waker: AtomicWaker,
+    /// One bit for each shard in which the connection has claimed its client id.
+    claimed: AtomicU64,
 }
 
 impl PublishSequence {
@@ -27,6 +31,12 @@ impl PublishSequence {
 
     pub fn is_broken(&self) -> bool {
         self.broken.load(Ordering::Acquire)
+    }
+
+    /// Returns true once for each shard.
+    #[doc(hidden)]
+    pub fn is_first_claim(&self, shard: ShardId) -> bool {
+        1_u64.checked_shl(shard.0.into()).is_none_or(|bit| self.claimed.fetch_or(bit, Ordering::Relaxed) & bit == 0)
     }
 
     /// Registers the task to wake when the sequence breaks. Check `is_broken` afterwards.

@@ -11,7 +11,7 @@ use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::command::{Assignment, DeclareCommand};
 use crate::replica::event::{Event, QueueEvent};
 use crate::replica::outbox::OutboxEvent;
-use crate::replica::queues::{Bounds, Pushed, QueueEntry, QueueHead, QueueStep};
+use crate::replica::queues::{Bounds, Held, Pushed, QueueEntry, QueueHead, QueueStep};
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::{SubscriptionRecord, is_internal};
 use crate::replica::state::State;
@@ -34,6 +34,8 @@ impl State {
             return self.report_expired(scope, message.clone(), qos, Receiver::SharedSubscription(id.full()));
         }
         self.groups.create_if_missing(id, &QueueHead::new(limit, discard_oldest), &mut self.dirty);
+        self.groups.update_held(id, Held::default(), &mut self.dirty);
+        let bounds = self.groups.bounds_for(id, bounds);
         let Some(group) = self.groups.get_mut(id) else { return };
         group.queue_head.limit = limit;
         group.queue_head.discard_oldest = discard_oldest;

@@ -10,6 +10,7 @@ mod outbox;
 mod presence;
 mod removal;
 mod restore;
+mod retain;
 mod scope;
 mod session;
 mod upload;
@@ -22,6 +23,8 @@ mod assigned_test;
 mod connect_test;
 #[cfg(test)]
 mod consumer_test;
+#[cfg(test)]
+mod held_test;
 #[cfg(test)]
 mod large_payload_test;
 #[cfg(test)]
@@ -169,7 +172,7 @@ impl State {
                 None => return Outcome::Channel(self.apply_channel(scope, command)),
             },
             Command::Consumer(command) => return self.apply_consumer(scope, command),
-            Command::Retain { message } => self.retained.retain(scope.now_ms, message, &mut self.due, &mut self.dirty),
+            Command::Retain { message } => return self.retain(scope, message),
             Command::Take(take) => return self.take(scope, take),
             Command::TrimOutbox { through } => self.trim_outbox(*through),
             Command::Expire { limit } => self.expire(scope, *limit, true),
@@ -194,6 +197,8 @@ impl State {
             Extension::EndGroup { group, next_seq, annotation } => self.end_group(scope, group, *next_seq, annotation),
             Extension::SetMemberWait { seconds } => self.waits.set_seconds(*seconds, &mut self.dirty),
             Extension::AwaitMember { client } => self.await_member(scope, client),
+            Extension::ExemptHeld { group, held } => self.groups.update_held(group, *held, &mut self.dirty),
+            Extension::ClaimRetained { client, version } => self.claim(scope, client, *version),
         }
     }
 

@@ -137,6 +137,8 @@ impl<'a> Exporter<'a> {
             | RecordKey::Ended(_)
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
+            | RecordKey::Held(_)
+            | RecordKey::Claim(_)
             | RecordKey::Group(_)
             | RecordKey::Declared(_)
             | RecordKey::MemberWait

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Command;
 use crate::mqtt::GroupId;
 use crate::replica::channel::{ChannelCommand, Content, Retention};
+use crate::replica::queues::Held;
 use crate::replica::records::{QueueOwner, RecordError, decode, encode};
 use crate::signal::namespace::Annotation;
 
@@ -34,6 +35,11 @@ pub enum Extension {
     SetMemberWait { seconds: u32 },
     /// Starts that wait for the shared subscriptions of a client that is leaving a lagging node.
     AwaitMember { client: ByteString },
+    /// Raises the part of a shared queue that does not count towards its limits.
+    ExemptHeld { group: GroupId, held: Held },
+    /// Makes the shard accept a client's retained messages only from the submitting node, unless a connection
+    /// with a higher `version` has done so.
+    ClaimRetained { client: ByteString, version: u64 },
 }
 
 impl Extension {

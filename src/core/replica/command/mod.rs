@@ -112,7 +112,7 @@ pub enum Command {
     /// has changed, because only a new member can cause further entries. Outcome: `Done`.
     RemoveGroup { group: GroupId, next_seq: u64 },
     /// Stores a retained message; an empty payload removes it [MQTT-3.3.1-6]. The submitter checks
-    /// the limits. Outcome: `Done`.
+    /// the limits. Outcome: `Done`, or `Refused` if a newer connection of its publisher has claimed the client id.
     Retain { message: Arc<Message> },
     /// Consumes the events after `from`, up to `to`, of a shard's outbox, and queues those that
     /// match here. The source may be this shard. Outcome: `Done`, or `Stale` if `from` is not the

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::held::Held;
+use super::limits::Bounds;
 use super::queue::{Queue, QueueHead};
 use crate::mqtt::GroupId;
 use crate::replica::due::{DueKey, DueTimes};
@@ -30,6 +32,8 @@ pub(crate) struct Groups {
     /// Shared subscriptions that keep a queue even without members, and the nodes that declare
     /// them.
     pub declared: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    /// The part of each queue that does not count towards its limits. It may exceed a queue that has shrunk since.
+    pub held: BTreeMap<GroupId, Held>,
 }
 
 impl Groups {
@@ -47,6 +51,37 @@ impl Groups {
             self.by_id.insert(id.clone(), Group { queue: Queue::default(), queue_head: head.clone() });
             dirty.created(RecordKey::Group(id.clone()));
         }
+    }
+
+    /// The part of a queue that does not count towards its limits.
+    pub(crate) fn held(&self, id: &GroupId) -> Held {
+        self.held.get(id).and_then(|held| Some(held.within(&self.get(id)?.queue))).unwrap_or_default()
+    }
+
+    /// The limits for a new entry of a queue.
+    pub(crate) fn bounds_for(&self, id: &GroupId, bounds: Bounds) -> Bounds {
+        let group = self.held.get(id).and_then(|_| self.get(id));
+        group.map_or(bounds, |group| self.held(id).extend(bounds, &group.queue))
+    }
+
+    /// Raises the held part of a queue to `at_least`, and lowers it to the queue's size. Call it before the
+    /// queue grows.
+    pub(crate) fn update_held(&mut self, id: &GroupId, at_least: Held, dirty: &mut DirtyRecords) {
+        let known = self.held.get(id).copied().unwrap_or_default();
+        let wanted = known.max(at_least);
+        if wanted == Held::default() {
+            return;
+        }
+        let held = self.get(id).map_or_else(Held::default, |group| wanted.within(&group.queue));
+        if held == known {
+            return;
+        }
+        if held == Held::default() {
+            self.held.remove(id);
+        } else {
+            self.held.insert(id.clone(), held);
+        }
+        dirty.mark(RecordKey::Held(id.clone()));
     }
 
     /// Moves the end of the prefetch window to `through`, if it is currently `from`.
@@ -105,6 +140,9 @@ impl Groups {
     /// Removes a shared subscription if it is `removable`.
     pub(crate) fn remove(&mut self, id: &GroupId, next_seq: u64, dirty: &mut DirtyRecords) -> Option<Group> {
         self.removable(id, next_seq)?;
+        if self.held.remove(id).is_some() {
+            dirty.mark(RecordKey::Held(id.clone()));
+        }
         dirty.group_gone(id);
         self.by_id.remove(id)
     }

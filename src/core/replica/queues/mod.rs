@@ -2,6 +2,7 @@
 //! shard, and `Groups` owns the queues of shared subscriptions.
 
 mod groups;
+mod held;
 mod limits;
 mod on_disk;
 mod queue;
@@ -11,6 +12,7 @@ mod slot;
 mod waits;
 
 pub use groups::Group;
+pub use held::Held;
 pub use limits::StoredLimits;
 pub use on_disk::READ_ENTRIES_MAX;
 pub use queue::{IN_FLIGHT_MAX, Queue, QueueHead};

@@ -79,7 +79,11 @@ pub(crate) enum RecordKey {
     MemberWait,
     /// Until when a shared subscription waits for members whose sessions belong to this shard.
     Waiting(GroupId),
+    /// The part of a shared queue that does not count towards its limits; since cluster version 8.
+    Held(GroupId),
     Retained(ByteString),
+    /// The connection whose retained messages a shard accepts for a client id; since cluster version 8.
+    Claim(ByteString),
     Outbox(Position),
     Channel(ChannelRecord),
     Access(AccessRecord),
@@ -105,7 +109,9 @@ const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
 const MEMBER_WAIT: u8 = 0x23;
 const WAITING: u8 = 0x24;
+const HELD: u8 = 0x28;
 const RETAINED: u8 = 0x30;
+const CLAIM: u8 = 0x31;
 const OUTBOX: u8 = 0x40;
 const CHANNEL: u8 = 0x50;
 const ACCESS: u8 = 0x60;
@@ -180,6 +186,8 @@ impl RecordKey {
             Self::Access(AccessRecord::Import) => vec![ACCESS, ACCESS_IMPORT],
             Self::Access(AccessRecord::Staged(key)) => joined(ACCESS, &[&[ACCESS_STAGED], key.as_bytes()]),
             Self::Access(AccessRecord::Merged(key)) => joined(ACCESS, &[&[ACCESS_MERGED], key.as_bytes()]),
+            Self::Held(GroupId { share, filter }) => joined(HELD, &[&length(share), share.as_ref(), filter.as_ref()]),
+            Self::Claim(client) => joined(CLAIM, &[client.as_ref()]),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::Outbox(Position { index, ordinal }) => joined(OUTBOX, &[&index.to_be_bytes(), &ordinal.to_be_bytes()]),
         }
@@ -241,6 +249,8 @@ impl RecordKey {
                 [ACCESS_MERGED, key @ ..] => AccessRecord::Merged(Arc::from(&*name(key)?)),
                 _ => return Err("the key of an access record is malformed"),
             }),
+            HELD => Self::Held(group(rest)?),
+            CLAIM => Self::Claim(name(rest)?),
             RETAINED => Self::Retained(name(rest)?),
             OUTBOX => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;

@@ -1,9 +1,11 @@
 //! The retained messages of a shard, searchable by Topic Filter.
 
+mod claims;
 pub(super) mod cursor;
 mod store;
 mod tree;
 
 pub use tree::{Matching, RetainedTree};
 
+pub(super) use claims::Claim;
 pub(super) use store::RetainedStore;

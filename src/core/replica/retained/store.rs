@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::claims::Claims;
 use super::cursor::RetainedCursor;
 use super::tree::RetainedTree;
 use crate::mqtt::{Message, SubscriptionFilter};
@@ -18,6 +19,7 @@ pub(crate) struct RetainedStore {
     pub tree: RetainedTree,
     /// Subscriptions with retained messages left to queue, by client and Topic Filter.
     pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
+    pub claims: Claims,
 }
 
 impl RetainedStore {

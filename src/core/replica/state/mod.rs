@@ -358,6 +358,13 @@ impl State {
         self.outbox.to_retain().range(start..).map(|(position, message)| (*position, self.in_local_time(message))).collect()
     }
 
+    /// The positions and topics of a client's messages with RETAIN in the outbox.
+    #[doc(hidden)]
+    pub fn to_retain_of(&self, client: &ByteString) -> Vec<(Position, ByteString)> {
+        let own = self.outbox.to_retain().iter().filter(|(_, message)| message.publisher() == Some(client));
+        own.map(|(position, message)| (*position, message.topic.clone())).collect()
+    }
+
     /// Number of messages with RETAIN in the outbox.
     pub fn to_retain_count(&self) -> usize {
         self.outbox.to_retain().len()

@@ -6,7 +6,9 @@ use super::State;
 use crate::mqtt::{GroupId, Message, QoS};
 use crate::replica::command::restore::Restore;
 use crate::replica::message::shift;
-use crate::replica::queues::{Fetch, Queue, QueueEntry, QueueRead, RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries};
+use crate::replica::queues::{
+    Fetch, Held, Queue, QueueEntry, QueueHead, QueueRead, RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries,
+};
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::Session;
 
@@ -26,7 +28,22 @@ impl State {
 
     /// Like `free_capacity`, for a shared subscription.
     pub fn group_free_capacity(&self, group: &GroupId) -> Option<usize> {
-        self.groups.get(group).and_then(|kept| kept.queue.free_capacity(&kept.queue_head))
+        let kept = self.groups.get(group)?;
+        let limit = kept.queue_head.limit.saturating_add(self.groups.held(group).entries);
+        kept.queue.free_capacity(&QueueHead { limit, ..kept.queue_head })
+    }
+
+    /// The part of a shared queue that does not count towards its limits.
+    #[doc(hidden)]
+    pub fn held(&self, group: &GroupId) -> Held {
+        self.groups.held(group)
+    }
+
+    /// Whether exempting `held` would give a shared queue more room.
+    #[doc(hidden)]
+    pub fn is_more_held(&self, group: &GroupId, held: Held) -> bool {
+        let known = self.groups.held(group);
+        self.groups.get(group).is_some_and(|kept| known.max(held.within(&kept.queue)) != known)
     }
 
     /// Number of entries up to `seq` that are still in a session's queue. If all were sent, these
@@ -65,7 +82,9 @@ impl State {
     /// Like `would_reject`, for a shared subscription.
     pub fn group_would_reject(&self, group: &GroupId, message: &Message) -> bool {
         let kept = self.groups.get(group).filter(|_| self.queues.rejects());
-        kept.is_some_and(|kept| kept.queue.is_full_for(&kept.queue_head, message, self.queues.bounds()))
+        kept.is_some_and(|kept| {
+            kept.queue.is_full_for(&kept.queue_head, message, self.groups.bounds_for(group, self.queues.bounds()))
+        })
     }
 
     /// Whether a session's queue still has this entry.

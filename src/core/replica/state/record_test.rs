@@ -49,6 +49,8 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Declared(group("g", "t")),
         RecordKey::MemberWait,
         RecordKey::Waiting(group("g", "t")),
+        RecordKey::Held(group("g", "t")),
+        RecordKey::Claim("c".into()),
         RecordKey::Retained("t".into()),
         RecordKey::Outbox(Position { index: 1, ordinal: 2 }),
     ];

@@ -70,6 +70,9 @@ impl State {
             let key = RecordKey::Retained(message.topic.clone());
             (key.encode(), retained_value(message, self.reference_of(&key)))
         });
+        let held = self.groups.held.iter().map(|(id, held)| (RecordKey::Held(id.clone()).encode(), encode(held)));
+        let claims = self.retained.claims.by_client.iter();
+        let claims = claims.map(|(client, claim)| (RecordKey::Claim(client.clone()).encode(), encode(claim)));
         let outbox = self.outbox.events().iter().map(|(position, event)| {
             let key = RecordKey::Outbox(*position);
             (key.encode(), event_value(event, self.reference_of(&key)))
@@ -91,7 +94,9 @@ impl State {
                 .chain(group_entries)
                 .chain(declared)
                 .chain(self.waits.records())
+                .chain(held)
                 .chain(retained)
+                .chain(claims)
                 .chain(outbox)
                 .chain(self.channels.records(|key| self.stored_value(key)))
                 .chain(self.access.records()),
@@ -197,6 +202,10 @@ impl State {
                 let slot = self.load_slot(key, value, seq)?;
                 self.groups.get_mut(&id).ok_or_else(missing)?.queue.append(slot);
             }
+            RecordKey::Held(id) => {
+                self.groups.held.insert(id, decode(key, value)?);
+            }
+            RecordKey::Claim(client) => self.retained.claims.insert(client, decode(key, value)?),
             RecordKey::Retained(topic) => {
                 let (message, id) = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
                 if message.topic != topic {
@@ -289,6 +298,8 @@ impl State {
                 let queue = self.queue_of(owner)?;
                 self.slot_value(owner, queue.entries.get(queue.find(*seq)?)?)
             }
+            RecordKey::Held(id) => self.groups.held.get(id).map(encode),
+            RecordKey::Claim(client) => self.retained.claims.by_client.get(client).map(encode),
             RecordKey::Retained(topic) => {
                 self.retained.tree.get(topic).map(|message| retained_value(message, self.reference_of(key)))
             }

@@ -134,6 +134,8 @@ impl State {
                 | RecordKey::Received(..)
                 | RecordKey::Assigned(..)
                 | RecordKey::Window(_)
+                | RecordKey::Held(_)
+                | RecordKey::Claim(_)
                 | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)
                 | RecordKey::Declared(_)

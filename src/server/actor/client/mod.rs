@@ -27,6 +27,7 @@ mod output;
 mod publishes;
 mod rate_limit;
 mod reauthorize;
+mod retain_claim;
 pub mod retained;
 mod shared_entries;
 mod startup;

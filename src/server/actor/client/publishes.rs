@@ -83,6 +83,9 @@ impl Client {
             }
             self.await_earlier_wills(&request.message);
         }
+        if !self.flags.awaits_will {
+            self.claim_for(&request);
+        }
         if self.flags.awaits_will {
             self.extras.get_mut().behind_will.push(request);
         } else {
@@ -97,18 +100,23 @@ impl Client {
         if own.is_none() && birth.is_none() {
             return;
         }
-        self.flags.awaits_will = true;
         let (node, connection) = (Arc::clone(node), self.connection);
         let waiting = async move {
             OptionFuture::from(own.map(|own| own.wait(&node, connection))).await.unwrap_or(true)
                 && OptionFuture::from(birth.map(|birth| birth.wait(&node, connection))).await.unwrap_or(true)
         };
+        self.hold_publishes_until(waiting);
+    }
+
+    /// Holds back the client's messages until `waiting` resolves. They fail if it resolves to false.
+    pub(super) fn hold_publishes_until(&mut self, waiting: impl Future<Output = bool> + 'static) {
+        self.flags.awaits_will = true;
         self.defer(waiting, |in_effect, client, ctx| {
             client.flags.awaits_will = false;
             // After the end of this connection, its messages would follow its own Will.
             let may_route = in_effect && !client.has_ended();
             for request in std::mem::take(&mut client.extras.get_mut().behind_will) {
-                if may_route { client.offer(request) } else { client.not_stored() }
+                if may_route { client.publish(request) } else { client.not_stored() }
             }
             client.run_effects(ctx);
         });
@@ -214,7 +222,11 @@ impl Client {
     pub(super) fn stored(&mut self, storing: Storing, result: Result<ReasonCode, SubmitError>, ctx: &mut Context<Self>) {
         self.storing_bytes -= storing.bytes;
         match result {
-            // No acknowledgement can carry this code. The shard closes the connection.
+            // No acknowledgement can carry this code. The client's shard closes a connection that it has replaced.
+            Ok(ReasonCode::SessionTakenOver) if self.is_current() => {
+                self.not_stored();
+                self.machine.close_now(&mut self.effects);
+            }
             Ok(ReasonCode::SessionTakenOver) => self.count_refusal(PublishRefusal::NotStored),
             Ok(code) if !code.is_error() => return self.answer_publish(storing.ticket, code),
             Ok(code) => self.answer_publish(storing.ticket, code),
@@ -261,9 +273,14 @@ impl Client {
     /// resend.
     pub(super) fn is_released(&self, packet_id: PacketId) -> bool {
         let (node, Some(identity)) = (self.local.node(), &self.identity) else { return false };
-        let own = (self.connection.node, self.connection.incarnation, self.connection.connection);
         let is_gone = |state: &State| state.session(identity.client()).is_none_or(|s| !s.received.contains(&packet_id.get()));
-        node.routing.client(identity.client()).is_some_and(|route| route.state().connection == Some(own))
-            || node.cluster().and_then(|cluster| cluster.read(identity.shard, is_gone)) == Some(true)
+        self.is_current() || node.cluster().and_then(|cluster| cluster.read(identity.shard, is_gone)) == Some(true)
+    }
+
+    /// Whether this is the client's connection, according to the local routing table.
+    fn is_current(&self) -> bool {
+        let own = (self.connection.node, self.connection.incarnation, self.connection.connection);
+        let route = self.identity.as_ref().and_then(|identity| self.local.node().routing.client(identity.client()));
+        route.is_some_and(|route| route.state().connection == Some(own))
     }
 }

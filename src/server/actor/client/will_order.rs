@@ -11,6 +11,9 @@
 //! The second condition is waived while a peer that may still serve is disconnected, so that a crashed node's
 //! clients do not wait for its lease. It is kept if another node has a subscriber without a replicated
 //! queue. CONNACK never waits for any of this.
+//!
+//! A retained QoS 2 message of a persistent session travels through that outbox too, so the first condition also
+//! applies to it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -85,12 +88,14 @@ impl EarlierWills {
     pub(super) fn pending(node: &ServerContext, client: &ByteString) -> Option<Self> {
         forget_old(node);
         let (cluster, wills) = (node.cluster()?, node.wills.of(client));
-        if wills.is_empty() {
+        let source = node.shard_of(client);
+        let retained = cluster.read(source, |state| state.to_retain_of(client)).unwrap_or_default();
+        if wills.is_empty() && retained.is_empty() {
             return None;
         }
-        let (client, source) = (client.clone(), node.shard_of(client));
+        let shards = retained.into_iter().map(|(position, topic)| (node.shard_of(&topic), position)).collect();
         let awaits_peers = !cluster.awaits_disconnected_peer();
-        let mut earlier = Self { client, source, wills: Vec::new(), shards: Vec::new(), awaits_peers };
+        let mut earlier = Self { client: client.clone(), source, wills: Vec::new(), shards, awaits_peers };
         wills.into_iter().for_each(|will| earlier.add(node, will));
         earlier.awaits_peers &= !earlier.wills.iter().all(|will| cluster.is_applied_everywhere(source, will.position.index));
         (!earlier.are_consumed(cluster) || earlier.awaits_peers).then_some(earlier)

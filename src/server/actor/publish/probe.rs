@@ -15,7 +15,7 @@ use crate::actor::flow::receiver_window::{Usage, fraction};
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
-use crate::replica::session::{Queue, QueueHead};
+use crate::replica::session::{Held, Queue, QueueHead};
 use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State, consumer};
 use crate::routing::{ClientRoute, GroupMatch, Matches, RouteState};
 
@@ -160,9 +160,9 @@ fn last_event_for(node: &ServerContext, receiver: &Watched, source: ShardId, sha
 /// Reads a replicated queue from the local replica. Returns `None` if the receiver has none.
 pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueReading> {
     let bytes_max = node.resources().queue_max_bytes;
-    let reading = |queue: &Queue, head: &QueueHead, position| {
-        let messages = u32::try_from(queue.entries.len()).unwrap_or(u32::MAX).saturating_sub(queue.retained_count);
-        let fill = fraction(messages.into(), head.limit.into()).max(fraction(queue.bytes(), bytes_max));
+    let reading = |queue: &Queue, head: &QueueHead, held: Held, position| {
+        let messages = u32::try_from(queue.entries.len()).unwrap_or(u32::MAX).saturating_sub(queue.retained_count + held.entries);
+        let fill = fraction(messages.into(), head.limit.into()).max(fraction(queue.bytes() - held.bytes, bytes_max));
         QueueReading { fill, messages, position }
     };
     let removed = |queue: &Queue, head: &QueueHead| head.next_seq.saturating_sub(1 + queue.entries.len() as u64);
@@ -172,15 +172,17 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
         Watched::Client(route) => state.session(&route.client).map(|session| {
             let (queue, head, window) = (&session.queue, &session.queue_head, session.window());
             let last = queue.entries.get(window.saturating_sub(1));
-            reading(queue, head, last.map_or(removed(queue, head) + window as u64, |last| last.seq()))
+            reading(queue, head, Held::default(), last.map_or(removed(queue, head) + window as u64, |last| last.seq()))
         }),
-        Watched::Group(group, _) => state.group(group).map(|group| {
-            let (queue, head) = (&group.queue, &group.queue_head);
+        Watched::Group(id, _) => state.group(id).map(|group| {
+            let (queue, head, held) = (&group.queue, &group.queue_head, state.held(id));
             // The end of the reservation moves in large steps, so it serves only while the queue may discard.
-            let is_at_limit = queue.entries.len() >= head.limit as usize || queue.bytes() > bytes_max / 8 * 7;
+            let is_at_limit = queue.entries.len() - held.entries as usize >= head.limit as usize
+                || queue.bytes() - held.bytes > bytes_max / 8 * 7;
             reading(
                 queue,
                 head,
+                held,
                 if head.discard_oldest && is_at_limit { head.sent_seq } else { removed(queue, head) + BELOW_LIMIT },
             )
         }),

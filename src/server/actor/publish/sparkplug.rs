@@ -9,6 +9,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::cluster::PublishSequence;
 use crate::mqtt::{Message, QoS};
+use crate::replica::ShardId;
 use crate::signal::namespace::TOPIC_BYTES_MAX;
 use crate::signal::sparkplug::{CERTIFICATES, Certificate, certificate_of};
 
@@ -49,6 +50,11 @@ pub(crate) fn last_publisher(node: &ServerContext, birth_topic: &str) -> Option<
     let topic = certificate_topic(birth_topic);
     let range = node.cluster()?.read(node.shard_of(&topic), |state| state.retained_range(&topic, None, 1, clock::wall_ms()))?;
     range.messages.first()?.publisher().cloned()
+}
+
+/// The shard that retains the certificate of a birth.
+pub(crate) fn certificate_shard(node: &ServerContext, birth_topic: &str) -> ShardId {
+    node.shard_of(&certificate_topic(birth_topic))
 }
 
 fn certificate_topic(birth_topic: &str) -> ByteString {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use actix::Context;
 use ahash::AHashSet;
-use bytestring::ByteString;
 use tokio::time::Instant;
 
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
 use crate::mqtt::{Delivery, Message, QoS, Source};
+use crate::queue::dispatch::MemberKey;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{Command, ConnectionRef, ShardId, State};
@@ -71,7 +71,7 @@ impl SharedSubscription {
             let delivery = self.delivery(handed.seq, message, member);
             if self.node.is_local(handed.member) {
                 local.push((handed.member.2, Box::new(delivery)));
-            } else if self.send(handed.member, &member.route.client, delivery) {
+            } else if self.send(handed.member, member, delivery) {
                 self.remote.insert(handed.seq, Instant::now());
             } else {
                 self.dispatcher.give_back(handed.seq);
@@ -102,12 +102,20 @@ impl SharedSubscription {
                 continue;
             }
             let handed = self.dispatcher.holder(seq).and_then(|key| Some((key, self.members.get(&key)?)));
-            let message = self.entries.message(seq);
-            let (Some((key, member)), Some(message)) = (handed, message) else {
-                self.remote.remove(&seq);
-                continue;
+            let is_sent = match (handed, self.entries.message(seq), self.entries.unloaded(seq)) {
+                (Some((key, member)), Some(message), _) => self.send(key, member, self.delivery(seq, message, member)),
+                (Some((key, member)), None, Some((qos, retain))) => self.send_stored(
+                    key,
+                    member,
+                    seq,
+                    (qos.min(member.options.qos), retain && member.options.retain_as_published),
+                ),
+                _ => {
+                    self.remote.remove(&seq);
+                    continue;
+                }
             };
-            if self.send(key, &member.route.client, self.delivery(seq, message, member)) {
+            if is_sent {
                 self.remote.insert(seq, Instant::now());
             }
         }
@@ -143,22 +151,10 @@ impl SharedSubscription {
     }
 
     /// Sends a delivery to a member on another node. Returns false if the link does not take it.
-    fn send(&self, member: (u64, u64, u64), client: &ByteString, delivery: Delivery) -> bool {
+    fn send(&self, key: MemberKey, member: &Member, delivery: Delivery) -> bool {
         let Source::Share { group, seq } = delivery.source else { return false };
-        let client = client.clone();
-        let connection = ConnectionRef { node: member.0, incarnation: member.1, connection: member.2 };
         if delivery.message.payload.len() > INLINE_BYTES_MAX {
-            let dispatch = PeerMessage::DispatchStored {
-                group,
-                seq,
-                qos: delivery.qos,
-                retain: delivery.retain,
-                subscription_ids: delivery.subscription_ids,
-                dup: delivery.dup,
-                client,
-                connection,
-            };
-            return self.node.cluster().is_some_and(|cluster| cluster.send(member.0, dispatch));
+            return self.send_stored(key, member, seq, (delivery.qos, delivery.retain));
         }
         let Some(cluster) = self.node.cluster() else { return false };
         let dispatch = PeerMessage::Dispatch {
@@ -169,9 +165,28 @@ impl SharedSubscription {
             retain: delivery.retain,
             subscription_ids: delivery.subscription_ids,
             dup: delivery.dup,
-            client,
-            connection,
+            client: member.route.client.clone(),
+            connection: connection(key),
         };
-        cluster.send(member.0, dispatch)
+        cluster.send(key.0, dispatch)
     }
+
+    /// Like `send`, but the member's node reads the message from its own replica.
+    fn send_stored(&self, key: MemberKey, member: &Member, seq: u64, (qos, retain): (QoS, bool)) -> bool {
+        let dispatch = PeerMessage::DispatchStored {
+            group: self.group.clone(),
+            seq,
+            qos,
+            retain,
+            subscription_ids: member.identifier.into_iter().collect(),
+            dup: false,
+            client: member.route.client.clone(),
+            connection: connection(key),
+        };
+        self.node.cluster().is_some_and(|cluster| cluster.send(key.0, dispatch))
+    }
+}
+
+fn connection((node, incarnation, connection): MemberKey) -> ConnectionRef {
+    ConnectionRef { node, incarnation, connection }
 }

@@ -11,6 +11,7 @@ mod assign;
 pub mod declared;
 mod finish;
 mod hand_over;
+mod held;
 mod members;
 mod offered;
 mod prefetch;
@@ -108,6 +109,8 @@ pub struct SharedSubscription {
     stall_from: Option<u64>,
     /// An expiry check of the reserved entries is scheduled.
     expiry_scheduled: bool,
+    /// A check for entries that members hold for long is scheduled.
+    watches_held: bool,
     /// The last acknowledgements were submitted to wait for the next log entry.
     holds_acknowledgements: bool,
     /// Space for a turn's deliveries to local members, with their connections.
@@ -149,6 +152,7 @@ impl SharedSubscription {
             finished: 0,
             stall_from: None,
             expiry_scheduled: false,
+            watches_held: false,
             holds_acknowledgements: false,
             local: Vec::new(),
             remote: BTreeMap::new(),
@@ -179,10 +183,12 @@ impl SharedSubscription {
         self.was_undeclared = !self.node.routing.is_declared(&self.group);
         self.has_logged_removal = false;
         self.forget_moved();
+        let loaded = self.reload(ctx);
         self.read_ahead(ctx);
-        let through = self.reserve(ctx);
+        let through = self.reserve(ctx).min(loaded);
         let has_read_enough = !self.may_read_ahead();
         self.dispatch(through, ctx);
+        self.watch_held(ctx);
         if has_read_enough && self.may_read_ahead() && self.dispatcher.waiting() == 0 {
             // The members' windows take more than one read.
             Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);

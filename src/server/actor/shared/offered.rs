@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ahash::AHashMap;
 
-use crate::mqtt::Message;
+use crate::mqtt::{Message, QoS};
 
 /// The messages of the offered entries, by `seq`, and their total size.
 #[derive(Debug, Default)]
@@ -12,6 +12,8 @@ pub(super) struct Offered {
     /// The size is kept with the message, so that removing an entry does not read the message.
     messages: AHashMap<u64, (Option<Arc<Message>>, usize)>,
     bytes: usize,
+    /// The QoS and RETAIN flag of the entries whose message is left to the replica.
+    unloaded: AHashMap<u64, (QoS, bool)>,
 }
 
 impl Offered {
@@ -19,6 +21,7 @@ impl Offered {
     pub(super) fn insert(&mut self, seq: u64, message: Option<Arc<Message>>) -> usize {
         let bytes = message.as_ref().map_or(0, |message| message.size_bytes());
         self.bytes += bytes;
+        self.forget_unloaded(seq);
         if let Some((_, replaced)) = self.messages.insert(seq, (message, bytes)) {
             self.bytes -= replaced;
         }
@@ -28,7 +31,32 @@ impl Offered {
     pub(super) fn remove(&mut self, seq: u64) {
         if let Some((_, bytes)) = self.messages.remove(&seq) {
             self.bytes -= bytes;
+        } else {
+            self.forget_unloaded(seq);
         }
+    }
+
+    /// Frees an entry's message. It must be inserted again before the entry goes to another member.
+    pub(super) fn unload(&mut self, seq: u64) {
+        if let Some(message) = self.message(seq) {
+            self.remove(seq);
+            self.unloaded.insert(seq, (message.qos, message.retain));
+        }
+    }
+
+    fn forget_unloaded(&mut self, seq: u64) {
+        if self.has_unloaded() {
+            self.unloaded.remove(&seq);
+        }
+    }
+
+    pub(super) fn has_unloaded(&self) -> bool {
+        !self.unloaded.is_empty()
+    }
+
+    /// The QoS and RETAIN flag of an unloaded entry.
+    pub(super) fn unloaded(&self, seq: u64) -> Option<(QoS, bool)> {
+        self.unloaded.get(&seq).copied()
     }
 
     pub(super) fn contains(&self, seq: u64) -> bool {
@@ -40,11 +68,11 @@ impl Offered {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.messages.len()
+        self.messages.len() + self.unloaded.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
+        self.len() == 0
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -15,13 +15,13 @@ use super::readers::SKIPPED_MAX;
 /// Entries that are read from the replica and wait for a member.
 pub(super) const AHEAD_MAX: usize = 512;
 /// Approximate byte limit for those entries. A larger entry is read alone.
-const AHEAD_BYTES_MAX: usize = 1024 * 1024;
+pub(super) const AHEAD_BYTES_MAX: usize = 1024 * 1024;
 /// Those entries and the ones in flight take at most one of this many parts of the memory budget.
 const BUDGET_PARTS: u64 = 16;
 
 impl SharedSubscription {
-    /// Entries in flight count only against the memory budget, so that a member that keeps its entries does
-    /// not stop the others.
+    /// Entries in flight count only against the memory budget, and only until they are unloaded, so that a
+    /// member that keeps its entries does not stop the others.
     pub(super) fn may_read_ahead(&self) -> bool {
         self.dispatcher.waiting() < AHEAD_MAX
             && self.dispatcher.waiting_bytes() < AHEAD_BYTES_MAX
@@ -61,7 +61,7 @@ impl SharedSubscription {
     }
 
     /// Reads entries from disk, then resumes dispatch.
-    fn fetch(&mut self, (queue, first): (u64, u64), fetch: Fetch, ctx: &mut Context<Self>) {
+    pub(super) fn fetch(&mut self, (queue, first): (u64, u64), fetch: Fetch, ctx: &mut Context<Self>) {
         if !self.fetched.begin(queue, first) {
             return;
         }

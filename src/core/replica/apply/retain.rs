@@ -1,0 +1,43 @@
+//! Stores retained messages, unless a newer connection of their publisher has claimed its client id.
+
+use std::sync::Arc;
+
+use super::scope::Scope;
+use crate::mqtt::{Message, ReasonCode};
+use crate::replica::event::Outcome;
+use crate::replica::ids::ConnectionRef;
+use crate::replica::retained::Claim;
+use crate::replica::state::State;
+
+impl State {
+    pub(super) fn retain(&mut self, scope: &Scope, message: &Arc<Message>) -> Outcome {
+        let node = (scope.origin.0, scope.origin.1);
+        if message.publisher().is_some_and(|client| !self.retained.claims.allows(client, node, scope.now_ms)) {
+            return Outcome::Refused(ReasonCode::SessionTakenOver);
+        }
+        self.retained.retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+        Outcome::Done
+    }
+
+    pub(super) fn claim(&mut self, scope: &Scope, client: &str, version: u64) {
+        let claim = Claim { version, node: (scope.origin.0, scope.origin.1), at_ms: scope.now_ms };
+        self.retained.claims.claim(client, claim, &mut self.dirty);
+    }
+
+    /// The version of the latest claim of a client id in this shard.
+    #[doc(hidden)]
+    pub fn claimed_version(&self, client: &str) -> Option<u64> {
+        self.retained.claims.current(client, self.head.last_at_ms).map(|claim| claim.version)
+    }
+
+    /// The version for a connection's claims, if it is its session's current one.
+    #[doc(hidden)]
+    pub fn connect_version(&self, client: &str, connection: ConnectionRef) -> Option<u64> {
+        let stored = self.sessions.table.stored(client)?;
+        (stored.session.connection == Some(connection)).then_some(stored.stamp.version)
+    }
+}
+
+#[cfg(test)]
+#[path = "retain_test.rs"]
+mod tests;

@@ -1,0 +1,85 @@
+//! Keeps the entries that members hold for long from using up the room of the other members: in the
+//! replicated queue, and in the dispatcher's memory.
+
+use std::time::Duration;
+
+use actix::{AsyncContext, Context};
+
+use crate::replica::session::Held;
+use crate::replica::{Extension, QueueRead, State};
+
+use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
+use super::{BUSY_RETRY, SharedSubscription};
+
+/// An entry is held for long if it stays in flight from one check to the next. Two intervals are well below
+/// the time after which publishers stop waiting for a receiver.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+impl SharedSubscription {
+    /// Schedules a check, while entries are in flight.
+    pub(super) fn watch_held(&mut self, ctx: &mut Context<Self>) {
+        let Some(last) = self.dispatcher.last_in_flight().filter(|_| !self.watches_held) else { return };
+        self.watches_held = true;
+        ctx.run_later(CHECK_INTERVAL, move |actor, ctx| {
+            actor.watches_held = false;
+            actor.set_aside(last);
+            actor.advance(ctx);
+        });
+    }
+
+    /// Exempts the entries up to `last` that are still in flight from the queue's limits. If memory is
+    /// short, it also unloads their messages.
+    fn set_aside(&mut self, last: u64) {
+        let Some(cluster) = self.node.cluster().filter(|cluster| cluster.leads(self.shard)) else { return };
+        let (mut held, must_unload) = (Held::default(), self.entries.bytes() >= self.offered_bytes_max() / 2);
+        // A QoS 2 entry that is moving to its member has left the queue.
+        for (seq, bytes) in self.dispatcher.in_flight_through(last).filter(|(seq, _)| !self.moving.contains_key(seq)) {
+            held = Held { entries: held.entries.saturating_add(1), bytes: held.bytes + bytes as u64 };
+            if must_unload {
+                self.entries.unload(seq);
+            }
+        }
+        let is_more = |state: &State| state.is_more_held(&self.group, held);
+        if cluster.cluster_version() >= Extension::SINCE && cluster.read(self.shard, is_more) == Some(true) {
+            // If this fails, the next check repeats it.
+            let _ = cluster.submit_nowait(self.shard, Extension::ExemptHeld { group: self.group.clone(), held }.into());
+        }
+    }
+
+    /// Reads the messages of unloaded entries that wait for a member again, as far as entries are read ahead.
+    /// Returns the position up to which entries may be dispatched.
+    pub(super) fn reload(&mut self, ctx: &mut Context<Self>) -> u64 {
+        if !self.entries.has_unloaded() {
+            return u64::MAX;
+        }
+        let (mut after, mut count, mut bytes) = (0, 0, 0);
+        loop {
+            let Some(seq) = self.dispatcher.waiting_after(after).next() else { return u64::MAX };
+            if count >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX {
+                if self.dispatcher.free_capacity() > count {
+                    // The members can take more than this turn gives them.
+                    self.retry_after(BUSY_RETRY, ctx);
+                }
+                return after;
+            }
+            if self.entries.unloaded(seq).is_some() {
+                let read = |state: &State| state.read_group_queue(&self.group, seq - 1, 1);
+                let read = self.node.cluster().and_then(|cluster| cluster.read(self.shard, read));
+                let Some(QueueRead { queue, mut found, fetch }) = read else { return after };
+                let Some(found) = found.pop().filter(|found| found.seq == seq) else {
+                    self.forget(seq);
+                    continue;
+                };
+                let Some(entry) = found.entry.or_else(|| self.fetched.take(queue, seq)) else {
+                    if let Some(fetch) = fetch {
+                        self.fetch((queue, seq), fetch, ctx);
+                    }
+                    return after;
+                };
+                self.entries.insert(seq, entry.message);
+            }
+            (after, count) = (seq, count + 1);
+            bytes += self.entries.message(seq).map_or(0, |message| message.size_bytes());
+        }
+    }
+}
