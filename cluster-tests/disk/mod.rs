@@ -1,5 +1,6 @@
 //! The disk reserve, and recovery of storage.
 
+mod catch_up;
 mod lost_tail;
 mod process;
 mod refill;

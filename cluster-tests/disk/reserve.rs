@@ -16,14 +16,14 @@ use crate::harness::trio::Trio;
 use crate::harness::{SOON, http, program, script, wait};
 
 const FULL: &str = "troupemq_disk_full";
-const LONG_QUEUES: &str = "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>";
+pub(super) const LONG_QUEUES: &str = "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>";
 
 fn disk_health(node: &Node) -> serde_json::Value {
     serde_json::from_str(&http::get(node.http(), "/api/v1/health/disk").expect("the node is running").1).unwrap()
 }
 
 /// Publishes in bursts until a node has reached its reserve. Returns the acknowledged numbers.
-async fn fill((mqtt, web): (SocketAddr, SocketAddr), topic: String, len: usize, burst: usize) -> Vec<usize> {
+pub(super) async fn fill((mqtt, web): (SocketAddr, SocketAddr), topic: String, len: usize, burst: usize) -> Vec<usize> {
     let mut publisher = Client::connect(mqtt, &Options::v5(&format!("publisher-{topic}"))).await;
     let mut acknowledged = Vec::new();
     for first in (0..200 * MIB / len).step_by(burst) {

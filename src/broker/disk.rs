@@ -32,6 +32,7 @@ pub(crate) struct DiskMonitor {
 #[derive(Default)]
 struct Last {
     sample: Option<(DiskSpace, DiskState)>,
+    logged: Option<DiskState>,
     /// The allowance that was sent to the peers, and the monotonic time of that.
     report: Option<(Allowance, u64)>,
 }
@@ -60,8 +61,9 @@ impl DiskMonitor {
         self.node.disk.sample((cluster.node(), allowance), &peers, mono_ms);
         let Some((space, state)) = last.sample else { return };
         self.set_gauges(&space, state);
-        if state != before {
-            log_change(&space, before, state);
+        // Peers ignore the disk of a node that is still catching up, and that node reports a lack of space itself.
+        if state != last.logged.unwrap_or(DiskState::Ok) && cluster.is_registered() {
+            log_change(&space, last.logged.replace(state).unwrap_or(DiskState::Ok), state);
         }
         let is_due = last.report.is_none_or(|(reported, at_ms)| {
             let is_small = allowance.stored_bytes.min(reported.stored_bytes) < SMALL_ALLOWANCE_BYTES;

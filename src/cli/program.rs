@@ -11,6 +11,7 @@ use clap_complete::Shell;
 
 use super::bench::PatternCommand;
 use super::import::{self, ImportArgs};
+use super::storage::{self, RecoverArgs};
 use super::{Cli, Command, write_line};
 
 /// The command that the user asked for.
@@ -44,6 +45,9 @@ pub enum AddedCommand {
     /// A scenario of `bench` that the released `BenchCommand` lacks.
     #[command(skip)]
     Bench(Box<PatternCommand>),
+    /// `storage recover --delete`, an option that the released `RecoverArgs` lacks.
+    #[command(skip)]
+    RecoverAndDelete(RecoverArgs),
 }
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -56,7 +60,7 @@ Examples:
 pub fn definition() -> clap::Command {
     let import = ImportArgs::augment_args(clap::Command::new("import"));
     let base = Cli::command().mut_subcommand("bench", PatternCommand::augment_subcommands);
-    let base = super::remote::add_url_options(base);
+    let base = storage::add_delete_option(super::remote::add_url_options(base));
     AddedCommand::augment_subcommands(base.mut_subcommand("config", |config| config.subcommand(import)))
 }
 
@@ -69,6 +73,8 @@ pub fn parse() -> Invocation {
         PatternCommand::from_arg_matches(bench).map(|scene| Invocation::Added(AddedCommand::Bench(Box::new(scene))))
     } else if let Some(import) = import {
         ImportArgs::from_arg_matches(import).map(|arguments| Invocation::Added(AddedCommand::ConfigImport(arguments)))
+    } else if let Some(recover) = storage::recover_with_delete(&matches) {
+        RecoverArgs::from_arg_matches(recover).map(|arguments| Invocation::Added(AddedCommand::RecoverAndDelete(arguments)))
     } else if let Some(parsed) = super::remote::ban_add(&matches) {
         parsed
     } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
@@ -88,6 +94,7 @@ impl AddedCommand {
             Self::ConfigImport(arguments) => import::run(&arguments),
             Self::Remote(command) => command.run(),
             Self::Bench(scene) => scene.run(),
+            Self::RecoverAndDelete(arguments) => storage::run_recover_and_delete(&arguments),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Args, Subcommand};
 
 use crate::storage::check::{self, Report};
 use crate::storage::recover::{self, IdentityPolicy, Recovery};
@@ -28,7 +28,7 @@ pub enum StorageCommand {
     /// Set a stopped node's data aside, so that its peers refill it
     ///
     /// Use this if a node stops or refuses to start because its data is damaged. The data is moved to a
-    /// folder inside the data directory and is never deleted. The node keeps its identity. After
+    /// folder inside the data directory, and is kept unless you add --delete. The node keeps its identity. After
     /// its next start it copies all data from its peers, and cannot vote until that is done.
     /// Recover one node at a time: wait until `troupemq cluster status` shows it as a voter again.
     /// A single-node cluster has no peers, so it requires --lose-all.
@@ -80,8 +80,33 @@ pub fn run(command: &StorageCommand) -> ExitCode {
     let (mut out, mut err) = (io::stdout(), io::stderr());
     ExitCode::from(match command {
         StorageCommand::Check(arguments) => check(&arguments.data, &mut out, &mut err),
-        StorageCommand::Recover(arguments) => recover(arguments, &mut out, &mut err),
+        StorageCommand::Recover(arguments) => recover(arguments, OldData::Keep, &mut out, &mut err),
     })
+}
+
+/// What a recovery does with the data that it sets aside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OldData {
+    Keep,
+    Delete,
+}
+
+const DELETE: &str = "delete";
+
+pub(super) fn add_delete_option(program: clap::Command) -> clap::Command {
+    let help = "Delete the old data, and what earlier recoveries set aside, to make room for the new copy";
+    let delete = Arg::new(DELETE).long(DELETE).action(ArgAction::SetTrue).help(help);
+    program.mut_subcommand("storage", |storage| storage.mut_subcommand("recover", |recover| recover.arg(delete)))
+}
+
+/// The arguments of `storage recover`, if they include `--delete`.
+pub(super) fn recover_with_delete(program: &ArgMatches) -> Option<&ArgMatches> {
+    program.subcommand_matches("storage")?.subcommand_matches("recover").filter(|recover| recover.get_flag(DELETE))
+}
+
+pub(super) fn run_recover_and_delete(arguments: &RecoverArgs) -> ExitCode {
+    crate::storage::access::restrict_new_files();
+    ExitCode::from(recover(arguments, OldData::Delete, &mut io::stdout(), &mut io::stderr()))
 }
 
 fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
@@ -139,41 +164,58 @@ fn print_report(report: &Report, out: &mut impl Write) {
     }
 }
 
-fn recover(arguments: &RecoverArgs, out: &mut impl Write, err: &mut impl Write) -> u8 {
+fn recover(arguments: &RecoverArgs, old_data: OldData, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let RecoverArgs { data: DataArgs { data }, yes, lose_all } = arguments;
     let policy = if *lose_all { IdentityPolicy::IsNew } else { IdentityPolicy::Stays };
     #[expect(clippy::disallowed_methods, reason = "an offline command has no node clock")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0));
-    match recover::plan(data, policy, now_ms) {
+    let planned = match recover::plan(data, policy, now_ms) {
         Ok(planned) if planned.is_alone() && !lose_all => {
             write_line(err, SINGLE_NODE);
             return EXIT_DAMAGED;
         }
-        Ok(planned) if !yes => {
-            print_recovery(&planned, *yes, policy, out);
-            return EXIT_DAMAGED;
-        }
-        Ok(_) => {}
+        Ok(planned) => planned,
         Err(error) => return unusable(&error.to_string(), err),
-    }
-    match recover::run(data, policy, now_ms) {
-        Ok(recovery) => {
-            print_recovery(&recovery, *yes, policy, out);
-            0
+    };
+    let missing_bytes = if planned.is_alone() { 0 } else { recover::missing_bytes(data, &planned) };
+    let recovery = match if *yes { recover::run(data, policy, now_ms) } else { Ok(planned) } {
+        Ok(recovery) => recovery,
+        Err(error) => return unusable(&error.to_string(), err),
+    };
+    print_recovery(&recovery, *yes, (policy, old_data), out);
+    match (old_data, yes) {
+        (OldData::Keep, _) if missing_bytes > 0 => {
+            let remedy = if *yes { format!("delete {}", recovery.aside.display()) } else { "add --delete".to_owned() };
+            write_line(
+                err,
+                format_args!(
+                    "troupemq: warning: the new copy will not fit beside the old one, because about {missing_bytes} bytes are \
+                     missing; {remedy}, or enlarge the volume"
+                ),
+            );
         }
-        Err(error) => unusable(&error.to_string(), err),
+        (OldData::Delete, true) => match recover::delete_set_aside(data) {
+            Ok(bytes) => write_line(out, format_args!("deleted {bytes} bytes of old data")),
+            Err(error) => return unusable(&error.to_string(), err),
+        },
+        (OldData::Keep, _) | (OldData::Delete, false) => {}
     }
+    if *yes { 0 } else { EXIT_DAMAGED }
 }
 
 const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Restore the directory \
     from a backup, or use --lose-all to set all data aside and start as a new, empty node.";
 
-fn print_recovery(recovery: &Recovery, done: bool, policy: IdentityPolicy, out: &mut impl Write) {
+fn print_recovery(recovery: &Recovery, done: bool, (policy, old_data): (IdentityPolicy, OldData), out: &mut impl Write) {
     let Recovery { aside, moved, identity, identity_fault, others } = recovery;
     let (moves, stays) = if done { ("moved", "stays") } else { ("would move", "would stay") };
     match moved.as_slice() {
         [] => write_line(out, "there is no data to set aside"),
+        _ if old_data == OldData::Delete && done => {}
+        moved if old_data == OldData::Delete => {
+            write_line(out, format_args!("would delete {}, and what earlier recoveries set aside", moved.join(", ")));
+        }
         moved => write_line(
             out,
             format_args!(
@@ -248,7 +290,7 @@ mod tests {
             }
             let run_recover = |yes, lose_all| {
                 let (mut out, mut err) = (Vec::new(), Vec::new());
-                let status = recover(&arguments(dir.path(), yes, lose_all), &mut out, &mut err);
+                let status = recover(&arguments(dir.path(), yes, lose_all), OldData::Keep, &mut out, &mut err);
                 (status, String::from_utf8([out, err].concat()).unwrap())
             };
             let has_data = || dir.path().join("raft").exists();
@@ -267,12 +309,24 @@ mod tests {
     }
 
     #[test]
+    fn delete_removes_the_old_data_of_all_recoveries_but_only_with_yes() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = ["raft", "set-aside-1", "set-aside-notes"].map(|name| dir.path().join(name));
+        folders.iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+        let run = |yes| recover(&arguments(dir.path(), yes, false), OldData::Delete, &mut Vec::new(), &mut Vec::new());
+        assert!(run(false) == EXIT_DAMAGED && folders.iter().all(|folder| folder.exists()));
+        assert_eq!(run(true), 0);
+        let left = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
+        assert_eq!(left.collect::<Vec<_>>(), folders[2..]);
+    }
+
+    #[test]
     fn a_missing_directory_is_an_error_and_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
         let nowhere = dir.path().join("nowhere");
         let (mut out, mut err) = (Vec::new(), Vec::new());
         assert_eq!(check(&nowhere, &mut out, &mut err), EXIT_UNUSABLE);
-        assert_eq!(recover(&arguments(&nowhere, true, false), &mut out, &mut err), EXIT_UNUSABLE);
+        assert_eq!(recover(&arguments(&nowhere, true, false), OldData::Keep, &mut out, &mut err), EXIT_UNUSABLE);
         let err = String::from_utf8(err).unwrap();
         assert_eq!(err.matches("nowhere").count(), 2, "{err}");
         assert!(out.is_empty() && !nowhere.exists());
@@ -284,8 +338,8 @@ mod tests {
         std::fs::write(dir.path().join("hosts"), "x").unwrap();
         let (mut out, mut err) = (Vec::new(), Vec::new());
         assert_eq!(check(dir.path(), &mut out, &mut err), EXIT_UNUSABLE);
-        assert_eq!(recover(&arguments(dir.path(), false, false), &mut out, &mut err), EXIT_UNUSABLE);
-        assert_eq!(recover(&arguments(dir.path(), true, true), &mut out, &mut err), EXIT_UNUSABLE);
+        assert_eq!(recover(&arguments(dir.path(), false, false), OldData::Keep, &mut out, &mut err), EXIT_UNUSABLE);
+        assert_eq!(recover(&arguments(dir.path(), true, true), OldData::Keep, &mut out, &mut err), EXIT_UNUSABLE);
         let err = String::from_utf8(err).unwrap();
         assert_eq!(err.matches("is not a node's data directory").count(), 3, "{err}");
         assert!(out.is_empty() && std::fs::read_dir(dir.path()).unwrap().count() == 1);
@@ -297,7 +351,7 @@ mod tests {
         std::fs::create_dir(dir.path().join("raft")).unwrap();
         let run_recover = |yes| {
             let mut out = Vec::new();
-            let status = recover(&arguments(dir.path(), yes, false), &mut out, &mut Vec::new());
+            let status = recover(&arguments(dir.path(), yes, false), OldData::Keep, &mut out, &mut Vec::new());
             (status, String::from_utf8(out).unwrap())
         };
         let (status, out) = run_recover(false);

@@ -427,6 +427,12 @@ impl Cluster {
         self.inner.node.meta.members().len() > 1
     }
 
+    /// Whether this process is among the `peers` of the other nodes.
+    #[doc(hidden)]
+    pub fn is_registered(&self) -> bool {
+        self.inner.node.is_established()
+    }
+
     /// Whether no link goes through a relay.
     #[cfg(test)]
     pub fn links_are_direct(&self) -> bool {

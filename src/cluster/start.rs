@@ -121,6 +121,7 @@ impl ClusterState {
             data_check: Arc::clone(&data_check),
             is_quarantined: storage.quarantined().is_some_and(|damage| damage.affects(group)),
             restart_lease: RestartLease::default(),
+            applied: None,
         };
         let meta_store = storage.state(META_GROUP)?;
         let meta = Meta::load(meta_store.as_ref())?;
@@ -275,10 +276,10 @@ struct Inbox {
 
 impl Receiver for Inbox {
     fn call(&self, from: NodeId, group: u16, request: Request) -> BoxFuture<'static, Response> {
-        let group = self.node.upgrade().and_then(|node| node.groups.get(usize::from(group)).cloned());
+        let found = self.node.upgrade().and_then(|node| Some((node.groups.get(usize::from(group)).cloned()?, node)));
         async move {
-            match group {
-                Some(group) => group.execute(from, request).await,
+            match found {
+                Some((group, node)) => node.execute_if_room(&group, from, request).await,
                 None => Response::Refused("no such group here".to_owned()),
             }
         }

@@ -375,6 +375,43 @@ impl Storage {
         files.states.reclaim(garbage_bytes_max).and(logs).and(segments)
     }
 
+    /// Frees all that it can until a snapshot of `bytes` fits. Returns `DiskSpace::snapshot_room_bytes`. Blocks on the disk.
+    #[doc(hidden)]
+    pub fn make_room(&self, bytes: u64) -> Result<u64, StorageError> {
+        let room = || self.disk_space().map_or(u64::MAX, |space| space.snapshot_room_bytes());
+        if let (Backend::File(files), true) = (&self.backend, room() < bytes) {
+            let (end, _) = files.wal.end();
+            files.states.free_garbage()?;
+            loop {
+                let reclaiming = files.garbage_bytes_max.lock();
+                files.reclaim_segments(Some(0))?;
+                drop(reclaiming);
+                let missing = bytes.saturating_sub(room());
+                if missing == 0 || !files.states.pack_segments(end, missing)? {
+                    break;
+                }
+            }
+        }
+        Ok(room())
+    }
+
+    /// The free bytes of the volume, or the maximum without one. It does not wait for the databases.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> u64 {
+        match &self.backend {
+            Backend::Memory(_) => u64::MAX,
+            #[cfg(feature = "sim")]
+            Backend::Simulated(disk) => disk.volume().map_or(u64::MAX, |volume| volume.free_bytes),
+            Backend::File(files) => free_bytes(&files.path),
+        }
+    }
+
+    /// The disk space of the old copies that `storage recover` left. Blocks on the disk.
+    #[doc(hidden)]
+    pub fn set_aside_bytes(&self) -> u64 {
+        if let Backend::File(files) = &self.backend { crate::directory::set_aside_bytes(&files.path) } else { 0 }
+    }
+
     /// Lets the log store large entries in segment files. Commit 5cd2421 cannot read those, so call
     /// this only once the cluster can no longer be rolled back to it.
     pub fn allow_log_segments(&self) {

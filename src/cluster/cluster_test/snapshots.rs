@@ -126,3 +126,28 @@ async fn shards_load_concurrently_at_the_start() {
     let (cluster, ()) = tokio::join!(Box::pin(starting), release);
     TestNode { cluster: cluster.unwrap(), hooks: Arc::default() }.ready().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_without_its_copy_gets_a_snapshot_from_a_leader_whose_log_is_complete() {
+    log();
+    let plan = Plan::new(3, Mode::File);
+    let mut nodes = plan.start_all().await;
+    retain_some(&nodes[0], "before").await;
+    nodes.pop().unwrap().cluster.shutdown().await;
+    retain_some(&nodes[0], "after").await;
+    let committed: Vec<_> = nodes[0].cluster.groups().iter().map(|group| group.metrics().last_applied.unwrap()).collect();
+
+    // Without a listener, the node reaches no peer that could send it the entries.
+    let alone = plan.start_with(2, ClusterSettings { bind: None, ..plan.settings(2) }).await;
+    for (group, committed) in alone.cluster.groups().iter().zip(committed) {
+        assert_eq!(group.drop_copy(committed, || true).await.unwrap(), group.shard().is_some());
+    }
+    assert_eq!(alone.retained(), 0);
+    alone.cluster.shutdown().await;
+    drop(alone);
+
+    let returned = plan.start(2).await;
+    returned.ready().await;
+    assert_eq!(returned.retained(), 40);
+    wait_same_state(&[&nodes[0], &nodes[1], &returned]).await;
+}

@@ -64,14 +64,14 @@ impl Group {
         *self.longer_log.0.lock() = longest.filter(|(longest, _)| Some(*longest) > own);
     }
 
-    /// Answers `find_longer_log`. A learner names no log, because it never stands for election.
+    /// Answers `find_longer_log`. A learner or a replica without its copy names no log, because it does not stand for election.
     pub(super) async fn answer_inquiry(&self, request: &Request) -> Option<Response> {
         if !matches!(request, Request::PreVote(election) if election.vote.leader_id.term == INQUIRY_TERM) {
             return None;
         }
         let metrics = self.metrics();
         let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.node);
-        let last_log_id = self.last_log_id().await.filter(|_| is_voter);
+        let last_log_id = self.last_log_id().await.filter(|_| is_voter && !self.needs_snapshot());
         Some(Response::Vote(VoteResponse::new(metrics.vote, last_log_id, false)))
     }
 

@@ -1,6 +1,7 @@
 //! One Raft group on this node: its replica, and this node's view of its leader.
 
 mod accepted_loss;
+mod dropped_copy;
 pub mod empty_replica;
 pub mod failover;
 pub mod network;
@@ -203,7 +204,7 @@ impl Group {
         }
         let vote = log.clone().read_vote().await.map_err(failed)?;
         let restart_lease = RestartLease::new(node, vote, monotonic_ms().saturating_add(lease_ms));
-        let network = Network { restart_lease, ..network };
+        let network = Network { restart_lease, applied: Some(Arc::clone(&applied)), ..network };
         let raft = Raft::build(node, config, network, log.clone(), machine)
             .await
             .map_err(|error| ClusterError::Raft(format!("{}: {error}", group_name(index))))?;
@@ -443,7 +444,7 @@ impl Group {
         if self.restart_lease.blocks(&request, monotonic_ms()) {
             return Response::Refused("this replica has just restarted, and its leader's lease may still be valid".to_owned());
         }
-        let chunk = matches!(request, Request::SnapshotChunk { .. });
+        let chunk = matches!(request, Request::SnapshotChunk { .. } | Request::SnapshotOffer { .. });
         let term = match &request {
             Request::Append(append) => Some(append.vote.leader_id().term),
             Request::SnapshotEnd { vote, .. } => Some(vote.leader_id().term),
@@ -461,7 +462,10 @@ impl Group {
         if self.has_diverged(&request).await {
             return Response::Refused("this replica has applied entries that the leader lacks".to_owned());
         }
-        let response = self.execute_with_short_lease(from, request).await;
+        let response = match request {
+            Request::Append(append) if self.needs_snapshot() => Box::pin(self.ask_for_snapshot(from, append)).await,
+            request => self.execute_with_short_lease(from, request).await,
+        };
         if !matches!(response, Response::Refused(_)) {
             let mut contact = self.contact.lock();
             if let Some(term) = term.filter(|term| (*term, Some(from)) >= (contact.term, contact.leader)) {
@@ -487,6 +491,7 @@ impl Group {
         let mut seen = None;
         loop {
             self.transfers.forget_idle();
+            self.offer_wanted_snapshot().await;
             let (view, read, progress, is_alone) = {
                 let metrics = metrics.borrow_watched();
                 let alone = alone_since(self.node, &metrics);

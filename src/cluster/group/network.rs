@@ -17,11 +17,14 @@ use openraft::raft::{
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use crate::env::blocking::blocking;
 use crate::env::clock::monotonic_ms;
 use crate::env::random;
+use crate::protocol::control::SNAPSHOT_OFFERS;
 use crate::protocol::ids::group_name;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::snapshot::{ChunkReader, SnapshotData};
+use crate::raft::state_machine::AppliedState;
 use crate::raft::transfers::Progress;
 use crate::raft::type_config::{PeerNode, SnapshotMeta, TypeConfig, Vote};
 use crate::replica::NodeId;
@@ -60,6 +63,8 @@ pub struct Network {
     pub is_quarantined: bool,
     /// Set by `Group::start`.
     pub restart_lease: RestartLease,
+    /// Set by `Group::start`.
+    pub applied: Option<Arc<AppliedState>>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -79,6 +84,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             longer_log: Arc::clone(&self.longer_log),
             data_check: Arc::clone(&self.data_check),
             restart_lease: self.restart_lease,
+            applied: self.applied.clone(),
         }
     }
 }
@@ -93,12 +99,16 @@ pub struct Caller {
     longer_log: Arc<LongerLog>,
     data_check: Arc<DataCheck>,
     restart_lease: RestartLease,
+    applied: Option<Arc<AppliedState>>,
 }
 
 impl Caller {
     async fn call(&self, kind: RPCTypes, request: Request, timeout: Duration) -> Result<Response, RPCError<TypeConfig>> {
         if request.is_for_election() && !self.may_vote.load(Ordering::Relaxed) {
             return Err(Unreachable::from_string("an empty replica does not stand for election").into());
+        }
+        if request.is_for_election() && self.applied.as_ref().is_some_and(|applied| applied.needs_snapshot()) {
+            return Err(Unreachable::from_string("a replica without its copy does not stand for election").into());
         }
         if self.longer_log.blocks(&request) {
             return Err(Unreachable::from_string("another reachable replica has a longer log").into());
@@ -114,6 +124,10 @@ impl Caller {
         }
         match transport.call(self.target, self.group, request, timeout).await {
             Ok(Response::Refused(reason)) => Err(NetworkError::from_string(reason).into()),
+            Ok(Response::NeedsSnapshot) => {
+                self.applied.iter().for_each(|applied| applied.is_snapshot_wanted.store(true, Ordering::Relaxed));
+                Err(Unreachable::from_string("the peer needs a snapshot").into())
+            }
             Ok(response) => Ok(response),
             Err(CallError::Timeout) => Err(Timeout { action: kind, id: self.node, target: self.target, timeout }.into()),
             Err(error @ CallError::Down) => Err(Unreachable::new(&error).into()),
@@ -180,6 +194,19 @@ impl Caller {
         }
     }
 
+    /// Lets the peer make room for the snapshot. After a refusal, openraft pauses and tries again.
+    async fn offer(&self, meta: &SnapshotMeta) -> Result<(), RPCError<TypeConfig>> {
+        let takes_offers = self.transport.as_ref().is_some_and(|transport| transport.version(self.target) >= SNAPSHOT_OFFERS);
+        let Some(store) = self.applied.as_ref().filter(|_| takes_offers).map(|applied| applied.store()) else { return Ok(()) };
+        let bytes = blocking(move || store.snapshot_bytes()).await.map_err(|error| NetworkError::new(&error))?;
+        let offer = Request::SnapshotOffer { bytes, last_log_id: meta.last_log_id };
+        match self.call(RPCTypes::InstallSnapshot, offer, SNAPSHOT_CHUNK_TIMEOUT).await {
+            Ok(Response::ChunkTaken) => Ok(()),
+            Ok(_) => Err(wrong_answer()),
+            Err(error) => Err(Unreachable::new(&error).into()),
+        }
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -192,6 +219,7 @@ impl Caller {
         let SnapshotData::Reading(mut reader) = data else {
             return Err(NetworkError::from_string("the snapshot has no records to send").into());
         };
+        self.offer(&meta).await?;
         // The reader holds the log, so it must exist until the peer has installed the snapshot.
         let chunks = self.send_chunks(transfer, &mut reader).await?;
         let end = Request::SnapshotEnd { transfer, chunks, vote, meta };

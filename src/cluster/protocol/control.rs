@@ -22,6 +22,8 @@ pub const ZONES: u16 = 7;
 const SHARD_TIMES: u16 = 7;
 /// The first protocol version that has the messages from `Damaged` to `KnownData`.
 pub const REFILLS: u16 = 8;
+/// The first protocol version that has snapshot offers, and in which a replica may drop its copy.
+pub(crate) const SNAPSHOT_OFFERS: u16 = 8;
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.

@@ -12,6 +12,8 @@
 pub const VERSION_MIN: u16 = 2;
 
 pub const VERSION_MAX: u16 = 8;
+/// The first cluster version whose members can all read the write-ahead log.
+pub(crate) const WAL_VERSION: u16 = 7;
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;

@@ -102,6 +102,7 @@ fn requests_keep_their_bytes() {
     assert_encoded(&meta(), &expected);
     let end = Request::SnapshotEnd { transfer: 1, chunks: 2, vote: vote(), meta: meta() };
     assert_serialised(&end, &format!("05 01 02 {VOTE} {expected}"));
+    assert_serialised(&Request::SnapshotOffer { bytes: 9, last_log_id: Some(log_id()) }, &format!("06 09 01{LOG_ID}"));
 }
 
 #[test]
@@ -134,6 +135,7 @@ fn responses_keep_their_bytes() {
     assert_encoded(&SnapshotResponse::<TypeConfig>::new(vote()), VOTE);
     assert_serialised(&Response::Snapshot(SnapshotResponse::new(vote())), &format!("04 {VOTE}"));
     assert_serialised(&Response::Refused("x".to_owned()), "05 0178");
+    assert_serialised(&Response::NeedsSnapshot, "06");
 }
 
 #[test]

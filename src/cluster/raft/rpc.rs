@@ -12,7 +12,7 @@ use crate::replica::state::Record;
 use super::encoding;
 use super::snapshot::SnapshotData;
 use super::transfers::Transfers;
-use super::type_config::{Raft, SnapshotMeta, TypeConfig, Vote};
+use super::type_config::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 
 /// A call to a group's replica on another node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -36,6 +36,12 @@ pub enum Request {
         vote: Vote,
         #[serde(with = "encoding")]
         meta: SnapshotMeta,
+    },
+    /// Precedes the chunks of a snapshot that takes about `bytes` on disk. `ChunkTaken` accepts it.
+    SnapshotOffer {
+        bytes: u64,
+        #[serde(with = "encoding")]
+        last_log_id: Option<LogId>,
     },
 }
 
@@ -81,6 +87,8 @@ pub enum Response {
     Snapshot(#[serde(with = "encoding")] SnapshotResponse<TypeConfig>),
     /// The group is not running, the replica may not vote yet, or the transfer is unknown.
     Refused(String),
+    /// The replica has dropped its copy, so it takes no entries, even from the start of the log.
+    NeedsSnapshot,
 }
 
 /// Executes a call on this node's replica.
@@ -96,6 +104,10 @@ pub async fn execute(raft: &Raft, transfers: &Transfers, from: NodeId, request: 
                 Ok(false) => Response::Refused("snapshot chunk out of order".to_owned()),
                 Err(error) => refused(error),
             }
+        }
+        Request::SnapshotOffer { bytes, .. } => {
+            transfers.expect(bytes);
+            Response::ChunkTaken
         }
         Request::SnapshotEnd { transfer, chunks, vote, meta } => {
             let Some(received) = transfers.finish(from, transfer, chunks) else {

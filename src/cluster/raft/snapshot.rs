@@ -3,7 +3,8 @@
 //! A peer that is too far behind gets the records in chunks, read from a fixed view of the store
 //! while the state keeps changing. The receiver writes each chunk to disk next to its current state
 //! before it acknowledges it (`transfers`). After the last chunk, it loads the records and replaces
-//! its state atomically. An interrupted transfer starts again.
+//! its state atomically. An interrupted transfer starts again. A receiver without room for
+//! both first drops its own copy (`group::dropped_copy`).
 
 use std::fmt;
 use std::io;

@@ -80,6 +80,17 @@ pub struct AppliedMarker {
     pub membership: StoredMembership,
 }
 
+impl AppliedMarker {
+    /// The stored form. That of a dropped copy has one more byte, so older releases refuse it.
+    fn encode(&self, is_dropped: bool) -> io::Result<Vec<u8>> {
+        if is_dropped { encode(&(self, true)) } else { encode(self) }
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<(Self, bool)> {
+        decode(bytes).map(|marker| (marker, false)).or_else(|error| decode(bytes).map_err(|_| error))
+    }
+}
+
 /// One group's state machine.
 pub struct StateMachine {
     state: Arc<AppliedState>,
@@ -100,6 +111,10 @@ pub struct AppliedState {
     last_applied: Mutex<Option<LogId>>,
     /// The last change of leader among the applied entries, as (earlier, later).
     succession: Mutex<Option<(LeaderId, LeaderId)>>,
+    /// Set from just before the copy is dropped until a snapshot is installed.
+    needs_snapshot: AtomicBool,
+    /// Set by a leader's client when a follower answers that it needs a snapshot.
+    pub(crate) is_snapshot_wanted: AtomicBool,
 }
 
 /// A replica that applies nothing until this is dropped.
@@ -120,6 +135,8 @@ struct Progress {
     /// A write failed and its changes are lost, so no later write may claim that the store has
     /// them.
     has_failed: bool,
+    /// The state is empty and stays so, whatever `applied` says (`group::dropped_copy`).
+    is_dropped: bool,
     commands: usize,
     bytes: usize,
     /// The periodic writes that were skipped, and `commands` at the last of them.
@@ -156,6 +173,7 @@ impl AppliedState {
         let log_id = entry.log_id();
         match &entry.payload {
             EntryPayload::Blank => {}
+            EntryPayload::Normal(_) if progress.is_dropped => {}
             EntryPayload::Normal(payload) => {
                 let (commands, bytes) = payload.weight();
                 progress.commands += commands;
@@ -253,10 +271,37 @@ impl AppliedState {
         // The stored state must never be ahead of the log after a crash.
         self.log.flush().map_err(io::Error::other)?;
         let (changes, new) = self.machine.take_changes_and_new()?;
-        self.store.write_with_new(changes, new, encode(&progress.applied)?).map_err(io::Error::other)?;
+        self.store.write_with_new(changes, new, progress.applied.encode(progress.is_dropped)?).map_err(io::Error::other)?;
         self.machine.written();
-        *progress = Progress { applied: std::mem::take(&mut progress.applied), ..Progress::default() };
+        *progress =
+            Progress { applied: std::mem::take(&mut progress.applied), is_dropped: progress.is_dropped, ..Progress::default() };
         Ok(())
+    }
+
+    /// Whether only a snapshot can bring this replica up to date.
+    pub(crate) fn needs_snapshot(&self) -> bool {
+        self.needs_snapshot.load(Ordering::Acquire)
+    }
+
+    /// Sets `needs_snapshot`, and replaces the state with an empty one if it ends before `committed` and `is_unused`
+    /// agrees. Returns whether it did. Durable on return.
+    pub(crate) fn drop_copy(&self, committed: LogId, is_unused: impl FnOnce() -> bool) -> io::Result<bool> {
+        let mut progress = self.progress.lock();
+        if progress.is_dropped || progress.has_failed || progress.applied.log_id.is_none_or(|applied| applied >= committed) {
+            return Ok(false);
+        }
+        // The stored position must never be ahead of the log after a crash.
+        self.log.flush().map_err(io::Error::other)?;
+        let (mut empty, marker) = (self.store.receive().map_err(io::Error::other)?, progress.applied.encode(true)?);
+        self.needs_snapshot.store(true, Ordering::SeqCst);
+        if !is_unused() {
+            self.needs_snapshot.store(false, Ordering::SeqCst);
+            return Ok(false);
+        }
+        (progress.is_dropped, progress.has_failed) = (true, true);
+        self.machine.install(&mut *empty, marker)?;
+        *progress = Progress { applied: std::mem::take(&mut progress.applied), is_dropped: true, ..Progress::default() };
+        Ok(true)
     }
 }
 
@@ -269,15 +314,25 @@ impl StateMachine {
         log: Arc<dyn LogStore>,
         serving: Arc<AtomicBool>,
     ) -> io::Result<Self> {
-        let applied: AppliedMarker = match store.applied().map_err(io::Error::other)? {
-            Some(bytes) => decode(&bytes)?,
-            None => AppliedMarker::default(),
+        let (applied, is_dropped) = match store.applied().map_err(io::Error::other)? {
+            Some(bytes) => AppliedMarker::decode(&bytes)?,
+            None => Default::default(),
         };
         let flushed = Arc::clone(&store);
         blocking(move || flushed.flush()).await?.map_err(io::Error::other)?;
         let (last_applied, succession) = (Mutex::new(applied.log_id), Mutex::default());
-        let progress = Mutex::new(Progress { applied, ..Progress::default() });
-        let state = AppliedState { machine, store, log, log_hold: Arc::default(), progress, last_applied, succession };
+        let progress = Mutex::new(Progress { applied, is_dropped, ..Progress::default() });
+        let state = AppliedState {
+            machine,
+            store,
+            log,
+            log_hold: Arc::default(),
+            progress,
+            last_applied,
+            succession,
+            needs_snapshot: is_dropped.into(),
+            is_snapshot_wanted: false.into(),
+        };
         Ok(Self { state: Arc::new(state), serving })
     }
 
@@ -354,6 +409,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             state.machine.install(received.incoming(), marker)?;
             *state.last_applied.lock() = applied.log_id;
             *progress = Progress { applied, ..Progress::default() };
+            state.needs_snapshot.store(false, Ordering::Release);
             Ok(())
         })
         .await?
@@ -365,7 +421,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if meta.last_log_id.is_none() {
             return Ok(None);
         }
-        let snapshot = if self.serving.load(Ordering::Acquire) {
+        let snapshot = if self.serving.load(Ordering::Acquire) && !self.state.needs_snapshot() {
             let reader = ChunkReader::open(Arc::clone(&self.state.store)).await;
             SnapshotData::Reading(reader.holding(self.state.log_hold.acquire()))
         } else {
@@ -412,6 +468,29 @@ mod tests {
     fn apply_blank(state: &AppliedState, term: u64, node: NodeId, index: u64) {
         let entry = Entry::new_blank(LogId::new(LeaderIdOf::<TypeConfig>::new(term, node).to_committed(), index));
         state.apply(&mut state.progress.lock(), &entry);
+    }
+
+    #[test]
+    fn the_marker_of_a_dropped_copy_has_one_more_byte() {
+        let [whole, dropped] = [false, true].map(|is_dropped| AppliedMarker::default().encode(is_dropped).unwrap());
+        assert_eq!(dropped, [whole.as_slice(), &[1]].concat());
+        assert!(AppliedMarker::decode(&dropped).unwrap().1 && !AppliedMarker::decode(&whole).unwrap().1);
+        assert!(decode::<AppliedMarker>(&dropped).is_err(), "an older release would take it for a whole state");
+    }
+
+    #[tokio::test]
+    async fn only_an_unused_copy_that_ends_before_a_committed_entry_is_dropped() {
+        let state = stateless().await;
+        let committed = |index| LogId::new(LeaderIdOf::<TypeConfig>::new(1, 1).to_committed(), index);
+        apply_blank(&state, 1, 1, 5);
+        assert!(!state.drop_copy(committed(5), || true).unwrap() && !state.needs_snapshot());
+        assert!(!state.drop_copy(committed(6), || false).unwrap() && !state.needs_snapshot());
+        assert!(state.drop_copy(committed(7), || state.needs_snapshot()).unwrap());
+        // An entry that was committed before the drop does not make the copy whole, even after a restart.
+        apply_blank(&state, 1, 1, 6);
+        state.write().unwrap();
+        let restarted = StateMachine::new(Arc::new(Stateless), state.store(), Arc::clone(&state.log), Arc::default());
+        assert!(restarted.await.unwrap().applied().needs_snapshot());
     }
 
     #[test]

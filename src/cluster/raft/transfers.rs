@@ -9,17 +9,18 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::env::blocking::{blocking, spawn_detached};
-use crate::protocol::ids::group_name;
-use crate::replica::NodeId;
+use crate::protocol::ids::{META_GROUP, group_name};
 use crate::replica::state::Record;
-use crate::storage::StateStore;
-use crate::storage::state::Incoming;
+use crate::replica::{MessageLayout, NodeId};
+use crate::storage::state::{Incoming, ReceivedMessage};
+use crate::storage::{StateStore, StorageError};
 
 use super::snapshot::Received;
 
@@ -37,6 +38,16 @@ pub struct Transfers {
     store: Arc<dyn StateStore>,
     /// By sender. `None` while a chunk is being written.
     open: Mutex<HashMap<NodeId, (u64, Option<Transfer>)>>,
+    /// The size of the last accepted offer. 0 for a sender that makes none.
+    offered_bytes: AtomicU64,
+    shortage: Mutex<Option<Shortage>>,
+}
+
+/// The disk space that a replica needs in order to catch up, and the space that it found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    pub(crate) needed_bytes: u64,
+    pub(crate) room_bytes: u64,
 }
 
 struct Transfer {
@@ -48,7 +59,31 @@ struct Transfer {
 
 impl Transfers {
     pub fn new(group: u16, store: Arc<dyn StateStore>) -> Self {
-        Self { group, store, open: Mutex::default() }
+        Self { group, store, open: Mutex::default(), offered_bytes: 0.into(), shortage: Mutex::default() }
+    }
+
+    /// Notes that a snapshot of this size was accepted.
+    pub(crate) fn expect(&self, bytes: u64) {
+        self.offered_bytes.store(bytes, Ordering::Relaxed);
+        self.set_shortage(None);
+    }
+
+    /// Why the last attempt to catch up failed, if the reason was a lack of space.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        *self.shortage.lock()
+    }
+
+    pub(crate) fn set_shortage(&self, shortage: Option<Shortage>) {
+        *self.shortage.lock() = shortage;
+    }
+
+    /// Abandons the transfer of a sender that starts again, so that its space is free.
+    pub(crate) async fn abandon(&self, from: NodeId) {
+        let earlier = self.open.lock().remove(&from);
+        if let Some((_, Some(transfer))) = earlier {
+            // An error means that the node is stopping.
+            let _ = blocking(move || drop(transfer)).await;
+        }
     }
 
     /// Writes the next chunk. Returns false if a chunk is missing or there are too many transfers.
@@ -57,21 +92,27 @@ impl Transfers {
         let transfer = if ordinal == 0 { self.begin(from, number).await? } else { self.take(from, number, ordinal) };
         let Some(mut transfer) = transfer else { return Ok(false) };
         let group = self.group;
+        let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let received_bytes = transfer.progress.bytes as u64;
         let written = blocking(move || {
-            let bytes = records.iter().map(|(key, value)| key.len() + value.len()).sum();
             let count = records.len();
-            transfer.incoming.write(records)?;
+            let (records, messages) = if group == META_GROUP { (records, Vec::new()) } else { separate_messages(records) };
+            transfer.incoming.write_with_messages(records, messages)?;
             transfer.chunks += 1;
             transfer.touched = Instant::now();
             if transfer.progress.add(count, bytes) {
                 tracing::info!(group = group_name(group), from, progress = %transfer.progress, "receiving snapshot");
             }
-            Ok::<_, crate::storage::StorageError>(transfer)
+            Ok::<_, StorageError>(transfer)
         });
         let transfer = match written.await? {
             Ok(transfer) => transfer,
             Err(error) => {
                 self.open.lock().remove(&from);
+                if matches!(&error, StorageError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull) {
+                    let needed_bytes = self.offered_bytes.load(Ordering::Relaxed).max(received_bytes + bytes as u64);
+                    self.set_shortage(Some(Shortage { needed_bytes, room_bytes: received_bytes }));
+                }
                 return Err(io::Error::other(error));
             }
         };
@@ -93,6 +134,7 @@ impl Transfers {
     /// usually come from a dead leader and use disk space.
     pub fn finish(&self, from: NodeId, number: u64, chunks: u32) -> Option<Received> {
         let transfer = self.take(from, number, chunks)?;
+        self.set_shortage(None);
         let others = std::mem::take(&mut *self.open.lock());
         discard(others.into_values().filter_map(|(_, slot)| slot).collect());
         tracing::info!(group = group_name(self.group), from, progress = %transfer.progress, "snapshot received; installing it");
@@ -144,6 +186,18 @@ impl Transfers {
         }
         slot.take_if(|transfer| transfer.chunks == chunks)
     }
+}
+
+/// Takes the messages out of a shard's records.
+fn separate_messages(all: Vec<Record>) -> (Vec<Record>, Vec<ReceivedMessage>) {
+    let (mut records, mut messages) = (Vec::new(), Vec::new());
+    for (key, value) in all {
+        match MessageLayout::of(&key, &value) {
+            Some(MessageLayout { head_bytes, summary, .. }) => messages.push(ReceivedMessage { key, value, head_bytes, summary }),
+            None => records.push((key, value)),
+        }
+    }
+    (records, messages)
 }
 
 /// Drops transfers on a blocking thread.

@@ -2,6 +2,7 @@
 
 pub mod backup;
 mod bootstrap_policy;
+mod disk_room;
 pub mod majority;
 pub mod operator;
 pub mod peers;
@@ -97,6 +98,7 @@ pub struct ClusterState {
     pub peer_data: Mutex<BTreeMap<NodeId, DataVersion>>,
     /// What the node waits for before it is ready, and since when.
     waiting_for: Mutex<Option<(String, u64)>>,
+    disk_room: disk_room::DiskRoom,
     /// The readiness that was logged last. A planned leadership transfer does not change it.
     logged_ready: Mutex<Option<bool>>,
     pub cancel: CancellationToken,
@@ -174,6 +176,7 @@ impl ClusterState {
             data_check,
             peer_data,
             waiting_for: Mutex::default(),
+            disk_room: disk_room::DiskRoom::default(),
             logged_ready: Mutex::default(),
             cancel: CancellationToken::new(),
         }
@@ -406,7 +409,7 @@ impl ClusterState {
                 return Some(format!("a majority of the voters of group {name} to respond to its leader"));
             }
             if is_behind(group) {
-                return Some(format!("group {name} to catch up"));
+                return Some(self.missing_space().unwrap_or_else(|| format!("group {name} to catch up")));
             }
         }
         if !self.is_established() {
@@ -490,7 +493,7 @@ const GRACE_MS: u64 = 3_000;
 const READY_LAG_ENTRIES: u64 = 256;
 
 fn is_behind(group: &Group) -> bool {
-    !group.view().caught_up || group.lag() > READY_LAG_ENTRIES
+    !group.view().caught_up || group.lag() > READY_LAG_ENTRIES || group.needs_snapshot()
 }
 
 /// The members listed in a group's metrics.

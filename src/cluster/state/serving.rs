@@ -40,10 +40,11 @@ impl ClusterState {
     }
 
     /// This node's applied index per shard. Uses openraft's index if that is higher, as after a
-    /// snapshot or restart.
+    /// snapshot or restart. A dropped copy counts as 0.
     pub(crate) fn positions(&self) -> Vec<u64> {
-        let of = |(shard, published): (u16, &AtomicU64)| {
-            self.group_of(ShardId(shard)).map_or(0, |group| group.applied_index()).max(published.load(Ordering::Acquire))
+        let of = |(shard, published): (u16, &AtomicU64)| match self.group_of(ShardId(shard)) {
+            Some(group) if group.needs_snapshot() => 0,
+            group => group.map_or(0, |group| group.applied_index()).max(published.load(Ordering::Acquire)),
         };
         (0..).zip(&self.visibility.applied).map(of).collect()
     }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use crate::env::blocking::blocking;
 use crate::env::clock::sleep_aligned;
 use crate::group::Group;
+use crate::protocol::version::WAL_VERSION;
 use crate::state::ClusterState;
 use crate::storage::DiskSpace;
 
@@ -27,8 +28,6 @@ const INTERVAL_STEPS: u64 = 10;
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// The first cluster version whose members can all read log segments.
 const SEGMENTS_VERSION: u16 = 5;
-/// The first cluster version whose members can all read the write-ahead log.
-const WAL_VERSION: u16 = 7;
 /// The pause after a migration of the log that did not fit on the disk.
 const MIGRATION_PAUSE: Duration = Duration::from_secs(15);
 /// A log is purged again only after it has grown by this much.

@@ -50,6 +50,8 @@ pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 pub use records::{NewRecord, PayloadSpan, QueueOwner};
 pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
 pub use state::State;
+#[doc(hidden)]
+pub use state::received::MessageLayout;
 
 #[doc(hidden)]
 pub use crate::compat::{body, cold, look, look::Look};

@@ -37,6 +37,8 @@ impl Disk {
         let DiskContent { records, summaries, .. } = &mut *self.0.lock();
         for record in new {
             assert!(changes.binary_search_by(|(key, _)| key.cmp(&record.key)).is_err(), "a new record is not also a change");
+            let received = crate::replica::MessageLayout::of(&record.key, &record.value).map(|layout| layout.summary);
+            assert_eq!(received.as_ref(), Some(&record.summary), "a snapshot's receiver stores the same summary");
             if !record.summary.is_empty() {
                 summaries.insert(record.key.clone(), record.summary.to_vec());
             }

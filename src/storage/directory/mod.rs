@@ -16,6 +16,19 @@ pub(super) const LOCK_FILE: &str = "lock";
 /// The start of the name of a folder with data that was set aside.
 pub(super) const ASIDE_PREFIX: &str = "set-aside-";
 
+/// The folders in which recoveries left old data.
+pub(super) fn set_aside_folders(data: &Path) -> Vec<PathBuf> {
+    let is_aside = |entry: &fs::DirEntry| {
+        let time = entry.file_name().to_str().and_then(|name| name.strip_prefix(ASIDE_PREFIX)?.parse::<u64>().ok());
+        time.is_some() && entry.file_type().is_ok_and(|kind| kind.is_dir())
+    };
+    fs::read_dir(data).into_iter().flatten().flatten().filter(is_aside).map(|entry| entry.path()).collect()
+}
+
+pub(super) fn set_aside_bytes(data: &Path) -> u64 {
+    set_aside_folders(data).iter().map(|folder| crate::interface::stats::disk_bytes(folder)).sum()
+}
+
 /// A directory locked by this process. The lock belongs to the open file, so the kernel releases it
 /// however the process ends.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -67,6 +67,12 @@ pub(crate) enum Change {
     /// Copies entries to the newest segment, unless they have changed since they were read.
     Move {
         entries: Vec<Moved>,
+        done: Done,
+    },
+    /// Appends bytes that belong to no log, and sets their segment and offset.
+    Messages {
+        bytes: Vec<u8>,
+        start: Arc<OnceLock<(u64, u64)>>,
         done: Done,
     },
     /// Starts the next segment.
@@ -370,6 +376,7 @@ fn finish(group: &Group, change: Change, result: Result<(), StorageError>, tail_
         | Change::Vote { done, .. }
         | Change::Number { done }
         | Change::Move { done, .. }
+        | Change::Messages { done, .. }
         | Change::Roll { done } => {
             drop(done.send(result));
         }

@@ -228,7 +228,7 @@ pub(super) fn write(
                 }
             }
             Change::Vote { vote, .. } => batch.put(vote_key(group.id), vote),
-            Change::Number { .. } | Change::Move { .. } | Change::Roll { .. } => {}
+            Change::Number { .. } | Change::Move { .. } | Change::Messages { .. } | Change::Roll { .. } => {}
         }
     }
     batch.flush()?;

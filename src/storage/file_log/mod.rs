@@ -106,6 +106,9 @@ impl FileLogs {
         };
         let shared = Arc::new(Shared::new(dir.clone(), groups, health, wal, engine));
         shared.segment_bytes.store(segment_bytes, Ordering::Relaxed);
+        if let Some(any) = loaded.first().cloned() {
+            shared.wal.set_message_writer(Arc::new(wal_log::Committer { shared: Arc::downgrade(&shared), any }));
+        }
         let committer = {
             let shared = shared.clone();
             let thread = std::thread::Builder::new().name("raft-log".into());

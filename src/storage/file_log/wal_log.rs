@@ -1,7 +1,7 @@
 //! The Raft logs in the write-ahead log: writing changes, loading, reading and reclaiming space.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::committer::{Change, Group, Moved, Shared};
 use super::flushed_mark::FlushedMark;
 use super::missing;
-use crate::interface::error::StorageError;
+use crate::interface::error::{StorageError, closed};
 use crate::interface::space::fits;
 use crate::memory::log_index::LogIndex;
-use crate::wal::{GroupLog, Kind, Wal, Writer};
+use crate::wal::{GroupLog, Kind, MessageWriter, Wal, Writer};
 
 /// More entries than this at once are written as several batches.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -51,8 +51,33 @@ pub(super) fn write(
         }
         stage_unless_append(writer, group.id, change);
     }
+    let mut messages = Vec::new();
+    for (_, change) in changes {
+        if let Change::Messages { bytes, start, .. } = change {
+            messages.push((start, writer.stage_messages(bytes)));
+        }
+    }
     flush_above(writer, 0)?;
+    let (segment, batch_offset) = writer.last_start();
+    for (start, offset) in messages {
+        start.get_or_init(|| (segment, batch_offset + offset));
+    }
     if changes.iter().any(|(_, change)| matches!(change, Change::Roll { .. })) { writer.roll() } else { Ok(()) }
+}
+
+/// The committer, which the write-ahead log must not keep alive.
+#[derive(Debug)]
+pub(super) struct Committer {
+    pub(super) shared: Weak<Shared>,
+    pub(super) any: Arc<Group>,
+}
+
+impl MessageWriter for Committer {
+    fn append(&self, bytes: Vec<u8>) -> Result<(u64, u64), StorageError> {
+        let (shared, start) = (self.shared.upgrade().ok_or_else(closed)?, Arc::new(OnceLock::new()));
+        shared.wait_for(&self.any, |done| Change::Messages { bytes, start: Arc::clone(&start), done })?;
+        start.get().copied().ok_or_else(closed)
+    }
 }
 
 /// Stages a truncation, purge or vote.
@@ -61,7 +86,12 @@ pub(super) fn stage_unless_append(writer: &mut Writer, group: u16, change: &Chan
         Change::Truncate { removed, .. } if !removed.is_empty() => writer.stage(Kind::Truncate, group, removed.start, &[]),
         Change::Purge { through, marker, .. } => writer.stage(Kind::Purge, group, *through, marker),
         Change::Vote { vote, .. } => writer.stage(Kind::Vote, group, 0, vote),
-        Change::Append { .. } | Change::Truncate { .. } | Change::Number { .. } | Change::Move { .. } | Change::Roll { .. } => {}
+        Change::Append { .. }
+        | Change::Truncate { .. }
+        | Change::Number { .. }
+        | Change::Move { .. }
+        | Change::Messages { .. }
+        | Change::Roll { .. } => {}
     }
 }
 

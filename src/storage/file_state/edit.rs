@@ -13,7 +13,7 @@ use super::references::{Tally, Versions};
 use super::run::{self, Item, Run};
 use super::{Engine, Shared, long_key, place, put};
 use crate::interface::error::{StorageError, closed};
-use crate::interface::state::{Changes, NewRecord};
+use crate::interface::state::{Changes, NewRecord, ReceivedMessage};
 use crate::wal::Position;
 
 /// Each change of a run rewrites it, so it stays small, and out of the blob files.
@@ -53,6 +53,18 @@ impl<'a> Edit<'a> {
     pub(super) fn begin(shared: &'a Shared, group: u16) -> Result<Self, StorageError> {
         let at = usize::from(group);
         let (versions, garbage) = shared.references.get(at).zip(shared.garbage.get(at)).ok_or_else(closed)?;
+        Self::begin_in(shared, group, (versions, garbage), |engine| {
+            Ok(engine.groups.get(at).ok_or_else(closed)?.keyspace.clone())
+        })
+    }
+
+    /// Like `begin`, for any generation.
+    pub(super) fn begin_in(
+        shared: &'a Shared,
+        group: u16,
+        (versions, garbage): (&'a Versions, &'a Garbage),
+        keyspace: impl FnOnce(&Engine) -> Result<Keyspace, StorageError>,
+    ) -> Result<Self, StorageError> {
         let writing = versions.writing.lock();
         let engine = shared.engine()?;
         Ok(Self {
@@ -60,7 +72,7 @@ impl<'a> Edit<'a> {
             group,
             versions,
             garbage,
-            keyspace: engine.groups.get(at).ok_or_else(closed)?.keyspace.clone(),
+            keyspace: keyspace(&engine)?,
             batch: engine.db.batch(),
             deleted: Deleted::default(),
             tally: Tally::new(Arc::clone(&versions.current.read())),
@@ -163,6 +175,25 @@ impl<'a> Edit<'a> {
         self.close_run();
     }
 
+    /// Adds records that do not exist yet, and appends their messages to the log.
+    pub(super) fn add_received(&mut self, messages: &[ReceivedMessage]) -> Result<(), StorageError> {
+        let is_packed = |message: &&ReceivedMessage| self.shared.wal.is_active() && message.key.len() <= run::KEY_BYTES_MAX;
+        let (packed, alone): (Vec<_>, Vec<_>) = messages.iter().partition(is_packed);
+        alone.iter().for_each(|message| self.set(&message.key, Some(&message.value)));
+        let bytes = packed.iter().filter_map(|message| Some(split(message)?.1)).collect::<Vec<_>>().concat();
+        let (segment, mut offset) = if bytes.is_empty() { (0, 0) } else { self.shared.wal.append_messages(bytes)? };
+        for message in packed {
+            let item = split(message).map_or(Item::Inline(&message.value), |(head, bytes)| {
+                let position = Position::of(bytes, segment, offset);
+                offset = position.end();
+                Item::InLog { head, position, tail: &[], summary: &message.summary }
+            });
+            self.push(&message.key, item);
+        }
+        self.close_run();
+        Ok(())
+    }
+
     fn push(&mut self, key: &[u8], item: Item<'_>) {
         let last_key = &self.open.last_key;
         let follows =
@@ -209,6 +240,12 @@ impl<'a> Edit<'a> {
         self.garbage.add(&self.deleted);
         Ok(())
     }
+}
+
+/// The head of a value and its bytes for the log, if a reference is worth it.
+fn split(message: &ReceivedMessage) -> Option<(&[u8], &[u8])> {
+    let (head, bytes) = message.value.split_at_checked(message.head_bytes)?;
+    (bytes.len() >= REFERENCED_BYTES_MIN && head.len() + message.summary.len() <= ITEM_BYTES_MAX).then_some((head, bytes))
 }
 
 /// A reference to as much of a record's value as the log entry has around `record.copy`.

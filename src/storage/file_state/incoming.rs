@@ -1,27 +1,30 @@
-//! Receives a snapshot into a new generation, next to the group's current one.
+//! Receives a snapshot into a new generation, next to the group's current one. Its messages go to the
+//! write-ahead log, so it takes as much space as the state of its sender.
 //!
 //! Engine handles are not kept between calls, because one that outlived the storage would keep the
 //! database open.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
 
 use fjall::PersistMode;
 
-use super::references::References;
+use super::edit::Edit;
+use super::reclaim::Garbage;
+use super::references::Versions;
 use super::view::{Detail, View};
 use super::{APPLIED_KEY, Engine, Generation, Shared, check_record, keyspace_name, place, put};
 use crate::engine;
 use crate::interface::error::{StorageError, closed};
-use crate::interface::space::fits;
-use crate::interface::state::{Incoming, Reads};
-
-/// Free space that a snapshot leaves for the other groups.
-const SPARE_BYTES: u64 = 2 * 1024 * 1024;
+use crate::interface::space::{SPARE_BYTES, fits};
+use crate::interface::state::{Incoming, Reads, ReceivedMessage};
 
 pub(super) struct FileIncoming {
     shared: Arc<Shared>,
     group: u16,
     number: u64,
+    versions: Arc<Versions>,
+    garbage: Garbage,
     /// The generation to delete on drop: this one, or the previous one once this one is current.
     obsolete: String,
 }
@@ -30,15 +33,18 @@ impl FileIncoming {
     pub(super) fn begin(shared: Arc<Shared>, group: u16) -> Result<Self, StorageError> {
         let engine = shared.engine()?;
         let mut number = current(&engine, group)?.number + 1;
-        {
+        let versions = Arc::<Versions>::default();
+        let keyspace = {
             // The lock keeps two snapshots from choosing the same number.
-            let _held = shared.receiving.lock();
+            let mut receiving = shared.receiving.lock();
             while engine.db.keyspace_exists(&keyspace_name(group, number)) {
                 number += 1;
             }
-            engine::keyspace(&engine.db, &shared.dir, &keyspace_name(group, number), shared.sizes, true)?;
-        }
-        Ok(Self { shared, group, number, obsolete: keyspace_name(group, number) })
+            receiving.retain(|versions| versions.strong_count() > 0);
+            receiving.push(Arc::downgrade(&versions));
+            engine::keyspace(&engine.db, &shared.dir, &keyspace_name(group, number), shared.sizes, true)?
+        };
+        Ok(Self { shared, group, number, versions, garbage: Garbage::new(&keyspace), obsolete: keyspace_name(group, number) })
     }
 
     fn engine(&self) -> Result<(Engine, fjall::Keyspace), StorageError> {
@@ -69,20 +75,40 @@ struct FileReads {
     shared: Arc<Shared>,
     group: u16,
     number: u64,
+    /// Weak, because this reader may outlive the snapshot and must not keep its segments.
+    versions: Weak<Versions>,
+}
+
+impl FileReads {
+    fn view(&self) -> Result<View<'_>, StorageError> {
+        view(&self.shared, self.group, self.number, &*self.versions.upgrade().ok_or_else(closed)?)
+    }
 }
 
 impl Reads for FileReads {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        view(&self.shared, self.group, self.number)?.get(key)
+        self.view()?.get(key)
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        view(&self.shared, self.group, self.number)?.range(first, last, visit)
+        self.view()?.range(first, last, visit)
     }
 }
 
-fn view(shared: &Shared, group: u16, number: u64) -> Result<View<'_>, StorageError> {
-    Ok(View::incoming(shared, group, generation(shared, group, number)?))
+fn view<'a>(shared: &'a Shared, group: u16, number: u64, versions: &Versions) -> Result<View<'a>, StorageError> {
+    let references = versions.current.read();
+    let mut view = View::incoming(shared, group, generation(shared, group, number)?);
+    view.references = Arc::clone(&references);
+    Ok(view)
+}
+
+impl Shared {
+    /// The segments that snapshots on their way in refer to. Ask for these before those of the groups, which take
+    /// them over.
+    pub(super) fn segments_of_snapshots(&self) -> BTreeSet<u64> {
+        let receiving: Vec<Arc<Versions>> = self.receiving.lock().iter().filter_map(Weak::upgrade).collect();
+        receiving.iter().flat_map(|versions| versions.segments_in_use()).collect()
+    }
 }
 
 fn generation(shared: &Shared, group: u16, number: u64) -> Result<(Engine, fjall::Keyspace), StorageError> {
@@ -94,22 +120,32 @@ fn generation(shared: &Shared, group: u16, number: u64) -> Result<(Engine, fjall
 
 impl Incoming for FileIncoming {
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError> {
-        self.check_space(records.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())?;
-        let (engine, keyspace) = self.engine()?;
-        let mut batch = engine.db.batch();
-        for (key, value) in records {
-            check_record(&key, &value)?;
-            put(&mut batch, &keyspace, &key, &value);
-        }
-        self.shared.commit(batch, &place(self.group, "snapshot"))
+        self.write_with_messages(records, Vec::new())
+    }
+
+    fn write_with_messages(
+        &mut self,
+        records: Vec<(Vec<u8>, Vec<u8>)>,
+        messages: Vec<ReceivedMessage>,
+    ) -> Result<(), StorageError> {
+        let all = || records.iter().map(|(key, value)| (key, value)).chain(messages.iter().map(|it| (&it.key, &it.value)));
+        all().try_for_each(|(key, value)| check_record(key, value))?;
+        self.check_space(all().map(|(key, value)| (key.len() + value.len()) as u64).sum())?;
+        let (shared, name) = (&self.shared, keyspace_name(self.group, self.number));
+        let keyspace = |engine: &Engine| engine::keyspace(&engine.db, &shared.dir, &name, shared.sizes, false);
+        let mut edit = Edit::begin_in(shared, self.group, (&self.versions, &self.garbage), keyspace)?;
+        records.iter().for_each(|(key, value)| edit.set(key, Some(value)));
+        edit.add_received(&messages)?;
+        edit.commit()
     }
 
     fn reads(&self) -> Arc<dyn Reads> {
-        Arc::new(FileReads { shared: Arc::clone(&self.shared), group: self.group, number: self.number })
+        let (shared, versions) = (Arc::clone(&self.shared), Arc::downgrade(&self.versions));
+        Arc::new(FileReads { shared, group: self.group, number: self.number, versions })
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        view(&self.shared, self.group, self.number)?.load(
+        view(&self.shared, self.group, self.number, &self.versions)?.load(
             Detail::Value,
             &mut |key, value| visit(key, value).map(|()| true),
             &mut Err,
@@ -132,7 +168,9 @@ impl Incoming for FileIncoming {
         self.shared.commit(batch, &place(self.group, "change of generation"))?;
         self.shared.garbage.get(usize::from(self.group)).ok_or_else(closed)?.replaced(&keyspace);
         let mut references = versions.current.write();
-        *versions.edit(&mut references) = References::default();
+        // Readers keep the segments of the replaced state.
+        versions.edit(&mut references);
+        *references = Arc::clone(&self.versions.current.read());
         let mut slot = self.shared.engine.write();
         let groups = Arc::make_mut(&mut slot.as_mut().ok_or_else(closed)?.groups);
         *groups.get_mut(usize::from(self.group)).ok_or_else(closed)? = Generation::new(self.number, keyspace);

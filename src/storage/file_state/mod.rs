@@ -14,6 +14,7 @@ mod edit;
 mod incoming;
 mod long_key;
 mod migrate;
+mod pack;
 mod reclaim;
 mod references;
 mod retired;
@@ -74,8 +75,8 @@ struct Shared {
     flushed: RwLock<Flushed>,
     blob_folders: Mutex<BlobFolders>,
     idle: Mutex<IdleDetector>,
-    /// Held while a new generation number is chosen.
-    receiving: Mutex<()>,
+    /// The references of the snapshots that are being received. Held while a new generation number is chosen.
+    receiving: Mutex<Vec<std::sync::Weak<Versions>>>,
     #[cfg(test)]
     fail_next_sync: std::sync::atomic::AtomicBool,
     #[cfg(test)]
@@ -364,6 +365,10 @@ impl StateStore for FileState {
 
     fn flush(&self) -> Result<(), StorageError> {
         self.shared.flush()
+    }
+
+    fn snapshot_bytes(&self) -> u64 {
+        self.shared.snapshot_bytes(self.group).unwrap_or(0)
     }
 
     fn compact(&self) -> Result<(), StorageError> {

@@ -67,7 +67,8 @@ impl FileStates {
         }
         let mut unused: Vec<u64> = shared.wal.retired().into_keys().collect();
         if !unused.is_empty() {
-            let in_use: BTreeSet<u64> = shared.references.iter().flat_map(Versions::segments_in_use).collect();
+            let mut in_use = shared.segments_of_snapshots();
+            in_use.extend(shared.references.iter().flat_map(Versions::segments_in_use));
             unused.retain(|segment| !in_use.contains(segment));
         }
         if !unused.is_empty() {
@@ -98,12 +99,9 @@ impl Shared {
     }
 
     fn segments_to_empty(&self, pressure: Pressure) -> BTreeSet<u64> {
-        let used = |segment: u64| -> u64 {
-            self.references.iter().filter_map(|versions| Some(versions.current.read().segments.get(&segment)?.bytes)).sum()
-        };
-        let retired = self.wal.retired().into_iter().map(|(segment, bytes)| (used(segment), bytes, segment));
+        let retired = self.wal.retired().into_iter().map(|(segment, bytes)| (self.used_bytes(segment), bytes, segment));
         // A reader keeps its segments anyway. If space is short, full segments must not hide the waste in others.
-        let held: BTreeSet<u64> = self.references.iter().flat_map(Versions::segments_of_readers).collect();
+        let held = self.held_segments();
         let counts = |(used, bytes, segment): &(u64, u64, u64)| {
             *used > 0 && !held.contains(segment) && (2 * used < *bytes || !matches!(pressure, Pressure::Tight { .. }))
         };

@@ -45,7 +45,7 @@ impl<'a> View<'a> {
         Ok(Self { references: Arc::clone(&references), ..Self::incoming(shared, group, (engine, keyspace)) })
     }
 
-    /// A generation that has no runs.
+    /// A generation, without its references.
     pub(super) fn incoming(shared: &'a Shared, group: u16, (engine, keyspace): (Engine, Keyspace)) -> Self {
         Self { shared, group, snapshot: engine.db.snapshot(), keyspace, references: Arc::default(), engine }
     }

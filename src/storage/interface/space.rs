@@ -18,6 +18,9 @@ const COMPACTION_BYTES_MAX: u64 = 1024 * MIB;
 /// Space that maintenance leaves for concurrent writes.
 const MARGIN_BYTES: u64 = MIB / 2;
 
+/// Free space that a snapshot leaves for the logs and states of the other groups.
+pub(crate) const SPARE_BYTES: u64 = 4 * MIB;
+
 /// The size of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Volume {
@@ -55,6 +58,11 @@ pub(crate) fn fits(path: &Path, bytes: u64) -> bool {
     bytes < usable_bytes(path)
 }
 
+/// The default reserve of a volume.
+pub(crate) fn default_reserve_bytes(volume: Volume) -> u64 {
+    (volume.total_bytes / 8).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
+}
+
 /// The bytes that maintenance may write at `path`.
 pub(crate) fn usable_bytes(path: &Path) -> u64 {
     free_bytes(path).saturating_sub(MARGIN_BYTES)
@@ -87,8 +95,7 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     pub(crate) fn new(volume: Volume, reserve_bytes: Option<u64>, log: Usage, states: &[Usage]) -> Self {
-        let default = (volume.total_bytes / 8).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
-        let reserve_bytes = reserve_bytes.unwrap_or(default);
+        let reserve_bytes = reserve_bytes.unwrap_or_else(|| default_reserve_bytes(volume));
         let all = || states.iter().chain([&log]);
         let unflushed_bytes: u64 = all().map(|usage| usage.memtable_bytes).sum();
         // All keyspaces can compact their tables at once. Blob files are rewritten for one keyspace
@@ -110,6 +117,12 @@ impl DiskSpace {
     /// space that the state can get.
     pub fn low_bytes(&self) -> u64 {
         self.reserve_bytes.max(self.state_bytes / 3)
+    }
+
+    /// The bytes that a snapshot may take. It may use the reserve, because its sender has the same data.
+    #[doc(hidden)]
+    pub fn snapshot_room_bytes(&self) -> u64 {
+        self.volume.free_bytes.saturating_sub(self.unflushed_bytes + SPARE_BYTES + MARGIN_BYTES)
     }
 
     /// The size at which a journal or the Raft log should be reclaimed early. `None` if there is

@@ -32,6 +32,18 @@ pub struct LogCopy {
     pub from_end: usize,
 }
 
+/// A record of a snapshot that holds a message.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct ReceivedMessage {
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
+    /// The bytes at the start of the value that must not move to the log.
+    pub head_bytes: usize,
+    /// See `NewRecord::summary`.
+    pub summary: SmallVec<[u8; 16]>,
+}
+
 /// Point and range reads of a state.
 pub trait Reads: Send + Sync {
     /// The value of a record, or `None` if it does not exist. All earlier writes are visible. An
@@ -80,6 +92,11 @@ pub trait StateStore: Reads {
     /// Starts to receive a snapshot. This state stays readable and writable until the snapshot
     /// replaces it.
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError>;
+    /// About the disk space that a snapshot of this state takes on its receiver. 0 if that is unknown.
+    #[doc(hidden)]
+    fn snapshot_bytes(&self) -> u64 {
+        0
+    }
     /// Flushes all earlier writes. The log may then be purged up to the `applied` that was read
     /// before this call.
     fn flush(&self) -> Result<(), StorageError>;
@@ -96,6 +113,16 @@ pub trait StateStore: Reads {
 pub trait Incoming: Send {
     /// Writes more records, in any order, without flushing.
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError>;
+    /// Like `write`, with `messages` that are stored as those of `StateStore::write_with_new` are. No key may come twice.
+    #[doc(hidden)]
+    fn write_with_messages(
+        &mut self,
+        mut records: Vec<(Vec<u8>, Vec<u8>)>,
+        messages: Vec<ReceivedMessage>,
+    ) -> Result<(), StorageError> {
+        records.extend(messages.into_iter().map(|message| (message.key, message.value)));
+        self.write(records)
+    }
     /// A reader of the records written so far, valid until `make_current`.
     fn reads(&self) -> Arc<dyn Reads>;
     /// Visits all records written, in key order.

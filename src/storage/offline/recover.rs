@@ -8,10 +8,12 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use crate::directory::identity::{FILE_NAME, Identity, IdentityFile, Stored};
-use crate::directory::{ASIDE_PREFIX, Directory};
+use crate::directory::{ASIDE_PREFIX, Directory, set_aside_bytes, set_aside_folders};
 use crate::engine::folder;
 use crate::file_log::{self, flushed_mark};
 use crate::interface::error::StorageError;
+use crate::interface::space::{Volume, default_reserve_bytes, free_bytes};
+use crate::interface::stats::disk_bytes;
 
 #[doc(hidden)]
 pub use crate::compat::Who;
@@ -100,6 +102,24 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
         IdentityFile::in_directory(path).write(&empty)?;
     }
     Ok(recovery)
+}
+
+/// The bytes that the volume lacks to hold the node's data a second time, above the default reserve. Call it before `run`.
+#[doc(hidden)]
+pub fn missing_bytes(path: &Path, recovery: &Recovery) -> u64 {
+    let data_bytes: u64 = recovery.moved.iter().map(|name| disk_bytes(&path.join(name))).sum();
+    let reserve_bytes = Volume::of(path).map_or(0, default_reserve_bytes);
+    (data_bytes + reserve_bytes).saturating_sub(free_bytes(path))
+}
+
+/// Deletes the old data that this and earlier recoveries set aside. Returns the bytes that it took.
+#[doc(hidden)]
+pub fn delete_set_aside(path: &Path) -> Result<u64, StorageError> {
+    let bytes = set_aside_bytes(path);
+    for old in set_aside_folders(path) {
+        fs::remove_dir_all(&old).map_err(|error| StorageError::io(&old, error))?;
+    }
+    Ok(bytes)
 }
 
 fn planned(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<(Recovery, Option<Stored>), StorageError> {

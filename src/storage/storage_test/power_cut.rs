@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 
 use super::power::{self, Disk};
+use super::received::{drop_copy, messages, receive_interleaved};
 use super::references::{full_volume, key, message, store};
 use super::*;
 
@@ -169,6 +170,32 @@ fn stored_messages_survive_a_power_cut_while_segments_are_retired_emptied_and_de
     });
     run.step(|storage| purge(storage, 9));
     run.step(|storage| storage.reclaim(&full_volume()).unwrap());
+    run.check_images();
+}
+
+#[test]
+fn a_power_cut_leaves_one_whole_state_while_a_copy_is_dropped_segments_are_packed_and_a_snapshot_arrives() {
+    let mut run = Run::start(|_| {});
+    run.storage.wal().set_segment_bytes(64 * 1024);
+    run.step(|storage| storage.migrate_logs().unwrap());
+    run.step(|storage| append(&storage.log(1).unwrap(), entries(0..2)).unwrap());
+    run.step(|storage| storage.log(1).unwrap().save_vote("vote".into()).unwrap());
+    run.flushing(|storage| receive_interleaved(storage, 24));
+    run.step(|storage| drop_copy(storage, 2));
+    run.step(|storage| storage.compact_logs().unwrap());
+    let shared = run.storage.wal().retired();
+    run.step(|storage| _ = storage.make_room(u64::MAX).unwrap());
+    assert!(!shared.is_empty() && run.storage.wal().retired().keys().all(|segment| !shared.contains_key(segment)));
+    run.flushing(|storage| drop_copy(storage, 1));
+    run.step(|storage| storage.compact_logs().unwrap());
+    run.flushing(|storage| {
+        let mut incoming = storage.state(1).unwrap().receive().unwrap();
+        for first in [100, 120] {
+            incoming.write_with_messages(Vec::new(), messages(first..first + 20)).unwrap();
+            storage.compact_logs().unwrap();
+        }
+        incoming.make_current(vec![9]).unwrap();
+    });
     run.check_images();
 }
 

@@ -18,6 +18,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(super) const BLOCK_BYTES: usize = 4096;
 pub(super) const RECORD_HEAD_BYTES: usize = 15;
 const FRAME_HEAD_BYTES: usize = 24;
+/// No entry has this index.
+pub(super) const NO_INDEX: u64 = u64::MAX;
 const MAGIC: &[u8; 7] = b"TMQWAL\x01";
 /// A buffer that a large batch has grown is cut back to this size.
 const KEPT_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -30,7 +32,7 @@ pub(crate) const CLEAR: u64 = u64::MAX;
 pub(crate) enum Kind {
     /// An entry, or a newer copy of one that is moved out of an old segment.
     Entry = 1,
-    /// Removes the entries from the index on.
+    /// Removes the entries from the index on. With `NO_INDEX` it removes none, and its bytes are messages of the state.
     Truncate = 2,
     /// Removes the entries up to the index. The bytes are the purge marker. See also `CLEAR`.
     Purge = 3,
@@ -84,6 +86,11 @@ impl Frame {
         self.0.extend_from_slice(&record.index.to_be_bytes());
         self.0.extend_from_slice(&len.to_be_bytes());
         self.0.extend_from_slice(record.bytes);
+    }
+
+    /// The offset in the frame at which the next record starts.
+    pub(super) fn end(&self) -> usize {
+        self.0.len()
     }
 
     pub(super) fn body_bytes(&self) -> usize {

@@ -10,12 +10,14 @@
 mod files;
 mod format;
 mod index;
+mod messages;
 mod page_cache;
 mod replay;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,7 @@ use index::Index;
 
 pub(crate) use format::{CLEAR, Kind};
 pub(crate) use index::{GroupLog, Position};
+pub(crate) use messages::MessageWriter;
 pub(crate) use writer::Writer;
 
 /// The folder in the data directory.
@@ -51,6 +54,7 @@ pub(crate) struct Wal {
     /// False while the node's logs have the older format.
     is_active: AtomicBool,
     rolled_at: Mutex<Option<Instant>>,
+    message_writer: Mutex<Option<Arc<dyn MessageWriter>>>,
 }
 
 /// Disk space of the segments.
@@ -71,6 +75,7 @@ impl Wal {
             segment_bytes: share.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).into(),
             is_active: false.into(),
             rolled_at: Mutex::default(),
+            message_writer: Mutex::default(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::format::{BLOCK_BYTES, Frame, Header, Kind, Record};
+use super::format::{BLOCK_BYTES, Frame, Header, Kind, NO_INDEX, Record};
 use super::index::Segment;
 use super::{Wal, page_cache};
 use crate::engine::folder;
@@ -30,6 +30,8 @@ pub(crate) struct Writer {
     open: Option<OpenSegment>,
     staged: Frame,
     is_complete: bool,
+    /// The segment and offset of the last batch.
+    last_start: (u64, u64),
 }
 
 #[derive(Debug)]
@@ -64,7 +66,7 @@ impl Writer {
     /// Continues a log that was loaded.
     pub(crate) fn resume(wal: Arc<Wal>) -> Self {
         wal.is_active.store(true, Ordering::Release);
-        Self { wal, open: None, staged: Frame::default(), is_complete: true }
+        Self { wal, open: None, staged: Frame::default(), is_complete: true, last_start: (0, 0) }
     }
 
     /// Begins a log whose first batch follows `last_batch`. A start ignores it until `complete`.
@@ -74,7 +76,7 @@ impl Writer {
         let created = std::fs::create_dir(dir).and_then(|()| dir.parent().into_iter().try_for_each(folder::flush));
         created.map_err(|error| StorageError::io(dir, error))?;
         wal.index.write().last_batch = last_batch;
-        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false })
+        Ok(Self { wal, open: None, staged: Frame::default(), is_complete: false, last_start: (0, 0) })
     }
 
     /// Atomically makes this the node's log. Durable on return.
@@ -87,6 +89,18 @@ impl Writer {
 
     pub(crate) fn stage(&mut self, kind: Kind, group: u16, index: u64, bytes: &[u8]) {
         self.staged.push(Record { kind, group, index, bytes });
+    }
+
+    /// Stages bytes that belong to no log, in a record that every release replays without effect. Returns their offset
+    /// in the batch.
+    pub(crate) fn stage_messages(&mut self, bytes: &[u8]) -> u64 {
+        self.stage(Kind::Truncate, 0, NO_INDEX, bytes);
+        (self.staged.end() - bytes.len()) as u64
+    }
+
+    /// The segment and offset of the batch that `flush` wrote last.
+    pub(crate) fn last_start(&self) -> (u64, u64) {
+        self.last_start
     }
 
     pub(crate) fn staged_bytes(&self) -> usize {
@@ -115,6 +129,7 @@ impl Writer {
         index.segments.entry(open.number).and_modify(|segment| segment.file_bytes = segment.file_bytes.max(open.file_bytes));
         index.last_batch = number;
         drop(index);
+        self.last_start = (open.number, start);
         self.open = Some(open);
         self.staged.clear();
         Ok(number)

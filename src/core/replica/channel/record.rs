@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ahash::RandomState;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::command::HolderId;
 use super::key::Pattern;
@@ -72,6 +73,16 @@ impl Edit<'_> {
     }
 }
 
+/// `SUMMARY`, and a record of the message's header and size.
+fn summary_of(message: &StoredMessage) -> SmallVec<[u8; 16]> {
+    std::iter::once(SUMMARY).chain(encode(&(&message.header, message.content.indexed_bytes()))).collect()
+}
+
+/// The summary of a message's record. `None` if that is malformed.
+pub(crate) fn summary_of_record(key: &[u8], value: &[u8]) -> Option<SmallVec<[u8; 16]>> {
+    decode(key, value).ok().map(|message| summary_of(&message))
+}
+
 impl Entry {
     fn progress(&self, place: Place) -> Progress {
         Progress { sequence: self.sequence, receives: self.receives, place }
@@ -94,12 +105,11 @@ impl ChannelTable {
         }
     }
 
-    /// The record of a message that is not written yet. Its summary is `SUMMARY` and a record of its header and size.
+    /// The record of a message that is not written yet.
     pub(crate) fn new_record(&self, id: ChannelId, number: u64) -> Option<NewRecord> {
         let message = self.unwritten.messages.get(&(id, number))?;
         let (value, body) = (encode_message(message), &message.content.body);
-        let (at, facts) = (value.len().saturating_sub(body.len()), encode(&(&message.header, message.content.indexed_bytes())));
-        let summary = std::iter::once(SUMMARY).chain(facts).collect();
+        let (at, summary) = (value.len().saturating_sub(body.len()), summary_of(message));
         Some(NewRecord { summary, ..NewRecord::new(ChannelRecord::Message(id, number).key(), value, body, at) })
     }
 

@@ -6,6 +6,7 @@ mod digest;
 mod disk;
 pub(super) mod presence;
 mod queues;
+pub(super) mod received;
 mod records;
 mod sharing;
 mod write;
