@@ -4,6 +4,7 @@ mod catch_up;
 mod lost_tail;
 mod process;
 mod refill;
+mod repair;
 mod reserve;
 mod segments;
 mod volume;

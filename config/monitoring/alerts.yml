@@ -63,6 +63,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write to its data directory"
           description: "The node has stopped acknowledging writes. Its log gives the file and the cause, such as a full or failing disk."
+      - alert: TroupeMQStorageDamaged
+        expr: troupemq_storage_damaged > 0 or increase(troupemq_storage_repaired_total[1h]) > 0 or increase(troupemq_storage_lost_messages_total[1h]) > 0 or increase(troupemq_storage_refills_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data on its disk"
+          description: "The node repairs it from its peers if it can. Its log names the file and any lost messages. Check the disk, and replace it if this recurs."
       - alert: TroupeMQDiskLow
         expr: troupemq_disk_low > 0
         for: 1m

@@ -9,8 +9,10 @@ use super::session_stats::{SessionCounts, SessionStats};
 use crate::actor::ServerContext;
 use crate::actor::context::memory::NEARLY_FULL_PERCENT;
 use crate::actor::mailbox::clock;
+use crate::cluster::DamageStatus;
 use crate::replica::{ShardId, State};
 use crate::storage::Storage;
+use crate::telemetry::damage_metrics::DamageMetrics;
 use crate::telemetry::{DiskSample, Metrics, RaftGroupSample, Sampled};
 
 pub(super) struct Sampler {
@@ -138,12 +140,25 @@ impl Sampled for Sampler {
             metrics.vitals.set_links(&cluster.links());
             cluster.local_shards().iter().for_each(|shard| shard.sample(metrics));
             metrics.set_failovers(cluster.failover_seconds());
+            set_damage(&metrics.damage, cluster.damage());
         }
         let (log_bytes, state_bytes) = self.storage.disk_bytes();
         metrics.vitals.set_disk(DiskSample { log_bytes, state_bytes, log_bytes_appended: stats.log_bytes_appended });
         metrics.vitals.set_flushes(self.storage.flush_seconds());
         metrics.own.set_refills(self.storage.refills());
         metrics.own.storage_poisoned.set(i64::from(stats.poisoned));
+    }
+}
+
+fn set_damage(metrics: &DamageMetrics, status: DamageStatus) {
+    metrics.damaged.set(i64::try_from(status.waiting + status.damaged_states).unwrap_or(i64::MAX));
+    for (counter, total) in [
+        (&metrics.repaired_total, status.repaired),
+        (&metrics.lost_total, status.lost),
+        (&metrics.checked_bytes_total, status.checked_bytes),
+        (&metrics.checks_total, status.passes),
+    ] {
+        counter.inc_by(total.saturating_sub(counter.get()));
     }
 }
 

@@ -112,16 +112,22 @@ pub(super) fn run_recover_and_delete(arguments: &RecoverArgs) -> ExitCode {
 fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let beside = data.canonicalize().ok().and_then(|data| Some(data.parent()?.to_owned()));
     let places: Vec<PathBuf> = beside.into_iter().chain([std::env::temp_dir(), PathBuf::from("/dev/shm")]).collect();
-    match check::run(data, &places) {
+    let mut messages = 0;
+    // A lost segment holds very many, so they are not collected.
+    let mut print_message = |_, key: &[u8], place: String| {
+        messages += 1;
+        write_line(out, format_args!("damaged: {}: {place}", crate::replica::repair::describe(key)));
+    };
+    match check::run_with(data, &places, &mut print_message) {
         Ok(report) => {
-            print_report(&report, out);
-            if report.damage.is_empty() { 0 } else { EXIT_DAMAGED }
+            print_report(&report, messages, out);
+            if report.damage.len() + messages == 0 { 0 } else { EXIT_DAMAGED }
         }
         Err(error) => unusable(&error.to_string(), err),
     }
 }
 
-fn print_report(report: &Report, out: &mut impl Write) {
+fn print_report(report: &Report, damaged_messages: usize, out: &mut impl Write) {
     if let Some(identity) = &report.identity {
         let cluster = identity.cluster_id.as_deref().unwrap_or("no cluster yet");
         write_line(out, format_args!("node {}, cluster {cluster}", identity.node_name));
@@ -140,13 +146,19 @@ fn print_report(report: &Report, out: &mut impl Write) {
     }
     write_line(
         out,
-        match report.damage.len() {
+        match report.damage.len() + damaged_messages {
             0 => "nothing is damaged".to_owned(),
             1 => "1 problem found".to_owned(),
             places => format!("{places} problems found"),
         },
     );
     if report.damage.is_empty() {
+        if damaged_messages > 0 {
+            write_line(
+                out,
+                "start the node: it repairs these messages from its peers, and gives up only those without a good copy",
+            );
+        }
         return;
     }
     match report.others.as_deref() {

@@ -336,6 +336,11 @@ impl Cluster {
         backup::view(&self.inner.node, runtime)
     }
 
+    #[doc(hidden)]
+    pub fn damage(&self) -> crate::status::DamageStatus {
+        self.inner.node.damage_status()
+    }
+
     /// This node's replicas of the shards, by shard number.
     pub fn local_shards(&self) -> &[Arc<Shard>] {
         &self.inner.node.shards

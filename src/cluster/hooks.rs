@@ -19,6 +19,9 @@ pub trait Hooks: Send + Sync + 'static {
     /// Applied entries have changed the access table. Peers learn that this node has applied them after this returns.
     #[doc(hidden)]
     fn access_changed(&self, _changes: &AccessChanges) {}
+    /// An outbox event that could not be consumed may be complete now.
+    #[doc(hidden)]
+    fn outbox_repaired(&self) {}
     /// This node gained or lost leadership of the shard.
     fn leadership(&self, shard: ShardId, leads: bool);
     /// A message from a peer. The cluster handles `Commands` itself.

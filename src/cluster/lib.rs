@@ -60,6 +60,8 @@ pub use shard::submit::PublishSequence;
 #[doc(hidden)]
 pub use shard::submit::run::{CommandRun, Refusals, RunCommand};
 pub use state::backup::BackupView;
+#[doc(hidden)]
+pub use status::DamageStatus;
 pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 
 #[cfg(test)]

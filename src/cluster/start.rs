@@ -37,12 +37,13 @@ use crate::raft::state_machine::{AppliedMarker, Machine};
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
+use crate::shard::disk::Disk;
 use crate::shard::meta::Meta;
 use crate::shard::submit::{Proposer, proposer};
 use crate::state::queries::propose_meta;
 use crate::state::{ClusterState, Parts, majority};
 use crate::storage::Storage;
-use crate::tasks::{compaction, shard_tick, visibility};
+use crate::tasks::{compaction, repair, scrub, shard_tick, visibility};
 use crate::transport::{Receiver, Tls, Transport};
 use crate::visibility::Visibility;
 
@@ -197,6 +198,8 @@ impl ClusterState {
         self.spawn(liveness::run(Arc::clone(self)));
         self.spawn(shard_tick::run(Arc::clone(self)));
         self.spawn(compaction::run(Arc::clone(self)));
+        self.spawn(repair::run(Arc::clone(self)));
+        self.spawn(scrub::run(Arc::clone(self)));
         self.spawn(visibility::run(Arc::clone(self)));
         self.spawn(versions::run(Arc::clone(self)));
         if self.transport.is_some() {
@@ -249,8 +252,8 @@ async fn load_shards(
     let load = |number| {
         let (storage, hooks, visibility) = (Arc::clone(storage), Arc::clone(hooks), Arc::clone(visibility));
         blocking(move || {
-            let store = storage.state(number + 1)?;
-            Shard::load(ShardId(number), visibility.own, incarnation, store, resident_bytes_max, hooks, visibility)
+            let disk = Disk::new(storage.state(number + 1)?, &storage, resident_bytes_max);
+            Shard::load(ShardId(number), visibility.own, incarnation, disk, hooks, visibility)
         })
     };
     // Wait for all of them even if one fails, so that no thread still uses the storage afterwards.
@@ -276,6 +279,10 @@ struct Inbox {
 
 impl Receiver for Inbox {
     fn call(&self, from: NodeId, group: u16, request: Request) -> BoxFuture<'static, Response> {
+        let request = match (request, self.node.upgrade()) {
+            (Request::ReadCopies(wanted), Some(node)) => return async move { node.read_copies(group, wanted).await }.boxed(),
+            (request, _) => request,
+        };
         let found = self.node.upgrade().and_then(|node| Some((node.groups.get(usize::from(group)).cloned()?, node)));
         async move {
             match found {

@@ -127,3 +127,21 @@ mod tests {
         assert_eq!(weakest(&[""]), None);
     }
 }
+
+/// The damage that this node has found in its stored data since it started.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DamageStatus {
+    /// Records of messages that are damaged now, and wait for a good copy.
+    pub waiting: u64,
+    /// Records of messages that a good copy has repaired.
+    pub repaired: u64,
+    /// Messages that this node has given up, because no good copy existed.
+    pub lost: u64,
+    /// Groups in which the last background check found other damage.
+    pub damaged_states: u64,
+    /// What the background check has read, and how often it has read everything.
+    pub checked_bytes: u64,
+    pub passes: u64,
+}

@@ -11,9 +11,12 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 
+use super::Scenario;
+use super::segments::Segments;
 use crate::cluster::simulated;
 use crate::storage::log::{Flushed, LogStore};
-use crate::storage::state::{Changes, Incoming, Reads, StateStore};
+use crate::storage::repair::{Checked, ScanVisitor, Scanned, intact_or_error};
+use crate::storage::state::{Changes, Incoming, NewRecord, Reads, StateStore};
 use crate::storage::store::SimulatedDisk;
 use crate::storage::{StorageError, Volume};
 use troupemq_core::fault_injection::{InjectedFault, is_injected};
@@ -27,6 +30,7 @@ const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 pub struct Disk {
     /// `None` if it never fills.
     total_bytes: Option<u64>,
+    has_segments: bool,
     identity: Mutex<Option<Vec<u8>>>,
     logs: Vec<Arc<Mutex<Log>>>,
     states: Vec<Arc<Mutex<State>>>,
@@ -156,6 +160,7 @@ struct State {
     now: StateContent,
     unsynced: VecDeque<(Changes, Vec<u8>)>,
     snapshots: u64,
+    segments: Segments,
 }
 
 impl StateContent {
@@ -182,13 +187,21 @@ impl State {
         self.sync(kept);
         self.unsynced.clear();
         self.now = self.synced.clone();
+        self.segments.found = Arc::default();
+    }
+
+    /// The segments, without the records that were deleted.
+    fn current_segments(&mut self) -> &mut Segments {
+        self.segments.retain(|key, value| self.now.records.get(key).is_some_and(|stored| **stored == *value));
+        &mut self.segments
     }
 }
 
 impl Disk {
-    pub fn new(groups: u16, total_bytes: Option<u64>) -> Arc<Self> {
+    pub fn new(groups: u16, scenario: Scenario) -> Arc<Self> {
         Arc::new(Self {
-            total_bytes,
+            total_bytes: scenario.volume_bytes(),
+            has_segments: scenario == Scenario::Damage,
             identity: Mutex::default(),
             logs: (0..groups).map(|_| Arc::default()).collect(),
             states: (0..groups).map(|_| Arc::default()).collect(),
@@ -277,6 +290,20 @@ impl Disk {
         self.states.iter().map(|state| std::mem::take(&mut state.lock().snapshots)).sum()
     }
 
+    /// Damages a stored message of each shard, or all in its segment. Returns how many.
+    pub fn damage(&self, rng: &mut StdRng, whole_segment: bool) -> u64 {
+        self.states.iter().map(|state| state.lock().current_segments().damage(rng, whole_segment)).sum()
+    }
+
+    pub fn has_damage(&self) -> bool {
+        self.states.iter().any(|state| state.lock().current_segments().has_damage())
+    }
+
+    /// The number of records repaired since the last call.
+    pub fn take_repair_count(&self) -> u64 {
+        self.states.iter().map(|state| std::mem::take(&mut state.lock().segments.repaired)).sum()
+    }
+
     /// Whether the value of any state record satisfies `wanted`.
     pub fn has_record(&self, wanted: impl Fn(&[u8]) -> bool) -> bool {
         self.states.iter().any(|state| state.lock().now.records.values().any(|value| wanted(value)))
@@ -318,7 +345,7 @@ impl SimulatedDisk for Disk {
 
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>> {
         let state = Arc::clone(self.states.get(usize::from(group))?);
-        Some(Arc::new(StateHandle { state, guard: self.guard() }))
+        Some(Arc::new(StateHandle { state, guard: self.guard(), has_segments: self.has_segments }))
     }
 }
 
@@ -407,18 +434,24 @@ impl LogStore for LogHandle {
 struct StateHandle {
     state: Arc<Mutex<State>>,
     guard: HandleGuard,
+    has_segments: bool,
 }
 
 impl Reads for StateHandle {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.guard.check()?;
-        Ok(get(&self.state.lock().now.records, key))
+        let state = self.state.lock();
+        get(&state.now.records, key).map(|value| state.segments.verify(key, &value).map(|()| value)).transpose()
     }
 
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
         self.guard.check()?;
-        range(&self.state.lock().now.records, first, last, visit);
-        Ok(())
+        let (state, mut verified) = (self.state.lock(), Ok(()));
+        range(&state.now.records, first, last, &mut |key, value| {
+            verified = state.segments.verify(key, value);
+            verified.is_ok() && visit(key, value)
+        });
+        verified
     }
 }
 
@@ -454,9 +487,52 @@ impl StateStore for StateHandle {
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
+        intact_or_error(|found| self.scan(false, found), visit)
+    }
+
+    fn scan(&self, summaries: bool, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
         self.guard.check()?;
         let records = self.state.lock().now.records.clone();
-        records.iter().try_for_each(|(key, value)| visit(key, value))
+        records.iter().try_for_each(|(key, value)| {
+            let summary = summaries.then(|| self.state.lock().segments.summary(key, value)).flatten();
+            let verified = if summary.is_some() { Ok(()) } else { self.state.lock().segments.verify(key, value) };
+            match verified {
+                Ok(()) => visit(key, Scanned::Intact(summary.as_deref().unwrap_or(value))),
+                Err(error) => visit(key, Scanned::Damaged(value, error)),
+            }
+        })
+    }
+
+    fn refers_to_log(&self) -> bool {
+        self.has_segments
+    }
+
+    fn write_with_new(&self, mut changes: Changes, new: Vec<NewRecord>, applied: Vec<u8>) -> Result<(), StorageError> {
+        self.guard.check()?;
+        new.iter().for_each(|record| self.state.lock().segments.add(record));
+        changes.extend(new.into_iter().map(|record| (record.key, Some(record.value))));
+        self.write(changes, applied)
+    }
+
+    fn check(&self, _: &[u8], _: u64) -> Result<Checked, StorageError> {
+        if self.has_segments {
+            self.scan(false, &mut |_, _| Ok(()))?;
+        }
+        Ok(Checked::default())
+    }
+
+    fn damaged_count(&self) -> usize {
+        self.state.lock().segments.found.count()
+    }
+
+    fn damaged_keys(&self) -> Result<Vec<Vec<u8>>, StorageError> {
+        let found = Arc::clone(&self.state.lock().segments.found);
+        found.still_damaged(|key| self.get(key))
+    }
+
+    fn repair(&self, copies: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<bool>, StorageError> {
+        self.guard.check()?;
+        Ok(copies.iter().map(|(key, copy)| self.state.lock().segments.repair(key, copy)).collect())
     }
 
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError> {
@@ -523,6 +599,7 @@ impl Incoming for Received {
         state.now = StateContent { records, applied: Some(applied) };
         state.synced = state.now.clone();
         state.snapshots += 1;
+        state.segments.retain(|_, _| false);
         Ok(())
     }
 }

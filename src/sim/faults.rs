@@ -37,6 +37,8 @@ pub struct Faults {
     /// A node that lost its disk or was removed. It must be refilled before that happens to another
     /// node, because no guarantee holds if a majority lose their disks.
     pub refilling: Option<usize>,
+    /// The node whose disk is not damaged, so that every message keeps a good copy.
+    spared: usize,
     /// A removed member, and the time at which it may rejoin.
     pub removed: Option<(usize, u64)>,
 }
@@ -52,6 +54,17 @@ const CHANNEL_FAULTS: &[Fault] = &[
     World::isolate,
     World::lose_disk,
     World::random_fault,
+];
+
+const DAMAGE_FAULTS: &[Fault] = &[
+    |world| world.damage_disks(false),
+    |world| world.damage_disks(true),
+    |world| world.damage_disks(false),
+    |world| world.kill(true),
+    |world| world.damage_disks(true),
+    World::transfer_leadership,
+    |world| world.damage_disks(false),
+    World::lose_other_disk,
 ];
 
 /// The faults that a scenario injects in turn, and the average time between them.
@@ -84,6 +97,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         ),
         Scenario::Resets => (&[|world| world.reject(Firewall::Packets), |world| world.reject(Firewall::Connections)], 9_000),
         Scenario::Zones => (&[|world| world.lose_zone(true), |world| world.lose_zone(false)], 12_000),
+        Scenario::Damage => (DAMAGE_FAULTS, 1_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
 }
@@ -401,14 +415,41 @@ impl World {
     /// Replaces a node's machine: it returns under the same name with an empty disk. Other faults
     /// may overlap with the refill, but only one disk is lost at a time.
     fn lose_disk(&mut self) {
-        if self.faults.refilling.is_some() {
-            return;
+        if self.faults.refilling.is_none()
+            && let Some(node) = self.random_running()
+        {
+            self.lose_disk_of(node);
         }
-        let Some(node) = self.random_running() else { return };
+    }
+
+    fn lose_disk_of(&mut self, node: usize) {
         self.fault("disks lost", format_args!("node {node}"));
         self.crash(node, true);
         self.nodes[node].lose_disk();
         self.faults.refilling = Some(node);
+    }
+
+    /// Flips a bit in each shard, or deletes one of its segments, on all nodes but one.
+    fn damage_disks(&mut self, whole_segment: bool) {
+        if self.faults.refilling.is_some() {
+            return;
+        }
+        if !self.nodes.iter().any(|node| node.disk.has_damage()) {
+            self.faults.spared = self.rng.random_range(0..self.nodes.len());
+        }
+        let spared = self.faults.spared;
+        self.fault(if whole_segment { "segments lost" } else { "bits flipped" }, format_args!("all but node {spared}"));
+        for node in self.nodes.iter().filter(|node| node.index != spared) {
+            self.oracle.coverage.add("records damaged", node.disk.damage(&mut self.rng, whole_segment));
+        }
+    }
+
+    /// Like `lose_disk`, but keeps the disk that may hold the only good copy of a message.
+    fn lose_other_disk(&mut self) {
+        let node = (self.faults.spared + 1) % self.nodes.len();
+        if self.faults.refilling.is_none() && self.nodes[node].is_running() && self.rng.random_ratio(1, 3) {
+            self.lose_disk_of(node);
+        }
     }
 
     /// Stops a node and removes it from the cluster. It rejoins later with an empty disk.

@@ -26,6 +26,7 @@ mod refusals;
 mod replica_checks;
 mod restore;
 mod scenario;
+mod segments;
 mod trace;
 mod workload;
 mod world;

@@ -106,7 +106,7 @@ impl SimNode {
             scenario,
             protocol: Protocol::default(),
             names_zone: false,
-            disk: Disk::new(SHARDS + 1, scenario.volume_bytes()),
+            disk: Disk::new(SHARDS + 1, scenario),
             process: None,
             drift_ppm: 0,
             drift_carry: 0,
@@ -291,7 +291,7 @@ impl SimNode {
 
     /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
-        self.disk = Disk::new(SHARDS + 1, self.scenario.volume_bytes());
+        self.disk = Disk::new(SHARDS + 1, self.scenario);
         self.stored_terms = [0; GROUPS];
     }
 
@@ -383,7 +383,7 @@ impl SimNode {
     }
 
     pub fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Option<R> {
-        self.query(|cluster| cluster.read(shard, read)).flatten()
+        self.query(|cluster| cluster.read(shard, |state| super::segments::inspecting(|| read(state)))).flatten()
     }
 
     pub fn leads(&self, shard: ShardId) -> bool {

@@ -56,6 +56,8 @@ pub enum Scenario {
     Zones,
     /// A backup is restored into a cluster with newer data, repeatedly, while nodes fail.
     Restore,
+    /// Bits flip and segments vanish on all nodes but one, while nodes crash and lose their disks.
+    Damage,
 }
 
 impl Scenario {

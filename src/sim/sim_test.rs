@@ -207,6 +207,11 @@ fn messages_over_a_byte_limit_are_reported_as_dropped() {
 }
 
 #[test]
+fn damage_on_several_nodes_is_repaired_and_loses_nothing() {
+    assert!(passes(Scenario::Damage, 1).count("records repaired") > 10);
+}
+
+#[test]
 fn a_full_disk_refuses_messages_until_it_is_drained() {
     assert!(passes(Scenario::FullDisk, 1).count("messages refused") > 0);
 }

@@ -138,6 +138,14 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
         all.push(Profile { role: Role::Sleeper, period_ms: sleep_ms, ..persistent("sleeper-3", &[("t/#", AtLeastOnce)]) });
         all.push(Profile { ack_delay_ms: 6_000, ..clean("slow", &[("t/#", AtLeastOnce)]) });
     }
+    if scenario == Scenario::Damage {
+        // Its backlog moves from the disk to the member's queue.
+        all.push(Profile {
+            role: Role::Sleeper,
+            period_ms: 5_000..=15_000,
+            ..persistent("h-1", &[("$share/h/t/pub-1/#", ExactlyOnce)])
+        });
+    }
     if scenario == Scenario::Mixed {
         all.extend(further_clients());
     }
@@ -154,7 +162,7 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
         expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots | Scenario::LongCuts) { 3 } else { 12 },
         large_one_in: match scenario {
             Scenario::SmallBudgets | Scenario::FullDisk | Scenario::SlowLink => Some(1),
-            Scenario::LargePayloads => Some(3),
+            Scenario::LargePayloads | Scenario::Damage => Some(3),
             Scenario::Mixed => Some(40),
             _ => None,
         },

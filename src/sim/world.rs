@@ -361,6 +361,7 @@ impl World {
             self.check_terms(node, &groups);
             let node = &self.nodes[node];
             self.oracle.coverage.add("snapshots installed", node.disk.take_snapshot_count());
+            self.oracle.coverage.add("records repaired", node.disk.take_repair_count());
             for (group, (term, _, _)) in groups.into_iter().enumerate() {
                 if term > self.terms[group] {
                     self.oracle.coverage.add("terms", term - self.terms[group]);

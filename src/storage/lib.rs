@@ -36,6 +36,7 @@
 //! | Journal removed | silently uses the rest | `Damaged`, except the last of several after a crash |
 //! | Byte flipped in a table | - | `Damaged`, with group and index or key |
 //! | Byte flipped in a blob file or log segment | - | `Damaged`, when the value is read |
+//! | A message in a retired segment flipped, truncated or removed | - | only that record is unreadable, until `StateStore::repair` |
 //! | A keyspace's `current` removed | silently deletes the keyspace | `Damaged`, with the file |
 //! | `version` removed | refuses to open, for another reason | `Damaged`, with the file |
 //! | Entry missing between purged and last | - | `Damaged`, with group and index |
@@ -74,6 +75,8 @@ pub mod store;
 mod wal;
 
 pub use directory::{access, identity};
+#[doc(hidden)]
+pub use interface::repair;
 pub use interface::{error, log, space, state, stats};
 pub use offline::{check, recover};
 

@@ -22,6 +22,7 @@ mod quarantine;
 mod received;
 mod reclaim;
 mod references;
+mod repair;
 mod state;
 mod wal;
 

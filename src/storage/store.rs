@@ -506,6 +506,18 @@ impl Storage {
         self.health.poison(&StorageError::Engine(why));
     }
 
+    /// Poisons the storage, because a group's state is damaged beyond the repair of single records.
+    #[doc(hidden)]
+    pub fn stop_for_damage(&self, damage: &StorageError) {
+        self.health.poison(damage);
+    }
+
+    /// Whether the node is known to be its cluster's only member.
+    #[doc(hidden)]
+    pub fn is_alone(&self) -> bool {
+        self.identity.lock().is_alone()
+    }
+
     pub fn stats(&self) -> StorageStats {
         self.health.stats()
     }

@@ -12,6 +12,8 @@ use troupemq_mqtt as mqtt;
 
 pub mod addon_counter;
 mod compat;
+#[doc(hidden)]
+pub mod damage_metrics;
 pub mod disk_metrics;
 mod distribution;
 pub mod event_log;

@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 
 use super::addon_counter::AddonCounter;
+use super::damage_metrics::DamageMetrics;
 use super::disk_metrics::DiskMetrics;
 use super::histogram::Histogram;
 use super::hivemq::HiveMqMetrics;
@@ -34,6 +35,8 @@ pub struct Metrics {
     pub memory: MemoryMetrics,
     /// `troupemq_disk_*` metrics.
     pub disk: DiskMetrics,
+    #[doc(hidden)]
+    pub damage: DamageMetrics,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -75,6 +78,7 @@ impl Metrics {
             vitals: NodeMetrics::register(&registry)?,
             memory: MemoryMetrics::register(&registry)?,
             disk: DiskMetrics::register(&registry)?,
+            damage: DamageMetrics::register(&registry)?,
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),

@@ -15,6 +15,9 @@ pub const VERSION_MAX: u16 = 8;
 /// The first cluster version whose members can all read the write-ahead log.
 pub(crate) const WAL_VERSION: u16 = 7;
 
+/// The first protocol version in which a node can ask for a copy of a damaged message.
+pub const REPAIR_SINCE: u16 = 8;
+
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;
 

@@ -1,5 +1,6 @@
 //! Raft RPCs, and their execution on the receiving node.
 
+use bytes::Bytes;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
@@ -7,6 +8,7 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use crate::replica::NodeId;
+use crate::replica::repair::Wanted;
 use crate::replica::state::Record;
 
 use super::encoding;
@@ -43,6 +45,8 @@ pub enum Request {
         #[serde(with = "encoding")]
         last_log_id: Option<LogId>,
     },
+    /// Asks for copies of messages that are damaged on the sender's disk. Needs protocol `REPAIR_SINCE`.
+    ReadCopies(Vec<Wanted>),
 }
 
 impl Request {
@@ -89,6 +93,19 @@ pub enum Response {
     Refused(String),
     /// The replica has dropped its copy, so it takes no entries, even from the start of the log.
     NeedsSnapshot,
+    /// The answers for the first of the wanted messages, and the last entry that the replica had applied afterwards.
+    Copies {
+        applied: u64,
+        copies: Vec<MessageCopy>,
+    },
+}
+
+/// What a replica has of a wanted message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MessageCopy {
+    Intact(Bytes),
+    Damaged,
+    Absent,
 }
 
 /// Executes a call on this node's replica.
@@ -109,6 +126,7 @@ pub async fn execute(raft: &Raft, transfers: &Transfers, from: NodeId, request: 
             transfers.expect(bytes);
             Response::ChunkTaken
         }
+        Request::ReadCopies(_) => refused("the node is stopping"),
         Request::SnapshotEnd { transfer, chunks, vote, meta } => {
             let Some(received) = transfers.finish(from, transfer, chunks) else {
                 return Response::Refused("snapshot transfer incomplete".to_owned());
@@ -130,6 +148,20 @@ mod tests {
 
     fn record(key: u8) -> Record {
         (vec![key], vec![key])
+    }
+
+    #[test]
+    fn requests_for_copies_and_their_answers_keep_their_bytes() {
+        let key = || Bytes::from_static(b"k");
+        let wanted = vec![
+            Wanted::Entry { key: key(), with_payload: true },
+            Wanted::Part { entry: key(), of_message: false, ordinal: 7 },
+            Wanted::ChannelMessage { key: key() },
+            Wanted::Event { key: key() },
+        ];
+        assert_eq!(encode(&Request::ReadCopies(wanted)).unwrap(), b"\x07\x04\x00\x01k\x01\x01\x01k\x00\x07\x02\x01k\x03\x01k");
+        let copies = vec![MessageCopy::Intact(key()), MessageCopy::Damaged, MessageCopy::Absent];
+        assert_eq!(encode(&Response::Copies { applied: 9, copies }).unwrap(), b"\x07\x09\x03\x00\x01k\x01\x02");
     }
 
     #[test]

@@ -9,6 +9,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::RaftSnapshotBuilder;
 use openraft::type_config::alias::SnapshotOf;
@@ -16,7 +17,9 @@ use tokio::sync::mpsc;
 
 use crate::env::blocking::blocking;
 use crate::fault_injection::{InjectedFault, is_injected};
+use crate::replica::repair::describe;
 use crate::replica::state::Record;
+use crate::storage::repair::Scanned;
 use crate::storage::state::Incoming;
 use crate::storage::{StateStore, StorageError};
 
@@ -29,6 +32,19 @@ use super::type_config::{SnapshotMeta, TypeConfig};
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Chunks read ahead of what is sent.
 const CHUNKS_AHEAD: usize = 2;
+
+/// How often a backup looks whether a damaged message has been repaired, and how long it waits for that.
+const REPAIR_POLL: Duration = Duration::from_millis(20);
+const REPAIR_POLLS_MAX: u32 = 1500;
+
+/// What a reader does at a damaged message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OnDamage {
+    /// A snapshot needs every record as it was. It is sent again after the repair.
+    Fail,
+    /// Waits until the message is repaired or removed. A removed one has an empty value.
+    Wait,
+}
 
 /// A chunk, or `None` after the last. A reader that ends without `None` has failed.
 type Part = io::Result<Option<Vec<Record>>>;
@@ -74,13 +90,22 @@ pub struct ChunkReader {
 impl ChunkReader {
     /// Starts reading. Writes to the store after this returns are not seen.
     pub async fn open(store: Arc<dyn StateStore>) -> Self {
+        Self::open_with(store, OnDamage::Fail).await
+    }
+
+    /// Like `open`, for a backup.
+    pub(crate) async fn open_for_backup(store: Arc<dyn StateStore>) -> Self {
+        Self::open_with(store, OnDamage::Wait).await
+    }
+
+    async fn open_with(store: Arc<dyn StateStore>, on_damage: OnDamage) -> Self {
         let (parts, mut rest) = mpsc::channel(CHUNKS_AHEAD);
         #[cfg(feature = "sim")]
         if crate::env::simulated::is_on() {
             return Self::read_at_once(store.as_ref());
         }
         tokio::task::spawn_blocking(move || {
-            let last = match read_chunks(store.as_ref(), |chunk| parts.blocking_send(Ok(Some(chunk))).is_ok()) {
+            let last = match read_chunks(store.as_ref(), on_damage, |chunk| parts.blocking_send(Ok(Some(chunk))).is_ok()) {
                 Ok(()) => Ok(None),
                 Err(error) => Err(io::Error::other(error)),
             };
@@ -102,7 +127,7 @@ impl ChunkReader {
     #[cfg(feature = "sim")]
     fn read_at_once(store: &dyn StateStore) -> Self {
         let mut chunks = std::collections::VecDeque::new();
-        let read = read_chunks(store, |chunk| {
+        let read = read_chunks(store, OnDamage::Fail, |chunk| {
             chunks.push_back(Ok(Some(chunk)));
             true
         });
@@ -124,28 +149,49 @@ impl ChunkReader {
 }
 
 /// Reads all records in chunks, until `take` returns false.
-fn read_chunks(store: &dyn StateStore, mut take: impl FnMut(Vec<Record>) -> bool) -> Result<(), StorageError> {
-    let mut chunk = Vec::new();
-    let mut bytes = 0;
-    store.load(&mut |key, value| {
+fn read_chunks(
+    store: &dyn StateStore,
+    on_damage: OnDamage,
+    mut take: impl FnMut(Vec<Record>) -> bool,
+) -> Result<(), StorageError> {
+    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut add = |key: &[u8], scanned: Scanned<'_>| {
         if is_injected(InjectedFault::SnapshotWithoutQueues) && crate::replica::is_queue_entry(key) {
             return Ok(());
         }
-        let size = key.len() + value.len() + 16;
-        if !chunk.is_empty() && bytes + size > CHUNK_BYTES {
+        let (Scanned::Intact(value) | Scanned::Damaged(value, _)) = scanned;
+        let (size, is_damaged) = (key.len() + value.len() + 16, matches!(scanned, Scanned::Damaged(..)));
+        // The replica is paused until the first chunk is taken, and a repair may need it.
+        if is_damaged || (!chunk.is_empty() && bytes + size > CHUNK_BYTES) {
             bytes = 0;
             if !take(std::mem::take(&mut chunk)) {
                 return Err(StorageError::Engine("the snapshot transfer was abandoned".to_owned()));
             }
         }
         bytes += size;
-        chunk.push((key.to_vec(), value.to_vec()));
+        chunk.push((key.to_vec(), if is_damaged { after_repair(store, key)? } else { value.to_vec() }));
         Ok(())
-    })?;
+    };
+    match on_damage {
+        OnDamage::Fail => store.load(&mut |key, value| add(key, Scanned::Intact(value)))?,
+        OnDamage::Wait => store.scan(false, &mut add)?,
+    }
     if !chunk.is_empty() {
         take(chunk);
     }
     Ok(())
+}
+
+/// The value of a damaged record once it is readable. It is empty if the record is gone.
+#[expect(clippy::disallowed_methods, reason = "a blocking thread polls the store")]
+fn after_repair(store: &dyn StateStore, key: &[u8]) -> Result<Vec<u8>, StorageError> {
+    for _ in 0..REPAIR_POLLS_MAX {
+        match store.get(key) {
+            Err(error) if error.is_repairable() => std::thread::sleep(REPAIR_POLL),
+            read => return read.map(Option::unwrap_or_default),
+        }
+    }
+    Err(StorageError::Engine(format!("{} is damaged, and waits for a good copy from a node that does not answer", describe(key))))
 }
 
 /// Flushes the state applied so far, so that the log before it can be purged.

@@ -2,14 +2,15 @@
 
 pub mod channel_watch;
 pub mod clock;
+pub mod disk;
 mod log_copies;
 pub mod meta;
 mod retained_totals;
 pub mod submit;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -19,11 +20,9 @@ use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::{Applied, QueueEvent};
 use crate::replica::time;
-use crate::replica::{
-    Batch, Command, ConnectionRef, Incarnation, NodeId, Proposal, ReadError, ShardId, State, StoredRecords, Unwritten,
-};
-use crate::storage::state::{Changes, Incoming, NewRecord, Reads};
-use crate::storage::{StateStore, StorageError};
+use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId, Proposal, ShardId, State, StoredRecords, Unwritten};
+use crate::storage::StorageError;
+use crate::storage::state::{Changes, Incoming, NewRecord};
 use crate::telemetry::Metrics;
 use crate::telemetry::rate_limited::RateLimited;
 use crate::visibility::Visibility;
@@ -33,6 +32,7 @@ use crate::raft::state_machine::UNWRITTEN_RECORDS_MAX;
 use crate::transport::Transport;
 use channel_watch::ChannelWatchers;
 use clock::ShardClock;
+use disk::Disk;
 use log_copies::AppliedEntries;
 use meta::Meta;
 use retained_totals::RetainedTotals;
@@ -69,42 +69,8 @@ pub struct Shard {
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
-    /// The source of the cluster version. Without it, records have formats that all releases read.
-    cluster_version: OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>,
-}
-
-/// The store of queued messages, and the limit on those that are also kept in memory.
-struct Disk {
-    store: Arc<dyn StateStore>,
-    resident_bytes_max: usize,
-    applied: Mutex<AppliedEntries>,
-}
-
-/// The records of one state. A read that fails stops the storage.
-struct Records {
-    store: Arc<dyn StateStore>,
-    /// Holds a received state until it replaces the current one.
-    incoming: Option<Arc<dyn Reads>>,
-    installed: AtomicBool,
-}
-
-impl Records {
-    fn reads(&self) -> &dyn Reads {
-        match &self.incoming {
-            Some(incoming) if !self.installed.load(Ordering::Acquire) => incoming.as_ref(),
-            Some(_) | None => self.store.as_ref(),
-        }
-    }
-}
-
-impl StoredRecords for Records {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
-        self.reads().get(key).map_err(|error| ReadError(error.to_string()))
-    }
-
-    fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), ReadError> {
-        self.reads().range(first, last, visit).map_err(|error| ReadError(error.to_string()))
-    }
+    /// See `State::take_lost_at_load`.
+    pub(crate) lost_at_load: u64,
 }
 
 /// The unpublished results of applied entries.
@@ -135,24 +101,23 @@ impl Unpublished {
 }
 
 impl Shard {
-    /// Loads the stored state and calls `Hooks::shard_loaded`. At most `resident_bytes_max` bytes
-    /// of stored queue messages are kept in memory.
+    /// Loads the stored state and calls `Hooks::shard_loaded`.
     pub fn load(
         id: ShardId,
         node: NodeId,
         incarnation: Incarnation,
-        store: Arc<dyn StateStore>,
-        resident_bytes_max: usize,
+        disk: Disk,
         hooks: Arc<dyn Hooks>,
         visibility: Arc<Visibility>,
     ) -> Result<Arc<Self>, StorageError> {
-        let records = Records { store: Arc::clone(&store), incoming: None, installed: true.into() };
-        let mut state = State::with_disk(id, Arc::new(records), resident_bytes_max);
-        store
-            .load_summaries(&mut |key, value| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string())))?;
-        state.finish_load();
-        if let Some(error) = state.failure() {
-            return Err(StorageError::Engine(error.to_string()));
+        let mut state = disk.load(id)?;
+        let lost = state.take_lost_at_load();
+        for topic in &lost {
+            tracing::error!(
+                shard = id.0,
+                topic,
+                "a retained or unrouted message is damaged and has no good copy; it is given up"
+            );
         }
         hooks.shard_loaded(id, &state);
         let clock = Arc::new(ShardClock::resume(state.last_at_ms(), state.clock_skew_ms(node)));
@@ -171,8 +136,8 @@ impl Shard {
             leads: AtomicBool::new(false),
             hooks,
             visibility,
-            disk: Disk { store, resident_bytes_max, applied: Mutex::default() },
-            cluster_version: OnceLock::new(),
+            disk,
+            lost_at_load: lost.len() as u64,
         }))
     }
 
@@ -183,7 +148,7 @@ impl Shard {
     pub(crate) fn follow_cluster_version(&self, meta: &Arc<Meta>, transport: Option<Arc<Transport>>) {
         let meta = Arc::clone(meta);
         let version = move || meta.cluster_version().max(transport.as_ref().map_or(0, |peers| peers.peers_cluster_version()));
-        self.cluster_version.get_or_init(|| Box::new(version));
+        self.disk.cluster_version.get_or_init(|| Box::new(version));
     }
 
     /// Reads the state, with message times on this node's wall clock. Returns `None` after a failed
@@ -192,6 +157,11 @@ impl Shard {
         let state = self.state.read();
         state.set_local_skew_ms(self.clock.skew_ms());
         state.failure().is_none().then(|| f(&state))
+    }
+
+    /// The number of damaged records that are known and not repaired.
+    pub(crate) fn damaged_count(&self) -> usize {
+        self.disk.store.damaged_count() + self.state.read().incomplete_events().len()
     }
 
     /// Converts a command's messages from this node's wall clock to the shard's time.
@@ -232,9 +202,9 @@ impl Shard {
     }
 
     fn state_to_write(&self) -> io::Result<RwLockWriteGuard<'_, State>> {
-        let version = self.cluster_version.get().map_or(0, |version| version());
+        let version = self.disk.cluster_version.get().map_or(0, |version| version());
         let mut state = self.state.write();
-        check_intact(&state)?;
+        self.disk.check_intact(&state)?;
         if version >= State::INLINE_SESSIONS_SINCE {
             state.allow_inline_sessions();
         }
@@ -330,7 +300,7 @@ impl Machine for Shard {
     fn publish(&self) -> io::Result<()> {
         let (filling, channels, access) = {
             let mut state = self.state.write();
-            check_intact(&state)?;
+            self.disk.check_intact(&state)?;
             self.copy_byte_counts(&state);
             (state.take_nearly_full(), state.take_changed_channels(), state.take_access_changes())
         };
@@ -359,14 +329,13 @@ impl Machine for Shard {
     }
 
     fn install(&self, incoming: &mut dyn Incoming, applied: Vec<u8>) -> io::Result<()> {
-        let records =
-            Arc::new(Records { store: Arc::clone(&self.disk.store), incoming: Some(incoming.reads()), installed: false.into() });
+        let records = self.disk.records(Some(incoming.reads()));
         let mut state = State::with_disk(self.id, Arc::clone(&records) as Arc<dyn StoredRecords>, self.disk.resident_bytes_max);
         let load =
             &mut |key: &[u8], value: &[u8]| state.load(key, value).map_err(|error| StorageError::Engine(error.to_string()));
         incoming.load(load).map_err(io::Error::other)?;
         state.finish_load();
-        check_intact(&state)?;
+        self.disk.check_intact(&state)?;
         incoming.flush().map_err(io::Error::other)?;
         *self.disk.applied.lock() = AppliedEntries::default();
         self.connect_index.store(0, Ordering::Release);
@@ -395,12 +364,6 @@ fn is_restore(command: &Command) -> bool {
         Command::Whole { command, .. } | Command::Unheard(command) => is_restore(command),
         command => matches!(command, Command::Restore(_) | Command::Subscribe { connection: ConnectionRef::OPERATOR, .. }),
     }
-}
-
-/// Fails if `apply` could not read a message. Its results must not be published or stored, so the
-/// group stops.
-fn check_intact(state: &State) -> io::Result<()> {
-    state.failure().map_or(Ok(()), |error| Err(io::Error::other(error.clone())))
 }
 
 #[cfg(test)]

@@ -49,8 +49,8 @@ pub fn view(node: &ClusterState, runtime: &Handle) -> io::Result<Option<BackupVi
         }
         (cut, states.iter().map(|state| state.stored_bytes() + state.retained_bytes() as u64).sum())
     };
-    let shards =
-        runtime.block_on(futures_util::future::join_all(replicas.iter().map(|replica| ChunkReader::open(replica.store()))));
+    let shards = runtime
+        .block_on(futures_util::future::join_all(replicas.iter().map(|replica| ChunkReader::open_for_backup(replica.store()))));
     drop(paused);
     Ok(Some(BackupView { cut, shards, message_bytes }))
 }

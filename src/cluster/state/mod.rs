@@ -3,6 +3,7 @@
 pub mod backup;
 mod bootstrap_policy;
 mod disk_room;
+mod damage;
 pub mod majority;
 pub mod operator;
 pub mod peers;
@@ -96,6 +97,7 @@ pub struct ClusterState {
     pub data_check: Arc<DataCheck>,
     /// The version of its data that each peer has reported last.
     pub peer_data: Mutex<BTreeMap<NodeId, DataVersion>>,
+    pub damage: damage::DamageCounts,
     /// What the node waits for before it is ready, and since when.
     waiting_for: Mutex<Option<(String, u64)>>,
     disk_room: disk_room::DiskRoom,
@@ -175,6 +177,7 @@ impl ClusterState {
             refills: Mutex::default(),
             data_check,
             peer_data,
+            damage: damage::DamageCounts::default(),
             waiting_for: Mutex::default(),
             disk_room: disk_room::DiskRoom::default(),
             logged_ready: Mutex::default(),

@@ -3,8 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use bytestring::ByteString;
 
-use crate::mqtt::{Message, UserProperties};
+use crate::mqtt::{Message, Origin, QoS, UserProperties};
+
+/// The user property that marks a report without content.
+pub const CONTENT_OMITTED: &str = "troupemq-content-omitted";
+/// The topic in the report of a message whose own topic is unreadable.
+const UNREADABLE_TOPIC: &str = "troupemq-damaged";
+/// No client can publish to a topic with U+0000. It is stored from cluster version 8.
+const AWAITED_TOPIC: &str = "\0damaged";
 
 /// The address and length of some bytes. They do not move while they are held, so no other bytes
 /// can have the same place.
@@ -48,6 +56,39 @@ pub(super) fn without_content(message: &Message) -> Message {
         origin: message.origin.clone(),
         ..*message
     }
+}
+
+/// Like `without_content`, for a report that is republished.
+pub(super) fn marked_without_content(message: &Message) -> Arc<Message> {
+    let user_properties = vec![(ByteString::from_static(CONTENT_OMITTED), ByteString::from_static("true"))];
+    Arc::new(Message { user_properties, ..without_content(message) })
+}
+
+/// Stands for a damaged message in an event that moves it to another queue, until a peer's copy replaces it.
+pub(super) fn awaited_message(qos: QoS, now_ms: u64) -> Arc<Message> {
+    Arc::new(Message { topic: ByteString::from_static(AWAITED_TOPIC), ..without_content(&unreadable_message(qos, now_ms)) })
+}
+
+pub(super) fn is_awaited(message: &Message) -> bool {
+    message.topic == AWAITED_TOPIC
+}
+
+/// Stands for a damaged message in a report.
+pub(super) fn unreadable_message(qos: QoS, now_ms: u64) -> Arc<Message> {
+    marked_without_content(&Message {
+        topic: ByteString::from_static(UNREADABLE_TOPIC),
+        payload: Bytes::new(),
+        qos,
+        retain: false,
+        payload_format_indicator: None,
+        content_type: None,
+        response_topic: None,
+        correlation_data: None,
+        user_properties: UserProperties::default(),
+        message_expiry_interval: None,
+        received_at_ms: now_ms,
+        origin: Origin::Broker,
+    })
 }
 
 pub(super) fn shift(at_ms: u64, by_ms: i64) -> u64 {

@@ -37,7 +37,7 @@ pub mod state;
 mod testing;
 pub mod time;
 
-pub use apply::{CONTENT_OMITTED, ExpiryBatch};
+pub use apply::ExpiryBatch;
 #[doc(hidden)]
 pub use command::Extension;
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
@@ -45,6 +45,7 @@ pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
 pub use event::QueueEvent;
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
+pub use message::CONTENT_OMITTED;
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 #[doc(hidden)]
 pub use records::{NewRecord, PayloadSpan, QueueOwner};
@@ -82,6 +83,12 @@ pub mod presence_read {
 /// Reads of queues for delivery.
 pub mod queue_read {
     pub use super::queues::{Fetch, Found, QueueRead};
+}
+
+/// Copies of damaged records.
+#[doc(hidden)]
+pub mod repair {
+    pub use super::state::repair::{CopyRead, Source, Wanted, channel_placeholder, describe};
 }
 
 /// The retained messages for a new subscription, page by page.

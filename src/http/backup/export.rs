@@ -42,7 +42,9 @@ pub(super) fn run(
             check_space()?;
             for (key, value) in chunk {
                 exporter.record(&key, &value, &mut items)?;
-                readers.record(shard, &key, &value)?;
+                if !value.is_empty() {
+                    readers.record(shard, &key, &value)?;
+                }
                 write_all(&mut writer, &mut items)?;
             }
             job.advance(BackupPhase::Exporting, (writer.bytes() as f64 / message_bytes.max(1) as f64).min(0.99))?;

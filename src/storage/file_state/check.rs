@@ -1,26 +1,56 @@
-//! Reads every state record to find damage.
+//! Reads every state record to find damage: at once on a stopped node, or in steps on a running one.
 
-use super::FileStates;
 use super::view::{Detail, View};
+use super::{FileStates, Shared};
 use crate::interface::error::StorageError;
+use crate::interface::repair::{Checked, Scanned};
+
+/// A record counts as at least this many bytes, because small ones cost CPU time rather than reads.
+const RECORD_BYTES_MIN: u64 = 256;
 
 impl FileStates {
-    /// Reads all records of a group, reports each damaged record or run, and returns the number of
-    /// readable records. Stops early if the engine cannot continue.
-    pub(crate) fn check(&self, group: u16, found: &mut dyn FnMut(StorageError)) -> u64 {
-        let mut records = 0;
-        let mut count = |_: &[u8], _: &[u8]| {
-            records += 1;
+    /// Reads all records of a group, and returns the number of readable ones. `found` gets each error, with the key if
+    /// the damage is repairable. Stops early if the engine cannot continue.
+    pub(crate) fn check(&self, group: u16, found: &mut dyn FnMut(Option<&[u8]>, StorageError)) -> u64 {
+        let (mut records, found) = (0, std::cell::RefCell::new(found));
+        let mut count = |key: &[u8], scanned: Scanned<'_>| {
+            match scanned {
+                Scanned::Intact(_) => records += 1,
+                Scanned::Damaged(_, error) => found.borrow_mut()(Some(key), error),
+            }
             Ok(true)
         };
         let mut report = |error| {
-            found(error);
+            found.borrow_mut()(None, error);
             Ok(())
         };
-        if let Err(error) = View::current(&self.shared, group).and_then(|view| view.load(Detail::Value, &mut count, &mut report))
+        if let Err(error) = View::current(&self.shared, group).and_then(|view| view.scan(Detail::Value, &mut count, &mut report))
         {
-            found(error);
+            found.borrow_mut()(None, error);
         }
         records
+    }
+}
+
+impl Shared {
+    /// See `StateStore::check`.
+    pub(super) fn check_step(&self, group: u16, from: &[u8], bytes_max: u64) -> Result<Checked, StorageError> {
+        if from.is_empty() {
+            // An open file stays readable after it is deleted.
+            self.wal.close_files();
+        }
+        let (view, mut bytes) = (View::current(self, group)?, 0);
+        for record in view.stored_from(from) {
+            let (key, stored) = record.into_inner().map_err(|error| view.failed("background check", error))?;
+            if bytes >= bytes_max {
+                return Ok(Checked { bytes, next: Some(key.to_vec()) });
+            }
+            view.scan_record((&key, &stored), Detail::Value, &mut |_, scanned| {
+                let (Scanned::Intact(value) | Scanned::Damaged(value, _)) = scanned;
+                bytes += RECORD_BYTES_MIN.max(value.len() as u64);
+                Ok(true)
+            })?;
+        }
+        Ok(Checked { bytes, next: None })
     }
 }

@@ -17,6 +17,7 @@ mod migrate;
 mod pack;
 mod reclaim;
 mod references;
+mod repair;
 mod retired;
 mod run;
 mod view;
@@ -35,6 +36,7 @@ use crate::engine::journal_reset::Handles;
 use crate::engine::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
 use crate::engine::{self, Sizes};
 use crate::interface::error::{StorageError, closed};
+use crate::interface::repair::{Checked, DamagedKeys, FromSummary, ScanVisitor, intact_or_error};
 use crate::interface::state::{Changes, Incoming, NewRecord, Reads, StateStore};
 use crate::interface::stats::{self, Health};
 use crate::wal::Wal;
@@ -86,6 +88,7 @@ struct Shared {
     /// By group.
     garbage: Vec<Garbage>,
     references: Vec<Versions>,
+    damaged: Vec<DamagedKeys>,
     wal: Arc<Wal>,
     /// Set while the retired segments waste much space.
     waste: Mutex<Option<retired::Waste>>,
@@ -186,6 +189,7 @@ impl FileStates {
         let shared = Shared {
             references: references.collect::<Result<_, _>>()?,
             wal,
+            damaged: engine.groups.iter().map(|_| DamagedKeys::default()).collect(),
             waste: Mutex::default(),
             garbage: engine.groups.iter().map(|group| Garbage::new(&group.keyspace)).collect(),
             dir,
@@ -351,11 +355,39 @@ impl StateStore for FileState {
     }
 
     fn load(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        self.load_with(Detail::Value, visit)
+        intact_or_error(|found| self.scan(false, found), visit)
     }
 
     fn load_summaries(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
-        self.load_with(Detail::Summary, visit)
+        intact_or_error(|found| self.scan(true, found), visit)
+    }
+
+    /// Other damage poisons the storage. Every snapshot and backup of this node would otherwise fail, without end.
+    fn scan(&self, summaries: bool, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
+        let view = View::current(&self.shared, self.group)?;
+        let detail = if summaries { Detail::Summary } else { Detail::Value };
+        let scanned = view.scan(detail, &mut |key, value| visit(key, value).map(|()| true), &mut Err);
+        if matches!(scanned, Err(StorageError::Damaged { .. })) { self.shared.stop_on_error(scanned) } else { scanned }
+    }
+
+    fn check(&self, from: &[u8], bytes_max: u64) -> Result<Checked, StorageError> {
+        self.shared.check_step(self.group, from, bytes_max)
+    }
+
+    fn damaged_count(&self) -> usize {
+        self.shared.damaged.get(usize::from(self.group)).map_or(0, DamagedKeys::count)
+    }
+
+    fn damaged_keys(&self) -> Result<Vec<Vec<u8>>, StorageError> {
+        self.shared.damaged.get(usize::from(self.group)).ok_or_else(closed)?.still_damaged(|key| self.get(key))
+    }
+
+    fn repair(&self, copies: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<bool>, StorageError> {
+        self.shared.repair(self.group, copies)
+    }
+
+    fn replace_damaged(&self, key: &[u8], value: FromSummary) -> Result<bool, StorageError> {
+        self.shared.replace_damaged(self.group, key, value)
     }
 
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError> {
@@ -378,18 +410,6 @@ impl StateStore for FileState {
 }
 
 impl FileState {
-    /// Damage poisons the storage. Every snapshot and backup of this node would otherwise fail, without end.
-    #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
-    fn load_with(
-        &self,
-        detail: Detail,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let view = View::current(&self.shared, self.group)?;
-        let loaded = view.load(detail, &mut |key, value| visit(key, value).map(|()| true), &mut Err);
-        if matches!(loaded, Err(StorageError::Damaged { .. })) { self.shared.stop_on_error(loaded) } else { loaded }
-    }
-
     /// The caller must keep the engine for as long as the generation (`Handles::users`).
     fn engine(&self) -> Result<(Engine, Generation), StorageError> {
         let engine = self.shared.engine()?;
@@ -441,8 +461,13 @@ impl Shared {
         Ok(())
     }
 
+    /// Poisons the storage, unless the error is repairable.
     fn stop_on_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        result.inspect_err(|error| self.health.poison(error))
+        result.inspect_err(|error| {
+            if !error.is_repairable() {
+                self.health.poison(error);
+            }
+        })
     }
 
     fn flush(&self) -> Result<(), StorageError> {

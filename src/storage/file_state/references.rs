@@ -48,7 +48,7 @@ pub(super) struct References {
 }
 
 impl References {
-    /// Loads them, and fails if a segment lacks what they refer to.
+    /// Loads them, and fails if a replayed segment lacks what they refer to.
     pub(super) fn load(keyspace: &Keyspace, wal: &Wal, dir: &Path, place: &str) -> Result<Self, StorageError> {
         let damaged = |what: String| StorageError::damaged(dir, place, what);
         let mut loaded = Self::default();

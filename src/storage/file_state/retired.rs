@@ -14,6 +14,7 @@ use super::view::{Detail, View};
 use super::{Engine, FileStates, Shared};
 use crate::engine;
 use crate::interface::error::StorageError;
+use crate::interface::repair::Scanned;
 use crate::interface::space::usable_bytes;
 
 const MIB: u64 = 1024 * 1024;
@@ -176,18 +177,20 @@ impl Shared {
     }
 }
 
-/// The values of a run that are in these segments.
+/// The values of a run that are in these segments. A damaged one stays where it is until it is repaired.
 fn values_in(view: &View<'_>, record: (&[u8], &[u8]), segments: &BTreeSet<u64>) -> Result<BTreeMap<u8, Vec<u8>>, StorageError> {
     let is_moved = |item: &Item<'_>| item.position().is_some_and(|position| segments.contains(&position.segment));
     let items = view.shared.run(view.group, record.0, record.1)?.items;
     let moved: Vec<u8> = items.into_iter().filter(|(_, item)| is_moved(item)).map(|(byte, _)| byte).collect();
     let mut values = BTreeMap::new();
     if !moved.is_empty() {
-        let mut keep = |key: &[u8], value: &[u8]| {
-            values.extend(key.last().map(|byte| (*byte, value.to_vec())));
+        let mut keep = |key: &[u8], scanned: Scanned<'_>| {
+            if let Scanned::Intact(value) = scanned {
+                values.extend(key.last().map(|byte| (*byte, value.to_vec())));
+            }
             Ok(true)
         };
-        view.expand(record, &|key| key.last().is_some_and(|byte| moved.contains(byte)), Detail::Value, &mut keep)?;
+        view.expand_scanned(record, &|key| key.last().is_some_and(|byte| moved.contains(byte)), Detail::Value, &mut keep)?;
     }
     Ok(values)
 }

@@ -1,6 +1,7 @@
 //! Reads a group's records as of one moment, wherever they are stored: alone, in a run, or in the log.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use fjall::{Iter, Keyspace, Readable, Snapshot};
 
@@ -9,7 +10,12 @@ use super::run::{self, Item, Run};
 use super::{Engine, KEY_LEN_SHOWN, RESERVED, Shared, long_key, place};
 use crate::engine::{self, record::unseal};
 use crate::interface::error::{StorageError, closed};
+use crate::interface::repair::Scanned;
+use crate::telemetry::rate_limited::RateLimited;
+use crate::telemetry::warn_limited;
 use crate::wal::Position;
+
+static DAMAGE_FOUND: RateLimited = RateLimited::new(Duration::from_secs(1));
 
 /// One read covers the references that are at most this far apart, up to `READ_BYTES_MAX`.
 const GAP_BYTES_MAX: u64 = 4096;
@@ -17,6 +23,9 @@ const READ_BYTES_MAX: u64 = 256 * 1024;
 
 /// Gets a key and its value, and returns whether to continue.
 pub(super) type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<bool, StorageError> + 'a;
+
+/// Like `Visit`, also for a damaged record.
+pub(super) type VisitScanned<'a> = dyn FnMut(&[u8], Scanned<'_>) -> Result<bool, StorageError> + 'a;
 
 /// What a visitor gets for a record that is in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,8 +109,7 @@ impl<'a> View<'a> {
                 let is_needed = |key: &[u8]| !key.starts_with(RESERVED) && (wanted(key) || self.references.is_run(key));
                 let (key, stored) = record.into_inner_if(|key| is_needed(key)).map_err(|error| self.failed("range", error))?;
                 let mut visit = |key: &[u8], value: &[u8]| Ok(visit(key, value));
-                let goes_on =
-                    stored.map_or(Ok(true), |stored| self.expand((&key, &stored), &wanted, Detail::Value, &mut visit))?;
+                let goes_on = stored.map_or(Ok(true), |stored| self.expand((&key, &stored), &wanted, &mut visit))?;
                 let plain = key.strip_suffix(run::SUFFIX).unwrap_or(&key);
                 if !goes_on || (run::are_siblings(plain, &last) && *plain >= *last) {
                     break;
@@ -120,6 +128,20 @@ impl<'a> View<'a> {
         visit: &mut Visit<'_>,
         damaged: &mut dyn FnMut(StorageError) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
+        let mut intact = |key: &[u8], scanned: Scanned<'_>| match scanned {
+            Scanned::Intact(value) => visit(key, value),
+            Scanned::Damaged(_, error) => Err(error),
+        };
+        self.scan(detail, &mut intact, damaged)
+    }
+
+    /// Like `load`, but a repairable record goes to `visit`.
+    pub(super) fn scan(
+        &self,
+        detail: Detail,
+        visit: &mut VisitScanned<'_>,
+        damaged: &mut dyn FnMut(StorageError) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         let _scan = self.shared.scans.read();
         let mut last_key = None;
         for record in self.snapshot.iter(&self.keyspace) {
@@ -130,27 +152,55 @@ impl<'a> View<'a> {
                 );
                 self.failed(&after, error)
             })?;
-            let read = if key.starts_with(RESERVED) {
-                unseal(&key, &stored).map(|_| true).map_err(|what| self.shared.damaged_record(self.group, &key, what))
-            } else {
-                self.expand((&key, &stored), &|_| true, detail, visit)
-            };
-            read.map(drop).or_else(&mut *damaged)?;
+            self.scan_record((&key, &stored), detail, visit).or_else(&mut *damaged)?;
             last_key = Some(key);
         }
         Ok(())
     }
 
-    /// Visits a record of the engine, or the `wanted` records of a run. Returns false if `visit` did.
-    pub(super) fn expand(
+    /// Visits all that a record of the engine holds. A reserved one is only verified.
+    pub(super) fn scan_record(
+        &self,
+        (key, stored): (&[u8], &[u8]),
+        detail: Detail,
+        visit: &mut VisitScanned<'_>,
+    ) -> Result<(), StorageError> {
+        if key.starts_with(RESERVED) {
+            return unseal(key, stored).map(drop).map_err(|what| self.shared.damaged_record(self.group, key, what));
+        }
+        self.expand_scanned((key, stored), &|_| true, detail, visit).map(drop)
+    }
+
+    /// Visits a record of the engine, or the `wanted` records of a run. Returns false if `visit` did. After a damaged
+    /// record it fails, but first notes the damage in the rest of the run.
+    fn expand(
+        &self,
+        record: (&[u8], &[u8]),
+        wanted: &dyn Fn(&[u8]) -> bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<bool, StorageError> {
+        let mut first = None;
+        let goes_on = self.expand_scanned(record, wanted, Detail::Value, &mut |key, scanned| match scanned {
+            Scanned::Intact(value) if first.is_none() => visit(key, value),
+            Scanned::Intact(_) => Ok(true),
+            Scanned::Damaged(_, error) => {
+                first.get_or_insert(error);
+                Ok(true)
+            }
+        })?;
+        first.map_or(Ok(goes_on), Err)
+    }
+
+    /// Like `expand`, but `visit` also gets the damaged records.
+    pub(super) fn expand_scanned(
         &self,
         (key, stored): (&[u8], &[u8]),
         wanted: &dyn Fn(&[u8]) -> bool,
         detail: Detail,
-        visit: &mut Visit<'_>,
+        visit: &mut VisitScanned<'_>,
     ) -> Result<bool, StorageError> {
         if !self.references.is_run(key) {
-            return self.shared.original(self.group, key, stored).and_then(|(key, value)| visit(key, value));
+            return self.shared.original(self.group, key, stored).and_then(|(key, value)| visit(key, Scanned::Intact(value)));
         }
         let Run { stem, mut items } = self.shared.run(self.group, key, stored)?;
         let (mut key, mut value, mut read) = ([stem, &[0]].concat(), Vec::new(), LastRead::default());
@@ -161,14 +211,21 @@ impl<'a> View<'a> {
         for (at, (byte, item)) in items.iter().enumerate() {
             key[stem.len()] = *byte;
             let value = match *item {
-                Item::Inline(value) => value,
-                Item::InLog { summary, .. } if detail == Detail::Summary && !summary.is_empty() => summary,
+                Item::Inline(value) => Scanned::Intact(value),
+                Item::InLog { summary, .. } if detail == Detail::Summary && !summary.is_empty() => Scanned::Intact(summary),
                 Item::InLog { head, position, tail, .. } => {
                     let later = items[at + 1..].iter().filter_map(|(_, item)| item.position());
-                    let bytes = read.bytes(self.shared, position, later)?;
+                    let verified = read.load(self.shared, position, later).map_err(StorageError::repairable);
                     value.clear();
-                    [head, bytes, tail].into_iter().for_each(|part| value.extend_from_slice(part));
-                    value.as_slice()
+                    [head, read.bytes(position), tail].into_iter().for_each(|part| value.extend_from_slice(part));
+                    match verified {
+                        Ok(()) => Scanned::Intact(&value),
+                        Err(error) if error.is_repairable() => {
+                            self.note_damage(&key, &error);
+                            Scanned::Damaged(&value, error)
+                        }
+                        Err(error) => return Err(error),
+                    }
                 }
             };
             if !visit(&key, value)? {
@@ -176,6 +233,12 @@ impl<'a> View<'a> {
             }
         }
         Ok(true)
+    }
+
+    fn note_damage(&self, key: &[u8], error: &StorageError) {
+        if self.shared.damaged.get(usize::from(self.group)).is_some_and(|damaged| damaged.add(key)) {
+            warn_limited!(DAMAGE_FOUND, %error, "found a damaged message");
+        }
     }
 
     pub(super) fn failed(&self, doing: &str, error: fjall::Error) -> StorageError {
@@ -193,15 +256,19 @@ struct LastRead {
 }
 
 impl LastRead {
-    /// The verified bytes at `position`. A new read includes those of the `later` positions that are near.
+    /// The bytes at the position of the last `load`. If that could not read them, they are zeros.
+    fn bytes(&self, position: Position) -> &[u8] {
+        &self.bytes[size(position.offset - self.offset)..size(position.end() - self.offset)]
+    }
+
+    /// Reads and verifies the bytes at `position`. A new read includes those of the `later` positions that are near.
     /// The first read that waits for the disk also requests the others.
-    fn bytes(
+    fn load(
         &mut self,
         shared: &Shared,
         position: Position,
         later: impl Iterator<Item = Position> + Clone,
-    ) -> Result<&[u8], StorageError> {
-        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+    ) -> Result<(), StorageError> {
         if position.segment != self.segment
             || position.offset < self.offset
             || position.end() > self.offset + self.bytes.len() as u64
@@ -217,14 +284,22 @@ impl LastRead {
             (self.segment, self.offset) = (position.segment, position.offset);
             self.bytes.resize(size(end - position.offset), 0);
             let (read, has_prefetched) = (self.offset..end, &mut self.has_prefetched);
-            shared.wal.read(self.segment, self.offset, &mut self.bytes, || {
+            let together = shared.wal.read(self.segment, self.offset, &mut self.bytes, || {
                 if !std::mem::replace(has_prefetched, true) {
                     let others = later.filter(|next| next.segment != position.segment || !read.contains(&next.offset));
                     shared.wal.prefetch(others, READ_BYTES_MAX);
                 }
-            })?;
+            });
+            if together.is_err() {
+                // The file may end, or have a bad sector, among the later positions.
+                self.bytes = vec![0; position.len as usize];
+                shared.wal.read(self.segment, self.offset, &mut self.bytes, || {})?;
+            }
         }
-        let bytes = &self.bytes[size(position.offset - self.offset)..size(position.end() - self.offset)];
-        shared.wal.verify(position, bytes).map(|()| bytes)
+        shared.wal.verify(position, self.bytes(position))
     }
+}
+
+fn size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }

@@ -9,6 +9,9 @@ pub(crate) const DAMAGE_ADVICE: &str = " (run `troupemq storage check` to list a
 /// Replaces `DAMAGE_ADVICE` for a node that cannot be refilled.
 pub(crate) const LONE_ADVICE: &str = "; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`";
 
+/// Ends the report of damage that costs one record (`repair`).
+const REPAIRABLE: &str = " (one stored message is affected)";
+
 /// The advice appended to every report of a full disk.
 pub(crate) const FULL_ADVICE: &str = " (free space on the volume or enlarge it, then start the node again)";
 
@@ -36,7 +39,7 @@ pub enum StorageError {
     NotANode { path: PathBuf },
     #[error("data directory {path} is used by process {pid} (pid file {lock}); stop it or use another --data directory")]
     Locked { path: PathBuf, lock: PathBuf, pid: String },
-    #[error("{file} is damaged at {offset}: {what}{}", if .what.ends_with(LONE_ADVICE) { "" } else { DAMAGE_ADVICE })]
+    #[error("{file} is damaged at {offset}: {what}{}", if .what.ends_with(LONE_ADVICE) || .what.ends_with(REPAIRABLE) { "" } else { DAMAGE_ADVICE })]
     Damaged { file: PathBuf, offset: String, what: String },
     #[error("storage stopped after a failed read or write: {0}")]
     Poisoned(String),
@@ -56,6 +59,25 @@ impl StorageError {
 
     pub(crate) fn damaged(file: &Path, offset: impl Into<String>, what: impl Into<String>) -> Self {
         Self::Damaged { file: file.to_owned(), offset: offset.into(), what: what.into() }
+    }
+
+    /// Marks the failed read of one record's bytes as repairable, if it shows damage. An unreadable sector does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repairable(self) -> Self {
+        match self {
+            Self::Damaged { file, offset, what } => Self::Damaged { file, offset, what: what + REPAIRABLE },
+            Self::Io { path, source } if rustix::io::Errno::from_io_error(&source) == Some(rustix::io::Errno::IO) => {
+                Self::damaged(&path, "a sector", source.to_string()).repairable()
+            }
+            other => other,
+        }
+    }
+
+    /// Whether only one record is damaged. The storage then goes on working, and `StateStore::damaged_keys` lists the record.
+    #[doc(hidden)]
+    pub fn is_repairable(&self) -> bool {
+        matches!(self, Self::Damaged { what, .. } if what.ends_with(REPAIRABLE))
     }
 
     /// Converts an engine error from the database at `dir`. `doing` names the operation or

@@ -3,6 +3,8 @@
 pub(crate) mod damage;
 pub mod error;
 pub mod log;
+#[doc(hidden)]
+pub mod repair;
 pub mod space;
 pub mod state;
 pub mod stats;

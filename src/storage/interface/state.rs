@@ -5,6 +5,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::error::StorageError;
+use super::repair::{Checked, FromSummary, ScanVisitor, Scanned};
 
 /// Changed records as key and new value. `None` deletes the record.
 pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
@@ -47,8 +48,8 @@ pub struct ReceivedMessage {
 /// Point and range reads of a state.
 pub trait Reads: Send + Sync {
     /// The value of a record, or `None` if it does not exist. All earlier writes are visible. An
-    /// unreadable record poisons the storage like a failed write, because the caller cannot
-    /// continue without it.
+    /// unreadable record poisons the storage like a failed write, unless it is a message that a
+    /// copy can repair.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
     /// Visits the records in `first..=last` in key order until `visit` returns false. Visibility
     /// and errors are as for `get`. `visit` must not re-enter the store. Keys beyond the engine's
@@ -82,6 +83,37 @@ pub trait StateStore: Reads {
     #[expect(clippy::type_complexity, reason = "a type alias for the visitor would be less clear")]
     fn load_summaries(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>) -> Result<(), StorageError> {
         self.load(visit)
+    }
+    /// Like `load`, or like `load_summaries` with `summaries`, but a repairable record is visited too.
+    #[doc(hidden)]
+    fn scan(&self, _summaries: bool, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
+        self.load(&mut |key, value| visit(key, Scanned::Intact(value)))
+    }
+    /// Verifies about `bytes_max` of records, from the start if `from` is empty. Repairable damage goes to `damaged_keys`.
+    /// Other damage is an error that does not poison the storage.
+    #[doc(hidden)]
+    fn check(&self, _from: &[u8], _bytes_max: u64) -> Result<Checked, StorageError> {
+        Ok(Checked::default())
+    }
+    /// An upper bound for the number of `damaged_keys`. It does not block.
+    #[doc(hidden)]
+    fn damaged_count(&self) -> usize {
+        0
+    }
+    /// The repairable records that reads have found, and that are still unreadable.
+    #[doc(hidden)]
+    fn damaged_keys(&self) -> Result<Vec<Vec<u8>>, StorageError> {
+        Ok(Vec::new())
+    }
+    /// Repairs records from copies of their values. Returns for each whether it matched the record's checksum.
+    #[doc(hidden)]
+    fn repair(&self, copies: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<bool>, StorageError> {
+        Ok(vec![false; copies.len()])
+    }
+    /// Gives a record the value that is made from its summary, and returns true, if it is still unreadable.
+    #[doc(hidden)]
+    fn replace_damaged(&self, _key: &[u8], _value: FromSummary) -> Result<bool, StorageError> {
+        Ok(false)
     }
     /// The last written `applied`. After a crash it may be older, but never older than the last
     /// flush. If it is below the log's purge mark, the state must come from a peer.

@@ -20,8 +20,8 @@ use crate::interface::stats::Health;
 use crate::store::read_mark;
 use crate::wal::{self, Wal};
 
-/// Findings listed per log or state. Further ones are only counted.
-const FINDINGS_MAX: usize = 20;
+/// Findings listed per log or state, other than damaged messages. Further ones are only counted.
+const FINDINGS_MAX: usize = 1000;
 /// Entries read at a time.
 const ENTRIES: u64 = 64;
 /// Space for the files of the scratch copy other than the journals.
@@ -53,9 +53,23 @@ pub struct GroupReport {
     pub records: u64,
 }
 
+/// Gets the group and key of a damaged message, and the file and position of the damage.
+#[doc(hidden)]
+pub type DamagedMessage<'a> = dyn FnMut(u16, &[u8], String) + 'a;
+
 /// Checks the directory. Damage goes into the report, and an error means that the check could not
 /// run. The scratch copy is made in the first directory of `scratch` that has space for it.
 pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
+    let (mut first, mut more) = (Vec::new(), 0_u64);
+    let mut keep = |_, _: &[u8], text| if first.len() < FINDINGS_MAX { first.push(text) } else { more += 1 };
+    let mut report = run_with(path, scratch, &mut keep)?;
+    report.damage.extend(first.into_iter().chain((more > 0).then(|| format!("{more} more messages are damaged"))));
+    Ok(report)
+}
+
+/// Like `run`, but damaged messages, which a running node repairs, go to `message` and not into the report.
+#[doc(hidden)]
+pub fn run_with(path: &Path, scratch: &[PathBuf], message: &mut DamagedMessage<'_>) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
     let stored = match IdentityFile::in_directory(path).read() {
@@ -95,7 +109,7 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
         Err(error) => found.add(&error),
     }
     match FileStates::open(copy.path.join("state"), groups, true, stored.closed_at.map(|at| at.state), health, wal) {
-        Ok(states) => (0..groups).for_each(|group| check_state(&states, group, &mut found)),
+        Ok(states) => (0..groups).for_each(|group| check_state(&states, group, &mut found, message)),
         Err(error) => found.add(&error),
     }
     Ok(report)
@@ -126,9 +140,12 @@ fn check_log(logs: &FileLogs, group: u16, found: &mut Findings<'_>) {
     found.report.groups[usize::from(group)].entries = entries;
 }
 
-fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>) {
+fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>, message: &mut DamagedMessage<'_>) {
     let mut faults = Faults::default();
-    let records = states.check(group, &mut |error| faults.add(error));
+    let records = states.check(group, &mut |key, error| match key {
+        Some(key) => message(group, key, found.text(&error)),
+        None => faults.add(error),
+    });
     found.add_all(&format!("state of {}", group_name(group)), faults);
     found.report.groups[usize::from(group)].records = records;
 }
@@ -157,10 +174,13 @@ struct Findings<'a> {
 }
 
 impl Findings<'_> {
+    fn text(&self, error: &StorageError) -> String {
+        let text = error.to_string().replace(&*self.copy.path.to_string_lossy(), &self.original.to_string_lossy());
+        text.replace(DAMAGE_ADVICE, "")
+    }
+
     fn add(&mut self, error: &StorageError) {
-        let text = error.to_string();
-        let text = text.replace(&*self.copy.path.to_string_lossy(), &self.original.to_string_lossy());
-        self.report.damage.push(text.replace(DAMAGE_ADVICE, ""));
+        self.report.damage.push(self.text(error));
     }
 
     fn add_all(&mut self, what: &str, faults: Faults) {

@@ -61,7 +61,7 @@ fn summaries(storage: &Storage) -> usize {
     count
 }
 
-fn retire(storage: &Storage, through: u64) {
+pub(super) fn retire(storage: &Storage, through: u64) {
     storage.log(1).unwrap().purge_through(through, Bytes::new()).unwrap();
     storage.compact_logs().unwrap();
 }
@@ -240,45 +240,6 @@ fn bytes_that_the_log_does_not_have_are_stored_in_the_state() {
     state.write_with_new(Vec::new(), new.clone(), Vec::new()).unwrap();
     assert!(records(&state).into_iter().eq(new.into_iter().map(|record| (record.key, record.value))));
     assert_eq!(summaries(&storage), 1);
-}
-
-#[test]
-fn a_damaged_message_is_never_returned_and_a_missing_one_prevents_the_start() {
-    let damages: [(&str, bool, fn(&Path)); 3] = [
-        ("the checksum does not match", true, |path| {
-            let mut bytes = fs::read(path).unwrap();
-            bytes[100_000] ^= 1;
-            fs::write(path, bytes).unwrap();
-        }),
-        ("stored messages are missing", false, |path| {
-            fs::File::options().write(true).open(path).unwrap().set_len(100_000).unwrap()
-        }),
-        ("it is missing", false, |path| fs::remove_file(path).unwrap()),
-    ];
-    for (expected, opens, damage) in damages {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_migrated(dir.path());
-        store(&storage, 0, &[(key(0, 1), message(1, 200_000))]);
-        retire(&storage, 0);
-        drop(storage);
-        let segment = files(&dir.path().join("wal")).remove(0);
-        damage(&segment);
-        let names_it = |text: &String| text.contains(expected) && text.contains(&*segment.to_string_lossy());
-        assert!(check::run(dir.path(), &[std::env::temp_dir()]).unwrap().damage.iter().any(names_it), "{expected}");
-        let error = match try_open(dir.path()) {
-            Ok(storage) => {
-                let error = storage.state(1).unwrap().load(&mut |_, _| Ok(())).unwrap_err();
-                assert!(storage.stats().poisoned);
-                drop(storage);
-                let storage = open(dir.path());
-                assert!(storage.state(1).unwrap().get(&key(0, 1)).is_err());
-                assert!(opens && storage.failure().is_some_and(|why| why.contains("storage recover")));
-                error
-            }
-            Err(error) => Some(error).filter(|_| !opens).unwrap(),
-        };
-        assert!(names_it(&error.to_string()), "{error}");
-    }
 }
 
 #[test]

@@ -77,6 +77,22 @@ impl Files {
         file.sync_data()
     }
 
+    /// Durably writes bytes at their offsets, and returns the size of the file.
+    pub(super) fn overwrite(&self, segment: u64, parts: &[(u64, &[u8])]) -> io::Result<u64> {
+        let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.path(segment))?;
+        parts.iter().try_for_each(|(offset, bytes)| file.write_all_at(bytes, *offset))?;
+        self.sync(&file)?;
+        folder::flush(&self.dir)?;
+        // A handle may be that of a deleted file.
+        self.close_handles();
+        Ok(file.metadata()?.len())
+    }
+
+    pub(super) fn close_handles(&self) {
+        let handles = std::mem::take(&mut *self.handles.lock());
+        drop(handles);
+    }
+
     /// Calls `before_waiting` if the bytes are not in the page cache.
     pub(super) fn read(
         &self,

@@ -27,7 +27,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::interface::error::StorageError;
 use crate::interface::space::Volume;
 use files::Files;
-use index::Index;
+use index::{Index, Segment};
 
 pub(crate) use format::{CLEAR, Kind};
 pub(crate) use index::{GroupLog, Position};
@@ -164,9 +164,27 @@ impl Wal {
         Err(self.files.damaged(position.segment, position.offset, "the checksum does not match"))
     }
 
-    /// Fails unless the segment exists and its batches reach `end`.
+    /// Writes verified bytes over damaged ones, each at its offset. A missing segment is created.
+    pub(crate) fn overwrite(&self, segment: u64, parts: &[(u64, &[u8])]) -> Result<(), StorageError> {
+        let written = self.files.overwrite(segment, parts);
+        let file_bytes = written.map_err(|error| StorageError::io(&self.files.path(segment), error))?;
+        let mut index = self.index.write();
+        if segment < index.replay_start {
+            index.segments.insert(segment, Segment { file_bytes, end: file_bytes, entry_bytes: 0 });
+        }
+        Ok(())
+    }
+
+    /// Makes the next reads open their files again.
+    pub(crate) fn close_files(&self) {
+        self.files.close_handles();
+    }
+
+    /// Fails unless the segment exists and its batches reach `end`. A retired segment passes: what it lacks is repairable.
     pub(crate) fn check_reaches(&self, segment: u64, end: u64) -> Result<(), StorageError> {
-        match self.index.read().segments.get(&segment) {
+        let index = self.index.read();
+        match index.segments.get(&segment) {
+            _ if segment < index.replay_start => Ok(()),
             None => Err(self.files.damaged(segment, 0, "it is missing, and holds stored messages")),
             Some(found) if found.end < end => Err(self.files.damaged(segment, found.end, "stored messages are missing")),
             Some(_) => Ok(()),

@@ -45,12 +45,23 @@ impl State {
         self.update_channels().finish_step(id, losses);
     }
 
+    /// The content of each loss that is stored. A damaged one is reported without its content.
+    fn read_losses(&self, id: ChannelId, losses: &[Entry]) -> Result<Vec<Arc<Content>>, ReadError> {
+        match (self.read_entries(id, losses).run(), losses) {
+            (Err(error), [_]) if error.is_damaged() => Ok(vec![Arc::new(Content::of_damaged())]),
+            (Err(error), _) if error.is_damaged() => {
+                Ok(losses.chunks(1).map(|loss| self.read_losses(id, loss)).collect::<Result<Vec<_>, _>>()?.concat())
+            }
+            (read, _) => Ok(read?.iter().map(|message| Arc::clone(message.content())).collect()),
+        }
+    }
+
     /// Unless `is_heard`, the losses are only counted, and their messages are not read.
     fn report_losses(&mut self, scope: &mut Scope, (id, key): (ChannelId, &ChannelKey), losses: &[Entry], is_heard: bool) {
         if losses.is_empty() {
             return;
         }
-        let messages = match is_heard.then(|| self.read_entries(id, losses).run()) {
+        let messages = match is_heard.then(|| self.read_losses(id, losses)) {
             None => Vec::new(),
             Some(Ok(messages)) if messages.len() == losses.len() => messages,
             Some(Ok(_)) => return self.fail(ReadError(format!("a message of queue {:?} is missing", key.name))),
@@ -58,7 +69,7 @@ impl State {
         };
         let (topic, empty) = (key.topic(), Content::default());
         for (at, entry) in losses.iter().enumerate() {
-            let mut message = to_mqtt(&topic, messages.get(at).map_or(&empty, |message| message.content()), scope.now_ms);
+            let mut message = to_mqtt(&topic, messages.get(at).map_or(&empty, |content| content), scope.now_ms);
             let receiver = Receiver::Consumer(topic.clone());
             if entry.is_exhausted() {
                 message.user_properties.push((ByteString::from_static(DROP_CAUSE.0), ByteString::from_static(DROP_CAUSE.1)));

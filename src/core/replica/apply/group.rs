@@ -115,7 +115,7 @@ impl State {
         for (group, slot) in self.sessions.take_unsent(client, &mut self.due, &mut self.dirty) {
             let owner = QueueOwner::Session(client.clone());
             self.queues.forget_entry(&owner, &slot, &mut self.dirty, &mut self.payloads);
-            if let Some(message) = self.message_of_taken(&owner, slot) {
+            if let Some(message) = self.message_to_move(&owner, &slot) {
                 self.append_outbox(scope, OutboxEvent::Returned { group, message });
             }
         }

@@ -52,7 +52,6 @@ use crate::replica::state::State;
 use crate::signal::Initiator;
 
 pub use expiry::ExpiryBatch;
-pub use outbox::CONTENT_OMITTED;
 #[cfg(test)]
 pub(super) use outbox::REPORTED_BYTES_MAX;
 

@@ -5,14 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use bytestring::ByteString;
 
 use super::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{Message, QoS};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::{Event, Outcome};
-use crate::replica::message::{place, with_payload, without_content};
+use crate::replica::message::{marked_without_content, place, with_payload, without_content};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::Slot;
 use crate::replica::records::{Position, QueueOwner, RecordKey};
@@ -26,8 +25,6 @@ use crate::signal::{ConnectionFacts, DropReason, Dropped, Expired, Lifecycle, Li
 pub(crate) const REPORTED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Smaller messages are bounded by their number.
 const COUNTED_BYTES_MIN: u64 = 1024;
-/// The user property that marks a report without content.
-pub const CONTENT_OMITTED: &str = "troupemq-content-omitted";
 
 impl State {
     /// Appends a new event and emits it.
@@ -159,9 +156,4 @@ fn is_equal(one: &Message, other: &Message) -> bool {
     } else {
         one == other
     }
-}
-
-fn marked_without_content(message: &Message) -> Arc<Message> {
-    let user_properties = vec![(ByteString::from_static(CONTENT_OMITTED), ByteString::from_static("true"))];
-    Arc::new(Message { user_properties, ..without_content(message) })
 }

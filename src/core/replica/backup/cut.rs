@@ -74,6 +74,9 @@ impl Cut {
     pub fn of(states: &[&State]) -> Option<Self> {
         let mut outboxes = Vec::new();
         for source in states {
+            if source.incomplete_events().len() > 0 {
+                return None;
+            }
             let (last, trimmed) = source.outbox_bounds();
             let taken: Vec<Position> = states.iter().map(|state| state.taken(source.shard)).collect();
             if taken.iter().any(|position| !(trimmed..=last).contains(position)) {

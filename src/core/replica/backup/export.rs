@@ -40,6 +40,8 @@ struct ShardExport {
     /// The payload whose parts are being read.
     payload: Option<(PayloadId, Vec<u8>)>,
     shared: BTreeMap<PayloadId, u64>,
+    /// The payloads that were left out.
+    lost: BTreeSet<PayloadId>,
     /// The persistent sessions.
     sessions: BTreeMap<ByteString, Exported>,
     /// The queue whose entries are being read.
@@ -84,9 +86,12 @@ impl<'a> Exporter<'a> {
         self.shard = ShardExport { number: shard.0, to_wall_ms: self.cut.to_wall_ms(shard), ..ShardExport::default() };
     }
 
-    /// Appends the items for one record to `out`. Pass a shard's records in key order.
+    /// Appends the items for one record to `out`. Pass a shard's records in key order. An empty value stands for a damaged
+    /// message that was delivered or given up since.
     pub fn record(&mut self, key: &[u8], value: &[u8], out: &mut Vec<Item>) -> Result<(), RecordError> {
         match RecordKey::decode(key).map_err(|what| damaged(key, what))? {
+            RecordKey::PayloadPart(id, _) if value.is_empty() => _ = self.shard.lost.insert(id),
+            RecordKey::Entry(..) | RecordKey::Channel(_) if value.is_empty() => {}
             RecordKey::PayloadPart(id, _) => self.payload_part(id, key, value, out)?,
             RecordKey::Session(_) => self.session(decode_session(key, value)?.0, out),
             RecordKey::QueueHead(client) => {
@@ -115,7 +120,9 @@ impl<'a> Exporter<'a> {
             RecordKey::Retained(topic) => {
                 if !self.to_retain.contains_key(&topic) {
                     let (message, reference) = decode_with_reference::<Arc<Message>>(key, value)?;
-                    out.push(Item::Retained(self.held(key, &message, reference)?));
+                    if !self.is_lost(reference) {
+                        out.push(Item::Retained(self.held(key, &message, reference)?));
+                    }
                 }
             }
             RecordKey::Channel(_) => match self.shard.channels.record(key, value)? {
@@ -226,6 +233,9 @@ impl<'a> Exporter<'a> {
         };
         self.switch_queue(Some(&owner), out);
         let (entry, reference) = decode_entry(key, value)?;
+        if self.is_lost(reference) {
+            return Ok(());
+        }
         let message = entry.message.as_ref().map(|message| self.held(key, message, reference)).transpose()?;
         let was_sent = entry.seq <= sent_seq || message.is_none();
         out.push(Item::Entry(entry_item(owner, entry, was_sent, message)));
@@ -240,6 +250,10 @@ impl<'a> Exporter<'a> {
         if let Some(ended) = std::mem::replace(&mut self.shard.queue, next.cloned()) {
             out.extend(self.arriving.remove(&ended).into_iter().flatten().map(Item::Entry));
         }
+    }
+
+    fn is_lost(&self, reference: Option<Reference>) -> bool {
+        reference.is_some_and(|reference| self.shard.lost.contains(&reference.id))
     }
 
     fn held(&self, key: &[u8], message: &Arc<Message>, reference: Option<Reference>) -> Result<Held, RecordError> {

@@ -26,6 +26,11 @@ impl Content {
         self.id.len() + self.client_id.len() + self.metadata.len() + tags + self.body.len()
     }
 
+    /// Stands for a message that is damaged.
+    pub(crate) fn of_damaged() -> Self {
+        Self { tags: vec![(ByteString::from_static("troupemq-damaged"), ByteString::from_static("true"))], ..Self::default() }
+    }
+
     pub(super) fn indexed_bytes(&self) -> u32 {
         u32::try_from(self.size_bytes()).unwrap_or(u32::MAX)
     }

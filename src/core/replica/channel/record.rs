@@ -113,6 +113,10 @@ impl ChannelTable {
         Some(NewRecord { summary, ..NewRecord::new(ChannelRecord::Message(id, number).key(), value, body, at) })
     }
 
+    pub(crate) fn topic_of(&self, id: ChannelId) -> Option<ByteString> {
+        self.by_id.get(&id).map(|channel| channel.head.key.topic())
+    }
+
     /// Drops the values that are now on disk.
     pub(crate) fn written(&mut self) {
         let UnwrittenValues { messages, progress } = &mut self.unwritten;
@@ -173,6 +177,12 @@ impl ChannelTable {
         }
         Ok(())
     }
+}
+
+/// The record of a damaged message with this summary. It keeps its place, because a store has no gaps.
+pub(crate) fn placeholder(summary: &[u8]) -> Option<Vec<u8>> {
+    let (header, _): (Header, u32) = decode(&[], summary.strip_prefix(&[SUMMARY])?).ok()?;
+    Some(encode(&StoredMessage { header, content: Arc::new(Content::of_damaged()) }))
 }
 
 fn encode_message(message: &StoredMessage) -> Vec<u8> {
@@ -268,7 +278,7 @@ impl ChannelUpdate<'_> {
         let ids: Vec<ChannelId> = by_id.keys().copied().collect();
         self.reschedule_channels(&ids);
         let Some(id) = incomplete else { return Ok(()) };
-        let name = self.channels.by_id.get(&id).map(|channel| channel.head.key.topic()).unwrap_or_default();
+        let name = self.channels.topic_of(id).unwrap_or_default();
         Err(ReadError(format!("a message of channel {id} ({name}) is missing")))
     }
 }

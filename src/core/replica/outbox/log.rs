@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::event::{OutboxEvent, message_of_event};
 use crate::mqtt::{Message, Origin};
-use crate::replica::message::{Place, place};
+use crate::replica::message::{Place, is_awaited, place};
 use crate::replica::records::{DirtyRecords, Position, RecordKey};
 
 /// A payload of at least this length counts once for all events that share it.
@@ -17,6 +17,8 @@ pub(crate) struct Outbox {
     events: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Messages in `events` that their topics' shards will retain.
     to_retain: VecDeque<(Position, Arc<Message>)>,
+    /// The events whose message was damaged on this replica. No shard may consume them here.
+    incomplete: VecDeque<Position>,
     bytes: OutboxBytes,
 }
 
@@ -27,6 +29,23 @@ impl Outbox {
 
     pub(crate) fn to_retain(&self) -> &VecDeque<(Position, Arc<Message>)> {
         &self.to_retain
+    }
+
+    pub(crate) fn incomplete(&self) -> &VecDeque<Position> {
+        &self.incomplete
+    }
+
+    /// Replaces an incomplete event. Returns false if there is none at this position.
+    pub(crate) fn complete(&mut self, position: Position, event: OutboxEvent, dirty: &mut DirtyRecords) -> bool {
+        let Ok(at) = self.incomplete.binary_search(&position) else { return false };
+        let index = self.events.partition_point(|(earlier, _)| *earlier < position);
+        let Some((_, stored)) = self.events.get_mut(index) else { return false };
+        self.incomplete.remove(at);
+        self.bytes.remove(stored);
+        self.bytes.add(&event);
+        *stored = Arc::new(event);
+        dirty.mark(RecordKey::Outbox(position));
+        true
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -46,6 +65,9 @@ impl Outbox {
         {
             self.to_retain.push_back((position, message.clone()));
         }
+        if message_of_event(&event).is_some_and(|message| is_awaited(message)) {
+            self.incomplete.push_back(position);
+        }
         self.bytes.add(&event);
         self.events.push_back((position, event));
     }
@@ -59,6 +81,7 @@ impl Outbox {
             dirty.gone(RecordKey::Outbox(position));
         }
         while self.to_retain.pop_front_if(|(position, _)| *position <= through).is_some() {}
+        while self.incomplete.pop_front_if(|position| *position <= through).is_some() {}
         debug_assert!(self.to_retain.len() <= self.events.len(), "`to_retain` is a subset of the outbox");
         last
     }

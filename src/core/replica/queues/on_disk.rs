@@ -5,9 +5,9 @@
 //! subscription, the entry is among the first `RESIDENT_FIRST`, and the shard's budget allows it. A
 //! message is never evicted before its record is written.
 //!
-//! `apply` reads an evicted message when it has to report or assign it. Since `apply` cannot fail,
-//! a read error is recorded in `State::failure`. The caller must then stop the group without
-//! writing or emitting anything.
+//! `apply` reads an evicted message when it has to report or assign it. It reports a damaged one
+//! without its content. Since `apply` cannot fail, any other read error is recorded in `State::failure`.
+//! The caller must then stop the group without writing or emitting anything.
 //!
 //! A state without a disk (`State::new`) keeps everything in memory.
 
@@ -49,7 +49,7 @@ pub(crate) fn decode_entry(key: &[u8], value: &[u8]) -> Result<(QueueEntry, Opti
 }
 
 /// Reads one batch of a queue's stored entries, from `first` up to `last`, without the
-/// payloads that they refer to.
+/// payloads that they refer to. It ends before a damaged entry, and fails if that is the first.
 fn read_entries(disk: &DiskReader, owner: &QueueOwner, first: u64, last: u64) -> Result<Vec<Read>, ReadError> {
     let key = |seq| owner.entry_key(seq);
     let (first, last) = (key(first), key(last));
@@ -79,14 +79,16 @@ fn read_entries(disk: &DiskReader, owner: &QueueOwner, first: u64, last: u64) ->
         if let Some(value) = disk.records().get(&first)? {
             take(&first, &value);
         }
-    } else {
-        disk.records().range(&first, &last, &mut take)?;
+    } else if let Err(error) = disk.records().range(&first, &last, &mut take)
+        && (!error.is_damaged() || read.is_empty())
+    {
+        return Err(error);
     }
     failed.map_or(Ok(read), Err)
 }
 
-/// Reads one batch of whole entries for delivery. It ends before an entry whose payload was
-/// deleted meanwhile.
+/// Reads one batch of whole entries for delivery. It ends before an entry whose payload is
+/// damaged, or was deleted meanwhile.
 ///
 /// While the budget for fetched payloads is spent, a batch has one entry. If that needs a large
 /// payload which is not in memory, the result is `None` unless `force` is set.
@@ -106,9 +108,10 @@ pub(crate) fn fetch_entries(
             return Ok(None);
         }
         match (&mut entry.message, id) {
-            (Some(message), Some(id)) => match disk.loaded.resolve(message, id, || disk.payload(id, true))? {
-                Some(whole) => *message = whole,
-                None => break,
+            (Some(message), Some(id)) => match disk.loaded.resolve(message, id, || disk.payload(id, true)) {
+                Ok(Some(whole)) => *message = whole,
+                Err(error) if !error.is_damaged() || entries.is_empty() => return Err(error),
+                Ok(None) | Err(_) => break,
             },
             (Some(message), None) if message.payload.len() >= CHARGED_BYTES_MIN => {
                 let charge = disk.fetched.force(message.payload.len());

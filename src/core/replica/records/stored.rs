@@ -7,12 +7,43 @@ pub trait StoredRecords: Send + Sync {
     /// Visits the records from `first` to `last` inclusive, in key order, until `visit` returns
     /// false. `visit` must not call back into this object.
     fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), ReadError>;
+    /// Whether no other replica exists, so that a damaged record is lost.
+    #[doc(hidden)]
+    fn is_only_copy(&self) -> bool {
+        false
+    }
+    /// Whether every replica can complete an event whose message was damaged (`State::incomplete_events`).
+    #[doc(hidden)]
+    fn has_repair(&self) -> bool {
+        false
+    }
 }
 
 /// A record is unreadable or missing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ReadError(pub String);
+
+const DAMAGED: &str = "a stored message is damaged: ";
+
+impl ReadError {
+    /// The error for one damaged message, which is then repaired or given up while everything else goes on.
+    #[doc(hidden)]
+    pub fn damaged(place: impl std::fmt::Display) -> Self {
+        Self(format!("{DAMAGED}{place}"))
+    }
+
+    /// Whether `damaged` made this error. A reader then tries again later.
+    #[doc(hidden)]
+    pub fn is_damaged(&self) -> bool {
+        self.0.starts_with(DAMAGED)
+    }
+
+    /// Adds the topic of the message that was read.
+    pub(crate) fn about(self, topic: &str) -> Self {
+        Self(format!("{} (message on {topic:?})", self.0))
+    }
+}
 
 pub(crate) fn missing(key: &[u8]) -> ReadError {
     ReadError(format!("record {} is missing", key.escape_ascii()))

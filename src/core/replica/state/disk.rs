@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::State;
 use crate::mqtt::{GroupId, Message};
 use crate::replica::ids::ShardId;
+use crate::replica::message::{awaited_message, marked_without_content, unreadable_message};
 use crate::replica::payloads::DiskReader;
 use crate::replica::queues::Slot;
-use crate::replica::records::{PayloadId, QueueOwner, ReadError, RecordKey, StoredRecords};
+use crate::replica::records::{PayloadId, QueueOwner, ReadError, RecordKey, StoredRecords, missing};
 
 impl State {
     /// Creates a state backed by a disk. Written messages leave memory, except for up to
@@ -34,7 +35,14 @@ impl State {
         self.disk.as_ref().map_or(0, |disk| disk.fetched.used())
     }
 
-    /// The message of an entry that was taken out of its queue.
+    /// The retained messages and outbox events that `load` left out, because their only copy is damaged.
+    #[doc(hidden)]
+    pub fn take_lost_at_load(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.lost_at_load)
+    }
+
+    /// The message of an entry that was taken out of its queue, for a report. What is damaged here is left out, so the
+    /// content of a report can differ between replicas. Nothing in `apply` depends on that content.
     pub(crate) fn message_of_taken(&mut self, owner: &QueueOwner, slot: Slot) -> Option<Arc<Message>> {
         let (header, payload) = self.header_of_taken(owner, slot)?;
         self.with_stored_payload(header, payload)
@@ -42,37 +50,65 @@ impl State {
 
     /// Like `message_of_taken`, but a stored payload is not read. Its id is returned instead.
     pub(crate) fn header_of_taken(&mut self, owner: &QueueOwner, slot: Slot) -> Option<(Arc<Message>, Option<PayloadId>)> {
-        if slot.is_stub() { self.read_header(owner, slot.seq()) } else { Some((slot.into_message()?, None)) }
+        if !slot.is_stub() {
+            return Some((slot.into_message()?, None));
+        }
+        match self.read_header(owner, slot.seq()) {
+            Err(error) if error.is_damaged() => Some((unreadable_message(slot.qos(), self.head.last_at_ms), None)),
+            read => read.map_err(|error| self.fail(error)).ok(),
+        }
     }
 
-    /// The message of an entry of a shared subscription's queue.
+    /// Completes the result of `header_of_taken`.
+    pub(crate) fn with_stored_payload(&mut self, header: Arc<Message>, id: Option<PayloadId>) -> Option<Arc<Message>> {
+        match self.read_payload(&header, id) {
+            Err(error) if error.is_damaged() => Some(marked_without_content(&header)),
+            read => read.map_err(|error| self.fail(error)).ok(),
+        }
+    }
+
+    /// The message of an entry that moves to another queue, which needs all of it. If it is damaged, the event of the
+    /// move is incomplete on this replica.
+    pub(crate) fn message_to_move(&mut self, owner: &QueueOwner, slot: &Slot) -> Option<Arc<Message>> {
+        if !slot.is_stub() {
+            return slot.message().cloned();
+        }
+        match self.read_header(owner, slot.seq()).and_then(|(header, id)| self.read_payload(&header, id)) {
+            Err(error) if error.is_damaged() && self.disk.as_ref().is_some_and(|disk| disk.records().has_repair()) => {
+                Some(awaited_message(slot.qos(), self.head.last_at_ms))
+            }
+            read => read.map_err(|error| self.fail(error)).ok(),
+        }
+    }
+
+    /// Like `message_to_move`, for an entry that is still in a shared subscription's queue.
     pub(crate) fn message_of_group(&mut self, id: &GroupId, seq: u64) -> Option<Arc<Message>> {
         let queue = &self.groups.get(id)?.queue;
         let slot = queue.entries.get(queue.find(seq)?)?;
         if !slot.is_stub() {
             return slot.message().cloned();
         }
-        let (header, payload) = self.read_header(&QueueOwner::Group(id.clone()), seq)?;
-        self.with_stored_payload(header, payload)
+        self.message_to_move(&QueueOwner::Group(id.clone()), &slot.clone())
     }
 
-    fn read_header(&mut self, owner: &QueueOwner, seq: u64) -> Option<(Arc<Message>, Option<PayloadId>)> {
-        let read = self.queues.read_ahead.read(self.disk.as_ref()?, owner, seq);
-        let (entry, id) = read.map_err(|error| self.fail(error)).ok()?;
-        if id.is_some_and(PayloadId::is_message) {
-            return Some((self.with_stored_payload(entry.message?, id)?, None));
-        }
-        Some((entry.message?, id))
+    /// Whether a read failed on a damaged message that has no other copy.
+    pub(super) fn is_lost(&self, error: &ReadError) -> bool {
+        error.is_damaged() && self.disk.as_ref().is_some_and(|disk| disk.records().is_only_copy())
     }
 
-    /// Completes the result of `header_of_taken`.
-    pub(crate) fn with_stored_payload(&mut self, header: Arc<Message>, id: Option<PayloadId>) -> Option<Arc<Message>> {
-        let Some(id) = id else { return Some(header) };
-        let unreadable = |error| ReadError(format!("message on {:?}: {error}", header.topic));
-        let message =
-            self.payloads.resolve(&header, id, self.disk.as_ref()).map_err(|error| self.fail(unreadable(error))).ok()?;
+    fn read_header(&mut self, owner: &QueueOwner, seq: u64) -> Result<(Arc<Message>, Option<PayloadId>), ReadError> {
+        let absent = || missing(&owner.entry_key(seq));
+        let (entry, id) = self.queues.read_ahead.read(self.disk.as_ref().ok_or_else(absent)?, owner, seq)?;
+        let header = entry.message.ok_or_else(absent)?;
+        if id.is_some_and(PayloadId::is_message) { Ok((self.read_payload(&header, id)?, None)) } else { Ok((header, id)) }
+    }
+
+    fn read_payload(&mut self, header: &Arc<Message>, id: Option<PayloadId>) -> Result<Arc<Message>, ReadError> {
+        let Some(id) = id else { return Ok(Arc::clone(header)) };
+        let resolved = self.payloads.resolve(header, id, self.disk.as_ref());
+        let message = resolved.map_err(|error| error.about(&header.topic))?;
         self.payloads.adopt(id, &message);
-        Some(message)
+        Ok(message)
     }
 
     pub(crate) fn fail(&self, error: ReadError) {

@@ -8,6 +8,7 @@ pub(super) mod presence;
 mod queues;
 pub(super) mod received;
 mod records;
+pub(super) mod repair;
 mod sharing;
 mod write;
 
@@ -91,6 +92,8 @@ pub struct State {
     /// A backup was restored since the last `take_changes`.
     pub(super) has_restored: bool,
     failure: OnceLock<ReadError>,
+    /// See `take_lost_at_load`.
+    lost_at_load: Vec<String>,
     /// The shard's time minus this node's wall clock. Only reads use it, never `apply`.
     local_skew_ms: AtomicI64,
 }
@@ -151,6 +154,7 @@ impl State {
             queue_events: Vec::new(),
             has_restored: false,
             failure: OnceLock::new(),
+            lost_at_load: Vec::new(),
             local_skew_ms: AtomicI64::new(0),
         }
     }

@@ -180,8 +180,10 @@ impl State {
 
     fn read_after(&self, owner: &QueueOwner, after: u64, max: usize) -> Vec<QueueEntry> {
         let Some(queue) = self.queue_of(owner) else { return Vec::new() };
-        let read =
-            |seq| fetch_entries(self.disk.as_ref()?, owner, (seq, seq), true).map_err(|error| self.fail(error)).ok()??.pop();
+        let read = |seq| match fetch_entries(self.disk.as_ref()?, owner, (seq, seq), true) {
+            Err(error) if error.is_damaged() => None,
+            read => read.map_err(|error| self.fail(error)).ok()??.pop(),
+        };
         let whole = |slot: &Slot| slot.entry().or_else(|| read(slot.seq()));
         queue.after(after, max).filter_map(whole).collect()
     }

@@ -10,7 +10,7 @@ use super::{Head, State, all_queues};
 use crate::mqtt::{GroupId, Message};
 use crate::replica::due::DueTimes;
 use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
-use crate::replica::payloads::PAYLOAD_MISSING;
+use crate::replica::payloads::{PART_BYTES, PAYLOAD_MISSING};
 use crate::replica::presence::Versions;
 use crate::replica::queues::{Group, NO_MESSAGE, Queue, QueueEntry, QueueHead, SEQ_MAX, Slot, decode_entry};
 use crate::replica::records::{
@@ -207,7 +207,8 @@ impl State {
             }
             RecordKey::Claim(client) => self.retained.claims.insert(client, decode(key, value)?),
             RecordKey::Retained(topic) => {
-                let (message, id) = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
+                let decoded = self.decode_with_payload(key, value, |message: &mut Arc<Message>| Some(message))?;
+                let Some((message, id)) = decoded else { return Ok(()) };
                 if message.topic != topic {
                     return Err(damaged(key, "its topic does not match the key"));
                 }
@@ -218,15 +219,30 @@ impl State {
                 if self.outbox.events().back().is_some_and(|(last, _)| *last >= position) {
                     return Err(damaged(key, "it is out of order"));
                 }
-                let (event, id) = match decode_versioned::<u64, Lifecycle>(key, value)? {
-                    Some((version, lifecycle)) => (OutboxEvent::Lifecycle(lifecycle.with_version(version)), None),
+                let decoded = match decode_versioned::<u64, Lifecycle>(key, value)? {
+                    Some((version, lifecycle)) => Some((OutboxEvent::Lifecycle(lifecycle.with_version(version)), None)),
                     None => self.decode_with_payload(key, value, message_of_event_mut)?,
                 };
+                let Some((event, id)) = decoded else { return Ok(()) };
                 self.payloads.refer(&RecordKey::Outbox(position), id);
                 self.outbox.push(position, Arc::new(event));
             }
         }
         Ok(())
+    }
+
+    /// Like `load`, for a record whose value has the right length but cannot be trusted. Returns false if the state cannot
+    /// do without its content.
+    #[doc(hidden)]
+    pub fn load_damaged(&mut self, key: &[u8], unverified: &[u8]) -> bool {
+        let Ok(RecordKey::PayloadPart(id, ordinal)) = RecordKey::decode(key) else { return false };
+        let Ok((claimed_total, part)) = decode_part(key, unverified) else { return false };
+        let bytes_total = match ordinal {
+            0 if part.len() < PART_BYTES => part.len() as u64,
+            0 => claimed_total,
+            _ => self.payloads.length(id) as u64,
+        };
+        self.disk.is_some() && self.payloads.load((id, ordinal), bytes_total, part, true).is_ok()
     }
 
     /// Rebuilds the derived state: deadlines, counts and connections per node.
@@ -337,7 +353,8 @@ impl State {
             };
             (Slot::stub_of(&entry, bytes), reference.map(|reference| reference.id))
         } else {
-            let (entry, id) = self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?;
+            let decoded = self.decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?;
+            let (entry, id) = decoded.ok_or_else(|| damaged(key, PAYLOAD_MISSING))?;
             (Slot::new(entry), id)
         };
         if slot.seq() != seq {
@@ -348,19 +365,31 @@ impl State {
         Ok(slot)
     }
 
-    /// Decodes a record, and completes its message from the payload store if it refers to that.
+    /// Decodes a record, and completes its message from the payload store if it refers to that. `None` if the only
+    /// copy of that payload is damaged. The next write then deletes the record.
     fn decode_with_payload<T: DeserializeOwned>(
         &mut self,
         key: &[u8],
         value: &[u8],
         message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
-    ) -> Result<(T, Option<PayloadId>), RecordError> {
+    ) -> Result<Option<(T, Option<PayloadId>)>, RecordError> {
         let (mut decoded, reference) = decode_with_reference::<T>(key, value)?;
-        let Some(Reference { id, .. }) = reference else { return Ok((decoded, None)) };
+        let Some(Reference { id, .. }) = reference else { return Ok(Some((decoded, None))) };
         let message = message(&mut decoded).ok_or_else(|| damaged(key, NO_MESSAGE))?;
-        *message = self.payloads.resolve(message, id, self.disk.as_ref()).map_err(|error| damaged(key, error))?;
+        *message = match self.payloads.resolve(message, id, self.disk.as_ref()) {
+            Ok(whole) => whole,
+            Err(error) if self.is_lost(&error) => {
+                let record = RecordKey::decode(key).map_err(|what| damaged(key, what))?;
+                // Without a reference, the payload would pass for an unfinished upload.
+                [Some(id), None].into_iter().for_each(|id| self.payloads.refer(&record, id));
+                self.dirty.gone(record);
+                self.lost_at_load.push(message.topic.to_string());
+                return Ok(None);
+            }
+            Err(error) => return Err(damaged(key, error)),
+        };
         self.payloads.adopt(id, message);
-        Ok((decoded, Some(id)))
+        Ok(Some((decoded, Some(id))))
     }
 }
 

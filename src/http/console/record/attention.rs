@@ -36,6 +36,7 @@ pub enum AttentionKind {
     MessagesDropped,
     LoginsFailed,
     CertificateExpiring,
+    StorageDamaged,
 }
 
 /// What only a node itself knows.
@@ -50,6 +51,15 @@ pub struct Conditions {
     pub recent_failed_logins: u64,
     /// The user of each certificate, and its expiry in Unix ms.
     pub certificates: Vec<(String, u64)>,
+    pub damage: Damage,
+}
+
+/// The damaged places in a node's data: those that remain, and those that were repaired or given up since it started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    pub remaining: u64,
+    pub repaired: u64,
+    pub lost: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +124,12 @@ pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names, now_ms: u
             let message = format!("Connector {name} is failing on {node} with {} waiting: {error}", count(*backlog, "message"));
             add(AttentionKind::ConnectorFailing, message, Vec::new());
         }
+    }
+    for (node, conditions) in nodes.iter().filter(|(_, conditions)| conditions.damage != Damage::default()) {
+        let Damage { remaining, repaired, lost } = conditions.damage;
+        let (lost, outcome) = (count(lost, "message"), format!("{repaired} repaired, {remaining} not repaired yet"));
+        let message = format!("{node} found damaged data: {outcome}, {lost} lost. Check its disk, and see its log.");
+        add(AttentionKind::StorageDamaged, message, Vec::new());
     }
     let slow = first_names(conditions().map(|it| &it.slow_receivers));
     if !slow.is_empty() {
@@ -190,6 +206,14 @@ mod tests {
         assert_eq!(slow.names, ["slow"]);
         assert!(full.message.starts_with("101 queues are") && full.names.len() == NAMES_MAX, "{full:?}");
         assert_eq!(drops.message, "The broker dropped 3 messages in the last 5 minutes.");
+    }
+
+    #[test]
+    fn damage_is_listed_with_its_node_also_after_the_repair() {
+        let node = Conditions { damage: Damage { remaining: 0, repaired: 2, lost: 1 }, ..Conditions::default() };
+        let all = list(&[("n1", &Conditions::default()), ("n2", &node)], &Names::default(), 0);
+        let expected = "n2 found damaged data: 2 repaired, 0 not repaired yet, 1 message lost. Check its disk, and see its log.";
+        assert_eq!(all, [Attention { kind: AttentionKind::StorageDamaged, message: expected.to_owned(), names: Vec::new() }]);
     }
 
     #[test]

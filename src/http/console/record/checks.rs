@@ -15,7 +15,7 @@ use troupemq_server::actor::context::memory::NEARLY_FULL_PERCENT;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{ConnectorState, ConnectorStatus};
 
-use super::attention::{FailingConnector, Names, RecentIncrease, TEXT_BYTES_MAX};
+use super::attention::{Damage, FailingConnector, Names, RecentIncrease, TEXT_BYTES_MAX};
 use super::{Recorder, clip};
 
 const CONNECTORS_MAX: usize = 20;
@@ -49,6 +49,7 @@ impl QuickChecks {
         let labels = series.iter().flat_map(|family| family.get_metric()).flat_map(|metric| metric.get_label());
         let receivers = labels.filter(|label| label.name() == "receiver" && !label.value().is_empty());
         let before = std::mem::replace(&mut self.waited_for, receivers.map(|label| label.value().to_owned()).collect());
+        let damage = cluster.damage();
         let [dropped, ..] = recorder.losses.lock().totals;
         {
             let mut conditions = recorder.conditions.lock();
@@ -57,6 +58,8 @@ impl QuickChecks {
             own.full_memory_queues = full.map(|queue| &*queue.client).collect();
             // A single short wait is normal flow control.
             own.slow_receivers = self.waited_for.intersection(&before).collect();
+            own.damage =
+                Damage { remaining: damage.waiting + damage.damaged_states, repaired: damage.repaired, lost: damage.lost };
             own.recent_drops = self.drops.sample(dropped, clock::now().mono_ms);
             own.recent_failed_logins = self.failed_logins.sample(node.metrics.own.login_failures(), clock::now().mono_ms);
         }

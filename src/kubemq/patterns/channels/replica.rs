@@ -1,15 +1,20 @@
 //! Submits channel commands, and reads the local replicas.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use troupemq_cluster::blocking::blocking;
 use troupemq_cluster::{ChannelWatch, Cluster, PublishSequence};
 use troupemq_core::replica::channel::{
     ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, DurableCommand, HolderId, MessageRead,
 };
-use troupemq_core::replica::{Outcome, ShardId, State};
+use troupemq_core::replica::{Outcome, ReadError, ShardId, State};
 
 use super::{ChannelError, Channels, Result};
+
+/// A read of a damaged message is repeated this often before the request fails as unavailable.
+const REPAIR_POLLS_MAX: u32 = 50;
+const REPAIR_POLL: Duration = Duration::from_millis(100);
 
 impl Channels {
     /// The cluster, if it supports channels.
@@ -95,14 +100,21 @@ impl Channels {
         shard.map_or(0, |shard| shard.clock.skew_ms())
     }
 
-    /// Completes a read, on another thread if it needs the disk.
+    /// Completes a read, on another thread if it needs the disk. It waits for the repair of a damaged message.
     pub(in crate::patterns) async fn fetch(&self, read: MessageRead) -> Result<Vec<ChannelMessage>> {
-        let messages = if read.needs_disk() {
-            let _permit = self.0.reads.acquire().await;
-            blocking(move || read.run()).await.map_err(|_| ChannelError::Unavailable)?
-        } else {
-            read.run()
-        };
-        messages.map_err(|error| ChannelError::Unreadable(error.to_string()))
+        let unreadable = |error: ReadError| ChannelError::Unreadable(error.to_string());
+        if !read.needs_disk() {
+            return read.run().map_err(unreadable);
+        }
+        let mut polls_left = REPAIR_POLLS_MAX;
+        loop {
+            let (permit, attempt) = (self.0.reads.acquire().await, read.clone());
+            match blocking(move || attempt.run()).await.map_err(|_| ChannelError::Unavailable)? {
+                Err(error) if error.is_damaged() && polls_left > 0 => polls_left -= 1,
+                messages => return messages.map_err(unreadable),
+            }
+            drop(permit);
+            tokio::time::sleep(REPAIR_POLL).await;
+        }
     }
 }

@@ -111,6 +111,10 @@ impl Hooks for NodeHooks {
         }
     }
 
+    fn outbox_repaired(&self) {
+        self.0.outbox_consumers().iter().for_each(|consumer| consumer.post(ConsumerItem::Look));
+    }
+
     fn access_changed(&self, changes: &AccessChanges) {
         if let Some(service) = self.0.auth_service() {
             service.access_changed(changes);

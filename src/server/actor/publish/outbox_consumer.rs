@@ -251,7 +251,7 @@ impl OutboxConsumer {
     /// Scans the next part of a source's outbox. Returns `None` at its end.
     fn scan_source(&self, source: ShardId) -> Option<Scanned> {
         let seen = self.seen(source);
-        let events = self.node.cluster()?.read(source, |state| state.outbox_after(seen.to, TAKE_MAX))?;
+        let events = self.node.cluster()?.read(source, |state| state.complete_events_after(seen.to, TAKE_MAX))?;
         if events.is_empty() {
             return None;
         }

@@ -13,7 +13,7 @@ use crate::cluster::clock::monotonic_ms;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Fetch, ReadError};
 
-/// Delay before an empty or failed read is retried. A disk failure stops the node.
+/// Delay before an empty or failed read is retried. A delivery waits like this for the repair of a damaged message.
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 
 /// Delay before a read checks again whether the budget for fetched payloads has room.
@@ -100,6 +100,8 @@ impl Fetched {
                 self.missed += u32::from(!is_there);
                 is_there
             }
+            // The cluster repairs the message or gives it up, and logs that.
+            Err(error) if error.is_damaged() => false,
             Err(error) => {
                 tracing::error!(%error, "a queued message cannot be read");
                 false

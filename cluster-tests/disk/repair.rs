@@ -1,0 +1,152 @@
+//! Tests of damaged messages in segments: a peer's copy repairs them, and without one only they are given up.
+
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use troupemq_mqtt::QoS;
+
+use super::{MIB, consumer, create_session, drain, payload, tree};
+use crate::backup::api;
+use crate::harness::client::{Client, Options};
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
+use crate::harness::{SOON, program, script, wait};
+
+/// A message that is stored in its queue entry, and one whose payload is stored apart.
+const SMALL: usize = 10_000;
+const LARGE: usize = 30_000;
+/// Together they exceed the size from which an idle node retires its segments.
+const NUMBERS: Range<usize> = 0..150;
+
+async fn fill(node: &Node, topics: &[(&str, usize, QoS)]) {
+    node.wait_for_segments();
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for number in NUMBERS {
+        for (topic, len, qos) in topics {
+            publisher.publish(topic, &payload(number, *len), *qos).await;
+        }
+    }
+}
+
+async fn fill_two_queues(node: &Node) {
+    for name in ["small", "large"] {
+        create_session(node.mqtt(), name).await;
+    }
+    fill(node, &[("small", SMALL, QoS::AtLeastOnce), ("large", LARGE, QoS::AtLeastOnce)]).await;
+}
+
+/// Waits until only the queues refer to the messages, and not the Raft log.
+fn wait_until_retired(node: &Node) {
+    let is_retired = || node.metric("troupemq_storage_log_bytes") < MIB as f64 / 2.0;
+    wait::until("the segments are retired", 6 * SOON, || is_retired().then_some(()));
+}
+
+/// The segment that has a payload of exactly this length, and its offset.
+fn find(node: &Node, number: usize, len: usize) -> (PathBuf, u64) {
+    let (wanted, unit) = (payload(number, len), payload(number, 8));
+    let in_file = |path: PathBuf| {
+        let bytes = fs::read(&path).ok()?;
+        let is_whole = |at: &usize| !bytes[..*at].ends_with(&unit) && !bytes[at + len..].starts_with(&unit);
+        let at = memchr::memmem::find_iter(&bytes, &wanted).find(is_whole)?;
+        Some((path, at as u64))
+    };
+    tree(&node.data().join("wal")).into_iter().find_map(in_file).expect("the payload is in a segment")
+}
+
+fn flip(node: &Node, number: usize, len: usize) {
+    let (path, at) = find(node, number, len);
+    fs::File::options().write(true).open(path).unwrap().write_all_at(b"x", at + 100).unwrap();
+}
+
+fn wait_for_metric(node: &Node, name: &str, least: f64) {
+    wait::until(name, 3 * SOON, || (node.metric(name) >= least).then_some(()));
+}
+
+#[tokio::test]
+async fn damage_on_every_node_is_repaired_while_they_serve_and_only_a_message_without_a_good_copy_is_lost() {
+    let mut trio = Trio::ready(Weight::Cluster);
+    fill_two_queues(&trio.nodes[0]).await;
+    trio.nodes.iter().for_each(wait_until_retired);
+    for (index, node) in trio.nodes.iter().enumerate() {
+        flip(node, 10 + index, SMALL);
+        flip(node, 70, SMALL);
+        if index > 0 {
+            flip(node, 20, SMALL);
+            flip(node, 30, LARGE);
+        }
+    }
+    drain(trio.mqtt(1), "small", NUMBERS.filter(|number| *number != 70), SMALL).await;
+    drain(trio.mqtt(2), "large", NUMBERS, LARGE).await;
+    wait_for_metric(&trio.nodes[1], "troupemq_storage_repaired_total", 2.0);
+    assert!(trio.nodes.iter().map(|node| node.metric("troupemq_storage_lost_messages_total")).sum::<f64>() >= 1.0);
+    assert!(trio.nodes.iter_mut().all(|node| !node.has_ended() && node.metric("troupemq_storage_poisoned") == 0.0));
+}
+
+#[tokio::test]
+async fn the_background_check_restores_a_missing_segment_and_waits_for_a_peer_that_is_away() {
+    let mut trio = Trio::ready(Weight::Cluster);
+    fill_two_queues(&trio.nodes[0]).await;
+    trio.nodes.iter().for_each(wait_until_retired);
+    trio.nodes[2].stop();
+    fs::remove_file(find(&trio.nodes[2], 5, SMALL).0).unwrap();
+    flip(&trio.nodes[1], 5, SMALL);
+    trio.nodes[0].stop();
+    trio.nodes[2].start();
+    let node = &trio.nodes[2];
+    let is_waiting = || (node.stdout() + &node.stderr()).contains("wait for a good copy").then_some(());
+    wait::until("the node waits for the only good copy", 3 * SOON, is_waiting);
+    assert!(node.metric("troupemq_storage_damaged") >= 1.0 && node.metric("troupemq_storage_lost_messages_total") == 0.0);
+
+    trio.nodes[0].start();
+    wait_for_metric(&trio.nodes[2], "troupemq_storage_checks_total", 1.0);
+    wait::until("all is repaired", 3 * SOON, || (trio.nodes[2].metric("troupemq_storage_damaged") == 0.0).then_some(()));
+    trio.nodes[2].stop();
+    let check = script::run(Command::new(program()).args(["storage", "check", "--data"]).arg(trio.nodes[2].data()), SOON);
+    assert_eq!(check.code, Some(0), "{check:?}");
+    trio.nodes[2].start();
+    drain(trio.mqtt(2), "small", NUMBERS, SMALL).await;
+    drain(trio.mqtt(2), "large", NUMBERS, LARGE).await;
+}
+
+#[tokio::test]
+async fn a_shared_subscription_gets_its_qos_2_backlog_although_each_node_has_damaged_messages() {
+    let mut trio = Trio::ready(Weight::Cluster);
+    let mut member = Client::connect(trio.mqtt(0), &consumer("member")).await;
+    member.subscribe("$share/workers/jobs", QoS::ExactlyOnce).await;
+    member.disconnect().await;
+    fill(&trio.nodes[0], &[("jobs", LARGE, QoS::ExactlyOnce)]).await;
+    trio.nodes.iter().for_each(wait_until_retired);
+    trio.nodes.iter().enumerate().for_each(|(index, node)| flip(node, 135 + index, LARGE));
+    drain(trio.mqtt(1), "member", NUMBERS, LARGE).await;
+    assert!(trio.nodes.iter_mut().all(|node| !node.has_ended() && node.metric("troupemq_storage_lost_messages_total") == 0.0));
+}
+
+#[tokio::test]
+async fn a_single_node_gives_up_only_the_damaged_messages_and_takes_a_backup() {
+    let _permit = acquire(Weight::Node);
+    let mut node = api::lone_node(|_| {});
+    fill_two_queues(&node).await;
+    wait_until_retired(&node);
+    node.stop();
+    flip(&node, 13, SMALL);
+    flip(&node, 14, LARGE);
+    let check = script::run(Command::new(program()).args(["storage", "check", "--data"]).arg(node.data()), SOON);
+    let names_both = check.stdout.contains("message 14 in the queue of client \"small\"") && check.stdout.contains("a payload");
+    assert!(check.code == Some(1) && names_both && check.stdout.contains("2 problems found"), "{check:?}");
+
+    node.start();
+    let backup = api::create(&node);
+    assert!(api::download(&node, &backup).len() > (NUMBERS.len() - 1) * (SMALL + LARGE));
+    wait_for_metric(&node, "troupemq_storage_lost_messages_total", 2.0);
+    let log = node.stdout() + &node.stderr();
+    let names = |queue: &str| log.lines().any(|line| line.contains("damaged") && line.contains(queue));
+    assert!(names("small") && names("large"), "{log}");
+    node.kill();
+    node.start();
+    drain(node.mqtt(), "small", NUMBERS.filter(|number| *number != 13), SMALL).await;
+    drain(node.mqtt(), "large", NUMBERS.filter(|number| *number != 14), LARGE).await;
+}

@@ -1,0 +1,127 @@
+//! A shard's stored records: reading them, and what happens when one is damaged.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::Mutex;
+
+use super::log_copies::AppliedEntries;
+use crate::protocol::version::REPAIR_SINCE;
+use crate::replica::{ReadError, ShardId, State, StoredRecords};
+use crate::storage::repair::Scanned;
+use crate::storage::state::Reads;
+use crate::storage::{StateStore, Storage, StorageError};
+
+/// The source of the cluster version. Without it, records have formats that all releases read.
+type VersionSource = OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>;
+
+/// The store of queued messages, and the limit on those that are also kept in memory.
+pub struct Disk {
+    pub(super) store: Arc<dyn StateStore>,
+    storage: Weak<Storage>,
+    pub(super) cluster_version: Arc<VersionSource>,
+    pub(super) resident_bytes_max: usize,
+    pub(super) applied: Mutex<AppliedEntries>,
+}
+
+impl Disk {
+    pub(crate) fn new(store: Arc<dyn StateStore>, storage: &Arc<Storage>, resident_bytes_max: usize) -> Self {
+        Self {
+            store,
+            storage: Arc::downgrade(storage),
+            cluster_version: Arc::default(),
+            resident_bytes_max,
+            applied: Mutex::default(),
+        }
+    }
+
+    /// The records of the current state, or of a received one.
+    pub(super) fn records(&self, incoming: Option<Arc<dyn Reads>>) -> Arc<Records> {
+        let installed = incoming.is_none().into();
+        Arc::new(Records {
+            store: Arc::clone(&self.store),
+            storage: Weak::clone(&self.storage),
+            cluster_version: Arc::clone(&self.cluster_version),
+            incoming,
+            installed,
+        })
+    }
+
+    /// Loads the stored state. A damaged queued message does not prevent that.
+    pub(super) fn load(&self, shard: ShardId) -> Result<State, StorageError> {
+        let mut state = State::with_disk(shard, self.records(None), self.resident_bytes_max);
+        let mut has_damage = false;
+        self.store.scan(true, &mut |key, scanned| match scanned {
+            Scanned::Intact(value) => state.load(key, value).map_err(|error| {
+                // The record may need a damaged payload.
+                if has_damage { beyond_repair(shard, error) } else { StorageError::Engine(error.to_string()) }
+            }),
+            Scanned::Damaged(unverified, error) => {
+                has_damage = true;
+                if state.load_damaged(key, unverified) { Ok(()) } else { Err(beyond_repair(shard, error)) }
+            }
+        })?;
+        state.finish_load();
+        match state.failure() {
+            Some(error) if error.is_damaged() => Err(beyond_repair(shard, error)),
+            Some(error) => Err(StorageError::Engine(error.to_string())),
+            None => Ok(state),
+        }
+    }
+
+    /// Fails if `apply` could not read a message. Its results must not be published or stored, so the group stops.
+    pub(super) fn check_intact(&self, state: &State) -> std::io::Result<()> {
+        let Some(error) = state.failure() else { return Ok(()) };
+        if let Some(storage) = self.storage.upgrade().filter(|_| error.is_damaged()) {
+            storage.stop_for_damage(&beyond_repair(state.shard(), error));
+        }
+        Err(std::io::Error::other(error.clone()))
+    }
+}
+
+/// The error for a damaged message that the state cannot wait for, so that the whole replica must be replaced.
+fn beyond_repair(shard: ShardId, error: impl std::fmt::Display) -> StorageError {
+    let (offset, what) = (format!("group {} message", shard.0 + 1), format!("{error}, and the state cannot do without it"));
+    StorageError::Damaged { file: "state".into(), offset, what }
+}
+
+/// The records of one state. A read that fails stops the storage, unless it met a damaged message.
+pub(super) struct Records {
+    store: Arc<dyn StateStore>,
+    storage: Weak<Storage>,
+    cluster_version: Arc<VersionSource>,
+    /// Holds a received state until it replaces the current one.
+    incoming: Option<Arc<dyn Reads>>,
+    pub(super) installed: AtomicBool,
+}
+
+impl Records {
+    fn reads(&self) -> &dyn Reads {
+        match &self.incoming {
+            Some(incoming) if !self.installed.load(Ordering::Acquire) => incoming.as_ref(),
+            Some(_) | None => self.store.as_ref(),
+        }
+    }
+}
+
+impl StoredRecords for Records {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
+        self.reads().get(key).map_err(|error| read_error(&error))
+    }
+
+    fn range(&self, first: &[u8], last: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), ReadError> {
+        self.reads().range(first, last, visit).map_err(|error| read_error(&error))
+    }
+
+    fn is_only_copy(&self) -> bool {
+        self.storage.upgrade().is_some_and(|storage| storage.is_alone())
+    }
+
+    fn has_repair(&self) -> bool {
+        self.is_only_copy() || self.cluster_version.get().is_some_and(|version| version() >= REPAIR_SINCE)
+    }
+}
+
+fn read_error(error: &StorageError) -> ReadError {
+    if error.is_repairable() { ReadError::damaged(error) } else { ReadError(error.to_string()) }
+}

@@ -1,0 +1,344 @@
+//! Finds a good copy for a record that is damaged on this replica's disk.
+//!
+//! Replicas store the same messages in different records (`sharing`). So a replica asks for a message by its queue and
+//! position, and makes its own record from the answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{State, all_queues};
+use crate::mqtt::Message;
+use crate::replica::channel;
+use crate::replica::command::{Command, Extension};
+use crate::replica::message::{unreadable_message, with_payload};
+use crate::replica::outbox::{OutboxEvent, message_of_event};
+use crate::replica::payloads::{DiskReader, PART_BYTES};
+use crate::replica::queues::{QueueEntry, Slot, decode_entry};
+use crate::replica::records::{
+    ChannelRecord, PayloadId, Position, QueueOwner, ReadError, RecordKey, decode, decode_part, encode, encode_part,
+    encode_referring,
+};
+use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce};
+
+/// What a replica asks of another. It travels between nodes, so the order of variants and fields is fixed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Wanted {
+    /// The queue entry with this key.
+    Entry { key: Bytes, with_payload: bool },
+    /// One part of that entry's payload, or of its encoded message.
+    Part { entry: Bytes, of_message: bool, ordinal: u32 },
+    /// A channel's message, which all replicas store alike.
+    ChannelMessage { key: Bytes },
+    /// The outbox event with this key.
+    Event { key: Bytes },
+}
+
+/// Where the value of a damaged record can come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    /// This replica has the value in memory.
+    Memory(Vec<u8>),
+    Peer(Wanted),
+    /// Nothing needs the record, and a later write deletes it.
+    Unneeded,
+}
+
+/// A read of what another replica wants. It does not need the state's lock.
+#[derive(Debug)]
+pub struct CopyRead {
+    wanted: Wanted,
+    found: Found,
+}
+
+#[derive(Debug)]
+enum Found {
+    Nothing,
+    Incomplete,
+    Entry(QueueEntry),
+    Value(Vec<u8>),
+    OnDisk(DiskReader),
+}
+
+/// The queue entries that cannot be delivered without some records, by queue.
+type Dependants = BTreeMap<QueueOwner, Vec<u64>>;
+
+impl State {
+    /// The source for each of these damaged records.
+    #[doc(hidden)]
+    pub fn sources(&self, keys: &[Vec<u8>]) -> Vec<Source> {
+        let keys: Vec<Option<RecordKey>> = keys.iter().map(|key| RecordKey::decode(key).ok()).collect();
+        let mut holders: BTreeMap<PayloadId, Option<Vec<u8>>> =
+            keys.iter().flatten().filter_map(payload_of).map(|id| (id, None)).collect();
+        if !holders.is_empty() {
+            self.for_each_reference(|owner, slot, id| {
+                holders.entry(id).and_modify(|holder| _ = holder.get_or_insert_with(|| owner.entry_key(slot.seq())));
+            });
+        }
+        let source = |key: &RecordKey| {
+            if let RecordKey::PayloadPart(id, ordinal) = *key {
+                let entry = holders.get(&id).cloned().flatten().map(Bytes::from);
+                let of_peer = entry.map(|entry| Source::Peer(Wanted::Part { entry, of_message: id.is_message(), ordinal }));
+                return self.part_in_memory(id, ordinal).map(Source::Memory).or(of_peer);
+            }
+            if let RecordKey::Entry(owner, seq) = key {
+                let slot = self.slot(owner, *seq).filter(|slot| slot.has_message() && slot.is_written())?;
+                let with_payload = self.payloads.id_of(slot.stored()).is_none_or(PayloadId::is_message);
+                return Some(match slot.entry() {
+                    Some(entry) => Source::Memory(self.entry_value(slot, entry)),
+                    None => Source::Peer(Wanted::Entry { key: key.encode().into(), with_payload }),
+                });
+            }
+            if matches!(key, RecordKey::Outbox(_)) {
+                return Some(Source::Peer(Wanted::Event { key: key.encode().into() }));
+            }
+            let is_needed = matches!(key, RecordKey::Channel(ChannelRecord::Message(..))) && !self.dirty.contains(key);
+            is_needed.then(|| Source::Peer(Wanted::ChannelMessage { key: key.encode().into() }))
+        };
+        keys.iter().map(|key| key.as_ref().and_then(source).unwrap_or(Source::Unneeded)).collect()
+    }
+
+    /// The keys of the outbox events that move a message to another queue, and lack it because it was damaged here. The
+    /// other replicas keep such an event until all shards have consumed it.
+    #[doc(hidden)]
+    pub fn incomplete_events(&self) -> impl ExactSizeIterator<Item = Vec<u8>> {
+        self.outbox.incomplete().iter().map(|position| RecordKey::Outbox(*position).encode())
+    }
+
+    /// Like `outbox_after`, but ends before an incomplete event.
+    #[doc(hidden)]
+    pub fn complete_events_after(&self, after: Position, max: usize) -> Vec<(Position, Arc<OutboxEvent>)> {
+        let mut events = self.outbox_after(after, max);
+        if let Some(first) = self.outbox.incomplete().iter().find(|position| **position > after) {
+            events.retain(|(position, _)| position < first);
+        }
+        events
+    }
+
+    /// Completes an event with a peer's copy. Without one, the event becomes the report of a dropped message. Returns
+    /// whether it was incomplete.
+    #[doc(hidden)]
+    pub fn complete_event(&mut self, key: &[u8], copy: Option<&[u8]>) -> bool {
+        let Ok(RecordKey::Outbox(position)) = RecordKey::decode(key) else { return false };
+        let event = match copy {
+            Some(copy) => decode(key, copy).ok(),
+            None => self.outbox.get(position).and_then(report_of_move),
+        };
+        event.is_some_and(|event| self.outbox.complete(position, event, &mut self.dirty))
+    }
+
+    /// This replica's value for a record, made from a peer's copy. The store must verify it.
+    #[doc(hidden)]
+    pub fn value_from_copy(&self, key: &[u8], copy: &[u8]) -> Option<Vec<u8>> {
+        let parsed = RecordKey::decode(key).ok()?;
+        if let RecordKey::Entry(owner, seq) = &parsed {
+            return Some(self.entry_value(self.slot(owner, *seq)?, decode(key, copy).ok()?));
+        }
+        Some(payload_of(&parsed).map_or_else(|| copy.to_vec(), |id| encode_part(self.payloads.length(id) as u64, copy)))
+    }
+
+    /// Prepares the read of a copy for another replica.
+    #[doc(hidden)]
+    pub fn read_copy(&self, wanted: Wanted) -> CopyRead {
+        let on_disk = || self.disk.clone().map(Found::OnDisk);
+        let (Wanted::Entry { key, .. }
+        | Wanted::Part { entry: key, .. }
+        | Wanted::ChannelMessage { key }
+        | Wanted::Event { key }) = &wanted;
+        let found = match (RecordKey::decode(key), &wanted) {
+            (Ok(RecordKey::Channel(record @ ChannelRecord::Message(..))), Wanted::ChannelMessage { .. }) => {
+                self.channels.changed_value(&record).map(Found::Value).or_else(on_disk)
+            }
+            (Ok(RecordKey::Entry(owner, seq)), Wanted::Entry { .. } | Wanted::Part { .. }) => {
+                let slot = self.slot(&owner, seq).filter(|slot| slot.has_message());
+                slot.and_then(|slot| slot.entry().map(Found::Entry).or_else(on_disk))
+            }
+            (Ok(RecordKey::Outbox(position)), Wanted::Event { .. }) => {
+                let is_incomplete = self.outbox.incomplete().contains(&position);
+                self.outbox.get(position).map(|event| if is_incomplete { Found::Incomplete } else { Found::Value(encode(event)) })
+            }
+            _ => None,
+        };
+        CopyRead { wanted, found: found.unwrap_or(Found::Nothing) }
+    }
+
+    /// The commands that give up the queued messages which need these records, each with its number of messages.
+    #[doc(hidden)]
+    pub fn discards_of_damaged(&self, keys: &[Vec<u8>]) -> Vec<(Command, u64)> {
+        let discard = |(owner, seqs): (QueueOwner, Vec<u64>)| {
+            let messages = seqs.len() as u64;
+            (Extension::DiscardDamaged { owner, seqs }.into(), messages)
+        };
+        self.dependants(keys).into_iter().map(discard).collect()
+    }
+
+    /// The queue entries that these records hold, or hold the payload of.
+    fn dependants(&self, keys: &[Vec<u8>]) -> Dependants {
+        let keys: Vec<RecordKey> = keys.iter().filter_map(|key| RecordKey::decode(key).ok()).collect();
+        let mut payloads: Vec<PayloadId> = keys.iter().filter_map(payload_of).collect();
+        payloads.sort_unstable();
+        let mut found = Dependants::new();
+        if !payloads.is_empty() {
+            self.for_each_reference(|owner, slot, id| {
+                if payloads.binary_search(&id).is_ok() {
+                    found.entry(owner.clone()).or_default().push(slot.seq());
+                }
+            });
+        }
+        for key in keys {
+            if let RecordKey::Entry(owner, seq) = key
+                && self.slot(&owner, seq).is_some_and(Slot::is_stub)
+            {
+                found.entry(owner).or_default().push(seq);
+            }
+        }
+        for seqs in found.values_mut() {
+            seqs.sort_unstable();
+            seqs.dedup();
+        }
+        found
+    }
+
+    /// The name of the channel that a record is a message of.
+    #[doc(hidden)]
+    pub fn channel_of_record(&self, key: &[u8]) -> Option<String> {
+        let Ok(RecordKey::Channel(ChannelRecord::Message(id, _))) = RecordKey::decode(key) else { return None };
+        self.channels.topic_of(id).map(|topic| topic.to_string())
+    }
+
+    fn slot(&self, owner: &QueueOwner, seq: u64) -> Option<&Slot> {
+        let queue = self.queue_of(owner)?;
+        queue.entries.get(queue.find(seq)?)
+    }
+
+    fn entry_value(&self, slot: &Slot, entry: QueueEntry) -> Vec<u8> {
+        encode_referring(entry, self.payloads.id_of(slot.stored()), |entry| entry.message.as_mut())
+    }
+
+    /// Visits the queue entries that refer to the payload store.
+    fn for_each_reference(&self, mut visit: impl FnMut(&QueueOwner, &Slot, PayloadId)) {
+        for (owner, queue) in all_queues(&self.sessions, &self.groups) {
+            for slot in &queue.entries {
+                self.payloads.id_of(slot.stored()).into_iter().for_each(|id| visit(&owner, slot, id));
+            }
+        }
+    }
+
+    /// The record of a part, if an upload, a delivery, a retained message or an outbox event holds its payload.
+    fn part_in_memory(&self, id: PayloadId, ordinal: u32) -> Option<Vec<u8>> {
+        if let Some((bytes_total, part)) = self.payloads.part(id, ordinal) {
+            return Some(encode_part(bytes_total, part));
+        }
+        let held_by = |key: &RecordKey| {
+            if let RecordKey::Retained(topic) = key {
+                return self.retained.tree.get(topic);
+            }
+            if let RecordKey::Outbox(position) = key { message_of_event(self.outbox.get(*position)?) } else { None }
+        };
+        let mut holders = self.payloads.referring().filter(|(key, held)| *held == id && !self.dirty.contains(key));
+        let held = holders.find_map(|(key, _)| held_by(key)).map(|message| stored_bytes(message, id.is_message()));
+        let bytes = held.or_else(|| Some(self.payloads.loaded().payloads.get(id)?.bytes.clone()))?;
+        Some(encode_part(bytes.len() as u64, part_of(&bytes, ordinal)?))
+    }
+}
+
+impl CopyRead {
+    /// Reads the copy, blocking on the disk. `None` if this replica does not have the message.
+    pub fn run(self) -> Result<Option<Vec<u8>>, ReadError> {
+        let entry = match self.found {
+            Found::Nothing => return Ok(None),
+            Found::Incomplete => return Err(ReadError::damaged("an event is incomplete")),
+            Found::Value(value) => return Ok(Some(value)),
+            Found::Entry(entry) => entry,
+            Found::OnDisk(disk) => return read_stored(&disk, &self.wanted),
+        };
+        Ok(copy_of(entry, &self.wanted))
+    }
+}
+
+/// Reads only the records that hold what is wanted, because others may be damaged here.
+fn read_stored(disk: &DiskReader, wanted: &Wanted) -> Result<Option<Vec<u8>>, ReadError> {
+    let (Wanted::Entry { key, .. } | Wanted::Part { entry: key, .. } | Wanted::ChannelMessage { key } | Wanted::Event { key }) =
+        wanted;
+    let Some(value) = disk.records().get(key)? else { return Ok(None) };
+    if matches!(wanted, Wanted::ChannelMessage { .. }) {
+        return Ok(Some(value));
+    }
+    let (mut entry, reference) = decode_entry(key, &value).map_err(|error| ReadError(error.to_string()))?;
+    let (Some(id), Some(message)) = (reference.map(|reference| reference.id), &mut entry.message) else {
+        return Ok(copy_of(entry, wanted));
+    };
+    if let Wanted::Part { of_message, ordinal, .. } = *wanted
+        && of_message == id.is_message()
+    {
+        let key = RecordKey::PayloadPart(id, ordinal).encode();
+        let value = disk.records().get(&key)?;
+        return Ok(value.and_then(|value| Some(decode_part(&key, &value).ok()?.1.to_vec())));
+    }
+    if id.is_message() || !matches!(wanted, Wanted::Entry { with_payload: false, .. }) {
+        let Some(whole) = disk.loaded.resolve(message, id, || disk.payload(id, false))? else { return Ok(None) };
+        *message = whole;
+    }
+    Ok(copy_of(entry, wanted))
+}
+
+fn copy_of(mut entry: QueueEntry, wanted: &Wanted) -> Option<Vec<u8>> {
+    let message = entry.message.as_mut()?;
+    match *wanted {
+        Wanted::Part { of_message, ordinal, .. } => {
+            return part_of(&stored_bytes(message, of_message), ordinal).map(<[u8]>::to_vec);
+        }
+        Wanted::Entry { with_payload: false, .. } => *message = with_payload(message, Bytes::new()),
+        Wanted::Entry { .. } | Wanted::ChannelMessage { .. } | Wanted::Event { .. } => {}
+    }
+    Some(encode(&entry))
+}
+
+fn report_of_move(event: &OutboxEvent) -> Option<OutboxEvent> {
+    let receiver = match event {
+        OutboxEvent::Assigned { client, .. } => Receiver::Client(client.clone()),
+        OutboxEvent::AssignedFrom { group, .. } | OutboxEvent::Returned { group, .. } => {
+            Receiver::SharedSubscription(group.full())
+        }
+        OutboxEvent::Lifecycle(_)
+        | OutboxEvent::Dropped(_)
+        | OutboxEvent::Expired(_)
+        | OutboxEvent::ExpiredUnheard(_)
+        | OutboxEvent::Publish { .. } => return None,
+    };
+    let Message { qos, received_at_ms: at_ms, .. } = **message_of_event(event)?;
+    let (message, reason) = (unreadable_message(qos, at_ms), DropReason::InternalError);
+    Some(OutboxEvent::Dropped(Dropped { message, qos, receiver, reason, at_ms, rendered: RenderedOnce::default() }))
+}
+
+/// What the payload store holds of a message.
+fn stored_bytes(message: &Arc<Message>, is_whole: bool) -> Bytes {
+    if is_whole { encode(message).into() } else { message.payload.clone() }
+}
+
+fn part_of(bytes: &[u8], ordinal: u32) -> Option<&[u8]> {
+    bytes.chunks(PART_BYTES).nth(usize::try_from(ordinal).ok()?)
+}
+
+fn payload_of(key: &RecordKey) -> Option<PayloadId> {
+    if let RecordKey::PayloadPart(id, _) = key { Some(*id) } else { None }
+}
+
+/// The record that takes the place of a channel's message without a good copy, given the summary of its record.
+pub fn channel_placeholder(summary: &[u8]) -> Option<Vec<u8>> {
+    channel::placeholder(summary)
+}
+
+/// Names the message in a record, without its state.
+pub fn describe(key: &[u8]) -> String {
+    match RecordKey::decode(key) {
+        Ok(RecordKey::Entry(QueueOwner::Session(client), seq)) => format!("message {seq} in the queue of client {client:?}"),
+        Ok(RecordKey::Entry(QueueOwner::Group(group), seq)) => format!("message {seq} in the queue of {:?}", group.full()),
+        Ok(RecordKey::Channel(ChannelRecord::Message(id, number))) => format!("message {number} of KubeMQ channel {id}"),
+        Ok(RecordKey::PayloadPart(..)) => "a payload".to_owned(),
+        _ => format!("record {}", key.escape_ascii()),
+    }
+}
