@@ -4,6 +4,7 @@
 //! `TROUPEMQ_FAULTS_SEED` runs one seed, `TROUPEMQ_FAULTS_STEPS` sets the number of faults, and
 //! `TROUPEMQ_FAULTS_MINUTES` keeps running new seeds for that long.
 
+mod accounts;
 mod connectors;
 mod forwarder;
 mod kubemq;

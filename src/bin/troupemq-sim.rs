@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use clap::Parser;
 use troupemq::sim::{self, Coverage, Options, Report, Scenario};
-use troupemq_core::fault_injection::{ChannelFault, InjectedFault, ServingFault, inject_channel_fault, inject_serving_fault};
+use troupemq_core::fault_injection::{
+    ChannelFault, InjectedFault, QueueFault, ServingFault, inject_channel_fault, inject_queue_fault, inject_serving_fault,
+};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -37,6 +39,9 @@ struct Arguments {
     /// Like --plant, for the scenarios `stalled-disk`, `slow-link` and `resets`. Repeat it with --replay.
     #[arg(long, value_parser = parse_serving_fault)]
     plant_in_serving: Option<ServingFault>,
+    /// Like --plant, for the scenario `ending-queues`. Repeat it with --replay.
+    #[arg(long, value_parser = parse_queue_fault)]
+    plant_in_queues: Option<QueueFault>,
     /// Simulate only this seed and print all its events.
     #[arg(long)]
     replay: Option<u64>,
@@ -58,6 +63,10 @@ fn parse_channel_fault(name: &str) -> Result<ChannelFault, String> {
 
 fn parse_serving_fault(name: &str) -> Result<ServingFault, String> {
     one_of(ServingFault::ALL, name)
+}
+
+fn parse_queue_fault(name: &str) -> Result<QueueFault, String> {
+    one_of(QueueFault::ALL, name)
 }
 
 fn one_of<T: Copy + std::fmt::Debug>(faults: &[T], name: &str) -> Result<T, String> {
@@ -86,6 +95,7 @@ fn main() -> ExitCode {
     }
     inject_channel_fault(arguments.plant_in_channels);
     inject_serving_fault(arguments.plant_in_serving);
+    inject_queue_fault(arguments.plant_in_queues);
     let begun = Instant::now();
     let mut coverage = Coverage::default();
     let (mut simulated_ms, mut run, mut failed) = (0, 0_u64, 0_u64);

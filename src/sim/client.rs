@@ -166,6 +166,7 @@ impl SimClient {
     pub fn open(&mut self, node: usize, pipe: Rc<RefCell<Pipe>>, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let will =
             self.profile.will_delays_s.choose(rng).map(|delay_s| (oracle.will_created(self.index, node, *delay_s), *delay_s));
+        let ending = self.profile.ending_queue;
         let connect = Connect {
             protocol: VERSION,
             clean_start: !self.profile.persistent,
@@ -181,9 +182,13 @@ impl SimClient {
             username: None,
             password: None,
             properties: ConnectProperties {
-                session_expiry_interval: self.profile.persistent.then_some(EXPIRY_S),
+                session_expiry_interval: ending
+                    .map(|queue| queue.session_expiry_s)
+                    .or(self.profile.persistent.then_some(EXPIRY_S)),
                 // Half of the clients change between the default window and a large one.
-                receive_maximum: (self.index % 2 == 1 && node % 2 == 1).then_some(400),
+                receive_maximum: ending
+                    .map(|queue| queue.receive_maximum)
+                    .or((self.index % 2 == 1 && node % 2 == 1).then_some(400)),
                 ..ConnectProperties::default()
             },
         };
@@ -202,7 +207,7 @@ impl SimClient {
         };
         connection.send(&Packet::Connect(Box::new(connect)));
         oracle.trace.record(now_ms, format_args!("{} connects to node {node}", self.profile.id));
-        oracle.connect_sent(self.index);
+        oracle.connect_sent(self.index, now_ms);
         self.connection = Some(connection);
     }
 

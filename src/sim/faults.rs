@@ -84,6 +84,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::SmallBudgets => (&[World::transfer_leadership, World::blip], 3_000),
         Scenario::FullDisk => (&[World::transfer_leadership, |world| world.kill(true)], 4_000),
         Scenario::Restore => (&[|world| world.kill(true), World::transfer_leadership, World::all_lose_power], 6_000),
+        Scenario::EndingQueues => (&[World::kill_next, World::transfer_leadership, World::stop_gracefully, World::pause], 3_000),
         Scenario::Channels => (CHANNEL_FAULTS, 3_000),
         Scenario::Consumers => (&[World::consumer_loses_power, World::transfer_leadership, World::random_fault], 3_000),
         Scenario::StalledDisk => (&[|world| world.stall_disk(true), |world| world.stall_disk(false)], 26_000),

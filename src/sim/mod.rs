@@ -23,6 +23,7 @@ mod oracle;
 mod payload;
 mod pipe;
 mod refusals;
+mod removals;
 mod replica_checks;
 mod restore;
 mod scenario;

@@ -39,6 +39,7 @@ use super::external::External;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
 use super::refusals::Refusals;
+use super::removals::Removals;
 
 pub const SHARDS: u16 = 2;
 /// The number of Raft groups: `meta`, then the shards.
@@ -82,6 +83,7 @@ pub struct SimNode {
     /// The clients of queues and stores, if the scenario has them.
     pub channel_clients: Option<ChannelClients>,
     pub refusals: Arc<Refusals>,
+    pub removals: Arc<Removals>,
 }
 
 /// The parts of a running broker that the simulator uses. The fields drop in this order, so the
@@ -119,6 +121,7 @@ impl SimNode {
             sync_ms: 0,
             is_out: false,
             refusals: Arc::default(),
+            removals: Arc::default(),
             stored_terms: [0; GROUPS],
             external: None,
             channel_clients: None,
@@ -194,6 +197,7 @@ impl SimNode {
         match started {
             Ok(((local, cluster, node), storage)) => {
                 node.observers.add(Arc::clone(&self.refusals) as _);
+                node.observers.add_recorder(Arc::clone(&self.removals) as _);
                 let turn = RefCell::new(turn);
                 self.process = Some(Process { stopping: None, local, cluster, node, storage, turn, pipes: Vec::new(), system });
                 self.restart_at_ms = None;

@@ -58,6 +58,8 @@ pub enum Scenario {
     Restore,
     /// Bits flip and segments vanish on all nodes but one, while nodes crash and lose their disks.
     Damage,
+    /// Sessions expire or start clean, and shared subscriptions lose their members, while nodes stop and fail.
+    EndingQueues,
 }
 
 impl Scenario {

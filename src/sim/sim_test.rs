@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use troupemq_core::fault_injection::{ChannelFault, ServingFault, inject_channel_fault, inject_serving_fault};
+use troupemq_core::fault_injection::{
+    ChannelFault, QueueFault, ServingFault, inject_channel_fault, inject_queue_fault, inject_serving_fault,
+};
 
 use super::*;
 
@@ -172,6 +174,31 @@ fn kills_expose_each_fault_in_queues_and_stores() {
     }
     for seed in seeds {
         passes(Scenario::Channels, seed);
+    }
+}
+
+#[test]
+fn each_queue_delivers_or_reports_what_it_accepted() {
+    let coverage = passes(Scenario::EndingQueues, 1);
+    for reason in ["Shared Subscription Ended", "Session Expired", "Clean Start"] {
+        assert!(coverage.count(reason) > 0, "no {reason}\n{coverage}");
+    }
+}
+
+/// Each fault must break the account of the queue that it is aimed at.
+#[test]
+fn ending_queues_expose_each_missing_report_and_a_missing_wait() {
+    for (fault, expected) in
+        QueueFault::ALL.iter().zip(["$share/ends/t/# accepted", "expires accepted", "starts-clean accepted", "$share/stays-"])
+    {
+        inject_queue_fault(Some(*fault));
+        let failure = |seed| run_scenario(seed, Scenario::EndingQueues, &aimed_options(None)).failure;
+        let found = AIMED_SEEDS.into_iter().find(|seed| failure(*seed).is_some_and(|failure| failure.contains(expected)));
+        inject_queue_fault(None);
+        let seed = found.unwrap_or_else(|| panic!("no seed of {AIMED_SEEDS:?} finds {fault:?}"));
+        if seed != 1 {
+            passes(Scenario::EndingQueues, seed);
+        }
     }
 }
 

@@ -58,6 +58,14 @@ pub struct Profile {
     pub period_ms: RangeInclusive<u64>,
     /// Maximum delay before it acknowledges a message.
     pub ack_delay_ms: u64,
+    pub ending_queue: Option<EndingQueue>,
+}
+
+/// A client with one subscription, whose replicated queue may end. It always connects with Clean Start.
+#[derive(Debug, Clone, Copy)]
+pub struct EndingQueue {
+    pub session_expiry_s: u32,
+    pub receive_maximum: u16,
 }
 
 /// The topics of devices' wills and birth messages start with this.
@@ -85,6 +93,7 @@ fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
         will_delays_s: &[],
         period_ms: 0..=0,
         ack_delay_ms: 60,
+        ending_queue: None,
     }
 }
 
@@ -145,6 +154,9 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
             period_ms: 5_000..=15_000,
             ..persistent("h-1", &[("$share/h/t/pub-1/#", ExactlyOnce)])
         });
+    }
+    if scenario == Scenario::EndingQueues {
+        all.extend(ending_queues());
     }
     if scenario == Scenario::Mixed {
         all.extend(further_clients());
@@ -211,6 +223,23 @@ pub fn presence_clients() -> Vec<Profile> {
         persistent("presence-member", &[("$share/p/$presence/#", AtLeastOnce)]),
     ];
     subscribers.into_iter().chain((0..4).map(guest)).collect()
+}
+
+/// Clients that lose their queues in each way, and workers that are each the only member of their group.
+fn ending_queues() -> Vec<Profile> {
+    let ending = |id: &str, filter: &str, session_expiry_s| Profile {
+        ending_queue: Some(EndingQueue { session_expiry_s, receive_maximum: 1 }),
+        ack_delay_ms: 400,
+        ..clean(id, &[(filter, AtLeastOnce)])
+    };
+    let away = |profile, period_ms| Profile { role: Role::Sleeper, period_ms, ..profile };
+    let worker = |number| ending(&format!("worker-{number}"), &format!("$share/stays-{number}/t/#"), 0);
+    let leaving = [
+        away(ending("starts-clean", "t/#", 7_200), 1_000..=3_000),
+        away(ending("expires", "t/#", 3), 3_500..=5_000),
+        away(Profile { ack_delay_ms: 1_000, ..ending("quits", "$share/ends/t/#", 0) }, 100..=500),
+    ];
+    leaving.into_iter().chain((0..3).map(|number| Profile { ack_delay_ms: 150, ..worker(number) })).collect()
 }
 
 /// A publisher of retained messages.

@@ -302,6 +302,9 @@ impl World {
             for message in self.nodes[node].refusals.take() {
                 self.oracle.refused_by_node(node, message, now_ms);
             }
+            for (key, removed) in self.nodes[node].removals.take() {
+                self.oracle.removed(key, removed);
+            }
             if self.nodes[node].is_paused(now_ms) || self.nodes[node].is_stale() {
                 self.oracle.node_is_stale(node, now_ms);
             } else {

@@ -9,7 +9,7 @@ use tokio::task::block_in_place;
 use super::connectors::Connectors;
 use super::sessions::{self, Places, ROAMING};
 use super::workload::Workload;
-use super::{kubemq, presence, shape};
+use super::{accounts, kubemq, presence, shape};
 use crate::faults::history::Recorder;
 use crate::faults::islands::Islands;
 use crate::faults::net::{ENDS, NODES, Quality};
@@ -41,6 +41,7 @@ impl Stage {
         block_in_place(|| islands.trio.start_all());
 
         let mut workload = Workload::new(seed);
+        accounts::open(&islands.trio).await;
         let places = sessions::start(&mut workload, &islands.trio.all_mqtt()).await;
         presence::start(&mut workload, &islands.trio.all_mqtt(), seed).await;
         kubemq::start_mqtt(&mut workload, &islands.trio.nodes).await;
@@ -191,8 +192,8 @@ impl Stage {
         let mut faults = Vec::from_iter(self.workload.senders.finish(SETTLE).await);
         self.settle(Rule::is_missing).await;
         println!("the history was complete {:?} after the last fault", began.elapsed());
-        // Anything that arrives now is a duplicate.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // It takes more than a second. Anything that arrives meanwhile is a duplicate.
+        faults.extend(accounts::close(&self.islands.trio, &self.recorder().records()).await);
         faults.extend(self.workload.receivers.finish(SETTLE).await);
         faults.extend(self.settle_presence().await);
         println!("presence was checked {:?} after the last fault", began.elapsed());

@@ -4,6 +4,7 @@
 //! An operation with an unknown outcome, such as a CONNECT without CONNACK or a PUBLISH without
 //! acknowledgement, may have taken effect at most once.
 
+mod accounts;
 mod delivery;
 mod identifiers;
 mod life;
@@ -19,6 +20,7 @@ mod wills;
 use std::fmt;
 
 use super::history::Record;
+pub use accounts::Account;
 pub use life::Lives;
 pub use lifecycle::ATTEMPT;
 
@@ -34,6 +36,8 @@ pub enum Rule {
     /// An acknowledged message has not arrived yet.
     Lost,
     Twice,
+    /// A queue has lost messages without counting them.
+    Unreported,
     /// A queue, store or connector holds more copies of a message than were sent.
     StoredTwice,
     /// Two messages have the same sequence or id.

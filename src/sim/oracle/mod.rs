@@ -1,9 +1,10 @@
 //! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
-//! Each invariant has its own file: `delivery` (at least once, exactly once, order), `expired`,
-//! `lifetime`, `retained`, `will`, `availability`, `lifecycle`, `presence` and `responsiveness`. Checks that need
+//! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
+//! `expired`, `lifetime`, `retained`, `will`, `availability`, `lifecycle`, `presence` and `responsiveness`. Checks that need
 //! an idle system, such as that no acknowledged message is missing, are in the `at_rest` functions.
 
+mod accounts;
 mod availability;
 mod delivery;
 mod expired;
@@ -18,12 +19,15 @@ use std::collections::BTreeSet;
 
 use crate::mqtt::packet::Publish;
 use crate::mqtt::{QoS, ReasonCode};
+use crate::signal::removal::RemovalReason;
 
 use super::coverage::Coverage;
+use super::removals::{RemovalKey, Removed};
 use super::trace::Trace;
 use super::workload::{Profile, STATUS_PREFIX};
 use super::{Scenario, payload};
 
+use accounts::Accounts;
 use availability::Availability;
 use delivery::Deliveries;
 use expired::Expiries;
@@ -82,6 +86,7 @@ pub struct Oracle {
     arrived: BTreeSet<usize>,
     /// When each node last had no serving lease, or had not caught up.
     stale_ms: Vec<u64>,
+    accounts: Accounts,
     availability: Availability,
     lifetimes: Lifetimes,
     deliveries: Deliveries,
@@ -106,6 +111,7 @@ impl Oracle {
             refused: BTreeSet::new(),
             arrived: BTreeSet::new(),
             stale_ms: vec![0; nodes],
+            accounts: Accounts::new(&profiles),
             availability: Availability::new(profiles.len()),
             lifetimes: Lifetimes::default(),
             deliveries: Deliveries::new(&profiles),
@@ -190,7 +196,14 @@ impl Oracle {
         }
     }
 
-    pub fn connect_sent(&mut self, client: usize) {
+    pub fn removed(&mut self, key: RemovalKey, removed: Removed) {
+        if let Err(what) = self.accounts.removed(key, removed) {
+            self.fail(what);
+        }
+    }
+
+    pub fn connect_sent(&mut self, client: usize, now_ms: u64) {
+        self.accounts.connecting(client, &self.profiles[client], now_ms);
         self.lifecycles.connect_sent(client);
     }
 
@@ -217,6 +230,7 @@ impl Oracle {
         if how == Ending::ByNode {
             self.deliveries.ended_by_node(client);
         }
+        self.accounts.ended(client, &self.profiles[client], how, now_ms);
         self.wills.ended(will, how, now_ms);
         self.retained.left(client);
     }
@@ -249,7 +263,11 @@ impl Oracle {
 
     pub fn subscribed(&mut self, client: usize, now_ms: u64) {
         self.lifecycles.subscribed(&self.profiles[client]);
-        self.deliveries.subscribed(client, now_ms);
+        if self.accounts.has(client) {
+            self.accounts.subscribed(client, &self.profiles[client], now_ms);
+        } else {
+            self.deliveries.subscribed(client, now_ms);
+        }
     }
 
     /// Called once a visitor has waited long enough for its retained messages.
@@ -422,6 +440,7 @@ impl Oracle {
         if published.retain {
             return self.retained.delivered(&self.messages, client, node, message, publish.retain, now_ms);
         }
+        self.accounts.delivered(client, message);
         self.coverage.add("large payloads delivered", u64::from(published.padding_bytes > 0));
         if self.deliveries.delivered(&self.messages, client, message, publish.qos, packet_id)? {
             self.coverage.hit("messages delivered again");
@@ -438,6 +457,12 @@ impl Oracle {
                 let owed = self.deliveries.clean_sessions_at_rest(&self.messages, &self.profiles, &self.expiries)?;
                 self.coverage.add("messages owed to clean sessions", owed);
                 Ok(())
+            })
+            .and_then(|()| {
+                for reason in RemovalReason::ALL {
+                    self.coverage.add(reason.text(), self.accounts.reported(|_, other| other == *reason));
+                }
+                self.accounts.at_rest(&self.messages, &self.profiles, |message, queue| self.deliveries.is_dropped(message, queue))
             })
             .and_then(|()| self.wills.at_rest(&self.profiles))
             .and_then(|()| self.lifecycles.at_rest(&self.profiles, online))
