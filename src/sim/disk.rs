@@ -28,9 +28,8 @@ const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 /// A node's identity, and the log and state of each Raft group. A handle is valid until the node's
 /// process ends.
 pub struct Disk {
-    /// `None` if it never fills.
-    total_bytes: Option<u64>,
-    has_segments: bool,
+    /// Decides whether the disk has a size, and segments.
+    scenario: Scenario,
     identity: Mutex<Option<Vec<u8>>>,
     logs: Vec<Arc<Mutex<Log>>>,
     states: Vec<Arc<Mutex<State>>>,
@@ -200,8 +199,7 @@ impl State {
 impl Disk {
     pub fn new(groups: u16, scenario: Scenario) -> Arc<Self> {
         Arc::new(Self {
-            total_bytes: scenario.volume_bytes(),
-            has_segments: scenario == Scenario::Damage,
+            scenario,
             identity: Mutex::default(),
             logs: (0..groups).map(|_| Arc::default()).collect(),
             states: (0..groups).map(|_| Arc::default()).collect(),
@@ -219,7 +217,7 @@ impl Disk {
     /// A new disk with what this one has synced, like a snapshot of a volume.
     #[cfg(test)]
     pub fn snapshot(&self) -> Arc<Self> {
-        let copy = Self::new(u16::try_from(self.logs.len()).unwrap(), self.total_bytes);
+        let copy = Self::new(u16::try_from(self.logs.len()).unwrap(), self.scenario);
         copy.identity.lock().clone_from(&self.identity.lock());
         for (from, to) in self.logs.iter().zip(&copy.logs) {
             let synced = from.lock().synced.clone();
@@ -321,7 +319,7 @@ impl Disk {
 
 impl SimulatedDisk for Disk {
     fn volume(&self) -> Option<Volume> {
-        let total_bytes = self.total_bytes?;
+        let total_bytes = self.scenario.volume_bytes()?;
         let logs = self.logs.iter().map(|log| log.lock().now.entries.values().map(Bytes::len).sum::<usize>());
         let record_bytes = |records: &Records| records.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
         let states = self.states.iter().map(|state| record_bytes(&state.lock().now.records));
@@ -345,7 +343,7 @@ impl SimulatedDisk for Disk {
 
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>> {
         let state = Arc::clone(self.states.get(usize::from(group))?);
-        Some(Arc::new(StateHandle { state, guard: self.guard(), has_segments: self.has_segments }))
+        Some(Arc::new(StateHandle { state, guard: self.guard(), has_segments: self.scenario == Scenario::Damage }))
     }
 }
 

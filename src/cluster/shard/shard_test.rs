@@ -12,6 +12,8 @@ use crate::replica::command::{Batch, ConnectCommand, TakeOver};
 use crate::replica::event::Event;
 use crate::replica::meta::MetaCommand;
 use crate::replica::{ConnectionRef, Target};
+use crate::storage::StateStore;
+use crate::storage::state::Reads;
 use crate::storage::{Mode, Storage};
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;

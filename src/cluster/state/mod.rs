@@ -2,8 +2,8 @@
 
 pub mod backup;
 mod bootstrap_policy;
-mod disk_room;
 mod damage;
+mod disk_room;
 pub mod majority;
 pub mod operator;
 pub mod peers;

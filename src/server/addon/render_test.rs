@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::super::fixture::{NOW_MS, all_off, all_on, facts, message, properties};
 use super::super::on_enqueued;
 use super::*;
+use crate::mqtt::Origin;
 use crate::signal::{Dead, DropReason, Dropped, Expired, Lifecycle, LifecycleEvent, Receiver, RenderedOnce};
 
 const AT_MS: u64 = NOW_MS - 23;

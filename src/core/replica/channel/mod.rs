@@ -55,6 +55,6 @@ pub use {
 
 pub(super) use backup::ImportTarget;
 pub(super) use queue::Entry;
-pub(super) use record::summary_of_record;
 pub(super) use record::placeholder;
+pub(super) use record::summary_of_record;
 pub(super) use table::{Channel, ChannelTable, ChannelUpdate};
