@@ -112,6 +112,9 @@ impl State {
             {
                 let message = Arc::new(annotation.clone().republish(&message, topic, qos, scope.now_ms));
                 self.append_outbox(scope, OutboxEvent::Publish { message, dead_known: false });
+            } else {
+                // A replica on which the topic is damaged reports the message, and later events must have the same positions there.
+                scope.ordinal += 1;
             }
         }
         if is_last {
