@@ -69,6 +69,12 @@ spec:
           annotations:
             summary: "{{ $labels.pod }} cannot write to its data directory"
             description: "The node has stopped acknowledging writes. Its log gives the file and the cause, such as a full or failing disk."
+        - alert: TroupeMQStorageDamaged
+          expr: troupemq_storage_damaged{namespace="mqtt",service="troupemq-peers"} > 0 or increase(troupemq_storage_repaired_total{namespace="mqtt",service="troupemq-peers"}[1h]) > 0 or increase(troupemq_storage_lost_messages_total{namespace="mqtt",service="troupemq-peers"}[1h]) > 0 or increase(troupemq_storage_refills_total{namespace="mqtt",service="troupemq-peers"}[1h]) > 0
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.pod }} has found damaged data on its disk"
+            description: "The node repairs it from its peers if it can. Its log names the file and any lost messages. Check the disk, and replace it if this recurs."
         - alert: TroupeMQDiskLow
           expr: troupemq_disk_low{namespace="mqtt",service="troupemq-peers"} > 0
           for: 1m
