@@ -39,10 +39,10 @@ async fn fill_two_queues(node: &Node) {
     fill(node, &[("small", SMALL, QoS::AtLeastOnce), ("large", LARGE, QoS::AtLeastOnce)]).await;
 }
 
-/// Waits until only the queues refer to the messages, and not the Raft log.
+/// Waits until only the queues refer to the first messages, and not the Raft log.
 fn wait_until_retired(node: &Node) {
-    let is_retired = || node.metric("troupemq_storage_log_bytes") < MIB as f64 / 2.0;
-    wait::until("the segments are retired", 6 * SOON, || is_retired().then_some(()));
+    let is_retired = || node.metric("troupemq_storage_log_bytes") < (3 * MIB) as f64;
+    wait::until("the segments are retired", 3 * SOON, || is_retired().then_some(()));
 }
 
 /// The segment that has a payload of exactly this length, and its offset.

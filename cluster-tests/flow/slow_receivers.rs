@@ -89,11 +89,21 @@ async fn a_flood_is_dropped_early(nodes: &[&Node]) {
         })
         .await;
         // Reading earlier would make room for messages that are still on their way to the queue.
-        wait::until("all other messages are counted", SOON, || (dropped() - dropped_before == sent - 1_000.0).then_some(()));
-        for _ in 0..1_000 {
+        // The window of a member that hangs may have stopped counting towards its group's limit.
+        let limits = if filter.starts_with("$share") { 1_000..=1_050_u32 } else { 1_000..=1_000 };
+        let is_all = |kept: &u32| {
+            let queued = || nodes.iter().map(|node| node.metric("com_hivemq_messages_queued_count")).sum::<f64>();
+            dropped() - dropped_before == sent - f64::from(*kept)
+                && (limits.start() == limits.end() || queued() == f64::from(*kept))
+        };
+        let kept = wait::until("all other messages are counted", SOON, || {
+            let left = sent - (dropped() - dropped_before);
+            limits.clone().find(|kept| f64::from(*kept) == left).filter(is_all)
+        });
+        for _ in 0..kept {
             watcher.message().await;
         }
-        assert_eq!(dropped() - dropped_before, sent - 1_000.0);
+        assert_eq!(dropped() - dropped_before, sent - f64::from(kept));
         watcher.unsubscribe(filter).await;
     }
 }

@@ -1,18 +1,21 @@
 //! Keeps the entries that members hold for long from using up the room of the other members: in the
 //! replicated queue, and in the dispatcher's memory.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context};
 
+use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Held;
 use crate::replica::{Extension, QueueRead, State};
 
 use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 use super::{BUSY_RETRY, SharedSubscription};
 
-/// An entry is held for long if it stays in flight from one check to the next. Two intervals are well below
-/// the time after which publishers stop waiting for a receiver.
+/// An entry is held for long if it stays in flight from one check to the next, and so does its member's oldest. A member
+/// that is only slow therefore gets no extra room. Two intervals are well below the time after which publishers stop
+/// waiting for a receiver.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl SharedSubscription {
@@ -20,21 +23,36 @@ impl SharedSubscription {
     pub(super) fn watch_held(&mut self, ctx: &mut Context<Self>) {
         let Some(last) = self.dispatcher.last_in_flight().filter(|_| !self.watches_held) else { return };
         self.watches_held = true;
+        let oldest = self.oldest_of_members(last);
         ctx.run_later(CHECK_INTERVAL, move |actor, ctx| {
             actor.watches_held = false;
-            actor.set_aside(last);
+            actor.set_aside(last, &oldest);
             actor.advance(ctx);
         });
     }
 
-    /// Exempts the entries up to `last` that are still in flight from the queue's limits. If memory is
-    /// short, it also unloads their messages.
-    fn set_aside(&mut self, last: u64) {
+    /// The oldest entry up to `last` that each member has in flight.
+    fn oldest_of_members(&self, last: u64) -> BTreeMap<MemberKey, u64> {
+        let mut oldest = BTreeMap::new();
+        for (member, seq) in
+            self.dispatcher.in_flight_through(last).filter_map(|(seq, _)| Some((self.dispatcher.holder(seq)?, seq)))
+        {
+            oldest.entry(member).or_insert(seq);
+        }
+        oldest
+    }
+
+    /// Exempts the entries up to `last` from the queue's limits, if their member still has its `oldest`. If memory is
+    /// short, it also unloads the messages of all that are still in flight.
+    fn set_aside(&mut self, last: u64, oldest: &BTreeMap<MemberKey, u64>) {
         let Some(cluster) = self.node.cluster().filter(|cluster| cluster.leads(self.shard)) else { return };
         let (mut held, must_unload) = (Held::default(), self.entries.bytes() >= self.offered_bytes_max() / 2);
         // A QoS 2 entry that is moving to its member has left the queue.
         for (seq, bytes) in self.dispatcher.in_flight_through(last).filter(|(seq, _)| !self.moving.contains_key(seq)) {
-            held = Held { entries: held.entries.saturating_add(1), bytes: held.bytes + bytes as u64 };
+            let hangs = |member| oldest.get(&member).is_some_and(|oldest| self.dispatcher.holder(*oldest) == Some(member));
+            if self.dispatcher.holder(seq).is_some_and(hangs) {
+                held = Held { entries: held.entries.saturating_add(1), bytes: held.bytes + bytes as u64 };
+            }
             if must_unload {
                 self.entries.unload(seq);
             }
