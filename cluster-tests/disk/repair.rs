@@ -5,12 +5,15 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
+use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS;
 
 use super::{MIB, consumer, create_session, drain, payload, tree};
 use crate::backup::api;
 use crate::harness::client::{Client, Options};
+use crate::harness::config::SHARDS;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
@@ -21,6 +24,8 @@ const SMALL: usize = 10_000;
 const LARGE: usize = 30_000;
 /// Together they exceed the size from which an idle node retires its segments.
 const NUMBERS: Range<usize> = 0..150;
+/// An idle node needs three of its checks to purge and retire.
+const PURGE_TIME: Duration = Duration::from_secs(17);
 
 async fn fill(node: &Node, topics: &[(&str, usize, QoS)]) {
     node.wait_for_segments();
@@ -39,10 +44,23 @@ async fn fill_two_queues(node: &Node) {
     fill(node, &[("small", SMALL, QoS::AtLeastOnce), ("large", LARGE, QoS::AtLeastOnce)]).await;
 }
 
-/// Waits until only the queues refer to the first messages, and not the Raft log.
-fn wait_until_retired(node: &Node) {
-    let is_retired = || node.metric("troupemq_storage_log_bytes") < (3 * MIB) as f64;
-    wait::until("the segments are retired", 3 * SOON, || is_retired().then_some(()));
+/// Waits until only the queues refer to the first messages, and not the Raft log. A log is purged only after it has grown,
+/// so the nodes get more entries for as long as one keeps a rest.
+async fn wait_until_retired(nodes: &[Node]) {
+    let are_retired = || nodes.iter().all(|node| node.metric("troupemq_storage_log_bytes") < (3 * MIB) as f64);
+    let mut publisher = Client::connect(nodes[0].mqtt(), &Options::v5("filler")).await;
+    let mut filled = Instant::now();
+    wait::until_async("the segments are retired", 6 * SOON, async || {
+        if filled.elapsed() > PURGE_TIME && !are_retired() {
+            for shard in (0..SHARDS).chain(0..SHARDS).map(ShardId) {
+                let topic = (0..).map(|number| format!("filler/{number}")).find(|topic| ShardId::of(topic, SHARDS) == shard);
+                publisher.publish_retained(&topic.unwrap(), &vec![b'f'; 800_000], QoS::AtLeastOnce).await;
+            }
+            filled = Instant::now();
+        }
+        are_retired().then_some(())
+    })
+    .await;
 }
 
 /// The segment that has a payload of exactly this length, and its offset.
@@ -70,7 +88,7 @@ fn wait_for_metric(node: &Node, name: &str, least: f64) {
 async fn damage_on_every_node_is_repaired_while_they_serve_and_only_a_message_without_a_good_copy_is_lost() {
     let mut trio = Trio::ready(Weight::Cluster);
     fill_two_queues(&trio.nodes[0]).await;
-    trio.nodes.iter().for_each(wait_until_retired);
+    wait_until_retired(&trio.nodes).await;
     for (index, node) in trio.nodes.iter().enumerate() {
         flip(node, 10 + index, SMALL);
         flip(node, 70, SMALL);
@@ -90,7 +108,7 @@ async fn damage_on_every_node_is_repaired_while_they_serve_and_only_a_message_wi
 async fn the_background_check_restores_a_missing_segment_and_waits_for_a_peer_that_is_away() {
     let mut trio = Trio::ready(Weight::Cluster);
     fill_two_queues(&trio.nodes[0]).await;
-    trio.nodes.iter().for_each(wait_until_retired);
+    wait_until_retired(&trio.nodes).await;
     trio.nodes[2].stop();
     fs::remove_file(find(&trio.nodes[2], 5, SMALL).0).unwrap();
     flip(&trio.nodes[1], 5, SMALL);
@@ -119,7 +137,7 @@ async fn a_shared_subscription_gets_its_qos_2_backlog_although_each_node_has_dam
     member.subscribe("$share/workers/jobs", QoS::ExactlyOnce).await;
     member.disconnect().await;
     fill(&trio.nodes[0], &[("jobs", LARGE, QoS::ExactlyOnce)]).await;
-    trio.nodes.iter().for_each(wait_until_retired);
+    wait_until_retired(&trio.nodes).await;
     trio.nodes.iter().enumerate().for_each(|(index, node)| flip(node, 135 + index, LARGE));
     drain(trio.mqtt(1), "member", NUMBERS, LARGE).await;
     assert!(trio.nodes.iter_mut().all(|node| !node.has_ended() && node.metric("troupemq_storage_lost_messages_total") == 0.0));
@@ -130,7 +148,7 @@ async fn a_single_node_gives_up_only_the_damaged_messages_and_takes_a_backup() {
     let _permit = acquire(Weight::Node);
     let mut node = api::lone_node(|_| {});
     fill_two_queues(&node).await;
-    wait_until_retired(&node);
+    wait_until_retired(std::slice::from_ref(&node)).await;
     node.stop();
     flip(&node, 13, SMALL);
     flip(&node, 14, LARGE);

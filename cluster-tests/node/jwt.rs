@@ -307,6 +307,8 @@ async fn queued_messages_are_removed_when_a_new_token_revokes_their_permission()
         assert_eq!(client.message().await.topic, "z/4", "{id}");
         client.disconnect().await;
     }
+    // The end of a group would report what they have not acknowledged.
+    let mut others = Vec::new();
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
         let id = format!("member {qos:?}");
         let (filter, topic) = (format!("$share/g/s/{qos:?}"), format!("s/{qos:?}"));
@@ -316,15 +318,20 @@ async fn queued_messages_are_removed_when_a_new_token_revokes_their_permission()
             publisher.publish(&topic, text.as_bytes(), qos).await;
         }
         assert_eq!(client.text().await, "0");
-        let mut other = Client::connect(node.mqtt(), &options("other").receive_maximum(10)).await;
+        let mut other = Client::connect(node.mqtt(), &options(&format!("other {qos:?}")).receive_maximum(10)).await;
         other.subscribe(&filter, qos).await;
         client.send(&again(&token(&["z/both"]))).await.expect("sent");
         // The client is disconnected if QoS 2 messages were already assigned to it.
         let code = answer(&mut client).await;
         assert!(code == ReasonCode::Success || (code, qos) == (ReasonCode::ServerBusy, QoS::ExactlyOnce), "{code:?} {qos:?}");
         let mut came = [other.text().await, other.text().await];
+        // The QoS 1 message that the client has not acknowledged can come back first.
+        if let Some(returned) = came.iter_mut().find(|text| *text == "0" && qos == QoS::AtLeastOnce) {
+            *returned = other.text().await;
+        }
         came.sort();
         assert_eq!(came, ["1", "2"], "{qos:?}");
+        others.push(other);
     }
     watcher.nothing().await;
 }

@@ -159,9 +159,12 @@ mod tests {
             Wanted::ChannelMessage { key: key() },
             Wanted::Event { key: key() },
         ];
-        assert_eq!(encode(&Request::ReadCopies(wanted)).unwrap(), b"\x07\x04\x00\x01k\x01\x01\x01k\x00\x07\x02\x01k\x03\x01k");
+        assert_eq!(
+            encode(&Request::ReadCopies(wanted)).unwrap(),
+            b"\x01\x07\x04\x00\x01k\x01\x01\x01k\x00\x07\x02\x01k\x03\x01k"
+        );
         let copies = vec![MessageCopy::Intact(key()), MessageCopy::Damaged, MessageCopy::Absent];
-        assert_eq!(encode(&Response::Copies { applied: 9, copies }).unwrap(), b"\x07\x09\x03\x00\x01k\x01\x02");
+        assert_eq!(encode(&Response::Copies { applied: 9, copies }).unwrap(), b"\x01\x07\x09\x03\x00\x01k\x01\x02");
     }
 
     #[test]
