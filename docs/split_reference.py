@@ -59,13 +59,13 @@ PAGES = (
     Page(
         "security",
         "Client checks and event log",
-        ("Security", "Flapping detection", "Event log"),
+        ("Security", "Session ownership", "Flapping detection", "Event log"),
         "Validate what clients send, ban clients that reconnect in a loop, and log client events.",
     ),
     Page(
         "resources",
         "Restrictions and resources",
-        ("Restrictions", "Client rate limits", "Memory and disk", "Persistence and overload protection"),
+        ("Restrictions", "Limits per client", "Client rate limits", "Memory and disk", "Persistence and overload protection"),
         "Limit the connections, traffic, memory and disk space of a node.",
     ),
     Page(

@@ -133,7 +133,7 @@ async fn a_resumed_session_loses_subscriptions_that_are_no_longer_authorized() {
         let mut dropped = Vec::new();
         for _ in 0..3 {
             let message = watcher.message().await;
-            assert_eq!(user_property(&message, "hmq-drop-reason"), Some("Extension Prevented (outbound)"));
+            assert_eq!(user_property(&message, "hmq-drop-reason"), Some("Permission Withdrawn"));
             assert_eq!(user_property(&message, "hmq-drop-client"), Some(&*format!("sleeper {version:?}")));
             dropped.push(message.topic.to_string());
         }

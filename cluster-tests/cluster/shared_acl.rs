@@ -31,7 +31,7 @@ async fn subscribed(address: SocketAddr, options: &Options, filter: &str, qos: Q
 async fn assert_dropped(watcher: &mut Client, payload: &str) {
     let report = watcher.message().await;
     assert_eq!(&*report.payload, payload.as_bytes());
-    assert_eq!(user_property(&report, "hmq-drop-reason"), Some("Extension Prevented (outbound)"));
+    assert_eq!(user_property(&report, "hmq-drop-reason"), Some("Permission Withdrawn"));
 }
 
 async fn members_get_only_authorized_messages([first, second, third]: [SocketAddr; 3]) {

@@ -114,7 +114,7 @@ tls: {enabled: true, only: false, secretName: broker-tls, clientAuthentication: 
 authentication: {clientCertificate: {enabled: true, userName: SUBJECT_ALTERNATIVE_NAME}}
 ",
     ),
-    set("built-in users", "authentication: {builtIn: {enabled: true}}\nrestApi: {enabled: true}"),
+    set("built-in users", "authentication: {builtIn: {enabled: true}, sessionOwnership: true}\nrestApi: {enabled: true}"),
     set("cert-manager", CERT_MANAGER),
     set("TLS between nodes", CLUSTER_TLS),
     Set {

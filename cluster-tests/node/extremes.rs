@@ -237,7 +237,8 @@ async fn names_of_any_legal_bytes_work_everywhere_and_survive_kill_and_restart()
 #[tokio::test]
 async fn the_longest_topics_match_wildcards_and_are_wills_and_shared() {
     let _permit = acquire(Weight::Node);
-    let node = Node::ready(Config::default());
+    let more = "<restrictions><per-client><max-topic-levels>65536</max-topic-levels></per-client></restrictions>".to_owned();
+    let node = Node::ready(Config { more, ..Config::default() });
     let (plain, slashes) = (format!("{}/x", "t".repeat(LONGEST - 2)), "/".repeat(LONGEST));
     let cases = [(&plain, "+/x"), (&slashes, "/+/#"), (&slashes, "#")];
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher").persistent()).await;

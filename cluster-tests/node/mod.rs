@@ -4,6 +4,7 @@ mod access;
 mod addons;
 pub mod authentication;
 pub mod carried;
+pub mod client_limits;
 mod command_line;
 mod connack;
 mod dropped;

@@ -38,6 +38,8 @@ fn queue_of(size: usize) -> String {
 #[track_caller]
 pub fn split_version(event: &Publish) -> (Vec<(&str, &str)>, u64) {
     let mut properties: Vec<_> = event.properties.user_properties.iter().map(|(name, value)| (&**name, &**value)).collect();
-    let Some(("version", version)) = properties.pop() else { panic!("the last user property is not the version: {event:?}") };
+    let Some(("troupemq-version", version)) = properties.pop() else { panic!("the version is not the last property: {event:?}") };
+    assert_eq!(properties.iter().filter(|(name, _)| *name == "version").count(), 1, "{event:?}");
+    properties.pop_if(|last| *last == ("version", version));
     (properties, version.parse().expect("a number"))
 }

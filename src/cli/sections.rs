@@ -1,6 +1,7 @@
 //! The list of configuration sections that other crates add to `config.xml`.
 
 use crate::actor::auth::built_in::BuiltInSettings;
+use crate::actor::context::client_rules::{ClientLimits, SessionOwnership};
 use crate::actor::flow::rate_limit::RateLimitSettings;
 use crate::addon::sections::{PresenceSettings, SparkplugSettings};
 use crate::config::mosquitto::MosquittoAccess;
@@ -26,6 +27,8 @@ pub fn schema() -> Schema {
         .with::<HttpAuthSettings>()
         .with::<PostgresAuthSettings>()
         .with::<MosquittoAccess>()
+        .with::<SessionOwnership>()
+        .with::<ClientLimits>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
         .with::<PresenceSettings>()

@@ -550,7 +550,7 @@ impl Machine {
     fn finish_authentication(&mut self, mut authentication: Authentication, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
         let peer = authentication.negotiated.peer;
         match verdict {
-            Verdict::Accept { principal, data } => match authentication.accept(principal, data) {
+            Verdict::Accept { principal, data } => match authentication.accept(principal, data, &self.settings) {
                 Ok((negotiated, registration)) => {
                     self.state = State::AwaitRegistration(Box::new(negotiated));
                     out.push(Effect::Register(Box::new(registration)));

@@ -200,6 +200,15 @@ impl Metrics {
         }
     }
 
+    /// Like `dropped_because`. It also counts a message that its receiver may not read as removed.
+    #[doc(hidden)]
+    pub fn dropped(&self, dropped: &crate::signal::Dropped) {
+        self.dropped_because(dropped.reason);
+        if dropped.is_withheld() {
+            self.removed.with_label_values(&[RemovalReason::PermissionWithdrawn.label()]).inc();
+        }
+    }
+
     /// Counts queued messages that were removed undelivered. Call it once in the cluster.
     #[doc(hidden)]
     pub fn removed(&self, removal: &Removal) {

@@ -146,6 +146,10 @@ pub(super) const PROTOCOL: &[Row] = &[
 
 pub(super) const ACCESS: &[Row] = &[
     Row {
+        config: "use_username_as_clientid true",
+        checks: &[same(Login("device", "anybody", "anything"), "00 00"), same(Login("device", "", ""), "87 87")],
+    },
+    Row {
         config: "allow_anonymous false\npassword_file passwd",
         checks: &[
             same(Login("device", "ann", "word"), "00 00"),

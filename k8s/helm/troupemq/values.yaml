@@ -152,6 +152,8 @@ authentication:
   existingSecret: ""
   # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
+  # -- Refuses a client whose id has a session of another user; see docs/access.md.
+  sessionOwnership: false
   builtIn:
     # -- Users and roles that you manage in the console; see docs/users.md. It needs restApi.enabled.
     # No user is generated then, so no client can connect until you add one.

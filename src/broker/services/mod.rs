@@ -1,6 +1,7 @@
 //! Starts the optional services. Each does nothing unless the configuration asks for it.
 
 mod bridge;
+mod client_rules;
 mod kafka;
 mod kubemq;
 mod mongodb;
@@ -46,6 +47,7 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     kubemq::start(context)?;
     sse::start(context, parts.files)?;
     sys::start(context);
+    client_rules::start(context);
     rate_limits::start(context)?;
     rest::start(context, parts).await
 }

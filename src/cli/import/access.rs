@@ -15,6 +15,7 @@ struct Policy {
     acl_file: Option<String>,
     allow_anonymous: Option<bool>,
     use_identity: bool,
+    username_as_client_id: bool,
     client_id_prefix: Option<String>,
 }
 
@@ -42,6 +43,7 @@ impl Policy {
         xml.set_some("acl-file", self.acl_file.as_ref());
         xml.set("allow-anonymous", self.allow_anonymous.unwrap_or_default());
         xml.set_some("use-identity-as-username", self.use_identity.then_some(true));
+        xml.set_some("use-username-as-clientid", self.username_as_client_id.then_some(true));
         xml.set_some("client-id-prefix", self.client_id_prefix.as_ref());
         xml.set_some("reload-on-sighup-only", (self.password_file.is_some() || self.acl_file.is_some()).then_some(true));
         xml
@@ -75,6 +77,7 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
         let options = listener.options(source);
         let mut policy = global.with(options, output);
         policy.allow_anonymous.get_or_insert(false);
+        policy.username_as_client_id = options.flag("use_username_as_clientid", output).unwrap_or_default();
         if listener.requires_certificate {
             policy.use_identity = options.flag("use_identity_as_username", output).unwrap_or_default();
         }

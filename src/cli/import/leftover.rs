@@ -14,7 +14,7 @@ const PROTECTIONS: &[(&[&str], &str)] = &[
     (&["plugin", "auth_plugin", "global_plugin", "plugin_load", "plugin_use"], PLUGIN),
     (&["mount_point"], "listeners share one topic space; separate the clients with ACL rules"),
     (&["bind_interface"], "write the interface's address into <bind-address>"),
-    (&["use_username_as_clientid"], "clients keep their own ids; use %u instead of %c in ACL patterns"),
+    (&["use_username_as_clientid"], "it belongs to no listener; move it below a `listener` line"),
     (&["use_subject_as_username"], "use use_identity_as_username, which takes the common name"),
     (&["use_identity_as_username"], "it has no effect without require_certificate; add that, or remove the line"),
     (&["require_certificate", "crlfile"], NO_TLS),

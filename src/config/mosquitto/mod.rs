@@ -40,6 +40,8 @@ pub struct Policy {
     pub acl_file: Option<PathBuf>,
     pub allow_anonymous: bool,
     pub use_identity_as_username: bool,
+    #[doc(hidden)]
+    pub use_username_as_clientid: bool,
     pub client_id_prefix: Option<String>,
     /// The files are not polled for changes.
     pub reload_on_sighup_only: bool,
@@ -126,6 +128,11 @@ impl CustomSection for MosquittoAccess {
                 false,
                 "Requires a client certificate, and uses its common name as the user name. The password file is not used.",
             ),
+            Rule::flag(
+                "policy/use-username-as-clientid",
+                false,
+                "Replaces a client's id with its user name, and refuses a client without one.",
+            ),
             Rule::text("policy/client-id-prefix", "Refuses clients whose id does not start with this text.").if_absent("any id"),
             Rule::flag(
                 "policy/reload-on-sighup-only",
@@ -160,6 +167,7 @@ impl CustomSection for MosquittoAccess {
                 acl_file: view.at("acl-file").file(),
                 allow_anonymous: view.flag("allow-anonymous"),
                 use_identity_as_username: view.flag("use-identity-as-username"),
+                use_username_as_clientid: view.flag("use-username-as-clientid"),
                 client_id_prefix: view.optional("client-id-prefix"),
                 reload_on_sighup_only: view.flag("reload-on-sighup-only"),
             };

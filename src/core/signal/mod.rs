@@ -7,6 +7,8 @@ pub mod presence_topic;
 pub mod removal;
 #[doc(hidden)]
 pub mod sparkplug;
+#[doc(hidden)]
+pub mod withheld;
 
 use std::sync::{Arc, OnceLock};
 

@@ -15,6 +15,8 @@ pub enum RemovalReason {
     SessionDeleted,
     Purged,
     Damaged,
+    /// The receiver may not read the topic. Each such message is reported as a `Dropped`, and not in a `Removal`.
+    PermissionWithdrawn,
 }
 
 impl RemovalReason {
@@ -26,6 +28,7 @@ impl RemovalReason {
         Self::SessionDeleted,
         Self::Purged,
         Self::Damaged,
+        Self::PermissionWithdrawn,
     ];
 
     /// The reason in reports and on `$dropped`. It must not change.
@@ -38,6 +41,7 @@ impl RemovalReason {
             Self::SessionDeleted => "Session Deleted",
             Self::Purged => "Queue Purged",
             Self::Damaged => "Message Damaged",
+            Self::PermissionWithdrawn => "Permission Withdrawn",
         }
     }
 
@@ -51,6 +55,7 @@ impl RemovalReason {
             Self::SessionDeleted => "session-deleted",
             Self::Purged => "purged",
             Self::Damaged => "damaged",
+            Self::PermissionWithdrawn => "permission-withdrawn",
         }
     }
 }

@@ -86,13 +86,13 @@ impl Admin {
         filter: SubscriptionFilter,
         qos: QoS,
     ) -> Result<bool, ApiError> {
-        let Some(view) = self.inspect(connection, None).await else {
+        let Some(view) = self.inspect(connection).await else {
             return Err(ApiError::unavailable("The client is reconnecting"));
         };
         if view.has_grammar {
             return Err(has_grammar());
         }
-        Ok(view.principal.may_subscribe_filtered(&filter, qos) && self.inspect(connection, Some(filter)).await.is_some())
+        Ok(view.principal.may_subscribe_filtered(&filter, qos))
     }
 
     /// The messages that are already queued stay.

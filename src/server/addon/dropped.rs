@@ -14,7 +14,7 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     if !settings.dropped {
         return rendered(Ok(None), counts, None);
     }
-    let properties = properties(&dropped.receiver, names_member(dropped), dropped.reason.text(), dropped.at_ms);
+    let properties = properties(&dropped.receiver, names_member(dropped), dropped.reason_text(), dropped.at_ms);
     let outcome = republish(Namespace::Dropped, &dropped.message, dropped.qos, properties, settings, now_ms);
     rendered(outcome, counts, Some(created(&dropped.receiver)))
 }

@@ -102,7 +102,7 @@ pub fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
 fn record_counts(metrics: &Metrics, signal: &Signal, counts: impl Iterator<Item = Count>) {
     counts.for_each(|count| metrics.addon(count.counter, count.by));
     match signal {
-        Signal::Dropped(dropped) => metrics.dropped_because(dropped.reason),
+        Signal::Dropped(dropped) => metrics.dropped(dropped),
         Signal::Dead(_) => metrics.hivemq.without_matching_subscribers.inc(),
         Signal::Expired(_) | Signal::Lifecycle(_) => {}
     }

@@ -24,6 +24,8 @@ pub struct Principal {
     hides_claimed_name: bool,
     /// The roles are those of the user in the credentials file, not a list from a token.
     follows_user: bool,
+    /// `client_id` replaces the one in CONNECT.
+    imposes_client_id: bool,
     /// The record of the built-in user whose password the client has proved.
     user_record: Option<Arc<str>>,
     /// The fingerprint of the client's certificate, on a node that checks for revocations.
@@ -135,6 +137,25 @@ impl Principal {
         Self { follows_user: true, ..self }
     }
 
+    pub(super) fn follows_user(&self) -> bool {
+        self.follows_user
+    }
+
+    pub(super) fn client_id(&self) -> &str {
+        &self.client_id
+    }
+
+    #[must_use]
+    pub(super) fn imposing_client_id(self, imposes_client_id: bool) -> Self {
+        Self { imposes_client_id, ..self }
+    }
+
+    /// The client id that replaces the one in CONNECT.
+    #[doc(hidden)]
+    pub fn imposed_client_id(&self) -> Option<&ByteString> {
+        self.imposes_client_id.then_some(&self.client_id)
+    }
+
     /// The same client with the roles that the two lookups give now.
     pub(super) fn refresh(
         &self,
@@ -222,14 +243,11 @@ impl Principal {
         }
     }
 
-    /// Whether a message that matches one of the client's subscriptions may be delivered.
+    /// Whether the client may read a topic: any subscription that it may have could match it.
     pub fn may_receive(&self, topic: &str) -> bool {
-        self.acl.as_ref().is_none_or(|acl| acl.may_read(topic))
-    }
-
-    /// Whether any subscription that the roles allow could match the topic.
-    #[doc(hidden)]
-    pub fn has_rule_to_receive(&self, topic: &str) -> bool {
+        if let Some(acl) = &self.acl {
+            return acl.may_read(topic);
+        }
         self.roles.is_none()
             || self.find_rule(|rule, filter| rule.activity != Activity::Publish && topic_filter::matches(filter, topic)).is_some()
     }

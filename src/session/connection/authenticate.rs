@@ -19,8 +19,9 @@ use crate::interface::now::Now;
 use crate::limits::error::Violation;
 use crate::limits::lifetime::Lifetime;
 use crate::limits::peer::Peer;
+use crate::limits::settings::SessionSettings;
 use crate::mqtt::packet::{Auth, AuthProperties};
-use crate::mqtt::{Packet, ReasonCode};
+use crate::mqtt::{Origin, Packet, ReasonCode};
 
 /// Time limit for a whole authentication.
 pub(crate) const AUTHENTICATION_MS_MAX: u64 = 30_000;
@@ -132,7 +133,12 @@ impl Authentication {
     ///
     /// # Errors
     /// The client is not authorized to publish its Will.
-    pub(crate) fn accept(self, principal: Arc<Principal>, data: Option<Bytes>) -> Result<(Negotiated, Registration), Violation> {
+    pub(crate) fn accept(
+        self,
+        principal: Arc<Principal>,
+        data: Option<Bytes>,
+        settings: &SessionSettings,
+    ) -> Result<(Negotiated, Registration), Violation> {
         let Self { mut negotiated, mut registration, .. } = self;
         negotiated.claimed_name = registration.username.clone().filter(|_| negotiated.method.is_some());
         let will = registration.will.as_ref().map(|will| &will.message);
@@ -141,6 +147,15 @@ impl Authentication {
                 return Err(Violation::WillNotAuthorized);
             }
             registration.will = None;
+        }
+        if let Some(client_id) = principal.imposed_client_id() {
+            (negotiated.client_id, registration.client_id) = (client_id.clone(), client_id.clone());
+            registration.client_id_assigned = false;
+            registration.will.iter_mut().for_each(|will| will.message.origin = Origin::Client(client_id.clone()));
+            let connack = &mut negotiated.connack;
+            connack.assigned_client_identifier = connack.assigned_client_identifier.take().map(|_| client_id.clone());
+            connack.response_information =
+                connack.response_information.take().and_then(|_| settings.response_information_of(client_id));
         }
         if principal.hides_claimed_name() {
             registration.username = None;

@@ -170,6 +170,11 @@ with your own users or authenticators, so those get the minimum.
             {{- end }}
             {{- with .Values.authentication.extraConfig }}{{ . | trim | nindent 12 }}{{ end }}
         </authentication>
+        {{- if .Values.authentication.sessionOwnership }}
+        <session-ownership>
+            <enabled>true</enabled>
+        </session-ownership>
+        {{- end }}
         {{- end }}
     </security>
 

@@ -40,11 +40,18 @@ pub enum AccessCommand {
     },
     /// Does one step of merging a committed import, or of discarding an aborted or abandoned one.
     Settle,
+    /// Like `Commit`, but only if this many records are staged. A change of a record removes its staged text. It needs
+    /// [`Self::COMMIT_WHOLE_SINCE`].
+    CommitWhole {
+        import: u64,
+        records: usize,
+    },
 }
 
 impl AccessCommand {
     /// The cluster version that introduced the access table.
     pub const SINCE: u16 = 7;
+    pub const COMMIT_WHOLE_SINCE: u16 = 8;
 
     pub(crate) fn is_carried_by(command: &ConsumerCommand) -> bool {
         command.name.starts_with(NAME_PREFIX)
@@ -63,6 +70,7 @@ impl AccessCommand {
             ("begin", _) => Self::Begin { import: *import },
             ("stage", _) => Self::Stage { import: *import, records: records() },
             ("commit", _) => Self::Commit { import: *import },
+            ("commit-whole", [records]) => Self::CommitWhole { import: *import, records: records.parse().ok()? },
             ("abort", _) => Self::Abort { import: *import },
             ("settle", _) => Self::Settle,
             _ => return None,
@@ -79,6 +87,7 @@ impl AccessCommand {
             Self::Begin { import } => ("begin", import, Vec::new()),
             Self::Stage { import, records } => ("stage", import, texts(records)),
             Self::Commit { import } => ("commit", import, Vec::new()),
+            Self::CommitWhole { import, records } => ("commit-whole", import, vec![records.to_string().into()]),
             Self::Abort { import } => ("abort", import, Vec::new()),
             Self::Settle => ("settle", 0, Vec::new()),
         };

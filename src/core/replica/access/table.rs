@@ -96,6 +96,11 @@ impl AccessTable {
         self.import.is_some_and(|import| import.phase == Phase::Staging)
     }
 
+    /// Whether an import has staged a text for the key, which no later change has removed.
+    pub fn is_staged(&self, key: &str) -> bool {
+        self.staged.contains_key(key)
+    }
+
     /// Whether `AccessCommand::Settle` has records to merge or discard.
     pub fn is_unsettled(&self) -> bool {
         !self.is_staging() && !self.staged.is_empty()
@@ -139,7 +144,8 @@ impl AccessTable {
                 }
                 is_open
             }
-            AccessCommand::Commit { import } => {
+            AccessCommand::CommitWhole { records, .. } if self.is_staging() && self.staged.len() != *records => false,
+            AccessCommand::Commit { import } | AccessCommand::CommitWhole { import, .. } => {
                 let is_committed = self.advance(*import, Phase::Committed, now_ms, dirty);
                 self.changes.is_everything |= is_committed;
                 is_committed

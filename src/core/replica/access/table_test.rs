@@ -141,3 +141,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_import_that_has_lost_a_staged_record_is_not_committed_as_whole() {
+    let mut stored = Stored::default();
+    let (stage, commit) =
+        (C::Stage { import: 1, records: vec![("a".into(), "new".into())] }, C::CommitWhole { import: 1, records: 1 });
+    assert!(stored.apply(C::Begin { import: 1 }) && stored.apply(stage.clone()));
+    assert!(stored.apply(C::Replace { key: "a".into(), expected: None, text: Some("edited".into()) }));
+    assert!(!stored.table.is_staged("a") && !stored.apply(commit.clone()) && stored.table.is_staging());
+    assert!(stored.apply(stage) && stored.apply(commit.clone()) && stored.apply(C::Settle) && stored.apply(commit));
+    assert_eq!(stored.table.get("a").map(|text| &**text), Some("new"));
+}

@@ -14,7 +14,7 @@ use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::sessions::{Ending, Session, Stored, WillAction};
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
-use crate::signal::{Initiator, LifecycleEvent};
+use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent};
 
 impl State {
     /// Attaches the connection to the client's session, creating one if none can be resumed. See
@@ -23,6 +23,9 @@ impl State {
         let (node, incarnation) = (command.connection.node, command.connection.incarnation);
         if self.head.nodes.get(&node).is_some_and(|progress| progress.is_dead(incarnation)) {
             return Outcome::Refused(ReasonCode::ServerUnavailable);
+        }
+        if command.is_restricted_to_owner() && self.has_other_owner(&command.facts, scope.now_ms) {
+            return Outcome::Refused(ReasonCode::NotAuthorized);
         }
         let client = &command.facts.client_id;
         let present = self.sessions.get(client).and_then(|session| session.connection);
@@ -48,10 +51,19 @@ impl State {
             at_ms: scope.now_ms,
         });
         if command.lifecycle {
-            let event = LifecycleEvent::Connected { user_properties: command.user_properties.clone() };
+            let event = LifecycleEvent::Connected { user_properties: command.own_user_properties() };
             self.raise_lifecycle(scope, event, command.facts.clone(), version);
         }
         Outcome::Connected(Box::new(ConnectOutcome { session_present, received_packet_ids }))
+    }
+
+    /// Whether the client id has a session whose last connection was that of another user. A session without a user
+    /// name has no owner.
+    #[doc(hidden)]
+    pub fn has_other_owner(&self, facts: &ConnectionFacts, now_ms: u64) -> bool {
+        let session = self.sessions.get(&facts.client_id).filter(|session| !session.is_expired(now_ms));
+        let owner = session.and_then(|session| session.facts.username.as_deref()).filter(|owner| !owner.is_empty());
+        owner.is_some() && owner != facts.username.as_deref()
     }
 
     /// Ends the session's current connection [MQTT-3.1.4-3], so its DISCONNECTED event precedes the

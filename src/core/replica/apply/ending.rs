@@ -130,6 +130,12 @@ impl State {
         }
     }
 
+    pub(super) fn cancel_will(&mut self, client: &ByteString, connected_at_ms: u64) {
+        if self.sessions.get(client).is_some_and(|session| session.facts.connected_at_ms == connected_at_ms) {
+            self.sessions.take_will(client, &mut self.due, &mut self.dirty);
+        }
+    }
+
     /// Publishes a delayed Will.
     pub(super) fn publish_pending_will(&mut self, scope: &mut Scope, client: &ByteString) {
         if let Some(will) = self.sessions.take_will(client, &mut self.due, &mut self.dirty) {

@@ -12,10 +12,8 @@ use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Slot};
 use crate::replica::records::QueueOwner;
 use crate::replica::state::State;
+use crate::signal::withheld::DROP_DETAIL;
 use crate::signal::{DropReason, Receiver};
-
-/// The user property that says why a connector has dropped a message.
-const DROP_DETAIL: &str = "troupemq-drop-detail";
 
 impl State {
     /// Queues one message for each target.

@@ -198,6 +198,13 @@ impl State {
             Extension::AwaitMember { client } => self.await_member(scope, client),
             Extension::ExemptHeld { group, held } => self.groups.update_held(group, *held, &mut self.dirty),
             Extension::ClaimRetained { client, version } => self.claim(scope, client, *version),
+            Extension::Withhold { client, connection, seqs } => {
+                self.withhold(scope, seqs, |state, scope, steps| state.acknowledge(scope, client, *connection, steps));
+            }
+            Extension::WithholdShared { group, seqs } => {
+                self.withhold(scope, seqs, |state, scope, steps| state.acknowledge_shared(scope, group, steps));
+            }
+            Extension::CancelWill { client, connected_at_ms } => self.cancel_will(client, *connected_at_ms),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::replica::records::{Position, QueueOwner, RecordKey};
 use crate::replica::sessions::reported;
 use crate::replica::state::State;
 use crate::signal::namespace::{Namespace, is_in_namespace};
-use crate::signal::{ConnectionFacts, DropReason, Dropped, Expired, Lifecycle, LifecycleEvent, Receiver, RenderedOnce};
+use crate::signal::{ConnectionFacts, DropReason, Dropped, Expired, Lifecycle, LifecycleEvent, Receiver, RenderedOnce, withheld};
 
 /// Once one log entry has reported this many bytes of distinct queued messages, further reports
 /// have no content. Changing this or `COUNTED_BYTES_MIN` needs a new cluster version.
@@ -117,6 +117,7 @@ impl State {
     ) {
         let message =
             if is_in_namespace(&message.topic, Namespace::Dropped) { Arc::new(without_content(&message)) } else { message };
+        let message = if scope.withholds { withheld::marked(message) } else { message };
         let receiver = reported(receiver);
         let dropped = Dropped { message, qos, receiver, reason, at_ms: scope.now_ms, rendered: RenderedOnce::default() };
         self.append_outbox(scope, OutboxEvent::Dropped(dropped));

@@ -13,7 +13,7 @@ use crate::replica::sessions::reported;
 use crate::replica::state::{State, queue_mut};
 use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
 use crate::signal::removal::{Removal, RemovalReason};
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DropReason, Receiver, withheld};
 
 /// One `EndGroup` removes this many entries, or ends with the one that reaches this many bytes. Changing
 /// either needs a new cluster version.
@@ -73,6 +73,19 @@ impl State {
         let may_discard = |seq: &u64| queue.find(*seq).is_some_and(|index| queue.may_discard(index));
         let allowed: Vec<u64> = seqs.iter().copied().filter(may_discard).collect();
         self.remove_entries(scope, owner, &allowed, RemovalReason::Purged);
+    }
+
+    /// Drops entries by `acknowledge`, and reports them as not readable by their receiver.
+    pub(super) fn withhold(
+        &mut self,
+        scope: &mut Scope,
+        seqs: &[u64],
+        acknowledge: impl FnOnce(&mut Self, &mut Scope, &[(u64, QueueStep)]),
+    ) {
+        let steps: Vec<_> = seqs.iter().map(|seq| (*seq, QueueStep::Dropped(withheld::REASON))).collect();
+        scope.withholds = true;
+        acknowledge(self, scope, &steps);
+        scope.withholds = false;
     }
 
     /// The queue's reader is woken, because it may be waiting for one of these entries.

@@ -23,6 +23,8 @@ pub(super) struct Scope {
     pub origin: (NodeId, Incarnation, u64),
     /// The current command's lifecycle events have no subscribers and bypass the outbox.
     pub bypass_outbox: bool,
+    /// The current command drops messages because their receiver may not read them.
+    pub withholds: bool,
     /// A queue refused the current command's message.
     pub refused: bool,
     pub reported: Reported,
@@ -47,6 +49,7 @@ impl Scope {
             out: Applied::default(),
             origin: (0, 0, 0),
             bypass_outbox: false,
+            withholds: false,
             refused: false,
             reported: Reported::default(),
             queued: HashSet::default(),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Command;
 use crate::mqtt::GroupId;
 use crate::replica::channel::{ChannelCommand, Content, Retention};
+use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
 use crate::replica::records::{QueueOwner, RecordError, decode, encode};
 use crate::signal::namespace::Annotation;
@@ -40,6 +41,12 @@ pub enum Extension {
     /// Makes the shard accept a client's retained messages only from the submitting node, unless a connection
     /// with a higher `version` has done so.
     ClaimRetained { client: ByteString, version: u64 },
+    /// Drops and reports entries that the session's current connection may not read.
+    Withhold { client: ByteString, connection: ConnectionRef, seqs: Vec<u64> },
+    /// Drops and reports entries that the members of a shared subscription may not read.
+    WithholdShared { group: GroupId, seqs: Vec<u64> },
+    /// Discards a Will that waits for its delay, if it is from the connection that began at this time.
+    CancelWill { client: ByteString, connected_at_ms: u64 },
 }
 
 impl Extension {

@@ -221,6 +221,7 @@ impl Command {
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
             Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
+            Self::Connect(connect) | Self::ConnectWithin { connect, .. } if connect.is_restricted_to_owner() => Extension::SINCE,
             Self::ConnectWithin { connect, window } => Self::window_since(*window).max(connect.take_over.since()),
             Self::Connect(connect) => connect.take_over.since(),
             Self::LendShared { .. } => Self::LEND_SHARED_SINCE,
@@ -362,6 +363,27 @@ pub struct ConnectCommand {
     /// Whether lifecycle events are wanted (the add-on is on).
     pub lifecycle: bool,
     pub take_over: TakeOver,
+}
+
+/// `ConnectCommand` is released and cannot gain a field, so its last user property carries this flag. No client can send the name.
+const FOR_OWNER: &str = "\0owner";
+
+impl ConnectCommand {
+    /// Makes the outcome `Refused(NotAuthorized)` if the client id has a session of another user. It needs
+    /// [`Extension::SINCE`].
+    #[doc(hidden)]
+    pub fn restrict_to_owner(&mut self) {
+        self.user_properties.push((ByteString::from_static(FOR_OWNER), ByteString::new()));
+    }
+
+    pub(super) fn is_restricted_to_owner(&self) -> bool {
+        self.user_properties.last().is_some_and(|(name, _)| name == FOR_OWNER)
+    }
+
+    /// Those of the CONNECT packet.
+    pub(super) fn own_user_properties(&self) -> UserProperties {
+        self.user_properties.iter().filter(|(name, _)| name != FOR_OWNER).cloned().collect()
+    }
 }
 
 /// Which connection of the session a new one may take over.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::{ConnectionRef, State};
-use troupemq_mqtt::SubscriptionFilter;
 use troupemq_server::actor::findings::{self, Finding, Kind};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::actor::worker::inspection::{self, ClientView};
@@ -119,14 +118,14 @@ impl Admin {
     }
 
     async fn live_client(&self, connection: ConnectionRef) -> Option<LiveClient> {
-        let mut view = self.inspect(connection, None).await?;
+        let mut view = self.inspect(connection).await?;
         let first = view.activity;
         let is_recent = |at_ms: u64| u128::from(clock::now().mono_ms.saturating_sub(at_ms)) < SILENCE.as_millis();
         // The times of sending are not kept, so only a second look shows that a message stays in flight.
         let mut is_silent = first.in_flight > 0 && !first.last_acknowledgement_ms.is_some_and(is_recent);
         if is_silent {
             tokio::time::sleep(SILENCE).await;
-            view = self.inspect(connection, None).await?;
+            view = self.inspect(connection).await?;
             is_silent = view.activity.in_flight > 0 && view.activity.last_acknowledgement_ms == first.last_acknowledgement_ms;
         }
         let (activity, now) = (view.activity, clock::now());
@@ -147,7 +146,7 @@ impl Admin {
     }
 
     /// `None` unless the connection is on this node.
-    pub(super) async fn inspect(&self, connection: ConnectionRef, added: Option<SubscriptionFilter>) -> Option<ClientView> {
-        if self.is_local(connection) { inspection::client(&self.node, connection.connection, added).await } else { None }
+    pub(super) async fn inspect(&self, connection: ConnectionRef) -> Option<ClientView> {
+        if self.is_local(connection) { inspection::client(&self.node, connection.connection).await } else { None }
     }
 }

@@ -127,6 +127,6 @@ impl Admin {
         connection: ConnectionRef,
         request: &CheckRequest,
     ) -> Result<Option<CheckResponse>, ApiError> {
-        self.inspect(connection, None).await.map(|view| decide(Some(&view.principal), request)).transpose()
+        self.inspect(connection).await.map(|view| decide(Some(&view.principal), request)).transpose()
     }
 }

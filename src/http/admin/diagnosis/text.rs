@@ -144,11 +144,16 @@ fn drop_cause(reason: &str) -> (&str, &'static str) {
         (Qos0MemoryExceeded, "the memory for waiting QoS 0 messages was used up", slow),
         (
             ExtensionPreventedOutbound,
-            "the client had no permission to read",
-            "Add a permission to subscribe, if the client should get them.",
+            "a rule of <prevented-messages> matched",
+            "Change that rule, if the client should get them.",
         ),
     ];
     let removed = [
+        (
+            RemovalReason::PermissionWithdrawn,
+            "the client had no permission to read",
+            "Add a permission to subscribe, if the client should get them.",
+        ),
         (RemovalReason::SessionExpired, "the session expired", "Connect sooner, or raise the client's Session Expiry Interval."),
         (
             RemovalReason::CleanStart,

@@ -137,8 +137,9 @@ impl<'a> Loss<'a> {
         self.message.map_or("", |message| &message.topic)
     }
 
-    fn dropped(Dropped { message, receiver, reason, at_ms, .. }: &'a Dropped) -> Self {
-        let (kind, reason) = (UndeliveredKind::Dropped, reason.text());
+    fn dropped(dropped: &'a Dropped) -> Self {
+        let Dropped { message, receiver, at_ms, .. } = dropped;
+        let (kind, reason) = (UndeliveredKind::Dropped, dropped.reason_text());
         Self {
             kind,
             reason,

@@ -1,6 +1,7 @@
 //! Decides whether a delivery is sent now, delayed or dropped.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::mqtt::{Delivery, QoS, Source};
@@ -22,7 +23,7 @@ const DELAYED_QOS0_MAX: usize = 1024;
 impl Client {
     /// Handles a delivery from the inbox. No effects are running then.
     pub(super) fn deliver(&mut self, delivery: Delivery) {
-        let Some(delivery) = self.allowed(delivery) else { return };
+        let Some(delivery) = self.readable(delivery) else { return };
         if self.is_prevented(&delivery) {
             self.not_delivered(&delivery, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound));
             return;
@@ -162,11 +163,14 @@ impl Client {
                 continue;
             }
             let Some(delivery) = self.still_readable(delivery) else { continue };
-            let kept = kept(&delivery);
-            if !self.send(delivery) {
-                if let Some(kept) = kept {
-                    self.delayed.get_mut().push_front(kept);
-                }
+            let (kept, copy) = (kept(&delivery), self.has_grammar().then(|| Arc::clone(&delivery.message)));
+            let is_sent = self.send(delivery);
+            if let Some(kept) = kept.filter(|_| !is_sent) {
+                self.delayed.get_mut().push_front(kept);
+            } else if let Some(copy) = copy {
+                self.forget_canonical_topic(&copy);
+            }
+            if !is_sent {
                 break;
             }
         }
@@ -182,7 +186,6 @@ fn kept(delivery: &Delivery) -> Option<Delivery> {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::sync::Arc;
     use std::task::{Context, Poll};
 
     use super::*;

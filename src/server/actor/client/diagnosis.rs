@@ -52,8 +52,7 @@ impl Client {
 
     pub(super) fn serve_inspections(&mut self) {
         let requests = self.local.negotiated.borrow_mut().take_requests(self.connection.connection);
-        for ClientRequest { added, reply } in requests {
-            self.restore(added.iter());
+        for ClientRequest { reply } in requests {
             let view = self.machine.activity().map(|activity| ClientView {
                 activity,
                 principal: Arc::clone(&self.principal),

@@ -82,6 +82,10 @@ impl Client {
         }
         self.report_to_patterns();
         self.submit_steps(ctx);
+        if !self.submit_withheld() {
+            self.unavailable();
+            self.closing_soon(ctx);
+        }
         if usize::from(self.window) > IN_FLIGHT_MAX {
             self.local.set_delaying(self.connection.connection, !self.delayed.is_empty());
         }
@@ -117,7 +121,7 @@ impl Client {
             Effect::Unsubscribe { ticket, filters } if self.has_grammar() => self.unsubscribe_with_grammar(ticket, &filters),
             Effect::Publish { ticket, message, receive } => self.publish(PublishRequest { ticket, message, receive }),
             Effect::Release { ticket, packet_id } => self.release(ticket, packet_id),
-            Effect::Subscribe { ticket, subscriptions } => self.subscribe(ticket, subscriptions),
+            Effect::Subscribe { ticket, subscriptions } => self.subscribe_within_limit(ticket, subscriptions),
             Effect::Unsubscribe { ticket, filters } => self.unsubscribe(ticket, filters),
             Effect::Acknowledge { source, outcome } => self.acknowledge(source, outcome),
             Effect::Dropped { delivery, reason } => self.not_delivered(&delivery, QueueStep::Dropped(reason)),
@@ -139,6 +143,9 @@ impl Client {
 
     pub(super) fn register(&mut self, mut registration: Registration) {
         let node = Arc::clone(self.local.node());
+        if self.refuse_deep_will(&registration) {
+            return;
+        }
         if let Some(code) = self.refuse_at_limit().or_else(|| self.admit_with_grammar(&mut registration).err()) {
             return self.refuse_registration(&registration.client_id, code);
         }
@@ -147,10 +154,25 @@ impl Client {
         if node.cluster().filter(is_serving).is_none() {
             return self.refuse_registration(&registration.client_id, ReasonCode::ServerUnavailable);
         }
+        let checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
+        if checks_owner && self.principal.user_name().is_none() {
+            // Nobody has verified the name in CONNECT, so it must not stand for the session's owner.
+            registration.username = None;
+        }
         let identity = self.identity_of(&registration);
         let window = registration.send_window;
         let (clean_start, expiry_s) = (registration.clean_start, registration.session_expiry_interval_s);
-        let command = Arc::new(self.connect_command(registration, &identity));
+        let mut command = self.connect_command(registration, &identity);
+        if checks_owner && let Some(cluster) = node.cluster() {
+            // Until all nodes can apply that check, the local replica decides.
+            let is_foreign = |state: &State| state.has_other_owner(&identity.facts, self.now.wall_ms);
+            if cluster.cluster_version() >= Extension::SINCE {
+                command.restrict_to_owner();
+            } else if cluster.read(identity.shard, is_foreign) == Some(true) {
+                return self.refuse_foreign_session(&identity);
+            }
+        }
+        let command = Arc::new(command);
         // KubeMQ's own window is for its channels. Stored queues keep that of the node.
         let stored_window = if self.has_grammar() { window.min(node.settings.session.max_inflight.into()) } else { window };
         let submitted = takeover::connect_unless_minority(Arc::clone(&node), identity.shard, command, stored_window);
@@ -160,23 +182,19 @@ impl Client {
         let outcome = async move {
             let claim = registered.await?;
             if !claim.session_present() {
-                return Ok((claim, Vec::new()));
+                return Ok(claim);
             }
             let forbidden = reauthorize::forbidden_filters(&node, &owner, &principal);
             if forbidden.is_empty() {
-                return Ok((claim, forbidden));
+                return Ok(claim);
             }
             // On failure the claim is dropped, which undoes the registration. Boxed, because this is
             // rare and every CONNECT pays for the size of this future.
             let withdrawn = Box::pin(reauthorize::withdraw(node, owner, connection, forbidden)).await;
-            Ok((claim, withdrawn.map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))?))
+            withdrawn.map(|()| claim).map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))
         };
         self.identity = Some(identity);
         self.defer(outcome, move |outcome, client, ctx| {
-            let outcome = outcome.map(|(claim, withdrawn)| {
-                client.revoke(withdrawn);
-                claim
-            });
             if let Ok(claim) = &outcome {
                 client.open_grammar(clean_start, window, claim.session_present());
             }
@@ -188,7 +206,6 @@ impl Client {
                     client.record_end();
                 }
             }
-            client.disconnect_if_assigned();
             client.follow_credentials();
             client.run_effects(ctx);
         });
@@ -263,6 +280,7 @@ impl Client {
         let resumed = outcome.as_ref().is_ok_and(|registered| registered.session_present);
         match outcome {
             Ok(registered) => self.machine.handle_registered(Ok(registered), self.now, &mut self.effects),
+            Err(NotRegistered::Refused(ReasonCode::NotAuthorized)) => self.refuse_foreign_session(&identity),
             Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
             Err(NotRegistered::Unknown) => self.machine.registration_unknown(&mut self.effects),
         }

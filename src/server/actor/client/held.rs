@@ -197,6 +197,9 @@ impl Client {
     /// not count towards its limit on pending requests: the acknowledgements that make room may be
     /// behind them in the socket.
     pub(super) fn wants_input(&self) -> bool {
+        if self.extras.get().is_some_and(|extras| extras.counts_subscriptions) {
+            return false;
+        }
         if !self.holds_messages() {
             return self.machine.wants_input();
         }

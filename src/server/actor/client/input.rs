@@ -163,6 +163,9 @@ impl Client {
         self.record_received(&packet);
         self.spend(&packet);
         self.charge_rate(&packet, size_bytes);
+        if self.refuse_deep_topic(&packet) {
+            return self.run_pending_effects(ctx);
+        }
         let details = self.refusal_details(&packet);
         let connecting = match &packet {
             Packet::Connect(connect) if self.machine.protocol().is_none() => Some(connect.client_id.clone()),

@@ -8,6 +8,7 @@ use bytestring::ByteString;
 
 use crate::actor::auth::{Outcome, Reply, log_refusal};
 use crate::actor::findings::Kind;
+use crate::actor::mailbox::messages::Identity;
 use crate::actor::mailbox::transport::PeerCertificate;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::mqtt::{Packet, ReasonCode, topic_name};
@@ -21,6 +22,7 @@ use super::Client;
 static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
 
 const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
+const FOREIGN_SESSION: &str = "the client id has a session of another user";
 
 pub(super) fn unrestricted() -> Arc<Principal> {
     Arc::clone(&UNRESTRICTED)
@@ -158,6 +160,15 @@ impl Client {
         }
     }
 
+    /// Refuses a client whose id has a session of another user.
+    pub(super) fn refuse_foreign_session(&mut self, identity: &Identity) {
+        let (facts, code) = (&identity.facts, ReasonCode::NotAuthorized);
+        let user_name = facts.username.as_deref();
+        self.machine.disconnect(code, FOREIGN_SESSION, false, self.now, &mut self.effects);
+        self.record_refusal(&facts.client_id, facts.client_ip.as_deref(), user_name, LoginFailure::of(code), FOREIGN_SESSION);
+        self.note_finding(&facts.client_id, Kind::RefusedConnect, FOREIGN_SESSION, user_name.unwrap_or_default());
+    }
+
     /// Collects the details needed to log a refusal that happens before authentication.
     pub(super) fn refusal_details(&self, packet: &Packet) -> Option<EarlyRefusal> {
         match packet {
@@ -227,10 +238,14 @@ impl Client {
 
     fn apply_verdict(&mut self, verdict: Verdict) {
         if let Verdict::Accept { principal, .. } = &verdict {
-            if principal.user_name() == self.principal.user_name() {
-                self.reauthorize(principal);
+            if principal.imposed_client_id().is_some_and(|client_id| self.refuse_if_banned(client_id)) {
+                return;
             }
-            self.principal = Arc::clone(principal);
+            // The machine ends a connection that authenticates again as another user.
+            if self.identity.is_none() || principal.user_name() == self.principal.user_name() {
+                self.principal = Arc::clone(principal);
+                self.reauthorize();
+            }
         }
         self.machine.handle_authenticated(verdict, self.now, &mut self.effects);
     }

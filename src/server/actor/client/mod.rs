@@ -22,10 +22,12 @@ mod input;
 mod io;
 #[cfg(test)]
 mod io_test;
+mod limits;
 mod login;
 mod output;
 mod publishes;
 mod rate_limit;
+mod read_check;
 mod reauthorize;
 mod retain_claim;
 pub mod retained;
@@ -70,7 +72,6 @@ use crate::replica::command::QueueStep;
 use crate::session::{Effect, LazyBox, Machine, Now};
 use crate::signal::Initiator;
 
-use reauthorize::Withdrawn;
 use state::{Admission, Flags, Lifecycle};
 use write_buffer::WriteBuffer;
 
@@ -132,8 +133,10 @@ struct ClientExtras {
     logging_in: Option<Box<str>>,
     /// The last entry of the replicated queue that was skipped as expired, until its removal is applied.
     expired_seq: Option<u64>,
-    /// Subscriptions removed for lack of permission.
-    withdrawn: Option<Box<Withdrawn>>,
+    /// Entries of the replicated queue that the client may not read, collected during this turn.
+    withheld: Vec<u64>,
+    /// A SUBSCRIBE waits for the earlier requests, so that the session's subscriptions can be counted.
+    counts_subscriptions: bool,
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would

@@ -24,7 +24,6 @@ impl Client {
     /// A SUBSCRIBE that changes nothing needs no command. So a returning client costs one commit.
     pub(super) fn subscribe(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
         let Some(identity) = self.identity.clone() else { return };
-        self.restore(subscriptions.iter().map(|subscription| &subscription.filter));
         let Some(cluster) = self.local.node().cluster() else { return };
         let records: Vec<SubscriptionRecord> = subscriptions
             .iter()

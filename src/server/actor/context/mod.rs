@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod bridged_topics;
 pub mod calls;
+#[doc(hidden)]
+pub mod client_rules;
 pub mod flapping;
 pub(crate) mod held_connects;
 pub(crate) mod limits;
@@ -53,6 +55,7 @@ use crate::telemetry::EventLog;
 use crate::telemetry::metrics::Metrics;
 
 use calls::Calls;
+use client_rules::ClientRules;
 use flapping::FlappingDetector;
 use held_connects::HeldConnects;
 use limits::Limits;
@@ -137,6 +140,9 @@ pub struct ServerContext {
     pub throttle: Option<Throttle>,
     /// Set before the listeners open, if clients have rate limits.
     pub rate_limits: OnceLock<RateLimits>,
+    /// Set before the listeners open.
+    #[doc(hidden)]
+    pub client_rules: OnceLock<ClientRules>,
     pub connections: AtomicU64,
     /// Whether the node is disconnecting clients to rebalance.
     pub rebalancing: AtomicBool,
@@ -165,6 +171,7 @@ impl ServerContext {
             signals: SignalBus::within(resources.signals_bytes(), Arc::clone(&metrics)),
             throttle: Throttle::new(settings.inbound_bytes_per_s),
             rate_limits: OnceLock::new(),
+            client_rules: OnceLock::new(),
             incomplete: Arc::new(ReadBudget::new(settings.incomplete_bytes_max)),
             transit: Transit::new(settings.queue.max_queue_size),
             has_declared: AtomicBool::new(settings.declared.is_empty()),

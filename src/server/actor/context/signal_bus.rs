@@ -115,7 +115,7 @@ impl SignalBus {
                 self.overflowed.fetch_add(1, Ordering::Relaxed);
                 if let (Signal::Dropped(dropped), Some(metrics)) = (signal, &self.metrics) {
                     metrics.addon(AddonCounter::Dropped, 1);
-                    metrics.dropped_because(dropped.reason);
+                    metrics.dropped(dropped);
                 }
                 crate::warn_limited!(OVERFLOWED, waiting, bytes, "dropped events for add-on topics: too many are waiting");
                 return;

@@ -42,6 +42,7 @@ use crate::routing::Member;
 pub use arrivals::take_stored;
 use assign::Moving;
 use offered::Offered;
+pub(crate) use reports::withhold;
 pub use reports::{discard, done, refuse, refused, report};
 
 /// The window of a member at QoS 0. No member's window is lowered below it for the sake of the others.

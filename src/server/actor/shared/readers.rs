@@ -12,11 +12,9 @@ use crate::actor::mailbox::messages::GroupItem;
 use crate::actor::publish::Readers;
 use crate::queue::Dispatched;
 use crate::replica::State;
-use crate::replica::command::QueueStep;
-use crate::signal::DropReason;
 
 use super::SharedSubscription;
-use super::reports::submit_steps;
+use super::reports::withholding;
 
 /// With this many skipped entries, the dispatcher reads no further ones.
 pub(super) const SKIPPED_MAX: usize = 1024;
@@ -39,8 +37,11 @@ impl SharedSubscription {
             Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
         }
         unreadable.iter().for_each(|seq| self.forget(*seq));
-        let dropped = QueueStep::Dropped(DropReason::ExtensionPreventedOutbound);
-        submit_steps(&node, &self.group, unreadable.into_iter().map(|seq| (seq, dropped)).collect());
+        if let Some(cluster) = node.cluster().filter(|_| !unreadable.is_empty())
+            && cluster.submit_nowait(self.shard, withholding(&node, &self.group, unreadable)).is_err()
+        {
+            tracing::debug!(group = %self.group.full(), "entries that no member may read could not be dropped");
+        }
         dispatched
     }
 

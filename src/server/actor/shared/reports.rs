@@ -7,7 +7,8 @@ use crate::actor::mailbox::messages::GroupItem;
 use crate::cluster::PeerMessage;
 use crate::mqtt::GroupId;
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, ConnectionRef};
+use crate::replica::{Command, ConnectionRef, Extension};
+use crate::signal::withheld;
 
 /// Reports entries that a local member has finished to the dispatcher, on any node.
 pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
@@ -32,8 +33,26 @@ pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
 /// once. The dispatcher is notified only afterwards, because its own command would record the entry
 /// as completed.
 pub fn discard(node: &Arc<ServerContext>, group: GroupId, seq: u64, step: QueueStep, connection: ConnectionRef) {
-    let Some(cluster) = node.cluster() else { return };
     let command = Command::AcknowledgeShared { group: group.clone(), steps: vec![(seq, step)] };
+    discard_by(command, node, group, seq, connection);
+}
+
+/// Like `discard`, for an entry that the member may not read.
+pub(crate) fn withhold(node: &Arc<ServerContext>, group: GroupId, seq: u64, connection: ConnectionRef) {
+    discard_by(withholding(node, &group, vec![seq]), node, group, seq, connection);
+}
+
+/// The command that drops entries which no member may read.
+pub(super) fn withholding(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) -> Command {
+    let group = group.clone();
+    if node.cluster().is_some_and(|cluster| cluster.cluster_version() >= Extension::SINCE) {
+        return Extension::WithholdShared { group, seqs }.into();
+    }
+    Command::AcknowledgeShared { group, steps: seqs.into_iter().map(|seq| (seq, QueueStep::Dropped(withheld::REASON))).collect() }
+}
+
+fn discard_by(command: Command, node: &Arc<ServerContext>, group: GroupId, seq: u64, connection: ConnectionRef) {
+    let Some(cluster) = node.cluster() else { return };
     let submitted = cluster.submit(node.shard_of_group(&group), command);
     let node = Arc::clone(node);
     tokio::spawn(async move {

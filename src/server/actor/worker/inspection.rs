@@ -13,8 +13,8 @@ use crate::actor::mailbox::messages::ClientItem;
 use crate::actor::mailbox::transport::{ListenerName, TransportDetails};
 use crate::auth::Principal;
 use crate::cluster::random;
+use crate::mqtt::Delivery;
 use crate::mqtt::packet::Connect;
-use crate::mqtt::{Delivery, SubscriptionFilter};
 use crate::session::Activity;
 
 use super::hub::Local;
@@ -75,18 +75,16 @@ pub struct ClientView {
 /// A request to a client actor. `ClientItem` cannot carry it, so the actor takes it at its next `Timeout`.
 #[derive(Debug)]
 pub(crate) struct ClientRequest {
-    pub(crate) added: Option<SubscriptionFilter>,
     pub(crate) reply: oneshot::Sender<Option<ClientView>>,
 }
 
-/// `None` unless the client is connected. `added` is a subscription that an operator adds, which the
-/// client may have lost the permission for earlier.
+/// `None` unless the client is connected.
 #[doc(hidden)]
-pub async fn client(node: &ServerContext, connection: u64, added: Option<SubscriptionFilter>) -> Option<ClientView> {
+pub async fn client(node: &ServerContext, connection: u64) -> Option<ClientView> {
     let (reply, view) = oneshot::channel();
     let post = move |local: &Rc<Local>| {
         if let Some(mailbox) = local.mailbox(connection) {
-            local.negotiated.borrow_mut().requests.push((connection, ClientRequest { added, reply }));
+            local.negotiated.borrow_mut().requests.push((connection, ClientRequest { reply }));
             mailbox.post(ClientItem::Timeout);
         }
     };

@@ -48,7 +48,10 @@ impl Node {
 
     fn set_user(&self, password: &str, is_enabled: bool) {
         let hashes = hashes::of_password(password.as_bytes(), &[7; 16], ITERATIONS);
-        self.set("user/car", &UserRecord { is_enabled, hashes: &hashes, roles: vec!["device", "deleted"] }.encode());
+        self.set(
+            "user/car",
+            &UserRecord { is_enabled, hashes: &hashes, roles: vec!["device", "deleted"], client_ids: Vec::new() }.encode(),
+        );
     }
 
     /// `None` if the next authenticator decides.
@@ -134,7 +137,7 @@ fn an_imported_hash_checks_passwords_and_scram_proofs_without_being_stored() {
 #[test]
 fn the_formats_never_change() {
     let hashes = hashes::of_password(b"pw", &[0; 16], NonZeroU32::MIN);
-    let text = UserRecord { is_enabled: true, hashes: &hashes, roles: vec!["a", "b"] }.encode();
+    let text = UserRecord { is_enabled: true, hashes: &hashes, roles: vec!["a", "b"], client_ids: Vec::new() }.encode();
     // The keys are from Python's hashlib and hmac.
     assert_eq!(
         text,

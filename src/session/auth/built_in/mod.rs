@@ -16,7 +16,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 pub use authenticator::BuiltInAuthenticator;
-pub use records::{UserRecord, decode_permissions, encode_permissions};
+pub use records::{UserRecord, decode_permissions, encode_permissions, is_client_id_pattern};
 
 use super::Principal;
 use crate::config::rbac::Role;
@@ -81,13 +81,18 @@ impl BuiltInUsers {
         user.is_enabled.then(|| user.roles.iter().filter_map(|id| self.role(id)).collect())
     }
 
-    /// Why the certificate or the password that a client logged in with is no longer valid.
+    /// Why the certificate, the password or the client id that a client logged in with is not valid now.
     pub fn revocation(&self, principal: &Principal) -> Option<&'static str> {
         if principal.certificate().is_some_and(|sha256| self.records.get(&[REVOKED_CERTIFICATE, sha256].concat()).is_some()) {
             return Some("the client certificate is revoked");
         }
-        let (name, at_login) = principal.user_name().zip(principal.user_record())?;
-        let Some(current) = self.user(name) else { return Some("the user was removed") };
+        let name = principal.user_name().filter(|_| principal.follows_user())?;
+        let current = self.user(name);
+        if current.as_ref().is_some_and(|text| !UserRecord::decode(text).allows_client_id(name, principal.client_id())) {
+            return Some("the user may not use this client id");
+        }
+        let at_login = principal.user_record()?;
+        let Some(current) = current else { return Some("the user was removed") };
         if current == *at_login {
             return None;
         }

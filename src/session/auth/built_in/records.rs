@@ -14,24 +14,52 @@ pub struct UserRecord<'a> {
     /// See [`super::hashes`]. Empty for a user without a password.
     pub hashes: &'a str,
     pub roles: Vec<&'a str>,
+    /// The client ids that the user may connect with; empty for any. They follow the roles, each after [`CLIENT_ID`].
+    pub client_ids: Vec<&'a str>,
 }
+
+/// No role's id has a control character, so earlier releases take such a field for a deleted role.
+const CLIENT_ID: char = '\u{1}';
+const USER_NAME: &str = "${{username}}";
 
 impl Default for UserRecord<'_> {
     fn default() -> Self {
-        Self { is_enabled: true, hashes: "", roles: Vec::new() }
+        Self { is_enabled: true, hashes: "", roles: Vec::new(), client_ids: Vec::new() }
     }
 }
 
 impl<'a> UserRecord<'a> {
     pub fn decode(text: &'a str) -> Self {
         let mut fields = text.split('\0');
-        Self { is_enabled: fields.next() == Some("1"), hashes: fields.next().unwrap_or_default(), roles: fields.collect() }
+        let (is_enabled, hashes) = (fields.next() == Some("1"), fields.next().unwrap_or_default());
+        let client_ids = fields.clone().filter_map(|field| field.strip_prefix(CLIENT_ID)).collect();
+        Self { is_enabled, hashes, roles: fields.filter(|field| !field.starts_with(CLIENT_ID)).collect(), client_ids }
     }
 
     pub fn encode(&self) -> String {
-        debug_assert!(self.roles.iter().all(|id| !id.contains('\0')));
-        [&[if self.is_enabled { "1" } else { "0" }, self.hashes], self.roles.as_slice()].concat().join("\0")
+        debug_assert!(self.roles.iter().chain(&self.client_ids).all(|id| !id.contains('\0')));
+        let mut text = [&[if self.is_enabled { "1" } else { "0" }, self.hashes], self.roles.as_slice()].concat().join("\0");
+        for id in &self.client_ids {
+            text.extend(['\0', CLIENT_ID]);
+            text.push_str(id);
+        }
+        text
     }
+
+    /// In an entry of `client_ids`, `${{username}}` stands for `name`, and a final `*` for any text.
+    pub fn allows_client_id(&self, name: &str, client_id: &str) -> bool {
+        let matches = |pattern: &&str| match pattern.strip_suffix('*') {
+            Some(prefix) => client_id.starts_with(&prefix.replace(USER_NAME, name)),
+            None => client_id == pattern.replace(USER_NAME, name),
+        };
+        self.client_ids.is_empty() || self.client_ids.iter().any(matches)
+    }
+}
+
+/// Whether a text is valid as an entry of [`UserRecord::client_ids`]. A mistyped pattern would lock its user out.
+pub fn is_client_id_pattern(pattern: &str) -> bool {
+    let literal = pattern.strip_suffix('*').unwrap_or(pattern).replace(USER_NAME, "");
+    !literal.contains('*') && !literal.contains("${")
 }
 
 /// The text of a role: a JSON array.

@@ -52,11 +52,16 @@ impl MosquittoPolicy {
     }
 
     fn admit(&self, user_name: Option<&str>, client_id: &str, hash: Option<PasswordHash>) -> Answer {
+        let imposes_id = self.0.policy.use_username_as_clientid;
+        let Some(client_id) = (if imposes_id { user_name } else { Some(client_id) }) else { return REFUSED };
         // Copies, because the slices would keep the whole CONNECT in memory.
         let (user_name, client_id) = (user_name.map(ByteString::from), ByteString::from(client_id));
         let grant = self.0.policy.acl_file.is_some().then(|| AclGrant::new(self.clone(), user_name.clone(), client_id.clone()));
         let login = hash.map(|hash| PasswordLogin { policy: self.clone(), hash });
-        Answer::accept(Principal::new(user_name, client_id, None).with_acl(grant).with_login(login), None)
+        Answer::accept(
+            Principal::new(user_name, client_id, None).with_acl(grant).with_login(login).imposing_client_id(imposes_id),
+            None,
+        )
     }
 }
 

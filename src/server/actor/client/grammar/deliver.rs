@@ -4,11 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use smallvec::SmallVec;
 
 use crate::actor::client::Client;
 use crate::actor::mailbox::patterns::{self, Finish, Note, PatternSource};
-use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, topic_filter};
+use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, topic_filter, topic_name};
 use crate::replica::consumer;
 use crate::session::AckOutcome;
 use crate::session::kubemq::{ENCODED_PROPERTY, GRPC_ORIGIN, METADATA_PROPERTY, Pattern, Subscribed, channel};
@@ -62,17 +63,52 @@ impl Client {
         let can_stand_for_it = copies.last().is_some_and(|last| last.qos != QoS::AtMostOnce || delivery.qos == QoS::AtMostOnce);
         let last = if can_stand_for_it { copies.pop() } else { None };
         for further in copies {
+            let copy = Arc::clone(&further.message);
             if !self.send_untracked(further) {
                 self.note(Note::EventDropped);
             }
+            self.keep_canonical_topic(copy, &message.topic);
         }
         match last {
-            Some(last) => self.send_or_delay(Delivery { source: delivery.source, dup: delivery.dup, ..last }),
+            Some(last) => {
+                let copy = Arc::clone(&last.message);
+                self.send_or_delay(Delivery { source: delivery.source, dup: delivery.dup, ..last });
+                self.keep_canonical_topic(copy, &message.topic);
+            }
             // The client may be in the middle of this exchange.
             None if delivery.dup => self.send_or_delay(delivery),
             None if delivery.qos == QoS::AtMostOnce => self.acknowledge(delivery.source, AckOutcome::Sent),
             None => self.acknowledge(delivery.source, AckOutcome::Completed(ReasonCode::Success)),
         }
+    }
+
+    /// Keeps the canonical topic of a copy that has another one and has just been delayed.
+    fn keep_canonical_topic(&mut self, copy: Arc<Message>, canonical: &ByteString) {
+        let is_delayed = self.delayed.get().and_then(VecDeque::back).is_some_and(|last| Arc::ptr_eq(&last.message, &copy));
+        if is_delayed
+            && copy.topic != *canonical
+            && let Some(state) = self.grammar_state()
+        {
+            state.canonical_topics.insert(Arc::as_ptr(&copy).addr(), (copy, canonical.clone()));
+        }
+    }
+
+    /// Call it for a delivery that has stopped waiting.
+    pub(in crate::actor::client) fn forget_canonical_topic(&mut self, copy: &Arc<Message>) {
+        if let Some(state) = self.grammar_state() {
+            state.canonical_topics.remove(&Arc::as_ptr(copy).addr());
+        }
+    }
+
+    /// The topic by which permissions apply to a delayed delivery. `None` for a reply, which is always allowed, and for a
+    /// message of a store or a queue, which `discard_if_overdue` removes with its subscription.
+    pub(in crate::actor::client) fn topic_to_check<'a>(&'a self, delivery: &'a Delivery) -> Option<&'a str> {
+        let (message, state) = (&delivery.message, self.extras.get().and_then(|extras| extras.grammar.as_ref()));
+        if let Some((_, canonical)) = state.and_then(|state| state.canonical_topics.get(&Arc::as_ptr(message).addr())) {
+            return Some(canonical);
+        }
+        let is_event = |source: PatternSource| source.filter.is_empty() && !topic_name::is_reserved(&message.topic);
+        patterns::source_of(&delivery.source).is_none_or(is_event).then_some(&*message.topic)
     }
 
     /// The highest QoS of a stored event. A persistent session does not keep the Packet Identifiers of

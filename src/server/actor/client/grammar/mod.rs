@@ -8,7 +8,10 @@ mod deliver;
 mod once;
 mod subscribe;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use bytestring::ByteString;
 
 use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::inbox::Mailbox;
@@ -31,6 +34,8 @@ pub(super) struct GrammarState {
     finished: Vec<(PatternSource, Finish)>,
     /// Bytes of the replies and further copies of events that wait to be sent.
     untracked_bytes: usize,
+    /// The delayed copies of events that the client gets under another topic, by their addresses.
+    canonical_topics: BTreeMap<usize, (Arc<Message>, ByteString)>,
 }
 
 impl std::fmt::Debug for GrammarState {
@@ -88,6 +93,7 @@ impl Client {
             principal: Arc::clone(&self.principal),
             finished: Vec::new(),
             untracked_bytes: 0,
+            canonical_topics: BTreeMap::new(),
         };
         self.extras.get_mut().grammar = Some(Box::new(state));
         if resumed {

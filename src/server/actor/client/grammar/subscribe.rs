@@ -34,7 +34,6 @@ impl Client {
                 }
             }
         }
-        self.restore(records.iter().map(|record| &record.filter));
         let (Some(identity), Some(cluster)) = (&self.identity, self.local.node().cluster()) else { return };
         let record = |Subscription { filter, options, identifier }| SubscriptionRecord { filter, options, identifier };
         let subscriptions: Vec<_> = records.into_iter().map(record).collect();
