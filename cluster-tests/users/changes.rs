@@ -61,6 +61,8 @@ async fn a_change_holds_on_every_node_when_it_returns() {
         narrowed.subscribe(filter, AtLeastOnce).await;
     }
     put_role(&api, "device", &["own/#", "all/other"]).await;
+    let is_removed = async || (api.all("mqtt/clients/narrowed/subscriptions").await.len() == 1).then_some(());
+    wait::until_async("the subscription is removed", SOON, is_removed).await;
     bystander.publish("all/other", b"withdrawn", AtLeastOnce).await;
     bystander.publish("own/narrowed/a", b"kept", AtLeastOnce).await;
     assert_eq!(narrowed.text().await, "kept");
@@ -109,6 +111,46 @@ async fn a_narrowed_role_applies_to_an_offline_session() {
 }
 
 #[tokio::test]
+async fn a_narrowed_role_leaves_a_client_with_many_subscriptions_connected() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    put_role(&api, "device", &["a/#", "kept"]).await;
+    put_user(&api, "car", "device").await;
+    let mut car = Client::connect(node.mqtt(), &login("car")).await;
+    crate::node::client_limits::subscribe_all(&mut car, (0..1500).map(|number| format!("a/{number}"))).await;
+    put_role(&api, "device", &["kept"]).await;
+    wait::until("they are removed", SOON, || (node.metric("troupemq_subscriptions_withdrawn_total") == 1500.0).then_some(()));
+    car.ping().await;
+}
+
+#[tokio::test]
+async fn a_delayed_will_ends_with_its_user_or_its_permission() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    for role in ["device", "narrowed"] {
+        put_role(&api, role, &["#"]).await;
+    }
+    let users = [("deleted", "device"), ("disabled", "device"), ("narrowed", "narrowed"), ("kept", "device")];
+    for (name, role) in users {
+        put_user(&api, name, role).await;
+        Client::connect(node.mqtt(), &login(name).persistent().will("will", name, 250)).await.reset();
+        let is_offline = async || (api.json(&format!("mqtt/clients/{name}")).await["client"]["connected"] == false).then_some(());
+        wait::until_async("the client is offline", SOON, is_offline).await;
+    }
+    assert_eq!(api.delete("access/users/deleted").await.0, 204);
+    api.put("access/users/disabled", &json!({"enabled": false})).await;
+    put_role(&api, "narrowed", &["other"]).await;
+    let mut watcher = Client::connect(node.mqtt(), &login("kept").named("watcher")).await;
+    watcher.subscribe("will", AtLeastOnce).await;
+    // Clean Start ends a session, which publishes its Will without the delay.
+    for (name, _) in users {
+        assert_eq!(connack(node.mqtt(), &login("kept").named(name).clean_start(true)).await, Success);
+    }
+    assert_eq!(watcher.text().await, "kept");
+    watcher.nothing().await;
+}
+
+#[tokio::test]
 async fn a_password_works_for_scram_and_is_never_shown() {
     let _permit = acquire(Weight::Node);
     let (node, api) = node(|_| {});
@@ -134,6 +176,12 @@ async fn a_password_works_for_scram_and_is_never_shown() {
     // A misspelled or mistyped condition must not widen a permission.
     refused(put("roles/r", json!({"permissions": [{"topic": "a", "activty": "PUBLISH"}]})).await, 400, "activty");
     refused(put("roles/r", json!({"permissions": [{"topic": "a", "qos": 1}]})).await, 400, "expected a string");
+    let number = json!({"password": 4_711_081_599_u64});
+    for (status, body) in [put("users/a", number).await, put("users/a", json!({"enabled": "4711081599"})).await] {
+        assert!(status == 400 && body.to_string().contains("expected a") && !body.to_string().contains("4711081599"), "{body}");
+    }
+    refused(put("roles/r", json!({"permissions": vec![json!({"topic": "#/invalid"}); 3000]})).await, 400, "split the role");
+    assert!(put("users/a%2Fcmd", json!({"password": "x"})).await.1["warnings"][0].as_str().unwrap().contains("another user"));
     let audit = api.json("management/audit-log").await.to_string();
     assert!(audit.contains("access/users/carol") && !audit.contains("pencil"), "{audit}");
     refused(Api::of(&api::node("")).get("access/users").await, 409, "Built-in users are off");

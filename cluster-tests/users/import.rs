@@ -1,6 +1,7 @@
 //! Importing users. The unit tests of `troupemq-http` cover the formats.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -13,8 +14,14 @@ use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, wait};
 use crate::rest::api::{Api, answer, refused};
 
+/// Of `pw`, with one iteration.
+const HASH: &str = "c2FsdA==:1:m7zfTwsD41jZpvMRqVwp+N8d+sMItbRzS7KlL3Ev0/M4CmSDAavUeWu8hzw8GMLX7lzmiBjR7rYxpZupII6zpQ==";
+const ROWS: usize = 200;
+/// An import runs at a low priority, so it takes long on a busy machine.
+const IMPORTED: Duration = Duration::from_secs(100);
+
 async fn import(api: &Api, file: String) -> (u16, Value) {
-    answer(api.request(Method::POST, "access/import?role=device").body(file)).await
+    answer(api.request(Method::POST, "access/import?role=device").body(file).timeout(IMPORTED)).await
 }
 
 fn csv(users: usize, title: &str, secret: &str) -> String {
@@ -26,8 +33,6 @@ fn csv(users: usize, title: &str, secret: &str) -> String {
 
 #[tokio::test]
 async fn a_file_is_imported_whole_or_not_at_all() {
-    /// Of `pw`, with one iteration.
-    const HASH: &str = "c2FsdA==:1:m7zfTwsD41jZpvMRqVwp+N8d+sMItbRzS7KlL3Ev0/M4CmSDAavUeWu8hzw8GMLX7lzmiBjR7rYxpZupII6zpQ==";
     let _permit = acquire(Weight::Node);
     let (node, api) = node(|_| {});
     put_role(&api, "device", &["#"]).await;
@@ -52,12 +57,104 @@ async fn a_file_is_imported_whole_or_not_at_all() {
 }
 
 #[tokio::test]
+async fn a_csv_file_gives_the_right_logins_or_names_its_line() {
+    let _permit = acquire(Weight::Node);
+    let (_node, api) = node(|_| {});
+    for role in ["device", "gateway"] {
+        put_role(&api, role, &["#"]).await;
+    }
+    let bcrypt = format!("$2b$12${}", "secret".repeat(9));
+    for (file, cause) in [
+        ("username,password\na,pw\npassword,username\nsecret,b\n".to_owned(), "On line 3: the row is a header"),
+        (format!("username,password\na,{HASH}\n"), "On line 2: the password is a hash"),
+        (format!("username,password\na,{bcrypt}\n"), "On line 2: the password is a hash"),
+        ("username,password,roles\na,half,secret\n".to_owned(), "On line 2: a role does not exist"),
+        ("username,password\na,pw\nTotal,1\n".to_owned(), "On line 3: the row looks like a sum"),
+        ("username,password,note\na,pw,\"x\nb,secret,\"y\n".to_owned(), "On line 2: a quotation mark is not closed"),
+        ("username,password,note\na,\"sec\"ret,\n".to_owned(), "On line 2: a quotation mark is not closed"),
+    ] {
+        refused(import(&api, file).await, 400, cause);
+        let reason = api.json("access/import").await["failReason"].to_string();
+        assert!(reason.contains(cause) && !reason.contains("secret"), "{reason}");
+    }
+    put_user(&api, "old", "gateway").await;
+    api.put("access/users/bare", &json!({"password": "pw"})).await;
+    for file in [
+        "\u{feff}username,password\na,pw\n\u{feff}username,password\nb,pw\nbare,new\n",
+        "username,password,roles,note,enabled\nold,new,,user,enabled\n",
+        "username,password,disabled,clientIds\nc,pw,true,\nd,pw,no,d-1;d-2\ne,pw,disabled,\n",
+        "username,password,address\nf,pw,\"Hall 2\nRow 5, shelf 3, top\"\n",
+    ] {
+        let (status, body) = import(&api, file.to_owned()).await;
+        assert_eq!(status, 200, "{file}: {body}");
+    }
+    let describe = |it: &Value| format!("{} {} {} {}", it["name"], it["enabled"], it["roles"], it["clientIds"]).replace('"', "");
+    let expected = [
+        "a true [device] null",
+        "b true [device] null",
+        "bare true [] null",
+        "c false [device] null",
+        "d true [device] [d-1,d-2]",
+        "e false [device] null",
+        "f true [device] null",
+        "old true [gateway] null",
+    ];
+    assert_eq!(api.all("access/users").await.iter().map(describe).collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn a_file_beyond_the_memory_budget_is_refused_before_its_end() {
+    let _permit = acquire(Weight::Node);
+    let (_node, api) = node(|config| config.more += "<resources><memory-budget>16MiB</memory-budget></resources>");
+    put_role(&api, "device", &["#"]).await;
+    refused(import(&api, csv(17_000, "password", "pw") + "a mistake\r\n").await, 409, "The file has more than");
+}
+
+#[tokio::test]
+async fn a_user_that_is_changed_during_an_import_gets_both_changes() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    for role in ["device", "firmware"] {
+        put_role(&api, role, &["#"]).await;
+    }
+    for name in ["first", "second"] {
+        put_user(&api, name, "device").await;
+    }
+    // Hashing the further rows takes long enough for a few requests.
+    let start = async || {
+        let rows = (0..ROWS).fold(String::new(), |rows, number| rows + &format!("car-{number},pw,\n"));
+        let file = format!("username,password,enabled\nfirst,new,\nsecond,,false\n{rows}");
+        let request = tokio::spawn(answer(api.request(Method::POST, "access/import").body(file).timeout(IMPORTED)));
+        let is_staged = async || {
+            let (_, import) = api.get("access/import").await;
+            (import["state"] == "IN_PROGRESS" && import["done"].as_u64() >= Some(2)).then_some(())
+        };
+        wait::until_async("both users are staged", SOON, is_staged).await;
+        request
+    };
+    let request = start().await;
+    for name in ["first", "second"] {
+        api.put(&format!("access/users/{name}"), &json!({"roles": ["device", "firmware"]})).await;
+    }
+    assert_eq!(api.json("access/import").await["state"], "IN_PROGRESS");
+    assert_eq!(request.await.unwrap().0, 200);
+    assert_eq!(connack(node.mqtt(), &login("first").password("new")).await, Success);
+    let second = api.json("access/users/second").await;
+    assert_eq!((&second["enabled"], &second["roles"]), (&json!(false), &json!(["device", "firmware"])));
+
+    let request = start().await;
+    assert_eq!(api.delete("access/users/first").await.0, 204);
+    refused(request.await.unwrap(), 409, "was deleted during the import");
+    assert_eq!(api.get("access/users/first").await.0, 404);
+}
+
+#[tokio::test]
 async fn an_import_whose_node_is_killed_leaves_no_user() {
     let mut trio = Trio::ready_with(Weight::Cluster, enable);
     let (api, other) = (Api::of(&trio.nodes[0]), Api::of(&trio.nodes[1]));
     put_role(&api, "device", &["#"]).await;
-    // Hashing these takes minutes.
-    let request = tokio::spawn(api.request(Method::POST, "access/import").body(csv(50_000, "password", "pw")).send());
+    // Hashing these takes far longer than the test.
+    let request = tokio::spawn(api.request(Method::POST, "access/import").body(csv(10_000, "password", "pw")).send());
     let is_staged = async || other.get("access/import").await.1["done"].as_u64().filter(|done| *done > 0);
     wait::until_async("another node shows the progress", SOON, is_staged).await;
     refused(import(&other, csv(1, "password", "pw")).await, 409, "Another import");

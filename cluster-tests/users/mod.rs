@@ -1,8 +1,10 @@
 //! Built-in users, roles and revoked certificates, and the diagnosis of a client.
 
 mod changes;
+mod client_ids;
 mod diagnosis;
 mod import;
+mod read_check;
 mod stored;
 
 use std::net::SocketAddr;

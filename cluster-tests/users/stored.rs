@@ -1,6 +1,7 @@
 //! Users, roles, revocations and bans survive a restart of all nodes, and are in backups.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::json;
 use troupemq_mqtt::QoS::AtLeastOnce;
@@ -14,7 +15,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, wait};
+use crate::harness::{SOON, program, wait};
 use crate::rest::api::Api;
 
 const FIXTURE: &str = "access-1";
@@ -75,6 +76,28 @@ async fn access_records_survive_a_kill_of_all_nodes_and_a_restore_into_another_c
     let again = backups::try_restore(&empty, &uploaded);
     assert_eq!((&again["skipped"]["accessItems"], &again["leftOut"][0]["names"]), (&json!(6), &json!(["car"])), "{again}");
     assert_eq!(connack(empty.mqtt(), &login("car").password("newer")).await, Success);
+}
+
+#[tokio::test]
+async fn a_restore_names_the_users_that_it_brings_back_or_leaves_them_out() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    fill(&api).await;
+    let backup = backups::create(&node);
+    assert_eq!(api.delete("access/users/car").await.0, 204);
+    let restore = |more: &[&str]| {
+        let url = api.base.as_str();
+        let output =
+            Command::new(program()).args(["backup", "restore", backups::id_of(&backup), "--url", url]).args(more).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(!restore(&["--without-access"]).contains("users"));
+    assert_eq!(connack(node.mqtt(), &login("car")).await, NotAuthorized);
+    let printed = restore(&[]);
+    assert!(printed.ends_with("or had deleted (1):\n  car\n"), "{printed}");
+    assert_eq!(connack(node.mqtt(), &login("car")).await, Success);
 }
 
 #[tokio::test]

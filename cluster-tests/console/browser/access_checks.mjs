@@ -35,7 +35,7 @@ async function firstDevice() {
   await submit("Add user", { "User name": "car-7", Password: "secret" });
   await button("Import").click();
   await importFile("username;password;roles\nbus-1;pw;driver\n");
-  await sees('On line 2: there is no role "driver"', dialog);
+  await sees("On line 2: a role does not exist", dialog);
   await importFile(`username;password;roles\nbus-1;pw;device\n${MARKUP};pw;\n`);
   await sees("Imported 2 users.", page.locator("#toast"));
   await sees(MARKUP, region("Users"));

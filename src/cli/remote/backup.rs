@@ -47,6 +47,9 @@ enum BackupCommand {
         /// A backup file on this machine, or the id of a backup that a node holds
         #[arg(value_name = "FILE_OR_ID")]
         backup: PathBuf,
+        /// Leave out users, roles, revoked certificates and bans, so that no deleted user comes back
+        #[arg(long)]
+        without_access: bool,
     },
     /// Download a backup that a node holds
     Download {
@@ -88,6 +91,13 @@ struct Backup {
     skipped: Option<Contents>,
     #[serde(default)]
     left_out: Vec<LeftOut>,
+    restored_users: Option<RestoredUsers>,
+}
+
+#[derive(Debug, Deserialize)]
+struct RestoredUsers {
+    count: usize,
+    names: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -138,7 +148,7 @@ pub(super) fn run(arguments: &BackupArgs) -> Result<(), Error> {
     match &arguments.command {
         BackupCommand::Create { output } => create(&api, output.as_deref(), json),
         BackupCommand::List => list(&api, json),
-        BackupCommand::Restore { backup } => restore(&api, backup, json),
+        BackupCommand::Restore { backup, without_access } => restore(&api, backup, *without_access, json),
         BackupCommand::Download { id, output } => download::save(&api, &file_of(id)?, output, json),
         BackupCommand::Delete { id } => {
             api.send(api.request(Method::DELETE, &format!("management/backups/{}", segment(id)?)))?;
@@ -185,11 +195,12 @@ fn list(api: &Api, json: bool) -> Result<(), Error> {
     })
 }
 
-fn restore(api: &Api, source: &Path, json: bool) -> Result<(), Error> {
+fn restore(api: &Api, source: &Path, without_access: bool, json: bool) -> Result<(), Error> {
     let neither = || Error::Failed(format!("{} is neither a file nor a backup; see `troupemq backup list`", source.display()));
     let id = if source.exists() { upload(api, source)? } else { source.to_str().ok_or_else(neither)?.to_owned() };
     let path = format!("management/backups/{}", segment(&id)?);
-    let started = api.json(api.request(Method::POST, &path)).map_err(|error| match error {
+    let query = [("access", without_access.then_some(false))];
+    let started = api.json(api.request(Method::POST, &path).query(&query)).map_err(|error| match error {
         // A damaged backup is listed, and the refusal says what is wrong with it.
         Error::Refused { status: 400 | 404, .. } if !source.exists() && api.get(&path).is_err() => neither(),
         other => other,
@@ -217,6 +228,11 @@ fn describe_restore(backup: &Backup) -> String {
     let mut lines = vec![format!("restored {what} {}: {}", backup.id, or_dash(backup.restored.as_ref()))];
     let skipped = backup.skipped.as_ref().filter(|skipped| **skipped != Contents::default());
     lines.extend(skipped.map(|skipped| format!("already present or expired: {skipped}")));
+    if let Some(RestoredUsers { count, names }) = &backup.restored_users {
+        lines.push(format!("added users that the cluster did not have, or had deleted ({count}):"));
+        lines.extend(names.iter().map(|name| format!("  {}", output::visible(name))));
+        lines.extend((*count > names.len()).then(|| output::visible(&format!("  the log of {} names the others", backup.node))));
+    }
     for LeftOut { kind, detail, count, names } in &backup.left_out {
         let kind = kind.to_lowercase().replace('_', " ");
         lines.push(output::visible(&format!("left out: {kind} ({count}): {detail}")));

@@ -23,7 +23,7 @@ const USERS: &str = "access/users";
 const ROLES: &str = "access/roles";
 const REVOKED: &str = "access/revoked-certificates";
 const IMPORT: &str = "access/import";
-const USER_TITLES: [&str; 4] = ["USER", "STATE", "LOGIN", "ROLES"];
+const USER_TITLES: [&str; 5] = ["USER", "STATE", "LOGIN", "ROLES", "CLIENT IDS"];
 pub(super) const RULE_TITLES: [&str; 6] = ["ROLE", "ACTIVITY", "QOS", "RETAIN", "SHARED", "TOPIC"];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The limit of the API, so that a wrong file is not read and sent.
@@ -59,6 +59,9 @@ enum UserCommand {
         /// A role of the user; repeat it for several
         #[arg(long = "role", value_name = "ID")]
         roles: Vec<String>,
+        /// Allow only this client id, as in set-client-ids; repeat it for several
+        #[arg(long = "client-id", value_name = "ID")]
+        client_ids: Vec<String>,
         /// Set no password, for a user that logs in with a certificate or a token
         #[arg(long)]
         no_password: bool,
@@ -73,6 +76,14 @@ enum UserCommand {
         #[arg(value_name = "ID")]
         roles: Vec<String>,
     },
+    /// Replace the client ids that a user may connect with, and close its other connections
+    SetClientIds {
+        #[command(flatten)]
+        user: Name,
+        /// `${{username}}` stands for the user's name, and a final `*` for any text; without any, every id is allowed
+        #[arg(value_name = "ID")]
+        client_ids: Vec<String>,
+    },
     /// Let a disabled user log in again
     Enable(Name),
     /// Refuse a user's logins, and close its connections
@@ -84,7 +95,7 @@ enum UserCommand {
         /// CSV with a header, File RBAC's credentials.xml, or a Mosquitto password file
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// The role of the users for which the file names none
+        /// The role of the new users for which the file names none
         #[arg(long, value_name = "ID")]
         role: Option<String>,
         /// What a credentials.xml holds as passwords: HASHED or PLAIN; without it, that is detected
@@ -206,18 +217,20 @@ struct User {
     roles: Vec<String>,
     enabled: bool,
     mechanisms: Vec<String>,
+    #[serde(default, rename = "clientIds")]
+    client_ids: Vec<String>,
 }
 
-fn user_row(User { name, roles, enabled, mechanisms }: User) -> [String; 4] {
+fn user_row(User { name, roles, enabled, mechanisms, client_ids }: User) -> [String; 5] {
     let list = |items: Vec<String>| or_dash(Some(items.join(", ")).filter(|list| !list.is_empty()));
-    [name, if enabled { "enabled" } else { "disabled" }.to_owned(), list(mechanisms), list(roles)]
+    [name, if enabled { "enabled" } else { "disabled" }.to_owned(), list(mechanisms), list(roles), list(client_ids)]
 }
 
 pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
     let path = |user: &Name| segment(&user.name).map(|name| format!("{USERS}/{name}"));
     let print = |user: Value| output::print(json, &user, || Ok(table(USER_TITLES, [user_row(parse(&user)?)], "")));
-    let put = |user: &Name, body: Value| print(api.json(api.request(Method::PUT, &path(user)?).json(&body))?);
+    let put = |user: &Name, body: Value| print(api.json(api.request(Method::PUT, &path(user)?).json(&body)).inspect(warn)?);
     // A misspelled name must not create a user.
     let find = |user: &Name| api.get(&path(user)?);
     let password = |user: &Name| read_secret(&format!("New password for {}: ", visible(&user.name)));
@@ -227,17 +240,23 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             output::print_list(json, &found, USER_TITLES, user_row, "no users")
         }
         UserCommand::Show(user) => print(find(user)?),
-        UserCommand::Add { user, roles, no_password } => match find(user) {
+        UserCommand::Add { user, roles, client_ids, no_password } => match find(user) {
             Ok(_) => {
                 Err(Error::Failed(format!("the user {} exists; see `troupemq user set-password` and `set-roles`", user.name)))
             }
             Err(Error::Refused { status: 404, .. }) => {
-                put(user, json!({ "roles": roles, "password": (!no_password).then(|| password(user)).transpose()? }))
+                let mut body = json!({ "roles": roles, "password": (!no_password).then(|| password(user)).transpose()? });
+                // An earlier release refuses the field.
+                if !client_ids.is_empty() {
+                    body["clientIds"] = json!(client_ids);
+                }
+                put(user, body)
             }
             Err(error) => Err(error),
         },
         UserCommand::SetPassword(user) => find(user).and_then(|_| put(user, json!({ "password": password(user)? }))),
         UserCommand::SetRoles { user, roles } => find(user).and_then(|_| put(user, json!({ "roles": roles }))),
+        UserCommand::SetClientIds { user, client_ids } => find(user).and_then(|_| put(user, json!({ "clientIds": client_ids }))),
         UserCommand::Enable(user) => find(user).and_then(|_| put(user, json!({ "enabled": true }))),
         UserCommand::Disable(user) => find(user).and_then(|_| put(user, json!({ "enabled": false }))),
         UserCommand::Delete(user) => delete(&api, &path(user)?, &format!("deleted user {}", user.name), json),

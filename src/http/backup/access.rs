@@ -39,14 +39,21 @@ pub(super) struct AccessImport {
     records: Vec<(ByteString, ByteString)>,
     bans: Vec<Ban>,
     bytes: usize,
+    /// The items are read, and not restored.
+    is_left_out: bool,
 }
 
 impl AccessImport {
+    pub(super) fn new(with_access: bool) -> Self {
+        Self { is_left_out: !with_access, ..Self::default() }
+    }
+
     /// Returns false if the item is of another kind.
     pub(super) async fn take(&mut self, job: &Job, item: &Item) -> Result<bool, BackupError> {
         let Item::AwaitsRetained { client, filter } = item else { return Ok(false) };
         let malformed = BackupError::NotABackup("a user or a ban cannot be decoded");
         match &**client {
+            access::BACKUP_CLIENT | BAN_CLIENT if self.is_left_out => return Ok(true),
             access::BACKUP_CLIENT => {
                 self.records.push(filter.split_once('\0').map(|(key, text)| (key.into(), text.into())).ok_or(malformed)?)
             }
@@ -61,7 +68,8 @@ impl AccessImport {
     }
 
     pub(super) async fn flush(&mut self, job: &Job) -> Result<(), BackupError> {
-        let Self { records, bans, bytes } = std::mem::take(self);
+        let empty = Self::new(!self.is_left_out);
+        let Self { records, bans, bytes, .. } = std::mem::replace(self, empty);
         if !records.is_empty() {
             restore_records(job, &records, bytes).await?;
         }
@@ -84,6 +92,7 @@ async fn restore_records(job: &Job, records: &[(ByteString, ByteString)], bytes:
         let _charge = job.charge_disks(bytes).await?;
         job.submit(access::SHARD, &AccessCommand::Insert(records.to_vec()).into(), true).await?;
     }
+    let mut users = Vec::new();
     for (((key, _), was_present), is_present) in records.iter().zip(was_present).zip(job.read(access::SHARD, compare)?) {
         let kind = [(USER, ItemKind::User), (ROLE, ItemKind::Role)].into_iter().find(|(prefix, _)| key.starts_with(prefix));
         let verdict = match kind {
@@ -95,6 +104,10 @@ async fn restore_records(job: &Job, records: &[(ByteString, ByteString)], bytes:
         };
         let name = key.split_once('/').map_or("", |(_, name)| name);
         job.record(kind.map_or(ItemKind::RevokedCertificate, |(_, kind)| kind), name, verdict);
+        users.extend(key.strip_prefix(USER).filter(|_| verdict == Verdict::Restored));
+    }
+    if !users.is_empty() {
+        tracing::info!(?users, "restored users that the cluster did not have");
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub async fn restore(node: Arc<ServerContext>, items: &[Item], is_repeated: bool
     let cluster = node.cluster().ok_or("the node is starting")?.clone();
     let status = Status::start(BackupPhase::Restoring);
     let job = Job { node, cluster, runtime: Handle::current(), stop: CancellationToken::new(), status };
-    restore::run(&job, &items, is_repeated).await.map_err(|error| error.to_string())?;
+    restore::run(&job, &items, is_repeated, true).await.map_err(|error| error.to_string())?;
     let report = &job.status.lock().report;
     Ok(Restored { restored: report.restored, skipped: report.skipped, left_out: report.left_out() })
 }

@@ -35,6 +35,17 @@ pub struct Backup {
     /// What the last restore has neither restored nor skipped, by kind and reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<LeftOut>,
+    /// The users that the cluster did not have before the last restore. That includes users that were deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_users: Option<RestoredUsers>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct RestoredUsers {
+    pub count: u64,
+    /// The first 100, each cut to 256 bytes. The log of the node with the backup names all.
+    pub names: Vec<String>,
 }
 
 /// Items of one kind that a restore has left out for one reason.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{BackupCounts, LeftOut};
+use super::model::{BackupCounts, LeftOut, RestoredUsers};
 
 const INTERRUPTED: &str = "the restore was interrupted because its node stopped; the cluster may hold a part of the backup, and \
                            restoring again adds the rest";
@@ -30,6 +30,8 @@ pub(super) struct RestoreRecord {
     pub restored: Option<BackupCounts>,
     pub skipped: Option<BackupCounts>,
     pub left_out: Vec<LeftOut>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_users: Option<RestoredUsers>,
 }
 
 impl RestoreRecord {

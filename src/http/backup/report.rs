@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use troupemq_core::replica::backup::Counts;
 
-use super::model::{BackupCounts, ItemKind, LeftOut, LeftOutReason};
+use super::model::{BackupCounts, ItemKind, LeftOut, LeftOutReason, RestoredUsers};
 
 /// The names that are kept for each kind and reason.
 const NAMES_MAX: usize = 20;
+const USER_NAMES_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +23,7 @@ pub(super) enum Verdict {
 pub(super) struct Report {
     pub restored: Counts,
     pub skipped: Counts,
+    pub restored_users: Option<RestoredUsers>,
     restored_access: u64,
     skipped_access: u64,
     /// Only the kinds that a backup counts.
@@ -32,6 +34,13 @@ pub(super) struct Report {
 impl Report {
     /// `name` is that of the item's client, queue, topic or channel.
     pub(super) fn add(&mut self, kind: ItemKind, name: &str, verdict: Verdict) {
+        if (kind, verdict) == (ItemKind::User, Verdict::Restored) {
+            let users = self.restored_users.get_or_insert_default();
+            users.count += 1;
+            if users.names.len() < USER_NAMES_MAX {
+                users.names.push(shortened(name).to_owned());
+            }
+        }
         let counts = match verdict {
             Verdict::Restored => &mut self.restored,
             Verdict::Skipped => &mut self.skipped,
@@ -66,7 +75,7 @@ impl Report {
         let group = || LeftOut { kind, reason, detail: detail(kind, reason).to_owned(), count: 0, names: Vec::new() };
         let group = self.left_out.entry((kind, reason)).or_insert_with(group);
         group.count += 1;
-        let name = name.get(..name.floor_char_boundary(NAME_BYTES_MAX)).unwrap_or_default();
+        let name = shortened(name);
         if group.names.len() < NAMES_MAX && !group.names.iter().any(|known| known == name) {
             group.names.push(name.to_owned());
         }
@@ -85,6 +94,10 @@ impl Report {
     pub(super) fn missing(&self) -> u64 {
         self.left_out.values().filter(|group| group.reason != LeftOutReason::Superseded).map(|group| group.count).sum()
     }
+}
+
+fn shortened(name: &str) -> &str {
+    name.get(..name.floor_char_boundary(NAME_BYTES_MAX)).unwrap_or_default()
 }
 
 fn detail(kind: ItemKind, reason: LeftOutReason) -> &'static str {

@@ -47,7 +47,7 @@ pub(super) trait Source {
 }
 
 /// `is_repeated` means that a restore of this backup is known to have reached its end.
-pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> Result<(), BackupError> {
+pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool, with_access: bool) -> Result<(), BackupError> {
     job.catch_up().await?;
     job.advance(BackupPhase::Restoring, 0.0)?;
     let mut restorer = Restorer {
@@ -60,7 +60,7 @@ pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool) -> R
         expired: HashSet::new(),
         queue: None,
         channels: ChannelImport::default(),
-        access: AccessImport::default(),
+        access: AccessImport::new(with_access),
         stores: Stores::default(),
         positions: Vec::new(),
         outdated: BTreeSet::new(),

@@ -1,5 +1,7 @@
 //! The handlers of the backup routes.
 
+#![allow(unused_qualifications, reason = "utoipa expands `params(..)` to qualified paths")]
+
 use std::io;
 use std::time::Duration;
 
@@ -9,16 +11,16 @@ use actix_web::http::header::{ContentDisposition, ContentType};
 use actix_web::web::{Data, Json, Path, Payload, ServiceConfig};
 use actix_web::{HttpResponse, delete, get, post};
 use futures_util::{StreamExt, stream};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
-use utoipa::{OpenApi, ToSchema};
+use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::error::BackupError;
 use super::file::{HEADER_BYTES, read_header};
 use super::folder::{self, EXTENSION};
 use super::model::{Backup, BackupResponse};
 use super::service::Backups;
-use crate::rest::{ApiError, Caller, Operator};
+use crate::rest::{ApiError, Caller, Operator, Params};
 
 /// An upload ends if no bytes arrive for this long.
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,6 +44,13 @@ struct BackupList {
     /// Nodes that did not answer. The list lacks their backups and restores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     missing_nodes: Vec<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct RestoreQuery {
+    /// `false` leaves out users, roles, revoked certificates and bans.
+    access: Option<bool>,
 }
 
 pub(super) fn configure(config: &mut ServiceConfig) {
@@ -86,12 +95,16 @@ async fn get_backup(backups: Data<Backups>, id: Path<String>) -> Result<Json<Bac
 /// Starts to merge a backup into the running cluster.
 #[utoipa::path(
     tag = "Backups",
-    params(("backupId" = String, Path, pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")),
+    params(("backupId" = String, Path, pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"), RestoreQuery),
     responses((status = 200, description = "The restore has started", body = BackupResponse))
 )]
 #[post("/api/v1/management/backups/{backupId}")]
-async fn restore_backup(backups: Data<Backups>, id: Path<String>) -> Result<Json<BackupResponse>, ApiError> {
-    Ok(Json(BackupResponse { backup: backups.restore(checked(&id)?).await? }))
+async fn restore_backup(
+    backups: Data<Backups>,
+    id: Path<String>,
+    query: Params<RestoreQuery>,
+) -> Result<Json<BackupResponse>, ApiError> {
+    Ok(Json(BackupResponse { backup: backups.restore(checked(&id)?, query.access.unwrap_or(true)).await? }))
 }
 
 /// Deletes a backup's file.

@@ -47,6 +47,8 @@ enum Request {
     List,
     /// Response: `Result<Backup, ApiError>`.
     Restore { id: String },
+    /// Like `Restore`, without users, roles, revocations and bans. An earlier release would ignore a further field.
+    RestoreWithoutAccess { id: String },
     /// Response: `Result<(), ApiError>`.
     Delete { id: String },
     /// Response: the next bytes of the file.
@@ -201,8 +203,9 @@ impl Backups {
         .await
     }
 
-    pub(super) async fn restore(&self, id: &str) -> Result<Backup, ApiError> {
-        self.ask(self.find(id).await?.0, &Request::Restore { id: id.to_owned() }).await
+    pub(super) async fn restore(&self, id: &str, with_access: bool) -> Result<Backup, ApiError> {
+        let (node, id) = (self.find(id).await?.0, id.to_owned());
+        self.ask(node, &if with_access { Request::Restore { id } } else { Request::RestoreWithoutAccess { id } }).await
     }
 
     pub(super) async fn delete(&self, id: &str) -> Result<(), ApiError> {
@@ -248,7 +251,8 @@ impl Backups {
     async fn serve(self: Arc<Self>, body: Bytes) -> Result<Bytes, BackupError> {
         let json = match serde_json::from_slice(&body).map_err(io::Error::other)? {
             Request::List => serde_json::to_vec(&self.blocking(|backups| Ok(backups.list())).await?),
-            Request::Restore { id } => serde_json::to_vec(&self.restore_here(id).await),
+            Request::Restore { id } => serde_json::to_vec(&self.restore_here(id, true).await),
+            Request::RestoreWithoutAccess { id } => serde_json::to_vec(&self.restore_here(id, false).await),
             Request::Delete { id } => serde_json::to_vec(&self.blocking(move |backups| Ok(backups.delete_here(&id))).await?),
             Request::Read { id, offset } => {
                 let read = move |backups: &Self| {
@@ -263,7 +267,7 @@ impl Backups {
         Ok(json.map_err(io::Error::other)?.into())
     }
 
-    async fn restore_here(self: &Arc<Self>, id: String) -> Result<Backup, ApiError> {
+    async fn restore_here(self: &Arc<Self>, id: String, with_access: bool) -> Result<Backup, ApiError> {
         if self.cluster()?.cluster_version() < Restore::SINCE {
             return Err(ApiError::not_active());
         }
@@ -280,14 +284,21 @@ impl Backups {
         let name = id.clone();
         let (name, record) =
             self.blocking(move |backups| Ok(backups.records.write(&name, &record).map(|()| (name, record))?)).await?;
-        let work = move |backups: &Self, job: &Job| backups.restore_and_record(job, &name, &archive, record);
+        let work = move |backups: &Self, job: &Job| backups.restore_and_record(job, &name, &archive, record, with_access);
         self.run(claim, id, BackupState::RestoreInProgress, work).await
     }
 
     /// Runs a restore, and replaces its record with the result.
-    fn restore_and_record(&self, job: &Job, id: &str, archive: &Archive, mut record: RestoreRecord) -> Result<(), BackupError> {
-        let ended =
-            VerifiedFile::new(job, archive).and_then(|file| job.block_on(restore::run(job, &file, record.has_finished))?);
+    fn restore_and_record(
+        &self,
+        job: &Job,
+        id: &str,
+        archive: &Archive,
+        mut record: RestoreRecord,
+        with_access: bool,
+    ) -> Result<(), BackupError> {
+        let ended = VerifiedFile::new(job, archive)
+            .and_then(|file| job.block_on(restore::run(job, &file, record.has_finished, with_access))?);
         let (has_begun, report) = {
             let status = job.status.lock();
             (status.phase == BackupPhase::Restoring, status.report.clone())
@@ -302,6 +313,7 @@ impl Backups {
         record.fail_reason = result.as_ref().err().map(BackupError::to_string);
         (record.restored, record.skipped) = has_begun.then(|| report.counts()).unzip();
         record.left_out = report.left_out();
+        record.restored_users.clone_from(&report.restored_users);
         for group in &record.left_out {
             tracing::warn!(id, kind = ?group.kind, count = group.count, names = ?group.names, "left out of the restore: {}", group.detail);
         }
@@ -432,6 +444,7 @@ impl Backups {
             restored: None,
             skipped: None,
             left_out: Vec::new(),
+            restored_users: None,
         };
         if let Some(activity) = self.activities.lock().get(id) {
             let status = activity.status.lock();
@@ -442,6 +455,7 @@ impl Backups {
             if status.phase == BackupPhase::Restoring {
                 (backup.restored, backup.skipped) = Some(status.report.counts()).unzip();
                 backup.left_out = status.report.left_out();
+                backup.restored_users.clone_from(&status.report.restored_users);
             }
         }
         if matches!(backup.state, BackupState::InProgress | BackupState::Failed) {
@@ -462,6 +476,7 @@ impl Backups {
                         if record.fail_reason.is_some() { BackupState::RestoreFailed } else { BackupState::RestoreCompleted };
                     (backup.fail_reason, backup.left_out) = (record.fail_reason, record.left_out);
                     (backup.restored, backup.skipped) = (record.restored, record.skipped);
+                    backup.restored_users = record.restored_users;
                 }
             }
             Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {

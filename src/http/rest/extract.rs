@@ -79,8 +79,18 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest for Body<T, MAX> {
             }
             serde_json::from_slice(json)
                 .map(Self)
-                .map_err(|error| ApiError::invalid(format_args!("The body is invalid: {error}")))
+                .map_err(|error| ApiError::invalid(format_args!("The body is invalid: {}", without_value(&error.to_string()))))
         })
+    }
+}
+
+/// Removes the value from an error such as ``invalid type: integer `1234`, expected a string``. It may be a password.
+fn without_value(error: &str) -> String {
+    match error.rsplit_once(", expected ").filter(|_| error.starts_with("invalid type: ")) {
+        Some((found, expected)) => {
+            format!("{}, expected {expected}", found.split(['`', '"']).next().unwrap_or_default().trim_end())
+        }
+        None => error.to_owned(),
     }
 }
 

@@ -114,9 +114,12 @@ impl Admin {
     }
 
     /// Every node keeps the table in memory.
+    fn access_bytes_max(&self) -> usize {
+        self.node.resources().budget_share(2)
+    }
+
     fn check_access_room(&self, added_bytes: usize) -> Result<(), ApiError> {
-        let (bytes, bytes_max) =
-            (self.read(SHARD, |state| state.access().bytes())? + added_bytes, self.node.resources().budget_share(2));
+        let (bytes, bytes_max) = (self.read(SHARD, |state| state.access().bytes())? + added_bytes, self.access_bytes_max());
         if bytes <= bytes_max {
             return Ok(());
         }

@@ -1,15 +1,18 @@
 //! Removes the subscriptions of offline sessions that their users' roles no longer allow. They would otherwise
-//! fill a queue, and keep permitted messages out of it.
+//! fill a queue, and keep permitted messages out of it. It also cancels the delayed Wills that their users may no
+//! longer publish.
 //!
 //! A connected client does this itself, and so does one that resumes its session. That also covers a pass that fails.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use troupemq_core::replica::session::Session;
-use troupemq_core::replica::{Command, ConnectionRef, Outcome, State};
+use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_server::actor::context::withdrawn;
 use troupemq_session::kubemq;
@@ -28,6 +31,8 @@ const CONCURRENT_MAX: usize = 64;
 pub(in crate::admin) struct Passes {
     wanted: watch::Sender<u64>,
     done: watch::Sender<u64>,
+    /// The users that were deleted since the last pass began. Other unknown names may belong to another authenticator.
+    deleted: Mutex<HashSet<String>>,
 }
 
 impl Admin {
@@ -41,38 +46,66 @@ impl Admin {
         _ = tokio::time::timeout(WAIT_MAX, self.passes.done.subscribe().wait_for(|done| *done >= change)).await;
     }
 
+    pub(super) async fn check_sessions_of_deleted(&self, user: &str) {
+        self.passes.deleted.lock().insert(user.to_owned());
+        self.check_offline_sessions().await;
+    }
+
     /// Never returns.
     pub(in crate::admin) async fn run_offline_checks(&self) {
         let mut wanted = self.passes.wanted.subscribe();
         while let Ok(change) = wanted.wait_for(|wanted| *wanted > *self.passes.done.borrow()).await.map(|wanted| *wanted) {
             if let Err(error) = self.withdraw_all().await {
-                tracing::warn!(%error, "offline sessions keep forbidden subscriptions until they resume");
+                tracing::warn!(%error, "offline sessions keep forbidden subscriptions and Wills until they resume");
             }
             self.passes.done.send_replace(change);
         }
     }
 
     async fn withdraw_all(&self) -> Result<(), ApiError> {
-        // A session does not tell whether its permissions came from a token.
-        if self.catch_up_access().await?.has_tokens {
-            return Ok(());
-        }
+        let deleted = std::mem::take(&mut *self.passes.deleted.lock());
+        let deleted = &deleted;
+        self.catch_up_access().await?;
         self.catch_up(self.shards()).await?;
         let mut scan = Scan::new(self, str::cmp, None, |state: &State, after: Option<&str>| sessions(state, after, select));
         while let Some(found) = scan.next().await? {
-            let withdraw = |(_, facts)| self.withdraw(facts);
+            let withdraw = |(_, facts): (_, Arc<ConnectionFacts>)| async move {
+                self.cancel_forbidden_will(&facts, deleted).await?;
+                self.withdraw(facts).await
+            };
             stream::iter(found).map(Ok).try_for_each_concurrent(CONCURRENT_MAX, withdraw).await?;
+        }
+        Ok(())
+    }
+
+    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, deleted: &HashSet<String>) -> Result<(), ApiError> {
+        let (users, client, shard) = (self.built_in()?, &facts.client_id, self.node.shard_of(&facts.client_id));
+        let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
+        let (Some(will), Some(user)) = (will, facts.username.as_deref()) else { return Ok(()) };
+        let is_allowed = match users.user(user) {
+            None => !deleted.contains(user),
+            // A disabled user has no principal.
+            Some(_) => self
+                .stored_principal(client, Some(user))
+                .is_some_and(|it| users.has_tokens || it.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain)),
+        };
+        if !is_allowed && self.cluster.cluster_version() >= Extension::SINCE {
+            let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
+            self.cluster.submit(shard, cancel.into()).await?;
         }
         Ok(())
     }
 
     async fn withdraw(&self, facts: Arc<ConnectionFacts>) -> Result<(), ApiError> {
         let (users, client, shard) = (self.built_in()?, facts.client_id.clone(), self.node.shard_of(&facts.client_id));
-        let user = facts.username.as_deref().filter(|name| users.user(name).is_some());
+        // A session does not tell whether its permissions came from a token.
+        let user = facts.username.as_deref().filter(|name| !users.has_tokens && users.user(name).is_some());
         // The session of a disabled user stays as it is.
         let Some(principal) = user.and_then(|user| self.stored_principal(&client, Some(user))) else { return Ok(()) };
         let filters = self.read(shard, |state| {
             let session = state.session(&client).filter(|it| it.connection.is_none() && it.facts.username == facts.username);
+            // Only its client can change the subscriptions of a session with KubeMQ's grammar.
+            let session = session.filter(|it| !it.subscriptions.keys().any(kubemq::is_marker));
             session.map(|session| withdrawn::forbidden(session, &principal)).unwrap_or_default()
         })?;
         if filters.is_empty() {
@@ -86,9 +119,7 @@ impl Admin {
     }
 }
 
-/// It leaves out sessions with KubeMQ's grammar, whose subscriptions only their clients can change.
 fn select(session: &Session) -> Option<Arc<ConnectionFacts>> {
-    let is_wanted =
-        session.connection.is_none() && session.facts.username.is_some() && !session.subscriptions.keys().any(kubemq::is_marker);
+    let is_wanted = session.connection.is_none() && session.facts.username.is_some();
     is_wanted.then(|| Arc::clone(&session.facts))
 }

@@ -10,6 +10,8 @@ use crate::rest::model::{RolePermission, RoleRequest, UserRole};
 
 /// About 1,000 permissions. A change has the old and the new text in one command.
 const TEXT_BYTES_MAX: usize = 128 * 1024;
+/// More permissions cannot fit that text, however short they are.
+const PERMISSIONS_MAX: usize = TEXT_BYTES_MAX / 64;
 
 pub(in crate::admin) fn permission_view(permission: &Permission) -> RolePermission {
     serde_json::from_value(json::to_json(permission)).unwrap_or_default()
@@ -27,7 +29,11 @@ fn view(id: &str, text: &str) -> UserRole {
 pub(super) fn record_of(id: &str, permissions: &[Permission]) -> Result<String, String> {
     check_name(id).map_err(|why| format!("the role's id {why}"))?;
     let text = Some(encode_permissions(permissions)).filter(|text| text.len() <= TEXT_BYTES_MAX);
-    text.ok_or_else(|| format!("the permissions of role {id:?} take more than 128 KiB; split the role, or use placeholders"))
+    text.ok_or_else(|| too_large(id))
+}
+
+fn too_large(id: &str) -> String {
+    format!("the permissions of role {id:?} take more than 128 KiB; split the role, or use placeholders")
 }
 
 impl Admin {
@@ -42,6 +48,9 @@ impl Admin {
     pub(crate) async fn put_role(&self, id: &str, request: &RoleRequest) -> Result<UserRole, ApiError> {
         let invalid = |why: String| ApiError::invalid(format_args!("The role is invalid: {why}"));
         self.catch_up_access().await?;
+        if request.permissions.len() > PERMISSIONS_MAX {
+            return Err(invalid(too_large(id)));
+        }
         let (mut permissions, mut warnings) = (Vec::new(), Vec::new());
         for (number, given) in (1..).zip(&request.permissions) {
             let parsed = json::from_json(&serde_json::to_value(given).map_err(ApiError::internal)?);

@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes};
+use troupemq_core::replica::Extension;
+use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client_id_pattern};
 use troupemq_session::auth::password::PASSWORD_LEN_MAX;
 use troupemq_session::auth::scram::Mechanism;
 
@@ -12,6 +13,11 @@ use crate::rest::ApiError;
 use crate::rest::model::{User, UserRequest};
 
 const ROLES_MAX: usize = 64;
+const CLIENT_IDS_MAX: usize = 64;
+
+/// The warning for a name that contains `/`.
+pub(super) const NESTED_NAME: &str = "a name with / lies inside the topics of another user: a permission for devices/${{username}}/# \
+                                      lets the user a use all topics of the user a/b";
 
 /// A password as it was given. It has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]
@@ -61,6 +67,7 @@ pub(super) struct Change {
     pub(super) secret: Option<Secret>,
     pub(super) roles: Option<Vec<String>>,
     pub(super) is_enabled: Option<bool>,
+    pub(super) client_ids: Option<Vec<String>>,
 }
 
 impl Change {
@@ -77,14 +84,24 @@ impl Change {
         if let Some(unknown) = roles.iter().find(|id| !is_role(id)) {
             return Err(format!("there is no role {:?}; create it first", &unknown[..unknown.floor_char_boundary(64)]));
         }
+        let client_ids = self.client_ids.as_deref().unwrap_or_default();
+        if client_ids.len() > CLIENT_IDS_MAX {
+            return Err(format!("a user can have at most {CLIENT_IDS_MAX} client ids; use a pattern that ends with *"));
+        }
+        for id in client_ids {
+            check_name(id).map_err(|why| format!("a client id {why}"))?;
+            if !is_client_id_pattern(id) {
+                return Err("a client id is not a valid pattern; allowed: ${{username}} anywhere, and * at the end".to_owned());
+            }
+        }
         if self.secret.is_none() && !has_password { Err("the password is missing".to_owned()) } else { Ok(()) }
     }
 
-    /// Whether a user loses a role, or is enabled again, with roles that may have changed meanwhile.
+    /// Whether a user loses a role, is disabled, or is enabled again, with roles that may have changed meanwhile.
     fn may_narrow(&self, present: &str) -> bool {
         let present = UserRecord::decode(present);
         let is_lost = |id: &&str| self.roles.as_ref().is_some_and(|roles| !roles.iter().any(|kept| kept == id));
-        present.roles.iter().any(is_lost) || (!present.is_enabled && self.is_enabled == Some(true))
+        present.roles.iter().any(is_lost) || self.is_enabled == Some(!present.is_enabled)
     }
 
     /// The text of the user's record. `hashes` are those of `secret`.
@@ -96,12 +113,15 @@ impl Change {
             record.roles =
                 roles.iter().enumerate().filter(|(at, id)| !roles[..*at].contains(id)).map(|(_, id)| id.as_str()).collect();
         }
+        if let Some(client_ids) = &self.client_ids {
+            record.client_ids = client_ids.iter().map(String::as_str).collect();
+        }
         record.encode()
     }
 }
 
 fn view(name: &str, text: &str) -> User {
-    let UserRecord { is_enabled, hashes, roles, .. } = UserRecord::decode(text);
+    let UserRecord { is_enabled, hashes, roles, client_ids, .. } = UserRecord::decode(text);
     let scram = [(Mechanism::Sha256, "SCRAM-SHA-256"), (Mechanism::Sha512, "SCRAM-SHA-512")].into_iter();
     let scram = scram.filter(|(mechanism, _)| hashes::verifier(hashes, *mechanism).is_some()).map(|(_, name)| name);
     User {
@@ -109,6 +129,8 @@ fn view(name: &str, text: &str) -> User {
         roles: roles.into_iter().map(str::to_owned).collect(),
         enabled: is_enabled,
         mechanisms: (!hashes.is_empty()).then_some("PLAIN").into_iter().chain(scram).collect(),
+        client_ids: client_ids.into_iter().map(str::to_owned).collect(),
+        warnings: Vec::new(),
     }
 }
 
@@ -125,7 +147,8 @@ impl Admin {
         let invalid = |why: String| ApiError::invalid(format_args!("The user is invalid: {why}"));
         let users = self.catch_up_access().await?;
         let secret = Secret::new(request.password.as_deref(), request.password_hash.as_deref()).map_err(invalid)?;
-        let change = Change { secret, roles: request.roles, is_enabled: request.enabled };
+        let change = Change { secret, roles: request.roles, is_enabled: request.enabled, client_ids: request.client_ids };
+        self.check_binding_is_supported(&change)?;
         let check = |present: Option<&str>| {
             // A role that was deleted does not keep its users from being changed.
             let has_role = |id: &str| present.is_some_and(|text| UserRecord::decode(text).roles.contains(&id));
@@ -135,6 +158,7 @@ impl Admin {
         };
         let (present, secret, iterations) = (users.user(name), change.secret.clone(), users.iterations);
         check(present.as_deref())?;
+        let warning = (present.is_none() && name.contains('/')).then(|| NESTED_NAME.to_owned());
         let may_narrow = present.as_deref().is_some_and(|present| change.may_narrow(present));
         let hashes = blocking(move || secret.map(|secret| secret.into_hashes(present.as_deref(), iterations))).await?;
         let apply = |present: Option<&str>| check(present).map(|()| Some(change.apply(present, hashes.as_deref())));
@@ -142,11 +166,19 @@ impl Admin {
         if may_narrow {
             self.check_offline_sessions().await;
         }
-        Ok(view(name, &text))
+        Ok(User { warnings: warning.into_iter().collect(), ..view(name, &text) })
     }
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<(), ApiError> {
-        self.remove_access_record(USER, name).await
+        self.remove_access_record(USER, name).await?;
+        self.check_sessions_of_deleted(name).await;
+        Ok(())
+    }
+
+    /// A node of an earlier release would accept any client id.
+    pub(super) fn check_binding_is_supported(&self, change: &Change) -> Result<(), ApiError> {
+        let binds = change.client_ids.as_ref().is_some_and(|ids| !ids.is_empty());
+        if binds && self.cluster.cluster_version() < Extension::SINCE { Err(ApiError::not_active()) } else { Ok(()) }
     }
 
     pub(super) fn is_role(&self, id: &str) -> bool {

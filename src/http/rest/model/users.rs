@@ -7,12 +7,19 @@ use utoipa::ToSchema;
 use super::Timestamp;
 
 #[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct User {
     pub(crate) name: String,
     pub(crate) roles: Vec<String>,
     pub(crate) enabled: bool,
     /// How it can prove its password: `PLAIN`, `SCRAM-SHA-256` and `SCRAM-SHA-512`. Empty without a password.
     pub(crate) mechanisms: Vec<&'static str>,
+    /// The client ids that it may connect with. Absent if it may use any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) client_ids: Vec<String>,
+    /// After it was added: what probably does not do what was meant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A field that is absent keeps its value. A new user is enabled, and has no roles.
@@ -24,6 +31,9 @@ pub(crate) struct UserRequest {
     pub(crate) password_hash: Option<String>,
     pub(crate) roles: Option<Vec<String>>,
     pub(crate) enabled: Option<bool>,
+    /// The client ids that it may connect with; an empty list allows any. `${{username}}` stands for its name, and a final `*`
+    /// for any text.
+    pub(crate) client_ids: Option<Vec<String>>,
     /// Ignored, so that a response can be sent back.
     #[serde(rename = "name")]
     #[schema(value_type = Option<String>)]
@@ -32,6 +42,10 @@ pub(crate) struct UserRequest {
     #[serde(rename = "mechanisms")]
     #[schema(value_type = Option<Vec<String>>)]
     pub(crate) _mechanisms: Option<IgnoredAny>,
+    /// Ignored too.
+    #[serde(rename = "warnings")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub(crate) _warnings: Option<IgnoredAny>,
 }
 
 /// As `<permission>` of File RBAC. A field that is absent allows everything.

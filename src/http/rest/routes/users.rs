@@ -54,7 +54,7 @@ struct Note {
 #[serde(rename_all = "camelCase")]
 #[into_params(parameter_in = Query)]
 struct ImportQuery {
-    /// The role of the users for which the file names none.
+    /// The role of the new users for which the file names none.
     role: Option<String>,
     /// `HASHED` or `PLAIN`: what `<password>` of a `credentials.xml` holds. Without it, that is detected.
     password_type: Option<String>,
@@ -81,7 +81,7 @@ async fn get_user(admin: Data<Admin>, name: Path<String>) -> Answer<User> {
 
 /// Add or change a user
 ///
-/// Its connections are closed if it is disabled or gets another password.
+/// Its connections are closed if it is disabled, gets another password, or may no longer use their client ids.
 #[utoipa::path(
     tag = "Users",
     request_body = UserRequest,
@@ -90,7 +90,7 @@ async fn get_user(admin: Data<Admin>, name: Path<String>) -> Answer<User> {
 #[put("/api/v1/access/users/{name}")]
 async fn put_user(admin: Data<Admin>, caller: Caller, name: Path<String>, user: Body<UserRequest>) -> Answer<User> {
     let sets_password = user.password.is_some() || user.password_hash.is_some();
-    caller.note(serde_json::json!({ "setsPassword": sets_password, "enabled": user.enabled, "roles": user.roles }).to_string());
+    caller.note(serde_json::json!({ "setsPassword": sets_password, "enabled": user.enabled, "roles": user.roles, "clientIds": user.client_ids }).to_string());
     admin.put_user(&name, user.0).await.map(Json)
 }
 
@@ -208,7 +208,7 @@ async fn import_users(
         Some("PLAIN") => Some(PasswordType::Plain),
         Some(_) => return Err(ApiError::invalid_query("passwordType", "allowed are HASHED and PLAIN")),
     };
-    let options = ImportOptions { role: query.0.role.filter(|role| !role.is_empty()), password_type };
+    let options = ImportOptions { role: query.0.role.filter(|role| !role.is_empty()), password_type, users_max: None };
     let file = read_body(&request, body.into_inner(), FILE_BYTES_MAX, UPLOAD_TIMEOUT).await?;
     let import = admin.into_inner().import_users(file, options).await?;
     caller.note(format!("imported {} users and {} roles", import.users, import.roles));

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 
 use csv::{ReaderBuilder, StringRecord};
+use troupemq_session::auth::built_in::hashes;
 
-use super::file::{Contents, HEAD_LINES, Problems, Row};
+use super::file::{Contents, HEAD_LINES, Problems, Row, WARNINGS_MAX};
 use crate::admin::users::user::{Change, Secret};
 
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
@@ -17,7 +18,15 @@ const PASSWORD: &[&str] = &["password", "passwd", "pass"];
 const HASH: &[&str] = &["passwordhash", "hash"];
 const ROLES: &[&str] = &["roles", "role"];
 const ENABLED: &[&str] = &["enabled", "active"];
-const COLUMNS: [&[&str]; 5] = [NAME, PASSWORD, HASH, ROLES, ENABLED];
+const DISABLED: &[&str] = &["disabled", "inactive", "blocked", "locked"];
+const CLIENT_IDS: &[&str] = &["clientids"];
+const COLUMNS: [&[&str]; 7] = [NAME, PASSWORD, HASH, ROLES, ENABLED, DISABLED, CLIENT_IDS];
+
+/// What a spreadsheet calls a row of sums, in the form of a title.
+const TOTALS: [&str; 8] = ["total", "totals", "subtotal", "grandtotal", "sum", "count", "summe", "gesamt"];
+/// How the hashes of crypt(3) and of password libraries begin.
+const HASH_PREFIXES: [&str; 10] = ["$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$7$", "$argon2", "$pbkdf2", "$scrypt$"];
+const HASH_BYTES_MIN: usize = 26;
 
 /// What a spreadsheet writes in place of a formula that has failed.
 const ERROR_VALUES: [&str; 7] = ["#NAME?", "#VALUE!", "#REF!", "#N/A", "#DIV/0!", "#NUM!", "#ERROR!"];
@@ -27,8 +36,10 @@ struct Header {
     line: u32,
     cells: StringRecord,
     /// The position of each of `COLUMNS`.
-    positions: [Option<usize>; 5],
+    positions: Positions,
 }
+
+type Positions = [Option<usize>; COLUMNS.len()];
 
 /// A record with its first line, and its text as written.
 type Located<'a> = (u32, StringRecord, &'a str);
@@ -55,12 +66,21 @@ fn title(cell: &str) -> String {
     cell.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
+/// It runs for every cell, and most data has a digit, which no known title has.
+fn has_title(cell: &str, titles: &[&str]) -> bool {
+    !cell.bytes().any(|byte| byte.is_ascii_digit()) && titles.contains(&title(cell).as_str())
+}
+
+fn positions(cells: &StringRecord) -> Positions {
+    let titles: Vec<String> = cells.iter().map(title).collect();
+    COLUMNS.map(|names| names.iter().find_map(|name| titles.iter().position(|title| title == name)))
+}
+
 /// The first row with the most known titles, of which one is the user name.
 fn find_header(text: &str) -> Option<Header> {
     let head = &text[..text.floor_char_boundary(HEAD_BYTES)];
     let candidate = |delimiter: u8, (line, cells, _): Located<'_>| {
-        let titles: Vec<String> = cells.iter().map(title).collect();
-        let positions = COLUMNS.map(|names| names.iter().find_map(|name| titles.iter().position(|title| title == name)));
+        let positions = positions(&cells);
         positions[0].map(|_| Header { delimiter, line, cells, positions })
     };
     let of = |delimiter: u8| records(head, delimiter).take(HEAD_LINES).filter_map(move |record| candidate(delimiter, record));
@@ -71,7 +91,13 @@ fn find_header(text: &str) -> Option<Header> {
 }
 
 /// `None` if the text has no header. `is_unicode` is false if its encoding was guessed.
-pub(super) fn read(text: &str, is_unicode: bool, roles: &HashSet<String>, problems: &mut Problems) -> Option<Contents> {
+pub(super) fn read(
+    text: &str,
+    is_unicode: bool,
+    roles: &HashSet<String>,
+    users_max: usize,
+    problems: &mut Problems,
+) -> Option<Contents> {
     let header = find_header(text)?;
     let mut contents = Contents::default();
     let used: Vec<String> = header.positions.iter().flatten().map(|at| title(&header.cells[*at])).collect();
@@ -84,8 +110,21 @@ pub(super) fn read(text: &str, is_unicode: bool, roles: &HashSet<String>, proble
     }
     let is_blank = |cells: &StringRecord| cells.iter().all(|cell| cell.trim().is_empty());
     for (line, cells, written) in records(text, header.delimiter).filter(|(line, ..)| *line > header.line) {
-        if is_blank(&cells) || cells == header.cells {
+        let may_be_header = cells.iter().any(|cell| has_title(cell, NAME));
+        if is_blank(&cells) || (may_be_header && cells.iter().map(title).eq(header.cells.iter().map(title))) {
             continue;
+        }
+        if may_be_header && header.is_another_header(&cells) {
+            // The cells of the following rows would be in the wrong columns.
+            problems
+                .add(line, format_args!("the row is a header that differs from line {}; import each part alone", header.line));
+            break;
+        }
+        if contents.rows.len() > users_max {
+            break;
+        }
+        if header.may_hide_rows(&cells) && contents.warnings.len() < WARNINGS_MAX {
+            contents.warnings.push(format!("line {line}: a cell has several lines; check that none of them is meant as a user"));
         }
         match header.check_shape(&cells, written).and_then(|()| header.row(&cells, is_unicode, roles)) {
             Ok((name, change)) => contents.rows.push(Row { line, name, change }),
@@ -105,13 +144,23 @@ impl Header {
         self.positions.iter().flatten().any(|at| self.cells[*at].trim() != &self.cells[*at])
     }
 
+    /// A row of data can have titles too, such as the role `user` and the state `enabled`, but not as its name or password.
+    fn is_another_header(&self, cells: &StringRecord) -> bool {
+        let titles = positions(cells);
+        let [name, password, hash, ..] = titles;
+        let has_title_as_name = titles.contains(&self.positions[0]);
+        name.is_some() && titles.iter().flatten().count() > 1 && (has_title_as_name || password.or(hash).is_some())
+    }
+
+    /// Whether a further line of a cell looks like a row, which a stray quotation mark may have taken in.
+    fn may_hide_rows(&self, cells: &StringRecord) -> bool {
+        let is_row = |line: &str| line.matches(char::from(self.delimiter)).count() + 1 >= self.cells.len();
+        cells.iter().any(|cell| cell.split('\n').skip(1).any(is_row))
+    }
+
     fn check_shape(&self, cells: &StringRecord, written: &str) -> Result<(), String> {
         let delimiter = char::from(self.delimiter);
-        // A note may have several lines. But if one of them looks like a row, a quote has taken that row in.
-        let is_row = |line: &str| line.matches(delimiter).count() + 1 >= self.cells.len();
-        let has_rows = |cell: &str| cell.split('\n').skip(1).any(is_row);
-        let is_open = written.matches('"').count() % 2 == 1 && written.split(delimiter).any(|cell| cell.starts_with('"'));
-        if is_open || cells.iter().any(has_rows) {
+        if !is_well_quoted(written, delimiter) {
             return Err("a quotation mark is not closed; inside quotation marks, write one twice".to_owned());
         }
         if cells.iter().skip(self.cells.len()).any(|cell| !cell.trim().is_empty()) {
@@ -130,15 +179,31 @@ impl Header {
         if !is_unicode && cells.iter().flatten().any(|cell| !cell.is_ascii()) {
             return Err("the text is not UTF-8; save the file as CSV UTF-8".to_owned());
         }
-        let [name, password, hash, roles, enabled] = cells;
+        let [name, password, hash, roles, enabled, disabled, client_ids] = cells;
         let name = self.value("user name", name.unwrap_or_default().trim())?;
+        let is_number = |cell: &&str| cell.trim().bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte));
+        if has_title(name, &TOTALS) && cells.iter().skip(1).flatten().all(is_number) {
+            return Err("the row looks like a sum; remove it, or add this user through the API".to_owned());
+        }
         let password = password.filter(|cell| !cell.trim().is_empty()).map(|cell| self.value("password", cell)).transpose()?;
-        let [hash, enabled] = [hash, enabled].map(|cell| cell.map(str::trim).filter(|cell| !cell.is_empty()));
-        let roles = roles.map(|cell| match cell.trim() {
+        if password.is_some_and(is_hash) {
+            return Err("the password is a hash; give the column the title passwordHash".to_owned());
+        }
+        // An empty cell keeps the user's value.
+        let [hash, roles, enabled, disabled, client_ids] =
+            [hash, roles, enabled, disabled, client_ids].map(|cell| cell.map(str::trim).filter(|cell| !cell.is_empty()));
+        let roles = roles.map(|cell| match cell {
             whole if known_roles.contains(whole) => vec![whole.to_owned()],
-            list => list.split([',', ';', '|', '\n']).flat_map(|part| role_ids(part.trim(), known_roles)).collect(),
+            list => split_list(list).flat_map(|part| role_ids(part, known_roles)).collect(),
         });
-        let change = Change { secret: Secret::new(password, hash)?, roles, is_enabled: enabled.map(flag).transpose()? };
+        let (enabled, disabled) =
+            (enabled.map(|it| state(it, true)).transpose()?, disabled.map(|it| state(it, false)).transpose()?);
+        let change = Change {
+            secret: Secret::new(password, hash)?,
+            roles,
+            is_enabled: enabled.into_iter().chain(disabled).min(),
+            client_ids: client_ids.map(|list| split_list(list).map(str::to_owned).collect()),
+        };
         Ok((name.to_owned(), change))
     }
 
@@ -163,6 +228,35 @@ impl Header {
     }
 }
 
+/// Whether each cell that begins with a quotation mark also ends with one. The parser accepts text after it.
+fn is_well_quoted(written: &str, delimiter: char) -> bool {
+    if !written.contains('"') {
+        return true;
+    }
+    let mut rest = written.trim_end_matches('\n');
+    loop {
+        let is_quoted = rest.starts_with('"');
+        while let Some(inside) = rest.strip_prefix('"') {
+            let Some((_, after)) = inside.split_once('"') else { return false };
+            rest = after;
+        }
+        let (tail, next) = rest.split_once(delimiter).map_or((rest, None), |(tail, next)| (tail, Some(next)));
+        if is_quoted && !tail.trim().is_empty() {
+            return false;
+        }
+        let Some(next) = next else { return true };
+        rest = next;
+    }
+}
+
+fn is_hash(text: &str) -> bool {
+    text.len() >= HASH_BYTES_MIN && (hashes::of_text(text).is_some() || HASH_PREFIXES.iter().any(|it| text.starts_with(it)))
+}
+
+fn split_list(cell: &str) -> impl Iterator<Item = &str> {
+    cell.split([',', ';', '|', '\n']).map(str::trim).filter(|part| !part.is_empty())
+}
+
 /// An id may contain spaces, and otherwise they separate ids.
 fn role_ids(part: &str, known: &HashSet<String>) -> Vec<String> {
     if known.contains(part) { vec![part.to_owned()] } else { part.split_whitespace().map(str::to_owned).collect() }
@@ -175,11 +269,14 @@ fn is_scientific(text: &str) -> bool {
     parts.is_some_and(|(mantissa, exponent)| mantissa.splitn(2, ['.', ',']).all(is_digits) && is_digits(exponent))
 }
 
-fn flag(cell: &str) -> Result<bool, String> {
+/// Whether a cell enables its user. `if_true` is what `true` means in its column.
+fn state(cell: &str, if_true: bool) -> Result<bool, String> {
     // Spreadsheets write TRUE and FALSE in their own language.
     match cell.to_lowercase().as_str() {
-        "true" | "yes" | "y" | "1" | "on" | "enabled" | "wahr" | "vrai" | "verdadero" | "vero" | "waar" => Ok(true),
-        "false" | "no" | "n" | "0" | "off" | "disabled" | "falsch" | "faux" | "falso" | "onwaar" => Ok(false),
-        _ => Err("the value of `enabled` is not known; allowed: true or false".to_owned()),
+        "enabled" => Ok(true),
+        "disabled" => Ok(false),
+        "true" | "yes" | "y" | "1" | "on" | "wahr" | "vrai" | "verdadero" | "vero" | "waar" => Ok(if_true),
+        "false" | "no" | "n" | "0" | "off" | "falsch" | "faux" | "falso" | "onwaar" => Ok(!if_true),
+        _ => Err(format!("the value of `{}` is not known; allowed: true or false", if if_true { "enabled" } else { "disabled" })),
     }
 }

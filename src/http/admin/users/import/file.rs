@@ -10,7 +10,7 @@ use troupemq_session::auth::scram::Mechanism;
 
 use super::csv;
 use crate::admin::users::roles;
-use crate::admin::users::user::{Change, Secret};
+use crate::admin::users::user::{Change, NESTED_NAME, Secret};
 
 /// The problems that an error names. They must fit its length.
 pub(super) const PROBLEMS_NAMED_MAX: usize = 10;
@@ -21,10 +21,12 @@ pub(super) const HEAD_LINES: usize = 50;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ImportOptions {
-    /// The role of the users for which the file names none.
+    /// The role of the new users for which the file names none.
     pub(crate) role: Option<String>,
     /// What `<password>` of a `credentials.xml` holds. Without it, that is detected.
     pub(crate) password_type: Option<PasswordType>,
+    /// Reading stops after this many users.
+    pub(crate) users_max: Option<usize>,
 }
 
 #[derive(Default)]
@@ -33,6 +35,8 @@ pub(super) struct Contents {
     /// The texts of the roles' records, by id.
     pub(super) roles: BTreeMap<String, String>,
     pub(super) warnings: Vec<String>,
+    /// The file has more than `users_max` users, and was not read to its end.
+    pub(super) has_too_many: bool,
 }
 
 pub(super) struct Row {
@@ -80,18 +84,21 @@ impl Problems {
 /// `roles` are the ids that exist. The result is incomplete if there are problems.
 pub(super) fn read(raw: Vec<u8>, options: &ImportOptions, roles: &HashSet<String>, problems: &mut Problems) -> Contents {
     let mut contents = Contents::default();
-    let text = text::decode_lossy(&raw);
+    let (text, users_max) = (text::decode_lossy(&raw), options.users_max.unwrap_or(usize::MAX));
     if raw.starts_with(b"PK\x03\x04") || raw.starts_with(b"\xD0\xCF\x11\xE0") {
         problems.add(0, "it is a workbook or an archive; save the sheet as CSV UTF-8");
     } else if text.trim_start().starts_with('<') {
+        if text.matches("<user>").count() > users_max {
+            return Contents { has_too_many: true, ..contents };
+        }
         contents = read_xml(&raw, options.password_type, problems);
     } else {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let is_unicode = text::decode(&raw).is_ok();
         drop(raw);
-        match csv::read(&text, is_unicode, roles, problems) {
+        match csv::read(&text, is_unicode, roles, users_max, problems) {
             Some(read) => contents = read,
-            None => contents.rows = read_mosquitto(&text, is_unicode, problems),
+            None => contents.rows = read_mosquitto(&text, is_unicode, users_max, problems),
         }
     }
     if contents.rows.is_empty() && problems.count == 0 {
@@ -103,15 +110,16 @@ pub(super) fn read(raw: Vec<u8>, options: &ImportOptions, roles: &HashSet<String
             problems.add(*line, format_args!("the same user is on line {first}; remove one of them"));
         }
     }
-    if let Some(role) = &options.role {
-        let without = contents.rows.iter_mut().filter(|row| row.change.roles.as_ref().is_none_or(Vec::is_empty));
-        without.for_each(|row| row.change.roles = Some(vec![role.clone()]));
+    contents.has_too_many = contents.rows.len() > users_max;
+    let nested = contents.rows.iter().filter(|row| row.name.contains('/')).count();
+    if nested > 0 {
+        contents.warnings.insert(0, format!("{nested} of the user names contain /; {NESTED_NAME}"));
     }
     contents.warnings.truncate(WARNINGS_MAX);
     contents
 }
 
-fn read_mosquitto(text: &str, is_unicode: bool, problems: &mut Problems) -> Vec<Row> {
+fn read_mosquitto(text: &str, is_unicode: bool, users_max: usize, problems: &mut Problems) -> Vec<Row> {
     let has_hash = |(_, line): (u32, &str)| line.split_once(':').is_some_and(|(_, hash)| hash.trim_start().starts_with('$'));
     if !mosquitto::lines(text).take(HEAD_LINES).any(has_hash) {
         problems.add(
@@ -134,7 +142,7 @@ fn read_mosquitto(text: &str, is_unicode: bool, problems: &mut Problems) -> Vec<
         problems.add(line, why);
         None
     };
-    mosquitto::lines(text).filter_map(row).collect()
+    mosquitto::lines(text).filter_map(row).take(users_max.saturating_add(1)).collect()
 }
 
 fn read_xml(raw: &[u8], password_type: Option<PasswordType>, problems: &mut Problems) -> Contents {
@@ -164,10 +172,10 @@ fn read_xml(raw: &[u8], password_type: Option<PasswordType>, problems: &mut Prob
         }
     }
     for (name, user) in &credentials.users {
-        let roles = Some(user.roles.iter().map(|role| role.id.to_string()).collect());
+        let roles = Some(user.roles.iter().map(|role| role.id.to_string()).collect()).filter(|_| !user.roles.is_empty());
         match secret_of(user) {
             Ok(secret) => {
-                contents.rows.push(Row { line: 0, name: name.to_string(), change: Change { secret, roles, is_enabled: None } })
+                contents.rows.push(Row { line: 0, name: name.to_string(), change: Change { secret, roles, ..Change::default() } })
             }
             Err(why) => problems.add_for_user(0, name, &why),
         }

@@ -84,7 +84,10 @@ fn the_files_of_file_rbac_and_mosquitto_keep_their_hashes() {
     let [salt, iterations, digest] = hash.split(':').collect::<Vec<_>>()[..] else { panic!("{hash}") };
     let passwords = format!("# devices\nuser:$7${iterations}${salt}${digest}\n");
     assert_eq!(read(passwords.clone()).unwrap(), ["2 user hash of pw "]);
-    let with_role = read_with(passwords.clone(), &ImportOptions { role: Some("device".to_owned()), password_type: None });
-    assert_eq!(with_role.unwrap().rows[0].change.roles, Some(vec!["device".to_owned()]));
+    let limited = read_with(
+        format!("{passwords}{}", passwords.replace("user:", "b:")),
+        &ImportOptions { users_max: Some(1), ..ImportOptions::default() },
+    );
+    assert!(limited.unwrap().has_too_many);
     assert!(read(passwords + "b:secret\n").unwrap_err().starts_with("On line 3: there is no valid hash"));
 }

@@ -1,7 +1,8 @@
 //! Imports many users at once.
 //!
 //! The whole file is checked first. Its records are then staged in small commands, and take effect with one
-//! more. So a failure at any point, also of this node, leaves the users as they were.
+//! more. So a failure at any point, also of this node, leaves the users as they were. A user that is changed
+//! meanwhile is staged again, so that it gets both changes.
 
 mod csv;
 mod file;
@@ -10,7 +11,7 @@ mod file_test;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +26,8 @@ use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER};
 pub(crate) use file::ImportOptions;
 use file::{Contents, Problems, Row};
 
+use super::ATTEMPTS_MAX;
+use super::user::Secret;
 use crate::admin::Admin;
 use crate::admin::peers::Request;
 use crate::rest::ApiError;
@@ -40,6 +43,43 @@ const CHUNK_TIME: Duration = Duration::from_secs(1);
 const USER_BYTES: usize = 384;
 /// A record is written as staged and as merged, and is in the log.
 const DISK_WRITES: u64 = 4;
+
+/// A checked row.
+struct Planned {
+    row: Row,
+    /// The user's record that the row was last applied to.
+    base: Option<Arc<str>>,
+}
+
+/// A checked file.
+struct Plan {
+    users: Vec<Planned>,
+    /// The texts of the roles' records, by id.
+    roles: BTreeMap<String, String>,
+    /// For the new users whose rows name no role.
+    default_role: Option<String>,
+    warnings: Vec<String>,
+}
+
+impl Planned {
+    /// Applies the row to the user's present record. Its secret must be hashed.
+    fn record(&mut self, users: &BuiltInUsers, default_role: Option<&String>) -> Result<(String, String), ApiError> {
+        let (Row { name, change, .. }, present) = (&self.row, users.user(&self.row.name));
+        if self.base.is_some() && present.is_none() {
+            return Err(ApiError::conflict(format_args!(
+                "Nothing was imported: the user {name:?} was deleted during the import; remove its row, or import again to add it"
+            )));
+        }
+        let mut change = change.clone();
+        if present.is_none() && change.roles.is_none() {
+            change.roles = default_role.map(|role| vec![role.clone()]);
+        }
+        let hashes = if let Some(Secret::Hashes(hashes)) = &change.secret { Some(hashes.as_str()) } else { None };
+        let record = ([USER, name].concat(), change.apply(present.as_deref(), hashes));
+        self.base = present;
+        Ok(record)
+    }
+}
 
 impl Admin {
     /// Resolves when the import holds on all serving nodes. It continues if the caller leaves.
@@ -78,20 +118,20 @@ impl Admin {
         options: ImportOptions,
         import: &mut Import,
     ) -> Result<(), ApiError> {
-        let contents = self.read_file_of_users(users, file, options).await?;
-        (import.users, import.roles) = (contents.rows.len(), contents.roles.len());
-        import.warnings.clone_from(&contents.warnings);
+        let mut plan = self.read_file_of_users(users, file, options).await?;
+        (import.users, import.roles) = (plan.users.len(), plan.roles.len());
+        import.warnings.clone_from(&plan.warnings);
         *self.import.lock() = Some(import.clone());
         self.settle_access().await?;
         let number = rand::random();
         if self.cluster.submit(SHARD, AccessCommand::Begin { import: number }.into()).await? != Outcome::Done {
             return Err(another_import());
         }
-        let mut result = self.stage_all(users, number, contents, import).await;
+        let mut result = self.stage_all(users, number, &mut plan, import).await;
         if result.is_ok() {
-            let committed = self.cluster.submit_everywhere(SHARD, AccessCommand::Commit { import: number }.into()).await;
-            result = committed.map_err(ApiError::from).and_then(|outcome| check_open(&outcome));
-        } else {
+            result = self.commit(users, number, &mut plan).await;
+        }
+        if result.is_err() {
             // If this fails too, the leader aborts the import after a minute.
             let _ = self.cluster.submit(SHARD, AccessCommand::Abort { import: number }.into()).await;
         }
@@ -107,54 +147,106 @@ impl Admin {
         &self,
         users: &Arc<BuiltInUsers>,
         file: Vec<u8>,
-        options: ImportOptions,
-    ) -> Result<Contents, ApiError> {
+        mut options: ImportOptions,
+    ) -> Result<Plan, ApiError> {
         let is_role = |key: &Arc<str>| key.strip_prefix(ROLE).map(str::to_owned);
         let roles: HashSet<String> =
             self.read(SHARD, |state| state.access().after(ROLE).map_while(|(key, _)| is_role(key)).collect())?;
+        let users_max = self.access_bytes_max() / AccessTable::bytes_of_record(USER_BYTES);
+        options.users_max = Some(users_max);
         let users = Arc::clone(users);
         let read = move || {
             let mut problems = Problems::default();
             let contents = file::read(file, &options, &roles, &mut problems);
-            let is_role = |id: &str| roles.contains(id) || contents.roles.contains_key(id);
-            for Row { line, name, change } in &contents.rows {
-                let has_password = change.secret.is_none() && (users.is_password_optional || users.user(name).is_some());
-                if let Err(why) = change.check(name, has_password, is_role) {
+            if contents.has_too_many {
+                return Err(ApiError::conflict(format_args!(
+                    "Nothing was imported. The file has more than {users_max} users, which would take more than half of \
+                     <resources><memory-budget>; give the nodes more memory"
+                )));
+            }
+            let Contents { rows, roles: new_roles, warnings, .. } = contents;
+            let is_role = |id: &str| roles.contains(id) || new_roles.contains_key(id);
+            if let Some(role) = options.role.as_ref().filter(|role| !is_role(role)) {
+                problems.add(0, format_args!("there is no role {role:?}; create it first"));
+            }
+            let planned: Vec<_> = rows.into_iter().map(|row| Planned { base: users.user(&row.name), row }).collect();
+            for Planned { row: Row { line, name, change }, base } in &planned {
+                // The cell is not quoted, because a stray delimiter may have moved a part of the password there.
+                if change.roles.iter().flatten().any(|id| !is_role(id)) {
+                    problems.add_for_user(*line, name, "a role does not exist; create it first, or put a password that contains the delimiter in quotation marks");
+                } else if let Err(why) = change.check(name, users.is_password_optional || base.is_some(), is_role) {
                     problems.add_for_user(*line, name, &why);
                 }
             }
-            problems.into_text().map_or(Ok(contents), Err)
+            match problems.into_text() {
+                Some(why) => Err(ApiError::invalid(format_args!("Nothing was imported.\n{why}"))),
+                None => Ok(Plan { users: planned, roles: new_roles, default_role: options.role, warnings }),
+            }
         };
-        let contents = in_background(read)?.await.map_err(ApiError::internal)?;
-        let contents = contents.map_err(|why| ApiError::invalid(format_args!("Nothing was imported.\n{why}")))?;
-        self.check_access_room(contents.rows.iter().map(|row| AccessTable::bytes_of_record(row.name.len() + USER_BYTES)).sum())?;
-        Ok(contents)
+        let plan = in_background(read)?.await.map_err(ApiError::internal)??;
+        plan.users.iter().try_for_each(|user| self.check_binding_is_supported(&user.row.change))?;
+        self.check_access_room(plan.users.iter().map(|it| AccessTable::bytes_of_record(it.row.name.len() + USER_BYTES)).sum())?;
+        Ok(plan)
     }
 
-    async fn stage_all(
-        &self,
-        users: &Arc<BuiltInUsers>,
-        number: u64,
-        contents: Contents,
-        import: &mut Import,
-    ) -> Result<(), ApiError> {
-        self.stage(number, contents.roles.into_iter().map(|(id, text)| ([ROLE, &id].concat(), text))).await?;
-        let (mut rest, mut chunk_len) = (contents.rows.as_slice(), 1);
+    async fn stage_all(&self, users: &BuiltInUsers, number: u64, plan: &mut Plan, import: &mut Import) -> Result<(), ApiError> {
+        let roles: Vec<_> = plan.roles.iter().map(|(id, text)| ([ROLE, id].concat(), text.clone())).collect();
+        self.stage(number, roles).await?;
+        let (mut rest, mut chunk_len) = (plan.users.as_mut_slice(), 1);
         while !rest.is_empty() {
-            let (began, rows) = (Instant::now(), &rest[..chunk_len.min(rest.len())]);
-            let hashes = hash_all(users, rows, users.iterations).await?;
-            rest = &rest[rows.len()..];
+            let (began, len) = (Instant::now(), chunk_len.min(rest.len()));
+            let (chunk, later) = std::mem::take(&mut rest).split_at_mut(len);
+            let hashes = hash_all(users, chunk, users.iterations).await?;
+            rest = later;
             chunk_len = if began.elapsed() < CHUNK_TIME { CHUNK_USERS_MAX.min(chunk_len * 2) } else { chunk_len.div_ceil(2) };
-            let records = rows.iter().zip(hashes).map(|(Row { name, change, .. }, hashes)| {
-                // Read now, so that a change during the hashing is kept.
-                let present = users.user(name);
-                (import.done, import.updated) = (import.done + 1, import.updated + usize::from(present.is_some()));
-                ([USER, name].concat(), change.apply(present.as_deref(), hashes.as_deref()))
-            });
-            self.stage(number, records.collect::<Vec<_>>()).await?;
+            let mut records = Vec::new();
+            for (user, hashes) in chunk.iter_mut().zip(hashes) {
+                user.row.change.secret = hashes.map(Secret::Hashes);
+                records.push(user.record(users, plan.default_role.as_ref())?);
+                (import.done, import.updated) = (import.done + 1, import.updated + usize::from(user.base.is_some()));
+            }
+            self.stage(number, records).await?;
             *self.import.lock() = Some(import.clone());
         }
         Ok(())
+    }
+
+    /// Stages the records again that were changed meanwhile, and puts all into effect.
+    async fn commit(&self, users: &BuiltInUsers, import: u64, plan: &mut Plan) -> Result<(), ApiError> {
+        let is_staged = |kind: &str, name: &str| self.read(SHARD, |state| state.access().is_staged(&[kind, name].concat()));
+        for _ in 0..ATTEMPTS_MAX {
+            let mut again = Vec::new();
+            for (id, text) in &plan.roles {
+                if !is_staged(ROLE, id)? {
+                    again.push(([ROLE, id].concat(), text.clone()));
+                }
+            }
+            for chunk in plan.users.chunks_mut(CHUNK_USERS_MAX) {
+                for user in chunk {
+                    // A change just before the staging leaves the staged text in place.
+                    if users.user(&user.row.name) != user.base || !is_staged(USER, &user.row.name)? {
+                        again.push(user.record(users, plan.default_role.as_ref())?);
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+            if !again.is_empty() {
+                self.stage(import, again).await?;
+                continue;
+            }
+            let commit = if self.cluster.cluster_version() >= AccessCommand::COMMIT_WHOLE_SINCE {
+                AccessCommand::CommitWhole { import, records: plan.users.len() + plan.roles.len() }
+            } else {
+                AccessCommand::Commit { import }
+            };
+            if self.cluster.submit_everywhere(SHARD, commit.into()).await? == Outcome::Done {
+                return Ok(());
+            }
+            if !self.read(SHARD, |state| state.access().is_staging())? {
+                return Err(stalled());
+            }
+        }
+        Err(ApiError::conflict("Nothing was imported: other requests keep changing the file's users; import it again"))
     }
 
     async fn stage(&self, import: u64, records: impl IntoIterator<Item = (String, String)>) -> Result<(), ApiError> {
@@ -169,7 +261,9 @@ impl Admin {
             let _charge =
                 charge.ok_or_else(|| ApiError::conflict("Nothing was imported. A node has reached its disk reserve"))?;
             let staged = self.cluster.submit(SHARD, AccessCommand::Stage { import, records }.into()).await;
-            check_open(&staged.map_err(|error| ApiError::unavailable(format_args!("Nothing was imported: {error}")))?)?;
+            if staged.map_err(|error| ApiError::unavailable(format_args!("Nothing was imported: {error}")))? != Outcome::Done {
+                return Err(stalled());
+            }
         }
         Ok(())
     }
@@ -198,19 +292,15 @@ fn another_import() -> ApiError {
     ApiError::conflict("Another import is running; if its node has stopped, try again in a minute")
 }
 
-fn check_open(outcome: &Outcome) -> Result<(), ApiError> {
-    if *outcome == Outcome::Done {
-        Ok(())
-    } else {
-        Err(ApiError::unavailable("Nothing was imported: the import was stalled for a minute"))
-    }
+fn stalled() -> ApiError {
+    ApiError::unavailable("Nothing was imported: the import was stalled for a minute")
 }
 
 /// Returns the hashes of each row's secret, computed on all cores.
-async fn hash_all(users: &BuiltInUsers, rows: &[Row], iterations: NonZeroU32) -> Result<Vec<Option<String>>, ApiError> {
+async fn hash_all(users: &BuiltInUsers, rows: &[Planned], iterations: NonZeroU32) -> Result<Vec<Option<String>>, ApiError> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let start = |rows: &[Row]| {
-        let given: Vec<_> = rows.iter().map(|row| (row.change.secret.clone(), users.user(&row.name))).collect();
+    let start = |rows: &[Planned]| {
+        let given: Vec<_> = rows.iter().map(|Planned { row, .. }| (row.change.secret.clone(), users.user(&row.name))).collect();
         in_background(move || {
             given
                 .into_iter()
