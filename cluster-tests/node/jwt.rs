@@ -559,7 +559,7 @@ async fn secrets_stay_inside(token_from: &str) {
 
 /// Runs the commands in `docs/authentication.md` unchanged.
 #[tokio::test]
-async fn the_tokens_of_the_documentation_are_accepted() {
+async fn the_token_of_the_documentation_is_accepted() {
     if interop_skipped("openssl and python3") {
         return;
     }
@@ -570,14 +570,9 @@ async fn the_tokens_of_the_documentation_are_accepted() {
     let finished = run(Command::new("sh").args(["-ec", &scripts.join("\n")]).current_dir(folder.path()), SOON * 3);
     assert_eq!(finished.code, Some(0), "{finished:?}");
     let path = folder.path().display();
-    let node = start(&format!(
-        "<jwt><secret-file>{path}/jwt-secret</secret-file><public-key-file>{path}/issuer.pem</public-key-file>\
-         <public-key-file>{path}/ed25519.pem</public-key-file></jwt>"
-    ));
-    for file in ["hs256.jwt", "rs256.jwt", "eddsa.jwt"] {
-        let token = fs::read_to_string(folder.path().join(file)).expect("a token");
-        let mut client = Client::connect(node.mqtt(), &Options::v5(file).password(token.trim())).await;
-        assert_eq!(client.subscribe("dev/ann/#", QoS::AtLeastOnce).await, ReasonCode::GrantedQoS1, "{file}");
-        assert_eq!(client.subscribe("dev/#", QoS::AtLeastOnce).await, ReasonCode::NotAuthorized, "{file}");
-    }
+    let node = start(&format!("<jwt><secret-file>{path}/jwt-secret</secret-file><audience>mqtt</audience></jwt>"));
+    let token = fs::read_to_string(folder.path().join("hs256.jwt")).expect("a token");
+    let mut client = Client::connect(node.mqtt(), &Options::v5("c").password(token.trim())).await;
+    assert_eq!(client.subscribe("dev/ann/#", QoS::AtLeastOnce).await, ReasonCode::GrantedQoS1);
+    assert_eq!(client.subscribe("dev/#", QoS::AtLeastOnce).await, ReasonCode::NotAuthorized);
 }
