@@ -3,6 +3,7 @@
 mod addons;
 mod bootstrap;
 mod carried;
+mod checksums;
 mod damage;
 mod declared;
 pub mod disks;

@@ -1,7 +1,9 @@
 //! TCP proxies between nodes that can be cut like a cable: connections stay open, but no data
-//! passes.
+//! passes. They can also damage data.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, tcp};
@@ -11,6 +13,9 @@ use super::config::Config;
 use super::permit::Weight;
 use super::trio::Trio;
 
+/// The bytes that [`WiredTrio::damage`] changes.
+pub const FRAGILE: &[u8] = b"fragile";
+
 /// Forwards traffic from one node to another, unless it is cut.
 pub struct Wire {
     port: u16,
@@ -18,7 +23,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    async fn to(port: u16) -> Self {
+    async fn to(port: u16, damage: Arc<AtomicUsize>) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
         let own = listener.local_addr().expect("an address").port();
         let target = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
@@ -26,20 +31,20 @@ impl Wire {
         let is_cut = cut.subscribe();
         tokio::spawn(async move {
             while let Ok((from, _)) = listener.accept().await {
-                tokio::spawn(forward(from, target, is_cut.clone()));
+                tokio::spawn(forward(from, target, is_cut.clone(), Arc::clone(&damage)));
             }
         });
         Self { port: own, cut }
     }
 }
 
-async fn forward(from: TcpStream, target: SocketAddr, is_cut: watch::Receiver<bool>) {
+async fn forward(from: TcpStream, target: SocketAddr, is_cut: watch::Receiver<bool>, damage: Arc<AtomicUsize>) {
     whole(&is_cut).await;
     let Ok(to) = TcpStream::connect(target).await else { return };
     let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
     tokio::select! {
-        () = pump(from_read, to_write, is_cut.clone()) => {}
-        () = pump(to_read, from_write, is_cut) => {}
+        () = pump(from_read, to_write, is_cut.clone(), &damage) => {}
+        () = pump(to_read, from_write, is_cut, &damage) => {}
     }
 }
 
@@ -47,10 +52,16 @@ async fn whole(is_cut: &watch::Receiver<bool>) {
     _ = is_cut.clone().wait_for(|cut| !cut).await;
 }
 
-async fn pump(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, is_cut: watch::Receiver<bool>) {
+async fn pump(mut from: tcp::OwnedReadHalf, mut to: tcp::OwnedWriteHalf, is_cut: watch::Receiver<bool>, damage: &AtomicUsize) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
         whole(&is_cut).await;
+        if damage.load(Ordering::Relaxed) > 0
+            && let Some(at) = buffer[..count].windows(FRAGILE.len()).position(|bytes| bytes == FRAGILE)
+            && damage.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+        {
+            buffer[at] ^= 1;
+        }
         if to.write_all(&buffer[..count]).await.is_err() {
             return;
         }
@@ -62,6 +73,7 @@ pub struct WiredTrio {
     pub trio: Trio,
     /// `wires[a][b]` carries the connections that `a` opens to `b`.
     wires: Vec<Vec<Wire>>,
+    damage: Arc<AtomicUsize>,
 }
 
 impl WiredTrio {
@@ -69,11 +81,11 @@ impl WiredTrio {
     pub async fn ready(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
         let mut trio = Trio::new(weight, shape);
         let ports: Vec<u16> = trio.nodes.iter().map(|node| node.config.cluster.as_ref().expect("a cluster").port).collect();
-        let mut wires = Vec::new();
+        let (mut wires, damage) = (Vec::new(), Arc::default());
         for node in &mut trio.nodes {
             let mut row = Vec::new();
             for port in &ports {
-                row.push(Wire::to(*port).await);
+                row.push(Wire::to(*port, Arc::clone(&damage)).await);
             }
             let cluster = node.config.cluster.as_mut().expect("a cluster");
             cluster.all_ports = row.iter().map(|wire| wire.port).collect();
@@ -82,7 +94,13 @@ impl WiredTrio {
             wires.push(row);
         }
         trio.start_all();
-        Self { trio, wires }
+        Self { trio, wires, damage }
+    }
+
+    /// Flips a bit in the next `count` copies of [`FRAGILE`] on any wire. Returns how many of the previous
+    /// count were left.
+    pub fn damage(&self, count: usize) -> usize {
+        self.damage.swap(count, Ordering::Relaxed)
     }
 
     /// Cuts or restores the link between two nodes.

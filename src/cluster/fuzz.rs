@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
-use crate::transport::frame::{Class, Inbound, Outbound, frame, read_frame};
+use crate::transport::frame::{Class, Framing, Inbound, Outbound, frame};
 use crate::transport::handshake::{self, Introduction};
 use troupemq_core::draw::Draw;
 const ALL: handshake::Versions = handshake::Versions { min: VERSION_MIN, max: VERSION_MAX };
@@ -37,10 +37,13 @@ fn framed(body: &[u8]) -> Vec<u8> {
 
 /// Checks that a decoded frame encodes and decodes to the same value.
 fn survives<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
-    let read = |mut bytes: &[u8]| read_frame::<T>(&mut bytes).now_or_never();
-    let Some(Ok(value)) = read(bytes) else { return };
+    // A fuzzer would not find a valid checksum.
+    let read = |framing: Framing, mut bytes: &[u8]| framing.read::<T>(&mut bytes).now_or_never();
+    let Some(Ok(value)) = read(Framing::Unchecked, bytes) else { return };
     let again = frame(&value).expect("what was read can be written");
-    let Some(Ok(value)) = read(&again) else { panic!("what was written cannot be read") };
+    let mut checked = Vec::new();
+    assert!(matches!(Framing::Checked.write(&mut checked, &again).now_or_never(), Some(Ok(_))));
+    let Some(Ok(value)) = read(Framing::Checked, &checked) else { panic!("what was written cannot be read") };
     assert_eq!(frame(&value).expect("again"), again);
 }
 

@@ -8,7 +8,7 @@
 /// * 5: acknowledged peer deliveries, shared payloads and byte limits.
 /// * 6: durable consumers, KubeMQ channels, calls between nodes, and short leases for shard leaders.
 /// * 7: short serving leases, restores that identify each item, and stored positions of store subscribers.
-/// * 8: repair of damaged data from peers, and counts of undelivered messages.
+/// * 8: repair of damaged data from peers, counts of undelivered messages, and checksums on frames.
 pub const VERSION_MIN: u16 = 2;
 
 pub const VERSION_MAX: u16 = 8;
@@ -17,6 +17,9 @@ pub(crate) const WAL_VERSION: u16 = 7;
 
 /// The first protocol version in which a node can ask for a copy of a damaged message.
 pub const REPAIR_SINCE: u16 = 8;
+
+/// The first protocol version whose frames have checksums.
+pub(crate) const CHECKSUMS_SINCE: u16 = 8;
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;

@@ -1,5 +1,14 @@
 //! Frames on a peer connection: a little-endian `u32` length, then that many bytes of `codec`
 //! encoding.
+//!
+//! From protocol `CHECKSUMS_SINCE` on, each frame after the handshake is sent with checks:
+//!
+//! ```text
+//! length | length with all bits inverted | content | CRC-32 of the content
+//! ```
+//!
+//! The length has its own check, so a damaged one is noticed before any memory is reserved or any
+//! content is awaited. The handshake needs no checksum, because its MACs cover it.
 
 use std::io;
 
@@ -10,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::protocol::codec::{decode, decode_small, encode_behind};
 use crate::protocol::control::{Control, Progress};
 use crate::protocol::peer_message::PeerMessage;
+use crate::protocol::version::CHECKSUMS_SINCE;
 use crate::raft::rpc::{Request, Response};
 
 /// Largest frame; a longer one ends the connection before anything is allocated for it.
@@ -18,6 +28,9 @@ const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 const HANDSHAKE_FRAME_BYTES_MAX: usize = 8 * 1024;
 /// The read buffer grows in these steps, so a peer must send bytes to make this node allocate them.
 const READ_STEP_BYTES: usize = 256 * 1024;
+
+/// The bytes that the checks add to a frame.
+const CHECK_BYTES: usize = 2 * size_of::<u32>();
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -68,7 +81,82 @@ pub enum Inbound {
     Pong,
 }
 
-/// Encodes a value as one frame.
+/// How the frames of one connection are sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Framing {
+    Unchecked,
+    Checked,
+}
+
+/// The error inside an `io::Error` for a frame that fails a check.
+#[derive(Debug, thiserror::Error)]
+#[error("a frame was damaged on its way")]
+struct Damaged;
+
+impl Framing {
+    /// Returns the framing of a negotiated protocol version.
+    pub(crate) fn of(version: u16) -> Self {
+        if version >= CHECKSUMS_SINCE { Self::Checked } else { Self::Unchecked }
+    }
+
+    /// Writes the result of [`frame`] or [`message_frames`], and returns the number of bytes written. The
+    /// checks are added here, because frames are queued without knowing their connection.
+    pub(crate) async fn write(self, to: &mut (impl AsyncWrite + Unpin), mut frames: &[u8]) -> io::Result<usize> {
+        let mut written = frames.len();
+        if self == Self::Unchecked {
+            return to.write_all(frames).await.map(|()| written);
+        }
+        while let Some((&length, rest)) = frames.split_first_chunk() {
+            let (content, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize).ok_or(io::ErrorKind::InvalidInput)?;
+            to.write_all([length, length.map(|byte| !byte)].as_flattened()).await?;
+            to.write_all(content).await?;
+            to.write_all(&crc32fast::hash(content).to_le_bytes()).await?;
+            (frames, written) = (rest, written + CHECK_BYTES);
+        }
+        Ok(written)
+    }
+
+    /// Reads one frame from an authenticated peer. A damaged frame is never decoded.
+    pub(crate) async fn read<T: for<'de> Deserialize<'de>>(self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+        decode(&self.read_content(from, FRAME_BYTES_MAX).await?)
+    }
+
+    async fn read_content(self, from: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::Result<Vec<u8>> {
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, Damaged);
+        let length = from.read_u32_le().await?;
+        if self == Self::Checked && from.read_u32_le().await? != !length {
+            return Err(damaged());
+        }
+        let length = length as usize;
+        if length > bytes_max {
+            let what = format!("a frame of {length} bytes exceeds the limit of {bytes_max}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
+        let mut bytes = Vec::new();
+        while bytes.len() < length {
+            let start = bytes.len();
+            bytes.resize((start + READ_STEP_BYTES).min(length), 0);
+            from.read_exact(&mut bytes[start..]).await?;
+        }
+        if self == Self::Checked && from.read_u32_le().await? != crc32fast::hash(&bytes) {
+            return Err(damaged());
+        }
+        Ok(bytes)
+    }
+}
+
+/// Logs a warning if a connection with `peer` has ended because of a damaged frame.
+pub(super) fn log_damage(peer: &str, ended: &io::Result<()>) {
+    if ended.as_ref().is_err_and(is_damage) {
+        tracing::warn!(peer, "closed a connection because data from another node arrived damaged; check the network between the two");
+    }
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Damaged>())
+}
+
+/// Encodes a value as one frame, without checks.
 pub fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     let mut bytes = encode_behind(size_of::<u32>(), value)?;
     let (front, body) = bytes.split_at_mut(size_of::<u32>());
@@ -85,33 +173,12 @@ pub fn message_frames(message: &Outbound, sessions: Vec<u64>) -> io::Result<Vec<
     if sessions.is_empty() { frame(message) } else { Ok([frame(&Outbound::Sessions(sessions))?, frame(message)?].concat()) }
 }
 
-/// Reads one frame from an authenticated peer.
-pub async fn read_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
-    decode(&read_frame_bytes(from, FRAME_BYTES_MAX).await?)
-}
-
 /// Reads one handshake frame.
 pub async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
-    decode_small(&read_frame_bytes(from, HANDSHAKE_FRAME_BYTES_MAX).await?)
+    decode_small(&Framing::Unchecked.read_content(from, HANDSHAKE_FRAME_BYTES_MAX).await?)
 }
 
-/// Reads one frame's content.
-async fn read_frame_bytes(from: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::Result<Vec<u8>> {
-    let length = from.read_u32_le().await? as usize;
-    if length > bytes_max {
-        let what = format!("a frame of {length} bytes exceeds the limit of {bytes_max}");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-    }
-    let mut bytes = Vec::new();
-    while bytes.len() < length {
-        let start = bytes.len();
-        bytes.resize((start + READ_STEP_BYTES).min(length), 0);
-        from.read_exact(&mut bytes[start..]).await?;
-    }
-    Ok(bytes)
-}
-
-/// Writes one frame and flushes it, including any TLS buffer.
+/// Writes one handshake frame and flushes it, including any TLS buffer.
 pub async fn write_frame<T: Serialize>(to: &mut (impl AsyncWrite + Unpin), value: &T) -> io::Result<()> {
     to.write_all(&frame(value)?).await?;
     to.flush().await
@@ -124,8 +191,33 @@ mod tests {
     #[tokio::test]
     async fn a_frame_survives_the_round_trip() {
         let bytes = frame(&"hello".to_owned()).unwrap();
-        let back: String = read_frame(&mut bytes.as_slice()).await.unwrap();
+        let back: String = Framing::Unchecked.read(&mut bytes.as_slice()).await.unwrap();
         assert_eq!(back, "hello");
+    }
+
+    async fn sent(version: u16, frames: &[u8]) -> Vec<u8> {
+        let mut wire = Vec::new();
+        assert_eq!(Framing::of(version).write(&mut wire, frames).await.unwrap(), wire.len());
+        wire
+    }
+
+    #[tokio::test]
+    async fn only_a_peer_with_protocol_8_gets_the_checks() {
+        let frames = [frame(&7_u8).unwrap(), frame(&7_u8).unwrap()].concat();
+        assert_eq!(sent(7, &frames).await, frames);
+        assert_eq!(sent(8, &frames).await, [2, 0, 0, 0, 253, 255, 255, 255, 1, 7, 29, 182, 166, 198].repeat(2));
+    }
+
+    #[tokio::test]
+    async fn each_changed_bit_is_noticed_and_a_damaged_length_without_its_content() {
+        let wire = sent(CHECKSUMS_SINCE, &frame(&"hello".to_owned()).unwrap()).await;
+        assert_eq!(Framing::Checked.read::<String>(&mut wire.as_slice()).await.unwrap(), "hello");
+        for bit in 0..wire.len() * 8 {
+            let mut changed = wire.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            let arrived = if bit < 64 { &changed[..8] } else { &changed[..] };
+            assert!(is_damage(&Framing::Checked.read::<String>(&mut &*arrived).await.unwrap_err()), "bit {bit}");
+        }
     }
 
     #[test]
@@ -140,7 +232,7 @@ mod tests {
     #[tokio::test]
     async fn a_frame_over_the_limit_is_refused_by_its_length_alone() {
         let length = 101_u32.to_le_bytes();
-        let error = read_frame_bytes(&mut length.as_slice(), 100).await.unwrap_err();
+        let error = Framing::Unchecked.read_content(&mut length.as_slice(), 100).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 
@@ -148,7 +240,7 @@ mod tests {
     async fn a_cut_frame_is_an_error() {
         let bytes = frame(&"hello".to_owned()).unwrap();
         let cut = &bytes[..bytes.len() - 1];
-        let error = read_frame::<String>(&mut &cut[..]).await.unwrap_err();
+        let error = Framing::Unchecked.read::<String>(&mut &cut[..]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     }
 }

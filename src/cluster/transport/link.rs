@@ -19,7 +19,7 @@ use crate::raft::rpc::{Request, Response};
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
-use super::frame::{Class, Inbound, Outbound, frame, message_frames, read_frame};
+use super::frame::{Class, Framing, Inbound, Outbound, frame, log_damage, message_frames};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
 use super::pings::Pings;
@@ -349,7 +349,7 @@ pub(super) async fn introduce(
 async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection: Connection) -> Option<Connection> {
     let sends_number = |who: &Introduction| class == Class::Messages && who.version >= FEATURES;
     let Connection { stream, who, relayed, queue, .. } = connection;
-    let numbered = sends_number(&who);
+    let (numbered, framing) = (sends_number(&who), Framing::of(who.version));
     peer.met(who);
     let link = peer.link(class);
     let encrypted = stream.is_encrypted();
@@ -360,22 +360,23 @@ async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection
     {
         receiver.link_up(peer.id);
     }
-    let (mut read, mut write) = stream.into_split();
-    let used = use_connection(transport, peer, class, &mut read, &mut write, &mut queue, relayed).await;
-    let (ended, mut next) = used;
+    let (read, write) = stream.into_split();
+    let mut wire = Wire { read, write, framing };
+    let (ended, mut next) = use_connection(transport, peer, class, &mut wire, &mut queue, relayed).await;
+    log_damage(&peer.name, &ended);
     // Switching from a working relay to a direct connection.
     let in_order = next.as_ref().is_some_and(|next| !next.replaces_silent);
     if in_order && let Some(next) = next.as_mut() {
         next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), sends_number(&next.who)));
         // Data in flight must arrive before data on the new connection.
-        let _ = timeout(FINISH_MAX, finish(&mut read, &mut write, &mut queue)).await;
+        let _ = timeout(FINISH_MAX, finish(&mut wire, &mut queue)).await;
         tracing::info!(peer = peer.name, ?class, "switched from a relay to a direct connection");
     } else {
         link.down();
     }
     if !in_order && next.is_some() {
         // Unsent data on this connection must not arrive after data on the new one.
-        if let Err(error) = write.discard_unsent() {
+        if let Err(error) = wire.write.discard_unsent() {
             tracing::debug!(%error, "cannot discard unsent data on a silent connection; it may arrive late");
         }
     }
@@ -385,14 +386,20 @@ async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection
     next
 }
 
+/// The two halves of a connection, and its negotiated framing.
+struct Wire {
+    read: Reading,
+    write: Writing,
+    framing: Framing,
+}
+
 /// Reads and writes until the connection ends, or until a better one exists and this one is
 /// drained.
 async fn use_connection(
     transport: &Transport,
     peer: &Peer,
     class: Class,
-    read: &mut Reading,
-    write: &mut Writing,
+    Wire { read, write, framing }: &mut Wire,
     queue: &mut mpsc::Receiver<Vec<u8>>,
     relayed: bool,
 ) -> (io::Result<()>, Option<Connection>) {
@@ -400,8 +407,8 @@ async fn use_connection(
     let leave = Notify::new();
     let pings = Pings::default();
     let mut next = None;
-    let mut reading = std::pin::pin!(read_answers(transport, peer, link, read, &pings));
-    let mut writing = std::pin::pin!(write_frames(link, queue, write, &leave, &pings, class));
+    let mut reading = std::pin::pin!(read_answers(transport, peer, link, read, *framing, &pings));
+    let mut writing = std::pin::pin!(write_frames(link, queue, write, *framing, &leave, &pings, class));
     let mut better = std::pin::pin!(relay::better(transport, peer, class, relayed));
     let mut late = std::pin::pin!(tokio::time::sleep(Duration::MAX));
     loop {
@@ -422,9 +429,9 @@ async fn use_connection(
     }
 }
 
-async fn finish(read: &mut Reading, write: &mut Writing, queue: &mut mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
+async fn finish(Wire { read, write, framing }: &mut Wire, queue: &mut mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
     while let Ok(bytes) = queue.try_recv() {
-        write.write_all(&bytes).await?;
+        framing.write(write, &bytes).await?;
     }
     write.shutdown().await?;
     tokio::io::copy(read, &mut tokio::io::sink()).await?;
@@ -442,11 +449,12 @@ async fn read_answers(
     peer: &Peer,
     link: &Link,
     read: impl AsyncRead + Unpin,
+    framing: Framing,
     pings: &Pings,
 ) -> io::Result<()> {
     let mut read = BufReader::with_capacity(16 * 1024, read);
     loop {
-        let inbound = timeout(transport.silence, read_frame(&mut read))
+        let inbound = timeout(transport.silence, framing.read(&mut read))
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"))??;
         peer.record_contact();
@@ -463,6 +471,7 @@ async fn write_frames(
     link: &Link,
     queue: &mut mpsc::Receiver<Vec<u8>>,
     write: impl AsyncWrite + Unpin,
+    framing: Framing,
     leave: &Notify,
     pings: &Pings,
     class: Class,
@@ -488,20 +497,20 @@ async fn write_frames(
         // A ping for messages measures the backlog, which includes the frames that are queued during these writes.
         let taken_ms = (class == Class::Messages).then(monotonic_ms);
         for bytes in frames.drain(..) {
-            write.write_all(&bytes).await?;
+            let written = framing.write(&mut write, &bytes).await?;
             link.unqueued(bytes.len());
-            link.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            link.sent_bytes.fetch_add(written as u64, Ordering::Relaxed);
         }
         let piece = link.bulk.lock().next_frame()?;
         if let Some(bytes) = piece {
-            write.write_all(&bytes).await?;
-            link.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            let written = framing.write(&mut write, &bytes).await?;
+            link.sent_bytes.fetch_add(written as u64, Ordering::Relaxed);
         }
         let now = Instant::now();
         if now >= ping_due.deadline() {
             ping_due.as_mut().reset(now + PING_INTERVAL);
             if pings.record(taken_ms.unwrap_or_else(monotonic_ms)) {
-                write.write_all(&ping).await?;
+                framing.write(&mut write, &ping).await?;
             }
         }
         write.flush().await?;

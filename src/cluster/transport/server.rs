@@ -20,7 +20,7 @@ use crate::protocol::ids::node_id;
 use crate::protocol::peer_message::PeerMessage;
 
 use super::bulk::{Assembly, invalid};
-use super::frame::{Class, Inbound, Outbound, frame, read_frame};
+use super::frame::{Class, Framing, Inbound, Outbound, frame, log_damage};
 use super::handshake::{self, HandshakeError, Introduction, Refusal};
 use super::link::HANDSHAKE_TIMEOUT;
 use super::peer::Peer;
@@ -128,13 +128,14 @@ async fn serve_peer(transport: &Arc<Transport>, stream: Stream, address: SocketA
     }
     transport.ensure_peer(&who.name, &who.address);
     let (Some(peer), Some(receiver)) = (transport.peer(node_id(&who.name)), transport.receiver.get()) else { return };
-    let process = who.process;
+    let (process, framing) = (who.process, Framing::of(who.version));
     let source = hints::from_source(&who.address, address);
     peer.hints.send_if_modified(|hints| std::mem::replace(&mut hints.source, source) != source);
     peer.met(who);
     peer.dialed_in.fetch_add(1, Ordering::Relaxed);
     let span = tracing::debug_span!("peer_link", peer = peer.name, ?class, direction = "in");
-    let ended = serve_frames(transport, &peer, process, receiver, stream).instrument(span).await;
+    let ended = serve_frames(transport, &peer, process, receiver, stream, framing).instrument(span).await;
+    log_damage(&peer.name, &ended);
     peer.dialed_in.fetch_sub(1, Ordering::Relaxed);
     let reason = ended.err().map_or_else(String::new, |e| e.to_string());
     tracing::debug!(peer = peer.name, ?class, reason, "incoming peer connection ended");
@@ -195,15 +196,17 @@ async fn serve_frames(
     process: u64,
     receiver: &Arc<dyn Receiver>,
     stream: Stream,
+    framing: Framing,
 ) -> io::Result<()> {
     let (read, write) = stream.into_split();
+    let read = BufReader::with_capacity(64 * 1024, read);
     let (answers, queue) = mpsc::channel(ANSWERS_MAX);
     tokio::select! {
         biased;
         // First, because a reader that always has input uses up the task's budget. Pongs would then
         // stop during a large transfer, and the peer would abandon the link as silent.
-        ended = write_answers(queue, write) => ended,
-        ended = read_frames(transport, peer, process, receiver, BufReader::with_capacity(64 * 1024, read), answers) => ended,
+        ended = write_answers(queue, write, framing) => ended,
+        ended = read_frames(transport, peer, process, receiver, read, framing, answers) => ended,
     }
 }
 
@@ -213,6 +216,7 @@ async fn read_frames(
     process: u64,
     receiver: &Arc<dyn Receiver>,
     mut read: impl tokio::io::AsyncRead + Unpin,
+    framing: Framing,
     answers: mpsc::Sender<Inbound>,
 ) -> io::Result<()> {
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
@@ -221,7 +225,7 @@ async fn read_frames(
     let (mut sessions, mut assembly_sessions) = (Vec::new(), Vec::new());
     let mut turn = None;
     loop {
-        let outbound = timeout(transport.silence, read_frame(&mut read))
+        let outbound = timeout(transport.silence, framing.read(&mut read))
             .await
             .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the peer is silent"))??;
         peer.record_contact();
@@ -290,12 +294,12 @@ async fn take_message(peer: &Peer, receiver: &Arc<dyn Receiver>, message: PeerMe
     }
 }
 
-async fn write_answers(mut queue: mpsc::Receiver<Inbound>, write: impl tokio::io::AsyncWrite + Unpin) -> io::Result<()> {
+async fn write_answers(mut queue: mpsc::Receiver<Inbound>, write: impl tokio::io::AsyncWrite + Unpin, framing: Framing) -> io::Result<()> {
     let mut write = BufWriter::with_capacity(16 * 1024, write);
     let mut answers = Vec::with_capacity(64);
     while queue.recv_many(&mut answers, 64).await > 0 {
         for answer in answers.drain(..) {
-            write.write_all(&frame(&answer)?).await?;
+            framing.write(&mut write, &frame(&answer)?).await?;
         }
         write.flush().await?;
     }
@@ -346,8 +350,8 @@ mod tests {
         let (mut old, old_end) = tokio::io::duplex(1024);
         let (mut new, new_end) = tokio::io::duplex(1024);
         let (answers, _kept) = mpsc::channel(8);
-        let mut old_read = std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, old_end, answers.clone()));
-        let mut new_read = std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, new_end, answers));
+        let mut old_read = std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, old_end, Framing::Unchecked, answers.clone()));
+        let mut new_read = std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, new_end, Framing::Unchecked, answers));
         let settled = |ticket| Outbound::Message(PeerMessage::Settled { ticket });
         say(&mut old, Outbound::Turn(1)).await;
         say(&mut old, settled(1)).await;
