@@ -189,7 +189,7 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
     wrong(
         &mut trio,
         &right,
-        &[&["WARN", expired[0]], &["ERROR", "this node's certificate has expired"]],
+        &[&["WARN", expired[0]], &["ERROR", "expired at 2020-01-01 00:00 UTC; renew it"]],
         &[&["WARN", expired[1]]],
     );
     let checked = trio.nodes[2].config_check();

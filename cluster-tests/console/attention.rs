@@ -37,10 +37,9 @@ async fn an_expired_certificate_failed_logins_and_a_slow_receiver_are_listed() {
         get(api, "management/overview")["attention"].as_array()?.iter().find(|item| item["kind"] == kind).cloned()
     };
     let expired = wait::until("the certificate is listed", SOON, || listed("CERTIFICATE_EXPIRING"));
-    assert_eq!(
-        expired["message"],
-        "The certificate of listener devices on node1 expired at 2020-01-01 00:00 UTC. Replace its file."
-    );
+    let message = expired["message"].as_str().unwrap();
+    assert!(message.starts_with(&format!("On node1, in {}: the certificate \"CN=", keystore.display())), "{message}");
+    assert!(message.ends_with("expired at 2020-01-01 00:00 UTC; renew it."), "{message}");
     assert_eq!(listed("LOGINS_FAILED"), None);
 
     let options = |id: &str, password: &str| Options::v5(id).username("ann").password(password);

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::{OPERATOR_TOKEN, VIEWER_TOKEN, accounts, add_api, failing_webhook, trio_with_api};
@@ -87,7 +89,19 @@ async fn users_roles_and_certificates_are_managed() {
     has(&["user", "delete", "car"], "deleted user car");
     assert_eq!(cli.json(&["user", "list"])["items"][0]["roles"], json!(["device"]));
     let certificate = pki.client_files("car").0;
-    has(&["certificate", "revoke", certificate.to_str().unwrap(), "--note", "stolen"], "revoked ");
+    let [ca, bundle, der] = ["ca.pem", "bundle.pem", "car.der"].map(|name| pki.path().join(name));
+    let own = CertificateDer::from_pem_file(&certificate).unwrap();
+    std::fs::write(&bundle, [&ca, &certificate].map(|file| std::fs::read(file).unwrap()).concat()).unwrap();
+    std::fs::write(&der, &own).unwrap();
+    let sha256 = troupemq_session::auth::certificate::fingerprint(&own);
+    for file in [&bundle, &der, &certificate] {
+        has(&["certificate", "revoke", file.to_str().unwrap(), "--note", "stolen"], &format!("revoked {sha256} (CN=car)"));
+    }
+    cli.fails(&["certificate", "revoke", ca.to_str().unwrap()], 2, "CN=test ca is a CA");
+    std::fs::write(&bundle, [&certificate, &pki.path().join("server.pem")].map(|file| std::fs::read(file).unwrap()).concat())
+        .unwrap();
+    cli.fails(&["certificate", "revoke", bundle.to_str().unwrap()], 2, "has the certificates of 2 clients");
+    assert_eq!(cli.json(&["certificate", "list"])["items"].as_array().unwrap().len(), 1);
     has(&["certificate", "list"], "stolen");
     let viewer = crate::rest::api::Api::of(&node).with_token(VIEWER_TOKEN);
     assert_eq!(

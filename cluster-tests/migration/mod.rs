@@ -3,9 +3,11 @@
 
 mod bridges;
 mod differential;
+mod expiry;
 mod hivemq;
 mod import;
 mod imported_bridges;
 mod proxies;
+mod revocation;
 mod site;
 mod stores;

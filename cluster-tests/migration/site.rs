@@ -67,6 +67,21 @@ impl Site {
         );
     }
 
+    /// Creates the folder `fleet`, which `fleet.sh` describes.
+    pub fn make_fleet(&self) {
+        self.shell(include_str!("fleet.sh"));
+    }
+
+    /// Returns those devices of `fleet.sh` that can publish, separated by spaces.
+    pub fn admitted(&self, port: u16, devices: &[&str]) -> String {
+        let publishes = |name: &&str| {
+            let identity = format!("--cert fleet/{name}.crt --key fleet/{name}.key");
+            self.try_shell(&format!("mosquitto_pub -h localhost -p {port} --cafile ca.crt {identity} -t a -m m -q 1")).code
+                == Some(0)
+        };
+        devices.iter().copied().filter(publishes).collect::<Vec<_>>().join(" ")
+    }
+
     /// Creates `NAME.crt` and `NAME.key`, with `CA:TRUE`.
     pub fn self_signed(&self, name: &str) {
         self.shell(&format!(

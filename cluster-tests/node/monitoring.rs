@@ -12,6 +12,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, http, ports, repository, wait};
+use crate::transports::pki::Pki;
 
 const ALERTS: &str = "config/monitoring/alerts.yml";
 /// Each Kubernetes rule file, with its label selector and the delimiters around Prometheus
@@ -23,7 +24,7 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
 pub const FILES: [&str; 5] = [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
 /// Series that exist only with a configured feature.
-const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_"];
+const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_", "troupemq_tls_expiry_"];
 
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
@@ -72,7 +73,9 @@ fn the_series_of_optional_features_are_there_once_they_are_configured() {
     let _permit = acquire(Weight::Node);
     let (sse, closed) = (ports::reserve(), ports::reserve());
     let webhook = format!("<webhook><name>hook</name><url>http://127.0.0.1:{closed}/</url><topic>t</topic></webhook>");
-    let more = format!("<sse><port>{sse}</port></sse><webhooks>{webhook}</webhooks>");
+    let pki = Pki::new();
+    let tls = format!("<tls><keystore><path>{}</path></keystore></tls>", pki.path().join("server.pem").display());
+    let more = format!("<sse><port>{sse}</port>{tls}</sse><webhooks>{webhook}</webhooks>");
     let samples = Node::ready(Config { more, ..Config::default() }).metrics();
     let served: BTreeSet<&str> = samples.keys().map(|key| key.split('{').next().unwrap_or(key)).collect();
     for text in [ALERTS, "docs/connectors.md"].map(read) {

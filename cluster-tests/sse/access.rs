@@ -163,3 +163,25 @@ async fn a_ban_applies_to_the_address_that_a_trusted_proxy_reports() {
         }
     }
 }
+
+#[tokio::test]
+async fn without_a_login_a_local_port_answers_only_to_its_own_host_names() {
+    let _permit = acquire(Weight::Node);
+    let proxied = "<trusted-proxies><proxy>127.0.0.1</proxy></trusted-proxies>";
+    let listed = format!("{proxied}<allowed-hosts><host>mq.example</host></allowed-hosts>");
+    let login = format!("?access_token={}", token("#", 600));
+    for (more, query, expected) in [
+        (section(""), "", [200, 200, 403, 403]),
+        (section(&listed), "", [200, 200, 200, 403]),
+        (section(proxied), "", [200; 4]),
+        (section("") + &jwt_section(), login.as_str(), [200; 4]),
+    ] {
+        let node = Node::ready(Config { more: more.clone(), ..Config::default() });
+        let reader = Reader::of(&node);
+        for (host, expected) in ["localhost:8090", "[::1]", "mq.example", "other.example:8090"].into_iter().zip(expected) {
+            for path in ["/mqtt/stats", "/mqtt-sse"] {
+                assert_eq!(status(reader.get(&format!("{path}{query}")).header("Host", host)).await, expected, "{host}: {more}");
+            }
+        }
+    }
+}

@@ -11,8 +11,11 @@ use super::pki::Pki;
 use super::relay::{Way, client_frame, read_frame};
 use super::{CONNECT_5, KINDS, V1, V2_TLS, address, start, watcher, way};
 use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
 use crate::harness::events::Event;
+use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports::reserve;
 use crate::harness::{SOON, wait};
 
 /// The response head for an upgrade request, in lower case.
@@ -88,6 +91,42 @@ async fn a_web_socket_is_opened_on_the_exact_path_with_a_sub_protocol_that_is_se
             assert!(status != 426 || answer.contains("Sec-WebSocket-Version: 13\r\n"), "{answer}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_web_socket_is_opened_only_for_an_allowed_origin_or_none() {
+    let _permit = acquire(Weight::Node);
+    let built_in = include_str!("../../config/default.xml");
+    let built_in = &built_in[built_in.find("<allowed-origins>").unwrap()..built_in.find("</allowed-origins>").unwrap()];
+    let lists = [
+        format!("{built_in}</allowed-origins>"),
+        "<allowed-origins><origin>https://App.example/</origin></allowed-origins>".into(),
+        String::new(),
+    ];
+    let ports = [reserve(), reserve(), reserve()];
+    let listener = |(port, list): (&u16, &String)| {
+        format!("<websocket-listener><port>{port}</port><bind-address>127.0.0.1</bind-address>{list}</websocket-listener>")
+    };
+    let node = Node::ready(Config { listeners: ports.iter().zip(&lists).map(listener).collect(), ..Config::default() });
+    for (origin, expected) in [
+        (None, [101, 101, 101]),
+        (Some("http://localhost:3000"), [101, 403, 101]),
+        (Some("https://127.0.0.1:8000"), [101, 403, 101]),
+        (Some("http://[::1]"), [101, 403, 101]),
+        (Some("https://app.example"), [403, 101, 101]),
+        (Some("https://app.example:443"), [403, 101, 101]),
+        (Some("http://app.example"), [403, 403, 101]),
+        (Some("https://app.example.org"), [403, 403, 101]),
+        (Some("http://localhost.example"), [403, 403, 101]),
+        (Some("null"), [403, 403, 101]),
+    ] {
+        let header = origin.map(|origin| format!("Origin: {origin}\r\n")).unwrap_or_default();
+        for (port, status) in ports.into_iter().zip(expected) {
+            let head = upgrade(&Way::default(), ([127, 0, 0, 1], port).into(), "/mqtt", &header).await;
+            assert!(head.starts_with(&format!("http/1.1 {status}")), "{origin:?}, {expected:?}: {head}");
+        }
+    }
+    wait::until("a refusal is logged", SOON, || node.stderr().contains("add it to <allowed-origins>").then_some(()));
 }
 
 #[tokio::test]

@@ -177,3 +177,9 @@ groups:
         annotations:
           summary: "The connector {{ $labels.connector }} could not pass on some messages"
           description: "The log has the cause."
+      - alert: TroupeMQCertificateExpiring
+        expr: troupemq_tls_expiry_timestamp_seconds and troupemq_tls_expiry_warning_timestamp_seconds < time()
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} is valid until {{ $value | humanizeTimestamp }}"
+          description: "Renew the certificate or revocation list. The log names it."

@@ -16,6 +16,7 @@ use crate::home::{DISABLED, Home};
 use crate::limits::{ELEMENTS_MAX, FILE_SIZE_MAX};
 use crate::render::Summary;
 use crate::schema::{Context, Schema, Section, View, shape};
+use crate::tls::TlsBlock;
 use crate::{Config, placeholder, read_bounded, text, xml};
 
 /// The settings in an extension's own file.
@@ -147,12 +148,17 @@ impl ExtensionState {
     pub(crate) fn summary(&self) -> &str {
         self.parsed.as_ref().map_or("", |parsed| &parsed.summary)
     }
+
+    pub(crate) fn tls_blocks(&self) -> &[TlsBlock] {
+        self.parsed.as_ref().map_or(&[], |parsed| &parsed.tls_blocks)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct Parsed {
     settings: Box<dyn Any + Send + Sync>,
     summary: String,
+    tls_blocks: Vec<TlsBlock>,
 }
 
 /// The content of an extension's folder.
@@ -224,7 +230,8 @@ impl Extension {
         shape::check(&document, &root).then(|| {
             let mut summary = Summary::default();
             summary.extension_file(self.folder, &root);
-            Parsed { settings: (self.read)(&root), summary: summary.into_text() }
+            let settings = (self.read)(&root);
+            Parsed { settings, summary: summary.into_text(), tls_blocks: root.take_tls_blocks() }
         })
     }
 

@@ -34,6 +34,8 @@ mod sections;
 pub mod settings;
 pub mod text;
 pub mod tls;
+#[doc(hidden)]
+pub mod web;
 mod xml;
 
 use std::path::Path;

@@ -13,6 +13,7 @@ use crate::render::{self, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
 use crate::sections::{listener_options, listeners};
 use crate::settings::{ListenerOptions, TopicGrammar};
+use crate::tls::TlsBlock;
 use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
 
 /// The file name of the built-in configuration in diagnostics.
@@ -41,6 +42,7 @@ pub struct Config {
     /// The authenticators that [`Settings`] has no field for.
     added_authenticators: Vec<&'static str>,
     zone: Option<String>,
+    tls_blocks: Vec<TlsBlock>,
 }
 
 impl Config {
@@ -64,6 +66,12 @@ impl Config {
     #[doc(hidden)]
     pub fn zone(&self) -> Option<&str> {
         self.zone.as_deref()
+    }
+
+    /// Returns the TLS files that this configuration and its extensions use.
+    #[doc(hidden)]
+    pub fn tls_blocks(&self) -> impl Iterator<Item = &TlsBlock> {
+        self.tls_blocks.iter().chain(self.extensions.iter().flat_map(ExtensionState::tls_blocks))
     }
 
     /// Formats the effective settings of all sections for `troupemq config check`.
@@ -140,6 +148,7 @@ impl Schema {
         let added_authenticators = sections::authentication::added(&root);
         let zone = sections::cluster::membership_policy::zone(&root.at("cluster"), &settings.cluster.node_name);
         let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();
+        let tls_blocks = root.take_tls_blocks();
 
         let (errors, warnings) = report.into_parts();
         if !errors.is_empty() {
@@ -147,7 +156,7 @@ impl Schema {
         }
         let loaded = Loaded { settings, warnings };
         let custom_summary = summary.into_text();
-        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators, zone })
+        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators, zone, tls_blocks })
     }
 }
 

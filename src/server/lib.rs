@@ -25,3 +25,5 @@ pub mod reload;
 pub mod service;
 pub mod settings;
 pub mod sys_topics;
+#[doc(hidden)]
+pub mod tls_expiry;

@@ -1,6 +1,7 @@
 //! Either broker, with the files that a row refers to.
 
 use std::fs;
+use std::sync::OnceLock;
 
 use crate::harness::ports::reserve;
 use crate::harness::{SOON, wait};
@@ -22,8 +23,8 @@ pub enum Kind {
     Node,
 }
 
-/// Writes `mosquitto.conf` and its files, and returns the listener's port.
-pub fn prepare(config: &str) -> (Site, u16) {
+/// Writes `mosquitto.conf` and its files, and returns the listener's port. The rows of a table share `keys`.
+pub fn prepare(config: &str, keys: &OnceLock<Site>) -> (Site, u16) {
     let (site, port) = (Site::new(), reserve());
     let listener = if config.contains("PORT") { "" } else { "listener PORT 127.0.0.1" };
     let anonymous = if config.contains("allow_anonymous") { "" } else { "allow_anonymous true" };
@@ -35,12 +36,19 @@ pub fn prepare(config: &str) -> (Site, u16) {
         site.shell("mosquitto_passwd -b -c passwd ann word");
     }
     if config.contains("certfile") {
-        site.make_server_keys();
-        site.version_1("pump", "ca");
-        site.version_1("revoked", "ca");
-        site.shell(REVOKE);
+        site.shell(&format!("cp -R {} .", keys.get_or_init(make_keys).path(".").display()));
     }
     (site, port)
+}
+
+fn make_keys() -> Site {
+    let site = Site::new();
+    site.make_server_keys();
+    site.version_1("pump", "ca");
+    site.version_1("revoked", "ca");
+    site.shell(REVOKE);
+    site.make_fleet();
+    site
 }
 
 pub struct Broker {

@@ -6,6 +6,8 @@ mod coverage;
 mod scripts;
 mod table;
 
+use std::sync::OnceLock;
+
 use super::site::assert_says;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::interop_skipped;
@@ -41,10 +43,10 @@ async fn compare(rows: &[Row]) {
         return;
     }
     let _permit = acquire(Weight::Node);
-    let mut wrong = Vec::new();
+    let (mut wrong, keys) = (Vec::new(), OnceLock::new());
     for Row { config, checks } in rows {
         for kind in [Kind::Mosquitto, Kind::Node] {
-            let (site, port) = broker::prepare(config);
+            let (site, port) = broker::prepare(config, &keys);
             if kind == Kind::Node {
                 let named: Vec<_> = checks.iter().filter_map(|check| check.named).collect();
                 assert_says(&site.try_shell(IMPORT), 0, &named);
@@ -90,6 +92,11 @@ async fn listener_options_behave_the_same_or_are_named() {
 #[tokio::test]
 async fn tls_options_behave_the_same_or_are_named() {
     compare(table::TLS).await;
+}
+
+#[tokio::test]
+async fn revocation_lists_behave_the_same_or_are_named() {
+    compare(table::REVOCATION).await;
 }
 
 #[tokio::test]

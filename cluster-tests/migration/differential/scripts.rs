@@ -58,6 +58,8 @@ pub enum Script {
     Restart,
     /// The SUBACK code for this filter, and which of `ann`'s messages to `jobs/1` and `jobs/secret` arrive.
     Jobs(&'static str),
+    /// Which of these devices of `fleet.sh` are admitted.
+    Admitted(&'static [&'static str]),
     /// Whether a shell command succeeds.
     Shell(&'static str),
 }
@@ -107,6 +109,7 @@ impl Script {
             }
             Self::Restart => restart(broker).await,
             Self::Jobs(filter) => jobs(address, filter).await,
+            Self::Admitted(devices) => broker.site.admitted(broker.port, devices),
             Self::Shell(command) => {
                 let finished = broker.site.try_shell(&command.replace("PORT", &broker.port.to_string()));
                 (if finished.code == Some(0) { "succeeds" } else { "fails" }).to_owned()

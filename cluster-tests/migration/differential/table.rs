@@ -4,12 +4,12 @@ use troupemq_mqtt::ProtocolVersion::{V3_1_1, V5};
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::scripts::Script::{
-    Alias, AliasesToClient, AssignedId, Connack, Delivery, Jobs, Login, Message, Offline, OfflineMember, Overlap, Qos2,
+    Admitted, Alias, AliasesToClient, AssignedId, Connack, Delivery, Jobs, Login, Message, Offline, OfflineMember, Overlap, Qos2,
     ReceiveMaximum, Restart, Retained, Shell, Stalled, Sys, Takeover, ThirdConnection, Unmatched, Will, Window,
 };
 use super::{Row, differs, same};
 
-pub(super) const ALL: &[&[Row]] = &[DEFAULTS, QUEUES, PROTOCOL, ACCESS, SHARED_WITH_DENY, LISTENERS, TLS];
+pub(super) const ALL: &[&[Row]] = &[DEFAULTS, QUEUES, PROTOCOL, ACCESS, SHARED_WITH_DENY, LISTENERS, TLS, REVOCATION];
 
 const WITHOUT_CERTIFICATE: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt -t a -m m -q 1";
 const PUMP: &str = "mosquitto_pub -h localhost -p PORT --cafile ca.crt --cert pump.crt --key pump.key -t a -m m -q 1";
@@ -223,5 +223,36 @@ pub(super) const TLS: &[Row] = &[
             same(Shell(PUMP), "succeeds"),
             same(Shell("openssl s_client -connect 127.0.0.1:PORT -tls1_2 -cert pump.crt -key pump.key"), "fails"),
         ],
+    },
+];
+
+pub(super) const REVOCATION: &[Row] = &[
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/appended.crl",
+        checks: &[same(Admitted(&["good", "revoked"]), "good")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/stale.crl",
+        checks: &[same(Admitted(&["good", "revoked"]), "")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/rollover.crt\ncrlfile fleet/rollover.crl",
+        checks: &[same(Admitted(&["good", "young", "revoked"]), "good young")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/factory.crl",
+        checks: &[same(Admitted(&["built", "good"]), "built")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/version-1.crl",
+        checks: &[same(Admitted(&["good", "revoked"]), "good")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/with-list.crt\ncrlfile fleet/before.crl",
+        checks: &[same(Admitted(&["good", "revoked"]), "good")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/closed-factory.crl",
+        checks: &[differs(Admitted(&["built", "good"]), "built good", "good", "revoked intermediate CA")],
     },
 ];

@@ -49,5 +49,6 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     sys::start(context);
     client_rules::start(context);
     rate_limits::start(context)?;
-    rest::start(context, parts).await
+    let expiring = troupemq_server::tls_expiry::start(context)?;
+    rest::start(context, parts, expiring).await
 }

@@ -9,16 +9,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Parts;
 use crate::broker::reachable;
-use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings, TlsSettings};
+use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings};
 use crate::config::{Config, Settings};
 use crate::edge::admin::{Admin, AdminSettings};
 use crate::edge::rest::{self, Access, ApiServer, Listener, Monitoring};
 use crate::internal_client::InternalClient;
-use crate::kubemq::settings::KubeMqSettings;
 use crate::service::{ServiceContext, StartError};
 
 /// In the data directory.
@@ -49,7 +49,11 @@ pub(in crate::broker) fn start_admin(
 }
 
 #[allow(clippy::unused_async, reason = "async prevents a call outside a runtime, which would panic")]
-pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Option<ApiServer>, StartError> {
+pub(super) async fn start(
+    context: &ServiceContext,
+    parts: &Parts,
+    expiring: watch::Receiver<Vec<String>>,
+) -> Result<Option<ApiServer>, StartError> {
     let node = &context.config().loaded.settings;
     let api = context.config().section::<RestApiSettings>().cloned().unwrap_or_default();
     let admin = start_admin(context.client(), (node, Some(context.config())), context.data(), parts, context.stopping())?;
@@ -62,7 +66,7 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
     let access = Access::new(Arc::clone(&admin), api.access);
     reload::start(context, Arc::clone(&access));
     let is_listening = !listeners.is_empty() || parts.console.is_some();
-    let console = crate::edge::console::start_with(context, is_listening, certificates(context.config()));
+    let console = crate::edge::console::start_with(context, is_listening, expiring);
     let modules =
         vec![crate::edge::backup::start(context), rest::channel_routes(Arc::new(channels::KubeMq::new(context))), console];
     if !is_listening {
@@ -100,16 +104,4 @@ pub(super) async fn start(context: &ServiceContext, parts: &Parts) -> Result<Opt
         }
     }
     Ok(Some(server))
-}
-
-/// The TLS settings of all ports of this node, each with the name that the console shows.
-fn certificates(config: &Config) -> Vec<(String, TlsSettings)> {
-    let settings = &config.loaded.settings;
-    let mqtt = settings.listeners.iter().filter_map(|it| Some((format!("listener {}", it.name), it.tls.as_deref()?.clone())));
-    let https = config.section::<RestApiSettings>().into_iter().flat_map(|api| &api.https);
-    let https = https.map(|it| (format!("the REST API's listener {}", it.name), it.tls.clone()));
-    let peers = settings.cluster.tls.as_ref().filter(|_| settings.cluster.enabled);
-    let peers = peers.map(|tls| ("the cluster transport".to_owned(), tls.files.clone()));
-    let grpc = config.section::<KubeMqSettings>().and_then(|kubemq| kubemq.grpc.as_ref()?.tls.clone());
-    mqtt.chain(https).chain(peers).chain(grpc.map(|tls| ("the gRPC listener".to_owned(), tls))).collect()
 }

@@ -1,6 +1,7 @@
 //! Converts listeners and their TLS options.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
+use std::path::Path;
 
 use super::interfaces;
 use super::output::Output;
@@ -201,8 +202,9 @@ fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, 
             output.error(head, "require_certificate needs cafile or capath; add one");
         }
         tls.set_some("truststore/path", truststore(&authorities, "", output));
-        let crl = options.take(&["crlfile"]).and_then(|line| line.path(output));
-        tls.set_some("truststore/crl", crl.as_ref().map(|path| path.display()));
+        if let Some(line) = options.take(&["crlfile"]) {
+            revocation_lists(&line, &authorities, &mut tls, output);
+        }
         tls.set("client-authentication-mode", "REQUIRED");
     } else {
         for line in options.take_all(&["cafile", "capath", "crlfile"]) {
@@ -217,6 +219,36 @@ fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, 
     minimum_version(options.take(&["tls_version"]), &mut tls, output);
     cipher_suites(options, &mut tls, output);
     Some((tls, required))
+}
+
+/// Mosquitto refuses the clients of a CA whose list has expired. With `crlfile`, it also uses the lists in
+/// `cafile` and `capath`.
+fn revocation_lists(crlfile: &Line, authorities: &[Line], tls: &mut Xml, output: &mut Output) {
+    tls.set_some("truststore/crl", crlfile.path(output).as_ref().map(|path| path.display()));
+    // A missing file is reported where its line is carried over.
+    let quiet = &mut Output::default();
+    for line in authorities {
+        let Some(path) = line.path(quiet) else { continue };
+        let files = if path.is_dir() { source::files_in(&path, line, quiet) } else { vec![path.clone()] };
+        for file in files.iter().filter(|file| !path.is_dir() || is_hashed(file, "r")) {
+            if quiet.read(line, file).is_some_and(|bytes| String::from_utf8_lossy(&bytes).contains("-----BEGIN X509 CRL")) {
+                tls.set("truststore/crl", file.display());
+            }
+        }
+    }
+    tls.set("truststore/require-current-crl", true);
+    output.note(
+        crlfile,
+        "the clients of a revoked intermediate CA are refused too; Mosquitto checks only a client's own certificate",
+    );
+}
+
+/// Whether `openssl rehash` has made this link: `9d66eef0.0` for a certificate, and with the `kind` `r`,
+/// `9d66eef0.r0` for a revocation list. OpenSSL uses no other file in a directory.
+fn is_hashed(file: &Path, kind: &str) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let is_number = |n: &str| n.strip_prefix(kind).is_some_and(|n| n.parse::<u8>().is_ok());
+    name.split_once('.').is_some_and(|(hash, n)| u32::from_str_radix(hash, 16).is_ok() && is_number(n))
 }
 
 /// Mosquitto also sends the intermediate certificates in `cafile`. If it has any for `certfile`, returns the
@@ -254,13 +286,8 @@ pub(super) fn truststore(lines: &[Line], conf: &str, output: &mut Output) -> Opt
     let mut certificates: Vec<Vec<u8>> = Vec::new();
     for (line, path) in &paths {
         let files = if path.is_dir() { source::files_in(path, line, output) } else { vec![path.clone()] };
-        // OpenSSL uses only the links that `openssl rehash` makes, such as `9d66eef0.0`.
-        let hashed = |file: &&std::path::PathBuf| {
-            let name = file.file_name().unwrap_or_default().to_string_lossy();
-            name.split_once('.').is_some_and(|(hash, n)| u32::from_str_radix(hash, 16).is_ok() && n.parse::<u8>().is_ok())
-        };
         certificates
-            .extend(files.iter().filter(|file| !path.is_dir() || hashed(file)).filter_map(|file| output.read(line, file)));
+            .extend(files.iter().filter(|file| !path.is_dir() || is_hashed(file, "")).filter_map(|file| output.read(line, file)));
     }
     if let Some((line, _)) = paths.first().filter(|_| certificates.is_empty()) {
         output.error(line, "the directory has no hashed certificate; run `openssl rehash` on it");

@@ -9,14 +9,13 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, page_size, parse, read_secret, segment};
 use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
+use crate::config::tls::ClientCertificate;
 use crate::edge::rest::model::Timestamp;
 
 const USERS: &str = "access/users";
@@ -184,7 +183,7 @@ enum CertificateCommand {
 
 #[derive(Debug, Args)]
 struct Certificate {
-    /// The certificate's PEM file, or its SHA-256 fingerprint
+    /// A PEM or DER file with the client's certificate, or its SHA-256 fingerprint
     #[arg(value_name = "FILE_OR_SHA256")]
     given: String,
 }
@@ -374,15 +373,23 @@ struct Revoked {
 }
 
 impl Certificate {
-    fn path(&self) -> Result<String, Error> {
+    /// Returns the API's path, and the subject if a file was given.
+    fn find(&self) -> Result<(String, Option<String>), Error> {
         let file = Path::new(&self.given);
         if !file.exists() && !self.given.contains(['/', '.']) {
-            return Ok(format!("{REVOKED}/{}", segment(&self.given)?));
+            return Ok((format!("{REVOKED}/{}", segment(&self.given)?), None));
         }
-        // A chain begins with the client's own certificate.
-        let first = CertificateDer::from_pem_slice(crate::config::text::decode_lossy(&read_file(file)?).as_bytes());
-        let first = first.map_err(|_| Error::Usage(format!("{} has no -----BEGIN CERTIFICATE----- block", file.display())))?;
-        Ok(format!("{REVOKED}/{}", fingerprint(&first)))
+        let found =
+            ClientCertificate::find(&read_file(file)?).map_err(|why| Error::Usage(format!("{} {why}", file.display())))?;
+        let (sha256, subject) = (fingerprint(&found.der), visible(&found.subject));
+        if found.is_ca {
+            return Err(Error::Usage(format!(
+                "{} has no client certificate: {subject} is a CA; to refuse its clients, remove it from <truststore>; if a client \
+                 presents this certificate as its own, give its fingerprint instead: {sha256}",
+                file.display()
+            )));
+        }
+        Ok((format!("{REVOKED}/{sha256}"), Some(subject)))
     }
 }
 
@@ -395,9 +402,13 @@ pub(super) fn certificate(arguments: &CertificateArgs) -> Result<(), Error> {
             output::print_list(json, &found, ["SHA-256", "REVOKED", "BY", "NOTE"], row, "no revoked certificates")
         }
         CertificateCommand::Revoke { certificate, note } => {
-            let answer = api.json(api.request(Method::PUT, &certificate.path()?).query(&[("note", note)]))?;
-            output::print(json, &answer, || Ok(format!("revoked {}", parse::<Revoked>(&answer)?.sha256)))
+            let (path, subject) = certificate.find()?;
+            let answer = api.json(api.request(Method::PUT, &path).query(&[("note", note)]))?;
+            let subject = subject.map(|subject| format!(" ({subject})")).unwrap_or_default();
+            output::print(json, &answer, || Ok(format!("revoked {}{subject}", parse::<Revoked>(&answer)?.sha256)))
         }
-        CertificateCommand::Accept(certificate) => delete(&api, &certificate.path()?, "the certificate is accepted again", json),
+        CertificateCommand::Accept(certificate) => {
+            delete(&api, &certificate.find()?.0, "the certificate is accepted again", json)
+        }
     }
 }

@@ -107,7 +107,8 @@ impl Framing {
             return to.write_all(frames).await.map(|()| written);
         }
         while let Some((&length, rest)) = frames.split_first_chunk() {
-            let (content, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize).ok_or(io::ErrorKind::InvalidInput)?;
+            let (content, rest) =
+                rest.split_at_checked(u32::from_le_bytes(length) as usize).ok_or(io::ErrorKind::InvalidInput)?;
             to.write_all([length, length.map(|byte| !byte)].as_flattened()).await?;
             to.write_all(content).await?;
             to.write_all(&crc32fast::hash(content).to_le_bytes()).await?;
@@ -148,7 +149,10 @@ impl Framing {
 /// Logs a warning if a connection with `peer` has ended because of a damaged frame.
 pub(super) fn log_damage(peer: &str, ended: &io::Result<()>) {
     if ended.as_ref().is_err_and(is_damage) {
-        tracing::warn!(peer, "closed a connection because data from another node arrived damaged; check the network between the two");
+        tracing::warn!(
+            peer,
+            "closed a connection because data from another node arrived damaged; check the network between the two"
+        );
     }
 }
 

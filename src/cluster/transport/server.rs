@@ -294,7 +294,11 @@ async fn take_message(peer: &Peer, receiver: &Arc<dyn Receiver>, message: PeerMe
     }
 }
 
-async fn write_answers(mut queue: mpsc::Receiver<Inbound>, write: impl tokio::io::AsyncWrite + Unpin, framing: Framing) -> io::Result<()> {
+async fn write_answers(
+    mut queue: mpsc::Receiver<Inbound>,
+    write: impl tokio::io::AsyncWrite + Unpin,
+    framing: Framing,
+) -> io::Result<()> {
     let mut write = BufWriter::with_capacity(16 * 1024, write);
     let mut answers = Vec::with_capacity(64);
     while queue.recv_many(&mut answers, 64).await > 0 {
@@ -350,7 +354,8 @@ mod tests {
         let (mut old, old_end) = tokio::io::duplex(1024);
         let (mut new, new_end) = tokio::io::duplex(1024);
         let (answers, _kept) = mpsc::channel(8);
-        let mut old_read = std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, old_end, Framing::Unchecked, answers.clone()));
+        let mut old_read =
+            std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, old_end, Framing::Unchecked, answers.clone()));
         let mut new_read = std::pin::pin!(read_frames(&transport, &peer, 5, &receiver, new_end, Framing::Unchecked, answers));
         let settled = |ticket| Outbound::Message(PeerMessage::Settled { ticket });
         say(&mut old, Outbound::Turn(1)).await;

@@ -10,12 +10,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, AlertDescription};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
@@ -23,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::settings::NodeTlsSettings;
 use crate::config::tls::{self, Fault, Files, NodeConfig, TlsError, names};
-use crate::env::clock::wall_ms;
 use crate::env::socket::Stream;
 
 use super::handshake::{self, HandshakeError, Refusal};
@@ -31,10 +29,6 @@ use super::link::HANDSHAKE_TIMEOUT;
 
 /// Interval of checks for changed TLS files.
 const PERIOD: Duration = Duration::from_secs(10);
-/// A certificate that expires within this time causes a warning.
-const EXPIRY_WARNING_S: i64 = 3 * 24 * 3_600;
-/// Interval of that warning.
-const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The first byte of a TLS record with a handshake.
 const HANDSHAKE: u8 = 22;
 /// A TLS record with the fatal alert `insufficient_security`, which rustls never sends. A node
@@ -51,8 +45,6 @@ const LINGER_BYTES_MAX: u64 = 64 * 1024;
 pub struct Tls {
     settings: NodeTlsSettings,
     current: RwLock<NodeConfig>,
-    /// When this node's certificate expires, in seconds since 1970.
-    expires_s: AtomicI64,
     /// A fingerprint of the files' content, or the error from reading them.
     seen: Mutex<Result<u128, TlsError>>,
 }
@@ -65,13 +57,7 @@ impl Tls {
     /// Fails if the files are unreadable or unusable for TLS.
     pub fn load(settings: NodeTlsSettings) -> Result<Self, TlsError> {
         let files = Files::read(&settings.files)?;
-        let (config, expires_s) = build(&settings, &files)?;
-        Ok(Self {
-            current: RwLock::new(config),
-            expires_s: AtomicI64::new(expires_s),
-            seen: Mutex::new(Ok(files.fingerprint())),
-            settings,
-        })
+        Ok(Self { current: RwLock::new(build(&settings, &files)?), seen: Mutex::new(Ok(files.fingerprint())), settings })
     }
 
     /// Reloads the files if they have changed since the last call, and returns `None` otherwise.
@@ -82,10 +68,7 @@ impl Tls {
         if std::mem::replace(&mut *self.seen.lock(), now.clone()) == now {
             return None;
         }
-        Some(files.and_then(|files| build(&self.settings, &files)).map(|(config, expires_s)| {
-            *self.current.write() = config;
-            self.expires_s.store(expires_s, Ordering::Relaxed);
-        }))
+        Some(files.and_then(|files| build(&self.settings, &files)).map(|config| *self.current.write() = config))
     }
 
     pub(super) fn is_optional(&self) -> bool {
@@ -127,37 +110,16 @@ impl Tls {
     fn limit(&self) -> Duration {
         Duration::from_millis(self.settings.files.handshake_timeout_ms)
     }
-
-    /// Logs if this node's certificate has expired or expires soon, and returns whether it did.
-    fn log_expiry(&self, now_s: i64) -> bool {
-        let (expires_s, path) = (self.expires_s.load(Ordering::Relaxed), self.settings.files.keystore.path.display());
-        let left_s = expires_s.saturating_sub(now_s);
-        if left_s <= 0 {
-            tracing::error!(%path, "this node's certificate has expired, so other nodes refuse its new connections; renew it (no restart is \
-             needed)");
-        } else if left_s < EXPIRY_WARNING_S {
-            let hours = left_s / 3_600;
-            tracing::warn!(%path, hours, "this node's certificate expires soon; renew it (no restart is needed)");
-        }
-        left_s < EXPIRY_WARNING_S
-    }
 }
 
-fn build(settings: &NodeTlsSettings, files: &Files) -> Result<(NodeConfig, i64), TlsError> {
-    let material = files.parse(&settings.files)?;
-    let config = tls::node_config(&settings.files, &material)?;
-    Ok((config, material.own_end_s().unwrap_or(i64::MAX)))
+fn build(settings: &NodeTlsSettings, files: &Files) -> Result<NodeConfig, TlsError> {
+    tls::node_config(&settings.files, &files.parse(&settings.files)?)
 }
 
 /// Reloads changed files until the transport stops. Only new connections use them. An unusable file
 /// is logged once, and the previous configuration stays in use.
 pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
-    let mut expiry_logged: Option<Instant> = None;
     loop {
-        if expiry_logged.is_none_or(|at| at.elapsed() >= EXPIRY_LOG_INTERVAL) {
-            let now_s = i64::try_from(wall_ms() / 1_000).unwrap_or(i64::MAX);
-            expiry_logged = tls.log_expiry(now_s).then(Instant::now);
-        }
         tokio::select! {
             () = cancel.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
@@ -166,7 +128,6 @@ pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
         match tokio::task::spawn_blocking(move || reloading.reload()).await {
             Ok(None) => {}
             Ok(Some(Ok(()))) => {
-                expiry_logged = None;
                 tracing::info!("reloaded the cluster's TLS files; new connections between nodes use them");
             }
             Ok(Some(Err(error))) => {

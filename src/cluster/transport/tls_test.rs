@@ -329,19 +329,3 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_reported_once()
     assert!(matches!(dialed, Err(HandshakeError::Certificate { fault: Fault::Untrusted })), "{:?}", dialed.err());
     assert!(matches!(accepted, Err(HandshakeError::OwnCertificate { fault: Fault::Untrusted })), "{:?}", accepted.err());
 }
-
-#[test]
-fn the_expiry_of_the_nodes_certificate_is_logged() {
-    let rig = Rig::new();
-    let (far, past) = (rig.ca.node(&["a"], 1), rig.ca.expired_node(&["b"]));
-    let now_s = i64::try_from(wall_ms() / 1_000).unwrap();
-    let far = Tls::load(rig.settings("a", &far)).unwrap();
-    let expires_s = far.expires_s.load(Ordering::Relaxed);
-    assert!(
-        !far.log_expiry(now_s)
-            && !far.log_expiry(expires_s - EXPIRY_WARNING_S)
-            && far.log_expiry(expires_s - EXPIRY_WARNING_S + 1)
-    );
-    assert!(far.log_expiry(expires_s + 1));
-    assert!(Tls::load(rig.settings("b", &past)).unwrap().log_expiry(now_s));
-}

@@ -13,6 +13,7 @@ use crate::home::Home;
 use crate::limits::{FILE_PATH_LEN_MAX, NAME_LEN_MAX};
 use crate::redact;
 use crate::settings::Secret;
+use crate::tls::TlsBlock;
 use crate::xml::Element;
 
 /// The state that all views of one document share.
@@ -22,11 +23,12 @@ pub(crate) struct Context<'a> {
     env: &'a dyn Fn(&str) -> Option<String>,
     home: &'a Home,
     endpoints: RefCell<Vec<Endpoint>>,
+    tls_blocks: RefCell<Vec<TlsBlock>>,
 }
 
 impl<'a> Context<'a> {
     pub(crate) fn new(schema: &'a Schema, report: &'a Report, env: &'a dyn Fn(&str) -> Option<String>, home: &'a Home) -> Self {
-        Self { schema, report, env, home, endpoints: RefCell::default() }
+        Self { schema, report, env, home, endpoints: RefCell::default(), tls_blocks: RefCell::default() }
     }
 }
 
@@ -231,6 +233,15 @@ impl<'a> View<'a> {
 
     pub(crate) fn take_endpoints(&self) -> Vec<Endpoint> {
         self.context.endpoints.take()
+    }
+
+    /// Declares TLS files whose expiry a running node announces.
+    pub(crate) fn add_tls_block(&self, block: TlsBlock) {
+        self.context.tls_blocks.borrow_mut().push(block);
+    }
+
+    pub(crate) fn take_tls_blocks(&self) -> Vec<TlsBlock> {
+        self.context.tls_blocks.take()
     }
 
     /// Returns the normalized value if it is valid, and otherwise the default.

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use super::listeners::{ALL, WEBSOCKET, WITH_TLS};
 use crate::render::Summary;
 use crate::schema::{Rule, View, path};
+use crate::web;
 
 /// Further settings of one listener. See [`Config::listener_options`](crate::Config::listener_options).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,11 +23,26 @@ pub struct ListenerOptions {
     pub trusted_proxies: Vec<Network>,
     /// Whether the common name in a trusted proxy's PROXY header counts as a verified certificate.
     pub proxies_authenticate: bool,
+    /// Whether a client certificate is rejected unless its issuer has a revocation list that is valid now.
+    pub requires_current_crl: bool,
+    /// Empty allows all origins.
+    allowed_origins: Vec<String>,
 }
 
 impl ListenerOptions {
     pub fn is_trusted_proxy(&self, peer: IpAddr) -> bool {
         self.trusted_proxies.iter().any(|network| network.contains(peer))
+    }
+
+    /// Whether a WebSocket upgrade may have this `Origin` header.
+    #[doc(hidden)]
+    pub fn allows_origin(&self, header: &str) -> bool {
+        let allows = |entry: &String| match entry.as_str() {
+            "*" => true,
+            web::LOOPBACK => web::is_loopback(header),
+            entry => web::origin(header).is_some_and(|origin| origin.eq_ignore_ascii_case(entry)),
+        };
+        self.allowed_origins.is_empty() || self.allowed_origins.iter().any(allows)
     }
 }
 
@@ -126,7 +142,7 @@ fn bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-pub(super) fn rules() -> [Rule; 5] {
+pub(super) fn rules() -> [Rule; 7] {
     [
         Rule::flag("*/ipv6-only", false, "A listener on `::` then accepts no IPv4, so that an IPv4 listener can have the same port.").each(ALL),
         Rule::choice(
@@ -159,6 +175,21 @@ pub(super) fn rules() -> [Rule; 5] {
         .default(16_384)
         .unit("bytes")
         .each(WITH_TLS),
+        Rule::flag(
+            "*/tls/truststore/require-current-crl",
+            false,
+            "TLS only: rejects all certificates of a CA whose revocation list has expired, as Mosquitto does. Otherwise the list stays in \
+             use, with a warning.",
+        )
+        .each(WITH_TLS),
+        Rule::text(
+            "*/allowed-origins/origin",
+            "WebSocket only: an origin whose web pages may connect. Clients that send no `Origin` header may always connect.",
+        )
+        .format("an origin such as `https://app.example.com`, `loopback` for all pages on `localhost` or a loopback address, or `*`")
+        .repeated()
+        .if_absent("all origins")
+        .each(WEBSOCKET),
     ]
 }
 
@@ -179,6 +210,19 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         options.tls_record_size_max = listener.optional("tls/max-record-size");
         print(&listener.at("tls/max-record-size"));
     }
+    if WITH_TLS.contains(&kind) {
+        let required = listener.at("tls/truststore/require-current-crl");
+        options.requires_current_crl = listener.flag("tls/truststore/require-current-crl");
+        print(&required);
+        if options.requires_current_crl && !listener.at("tls/truststore/crl").exists() {
+            required.error("there is no revocation list; add <crl>..</crl>, or remove this element");
+        }
+    }
+    if WEBSOCKET.contains(&kind) {
+        let origins = listener.at("allowed-origins");
+        options.allowed_origins = read_origins(&origins);
+        origins.all("origin").iter().for_each(&mut print);
+    }
     let proxies = listener.at("trusted-proxies");
     options.trusted_proxies = Network::read_trusted_proxies(listener);
     for proxy in proxies.all("proxy") {
@@ -191,6 +235,22 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         proxies.error("has no effect without the PROXY protocol; add <proxy-protocol>true</proxy-protocol> to the listener");
     }
     options
+}
+
+fn read_origins(list: &View<'_>) -> Vec<String> {
+    let elements = list.all("origin");
+    if list.exists() && elements.is_empty() {
+        list.error("found no <origin>; add one such as <origin>https://app.example.com</origin>, or remove the element");
+    }
+    let read = |element: &View<'_>| {
+        let text = element.content().unwrap_or_default();
+        let origin = if text == "*" || text == web::LOOPBACK { Some(text.to_owned()) } else { web::origin(text) };
+        if origin.is_none() {
+            element.invalid("a scheme, a host and an optional port, such as https://app.example.com, or loopback, or *");
+        }
+        origin
+    };
+    elements.iter().filter_map(read).collect()
 }
 
 /// Whether a proxy passes on client certificates to any listener. `view` may be any view of the file.

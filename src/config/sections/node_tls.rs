@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use tokio_rustls::rustls::pki_types::UnixTime;
 
 use super::cluster::TRANSPORTS;
-use super::tls::{block, common_rules, open, report};
+use super::tls::{announce_expiry, block, common_rules, element, open, report};
 use crate::schema::{Rule, Section, View};
 use crate::settings::{ClientAuthentication, ClusterSettings, TlsSettings};
-use crate::tls::{Fault, Material, names, node_config};
+use crate::tls::{Fault, Material, TlsBlock, names, node_config};
 
 /// Mutual TLS between nodes.
 #[derive(Debug, Clone, PartialEq)]
@@ -87,7 +87,12 @@ pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsS
     };
     if tls.report().errors() == before {
         match open(&settings.files).and_then(|material| node_config(&settings.files, &material).map(|_| material)) {
-            Ok(material) => check_certificate(&tls.at("keystore/path"), &settings, &cluster.node_name, &material),
+            Ok(material) => {
+                check_certificate(&tls.at("keystore/path"), &settings, &cluster.node_name, &material);
+                if cluster.enabled {
+                    announce_expiry(TlsBlock::Server(settings.files.clone()), &material.expiries(), |part| element(tls, part));
+                }
+            }
             Err(error) => report(tls, &error),
         }
         if settings.optional {

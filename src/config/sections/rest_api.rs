@@ -11,6 +11,7 @@ use crate::rbac::{Hash, Password};
 use crate::render::Summary;
 use crate::schema::{CustomSection, Rule, Section, View};
 use crate::settings::{Network, Secret, TlsSettings};
+use crate::web;
 
 /// Tokens are not throttled like passwords, so they must be too long to guess.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -112,9 +113,10 @@ impl CustomSection for RestApiSettings {
             Rule::word("auth/tokens/token/name", "The token's name in the audit log.").if_absent("required"),
             Rule::secret("auth/tokens/token/secret", "The token: at least 16 printable ASCII characters.").if_absent("required"),
             Rule::choice("auth/tokens/token/role", ROLES, role),
-            Rule::word("allowed-hosts/host", "A DNS name under which callers reach the API. `*` allows all names.")
-                .repeated()
-                .if_absent("`localhost`; any name if logins are required on a listener outside loopback"),
+            web::allowed_hosts_rule(
+                "A DNS name under which callers reach the API. `*` allows all names.",
+                "`localhost`; any name if logins are required on a listener outside loopback",
+            ),
             Network::trusted_proxies_rule(),
             Rule::bytes("trace-max-bytes", 4096, "The size of one trace recording on one node.").default(TRACE_BYTES_DEFAULT),
         ];
@@ -226,7 +228,7 @@ fn access(api: &View<'_>) -> ApiAccess {
         anonymous_role: auth.choice("anonymous-role", ANONYMOUS_ROLES),
         users,
         tokens,
-        allowed_hosts: api.at("allowed-hosts").all("host").iter().filter_map(host).collect(),
+        allowed_hosts: web::read_allowed_hosts(api),
         trusted_proxies: Network::read_trusted_proxies(api),
     }
 }
@@ -283,14 +285,6 @@ fn token(token: &View<'_>, names: &mut HashSet<String>) -> Option<ApiToken> {
         return None;
     };
     Some(ApiToken { name: name?, secret, role: token.choice("role", ROLES) })
-}
-
-fn host(host: &View<'_>) -> Option<String> {
-    let name = host.content()?;
-    if name != "*" && !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
-        host.invalid("a DNS name without scheme or port, such as mqtt.example.com, or *");
-    }
-    Some(name.trim_end_matches('.').to_ascii_lowercase())
 }
 
 const INTRO: &str = "`rest-api/enabled` and the plain listeners are in the previous chapter. There is no default password. Without users \

@@ -5,11 +5,12 @@
 use std::path::PathBuf;
 
 use tokio_rustls::rustls::SupportedCipherSuite;
+use tokio_rustls::rustls::pki_types::UnixTime;
 
 use super::{U32_MAX, listeners};
 use crate::schema::{Rule, Section, View};
 use crate::settings::Secret;
-use crate::tls::{self, Files, Material, Part, Resumption, TlsError, suites};
+use crate::tls::{self, Expiry, Files, Material, Part, Resumption, TlsBlock, TlsError, expiry, suites};
 
 /// A `<tls>` block.
 #[derive(Debug, Clone, PartialEq)]
@@ -114,7 +115,8 @@ pub(super) fn common_rules(without_truststore: &str) -> Vec<Rule> {
         Rule::secret("*/tls/truststore/password", "The password of a PKCS12 or JKS trust store.").if_absent("none").hivemq(),
         Rule::file(
             "*/tls/truststore/crl",
-            "A certificate revocation list, PEM or DER. If any is set, certificates from a CA without a list are rejected too.",
+            "A file with certificate revocation lists, PEM or DER. Each CA's newest list counts. If any is set, a certificate whose \
+             own issuer has no list is rejected too.",
         )
         .repeated()
         .if_absent("none"),
@@ -158,10 +160,12 @@ pub(super) fn server_block(tls: &View<'_>, client_authentication: ClientAuthenti
     let unused = client_authentication == ClientAuthentication::None && settings.truststore.is_some();
     // An unused store need not exist.
     settings.truststore.take_if(|store| unused && !store.path.exists());
-    if tls.report().errors() == before
-        && let Err(error) = open(&settings).and_then(|material| tls::server_config(&settings, &material, &Resumption::none()))
-    {
-        report(tls, &error);
+    if tls.report().errors() == before {
+        match open(&settings).and_then(|material| tls::server_config(&settings, &material, &Resumption::none()).map(|_| material))
+        {
+            Ok(material) => announce_expiry(TlsBlock::Server(settings.clone()), &material.expiries(), |part| element(tls, part)),
+            Err(error) => report(tls, &error),
+        }
     }
     if unused && tls.report().errors() == before {
         report_unused_truststore(tls);
@@ -214,9 +218,22 @@ pub(super) fn open(settings: &TlsSettings) -> Result<Material, TlsError> {
     Files::read(settings)?.parse(settings)
 }
 
-/// Reports an error at the element that caused it.
-pub(super) fn report(tls: &View<'_>, error: &TlsError) {
-    let view = match error.part {
+/// Warns of each file of the block that has expired or will soon, and has a running node watch the files.
+pub(super) fn announce_expiry<'a>(block: TlsBlock, expiries: &[Expiry], element: impl Fn(Part) -> View<'a>) {
+    let now_s = expiry::seconds(UnixTime::now());
+    let parts: Vec<_> = block.files().into_iter().map(|(part, _)| part).collect();
+    for &part in &parts {
+        if let Some(urgent) = Expiry::most_urgent(expiries.iter().filter(|expiry| expiry.part == part), now_s) {
+            element(part).warning(urgent.describe(now_s));
+        }
+    }
+    if let Some(&part) = parts.first() {
+        element(part).add_tls_block(block);
+    }
+}
+
+pub(super) fn element<'a>(tls: &View<'a>, part: Part) -> View<'a> {
+    match part {
         Part::Keystore => tls.at("keystore/path"),
         Part::KeystorePassword => tls.at("keystore/password"),
         Part::PrivateKey => tls.at("keystore/private-key-path"),
@@ -224,7 +241,12 @@ pub(super) fn report(tls: &View<'_>, error: &TlsError) {
         Part::TruststorePassword => tls.at("truststore/password"),
         Part::Crl(n) => tls.at("truststore").all("crl").into_iter().nth(n).unwrap_or_else(|| tls.at("truststore/crl")),
         Part::CipherSuites => tls.at("cipher-suites"),
-    };
+    }
+}
+
+/// Reports an error at the element that caused it.
+pub(super) fn report(tls: &View<'_>, error: &TlsError) {
+    let view = element(tls, error.part);
     let paths = ["keystore/path", "keystore/private-key-path", "truststore/path"].map(|path| tls.at(path));
     let paths = paths.into_iter().chain(tls.at("truststore").all("crl"));
     view.error(paths.fold(error.to_string(), |message, path| path.redact_path(&message)));

@@ -3,7 +3,7 @@
 use super::tls::{self, MODES, common_rules};
 use crate::schema::{Rule, View};
 use crate::settings::TlsSettings;
-use crate::tls::ClientTls;
+use crate::tls::{ClientTls, TlsBlock, TlsError};
 
 /// Moves rules from `*/tls` to `path`.
 fn below(path: &str, rules: impl IntoIterator<Item = Rule>) -> Vec<Rule> {
@@ -70,13 +70,27 @@ impl ClientTls {
         // The system's roots are those of the machine that runs the broker, so they are not checked.
         let check = || {
             let material = settings.load()?;
-            if settings.truststore.is_some() { material.rustls_config().map(drop) } else { Ok(()) }
+            if settings.truststore.is_some() {
+                material.rustls_config()?;
+            }
+            Ok::<_, TlsError>(material.expiries())
         };
-        if tls.report().errors() == before
-            && let Err(error) = check()
-        {
-            tls::report(tls, &error);
+        if tls.report().errors() == before {
+            match check() {
+                Ok(expiries) => {
+                    tls::announce_expiry(TlsBlock::Client(settings.clone()), &expiries, |part| tls::element(tls, part))
+                }
+                Err(error) => tls::report(tls, &error),
+            }
         }
         Some(settings)
+    }
+
+    /// Announces the expiry of files that a URL names, as [`Self::read`] does for those of a block.
+    #[doc(hidden)]
+    pub fn announce_expiry(&self, url: &View<'_>) {
+        if let Ok(material) = self.load() {
+            tls::announce_expiry(TlsBlock::Client(self.clone()), &material.expiries(), |_| url.clone());
+        }
     }
 }

@@ -10,9 +10,10 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedCipherSuite};
 
 use super::legacy::LegacyVerifier;
+use super::revocation::RevocationLists;
 use super::store::{self, Identity};
 use super::verify::{self, Exceptions};
-use super::{Part, TlsError, read, server};
+use super::{Expiry, Part, TlsError, expiry, read, server};
 use crate::settings::{Secret, StoreSettings};
 
 /// Base64 characters in a line of PEM.
@@ -114,7 +115,7 @@ impl ClientMaterial {
         let (provider, versions) = server::provider_for(&settings.cipher_suites, settings.tls_1_2, settings.tls_1_3);
         let algorithms = provider.signature_verification_algorithms;
         // Public CAs issue no legacy certificates.
-        let legacy = LegacyVerifier::new(self.anchors.as_deref().unwrap_or_default(), &[], algorithms);
+        let legacy = LegacyVerifier::new(self.anchors.as_deref().unwrap_or_default(), RevocationLists::default(), algorithms);
         let exceptions = Exceptions::Legacy { legacy, common_name_counts: self.anchors.is_some() };
         let builder = verify::client_builder(provider, &versions, roots, exceptions, settings.hostname_verification)
             .map_err(|error| server::suites_refused(&error))?;
@@ -122,6 +123,11 @@ impl ClientMaterial {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified.clone()))),
             None => builder.with_no_client_auth(),
         })
+    }
+
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let chain = self.identity.as_ref().map(|identity| identity.certified.cert.as_slice());
+        expiry::all(chain.unwrap_or_default(), self.anchors.as_deref().unwrap_or_default(), &RevocationLists::default())
     }
 
     /// Returns the trust store as PEM, or `None` if the system's roots apply.

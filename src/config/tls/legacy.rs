@@ -8,15 +8,18 @@
 use der::asn1::AnyRef;
 use der::{Decode, Encode};
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
+use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::crypto::{
     WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key,
 };
 use tokio_rustls::rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
+    CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
 };
 use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error};
 use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+
+use super::revocation::RevocationLists;
 
 /// Intermediate certificates that are considered, which bounds the signature checks of a handshake.
 const INTERMEDIATES_MAX: usize = 6;
@@ -33,35 +36,14 @@ pub(super) enum Usage {
 pub(super) struct LegacyVerifier {
     /// Each certificate with its subject.
     anchors: Vec<(Vec<u8>, CertificateDer<'static>)>,
-    crls: Vec<RevocationList>,
+    crls: RevocationLists,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-#[derive(Debug)]
-struct RevocationList {
-    der: CertificateRevocationListDer<'static>,
-    issuer: Vec<u8>,
-    /// Sorted.
-    serials: Vec<Vec<u8>>,
-}
-
 impl LegacyVerifier {
-    pub(super) fn new(
-        anchors: &[CertificateDer<'static>],
-        crls: &[CertificateRevocationListDer<'static>],
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Self {
+    pub(super) fn new(anchors: &[CertificateDer<'static>], crls: RevocationLists, algorithms: WebPkiSupportedAlgorithms) -> Self {
         let anchors = anchors.iter().filter_map(|der| Some((parse(der)?.subject().as_raw().to_vec(), der.clone()))).collect();
-        let list = |der: &CertificateRevocationListDer<'static>| {
-            // A list that cannot be parsed covers no issuer, so its certificates are rejected.
-            let Ok((_, list)) = CertificateRevocationList::from_der(der) else {
-                return RevocationList { der: der.clone(), issuer: Vec::new(), serials: Vec::new() };
-            };
-            let mut serials: Vec<_> = list.iter_revoked_certificates().map(|entry| entry.raw_serial().to_vec()).collect();
-            serials.sort_unstable();
-            RevocationList { der: der.clone(), issuer: list.issuer().as_raw().to_vec(), serials }
-        };
-        Self { anchors, crls: crls.iter().map(list).collect(), algorithms }
+        Self { anchors, crls, algorithms }
     }
 
     /// Reviews a certificate that webpki has rejected with `rejection`.
@@ -80,10 +62,19 @@ impl LegacyVerifier {
             return Err(rejection);
         }
         check_own_fields(&leaf, now, usage)?;
-        if listed {
-            return if self.is_revoked(&leaf) { Err(CertificateError::Revoked.into()) } else { Ok(()) };
+        if listed && self.crls.any_names(&leaf) {
+            return Err(CertificateError::Revoked.into());
         }
-        Ok(self.check_chain(leaf, intermediates, now, usage)?)
+        if listed && !self.crls.must_be_current {
+            return Ok(());
+        }
+        Ok(self.crls.check(&self.chain(leaf, intermediates, now, usage)?, now)?)
+    }
+
+    /// Returns the certificate that webpki has made a trust anchor from. An anchor's fields lack their DER headers.
+    pub(super) fn certificate_of(&self, anchor: &TrustAnchor<'_>) -> Option<X509Certificate<'_>> {
+        let named = self.anchors.iter().filter(|(subject, _)| subject.ends_with(&anchor.subject));
+        named.filter_map(|(_, der)| parse(der)).find(|found| found.public_key().raw.ends_with(&anchor.subject_public_key_info))
     }
 
     /// Whether the trust store contains exactly this certificate.
@@ -120,14 +111,15 @@ impl LegacyVerifier {
         })
     }
 
-    /// Follows the issuers of `certificate` to the trust store.
-    fn check_chain<'a>(
-        &self,
+    /// Follows the issuers of `certificate` to the trust store, and returns the whole chain.
+    fn chain<'a>(
+        &'a self,
         mut certificate: X509Certificate<'a>,
         intermediates: &'a [CertificateDer<'_>],
         now: UnixTime,
         usage: Usage,
-    ) -> Result<(), CertificateError> {
+    ) -> Result<Vec<X509Certificate<'a>>, CertificateError> {
+        let mut chain = Vec::new();
         let mut unused: Vec<_> = intermediates.iter().take(INTERMEDIATES_MAX).filter_map(|der| parse(der)).collect();
         // The number of intermediate certificates below the next issuer.
         let mut below = 0;
@@ -136,48 +128,33 @@ impl LegacyVerifier {
                 issuer.subject().as_raw() == certificate.issuer().as_raw()
                     // Name constraints are not evaluated here, so such a CA is not used.
                     && matches!(issuer.name_constraints(), Ok(None))
-                    && self.is_signed_by(certificate.as_raw(), issuer)
+                    && is_signed_by(certificate.as_raw(), issuer)
             };
             let named = self.anchors.iter().filter(|(subject, _)| subject == certificate.issuer().as_raw());
             if let Some(anchor) = named.filter_map(|(_, der)| parse(der)).find(issued) {
-                return self.check_revocation(&certificate, &anchor);
+                chain.extend([certificate, anchor]);
+                return Ok(chain);
             }
             let position = unused.iter().position(|issuer| may_issue(issuer, below) && issued(issuer));
             let issuer = unused.swap_remove(position.ok_or(CertificateError::UnknownIssuer)?);
             check_own_fields(&issuer, now, usage)?;
-            self.check_revocation(&certificate, &issuer)?;
+            chain.push(certificate);
             (certificate, below) = (issuer, below + 1);
         }
     }
-
-    /// If there are revocation lists, the issuer must have signed one of them.
-    fn check_revocation(&self, certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> Result<(), CertificateError> {
-        let covers = |list: &RevocationList| list.issuer == issuer.subject().as_raw() && self.is_signed_by(&list.der, issuer);
-        if self.is_revoked(certificate) {
-            Err(CertificateError::Revoked)
-        } else if self.crls.is_empty() || self.crls.iter().any(covers) {
-            Ok(())
-        } else {
-            Err(CertificateError::UnknownRevocationStatus)
-        }
-    }
-
-    fn is_revoked(&self, certificate: &X509Certificate<'_>) -> bool {
-        let mut lists = self.crls.iter().filter(|list| list.issuer == certificate.issuer().as_raw());
-        lists.any(|list| list.serials.binary_search_by(|serial| serial.as_slice().cmp(certificate.raw_serial())).is_ok())
-    }
-
-    /// Verifies the signature of a certificate or revocation list.
-    fn is_signed_by(&self, der: &[u8], issuer: &X509Certificate<'_>) -> bool {
-        let Ok(fields) = Vec::<AnyRef<'_>>::from_der(der) else { return false };
-        let [content, algorithm, signature] = fields.as_slice() else { return false };
-        let (Ok(content), [0, signature @ ..]) = (content.to_der(), signature.value()) else { return false };
-        let candidates = self.algorithms.all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm.value());
-        verify(candidates, issuer.public_key().raw, &content, signature)
-    }
 }
 
-fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+/// Verifies the signature of a certificate or revocation list.
+pub(super) fn is_signed_by(der: &[u8], issuer: &X509Certificate<'_>) -> bool {
+    let Ok(fields) = Vec::<AnyRef<'_>>::from_der(der) else { return false };
+    let [content, algorithm, signature] = fields.as_slice() else { return false };
+    let (Ok(content), [0, signature @ ..]) = (content.to_der(), signature.value()) else { return false };
+    let all = default_provider().signature_verification_algorithms.all;
+    let candidates = all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm.value());
+    verify(candidates, issuer.public_key().raw, &content, signature)
+}
+
+pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, certificate)| certificate)
 }
 

@@ -3,7 +3,9 @@
 //! `troupemq config check`, startup and reloads share this code, so they find the same mistakes.
 
 mod client;
+mod client_certificate;
 mod ec_key;
+pub(crate) mod expiry;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod fixture;
@@ -13,6 +15,7 @@ pub mod names;
 mod node;
 #[doc(hidden)]
 pub mod pem;
+mod revocation;
 mod server;
 mod store;
 pub mod suites;
@@ -26,6 +29,10 @@ use tokio_rustls::rustls::ServerConfig;
 use xxhash_rust::xxh3::Xxh3;
 
 pub use client::{ClientMaterial, ClientTls};
+#[doc(hidden)]
+pub use client_certificate::ClientCertificate;
+#[doc(hidden)]
+pub use expiry::{Expiry, TlsBlock};
 pub use node::{Fault, NodeConfig};
 pub use server::Resumption;
 pub use store::Material;

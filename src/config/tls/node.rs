@@ -64,7 +64,7 @@ impl PeerVerifier {
         let roots = server::roots(settings, material)?;
         let as_client = server::verifier(settings, material, Arc::clone(&provider))?
             .ok_or_else(|| TlsError { part: Part::Truststore, message: "there is no trust store".to_owned() })?;
-        let legacy = LegacyVerifier::new(&material.anchors, &material.crls, provider.signature_verification_algorithms);
+        let legacy = LegacyVerifier::new(&material.anchors, material.crls.clone(), provider.signature_verification_algorithms);
         Ok(Self { as_client, roots, legacy, provider })
     }
 
@@ -174,6 +174,9 @@ impl Fault {
             // `BadSignature` occurs if a trusted CA has the same name but a different key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::Untrusted,
             CertificateError::Revoked => Self::Revoked,
+            CertificateError::UnknownRevocationStatus => {
+                Self::Other("is from a CA that has no list among the <crl> files".to_owned())
+            }
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => Self::Use,
             other => Self::Other(other.to_string()),
         }

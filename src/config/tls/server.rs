@@ -1,11 +1,12 @@
 //! Builds the rustls server configuration.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::crypto::ring::{ALL_CIPHER_SUITES, Ticketer, default_provider};
+use tokio_rustls::rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::server::{
@@ -14,11 +15,13 @@ use tokio_rustls::rustls::server::{
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
-    DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme, SupportedCipherSuite,
-    SupportedProtocolVersion,
+    CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme,
+    SupportedCipherSuite, SupportedProtocolVersion,
 };
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::legacy::{LegacyVerifier, Usage};
+use super::legacy::{self, LegacyVerifier, Usage};
+use super::revocation::RevocationLists;
 use super::{Material, Part, TlsError, suites};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
@@ -115,26 +118,63 @@ pub(super) fn verifier(
     if mode == ClientAuthentication::None {
         return Ok(None);
     }
-    let refuse = |message: String| TlsError::new(Part::Truststore, &truststore.path, message);
-    // If CRLs are set, every issuer in a chain needs one: unknown revocation status is rejected.
-    let legacy = LegacyVerifier::new(&material.anchors, &material.crls, provider.signature_verification_algorithms);
-    let mut verifier = WebPkiClientVerifier::builder_with_provider(roots(settings, material)?, provider)
-        .with_crls(material.crls.iter().cloned());
+    let (roots, algorithms) = (roots(settings, material)?, provider.signature_verification_algorithms);
+    let mut webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
     if mode == ClientAuthentication::Optional {
-        verifier = verifier.allow_unauthenticated();
+        webpki = webpki.allow_unauthenticated();
     }
-    let crl_refused = |error| match settings.crls.first() {
-        Some(path) => TlsError::new(Part::Crl(0), path, error),
-        None => refuse(format!("{error}")),
-    };
-    Ok(Some(Arc::new(ClientVerifier { webpki: verifier.build().map_err(crl_refused)?, legacy })))
+    let webpki = webpki.build().map_err(|error| TlsError::new(Part::Truststore, &truststore.path, error))?;
+    let legacy = LegacyVerifier::new(&material.anchors, material.crls.clone(), algorithms);
+    Ok(Some(Arc::new(ClientVerifier { webpki, roots, algorithms, crls: material.crls.clone(), legacy })))
 }
 
-/// Verifies client certificates with webpki, and reviews those that it rejects.
+/// Verifies client certificates with webpki and the revocation lists, and reviews those that are rejected.
 #[derive(Debug)]
 struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+    crls: RevocationLists,
     legacy: LegacyVerifier,
+}
+
+impl ClientVerifier {
+    /// Looks for a valid chain that the revocation lists allow. rustls does not reveal the chain that it has
+    /// verified, so this calls webpki itself.
+    fn verify_with_lists(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let refusal = Cell::new(None);
+        let check = |path: &VerifiedPath<'_>| {
+            let between: Vec<_> = path.intermediate_certificates().map(webpki::Cert::der).collect();
+            let sent = [legacy::parse(end_entity)].into_iter().chain(between.iter().map(|der| legacy::parse(der)));
+            let chain: Option<Vec<_>> = sent.chain([self.legacy.certificate_of(path.anchor())]).collect();
+            chain.ok_or(CertificateError::BadEncoding).and_then(|chain| self.crls.check(&chain, now)).map_err(|error| {
+                // A revocation outweighs what another chain lacks.
+                refusal.set(refusal.take().filter(|earlier| *earlier == CertificateError::Revoked).or(Some(error)));
+                webpki::Error::CertRevoked
+            })
+        };
+        let is_valid = EndEntityCert::try_from(end_entity).is_ok_and(|certificate| {
+            let (algorithms, usage) = (self.algorithms.all, KeyUsage::client_auth());
+            certificate.verify_for_usage(algorithms, &self.roots.roots, intermediates, now, usage, None, Some(&check)).is_ok()
+        });
+        if is_valid {
+            return Ok(ClientCertVerified::assertion());
+        }
+        Err(match refusal.take() {
+            Some(error) => error.into(),
+            // Only rustls can convert webpki's errors.
+            None => self
+                .webpki
+                .verify_client_cert(end_entity, intermediates, now)
+                .err()
+                .unwrap_or(CertificateError::UnknownIssuer.into()),
+        })
+    }
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -152,7 +192,12 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.webpki.verify_client_cert(end_entity, intermediates, now).or_else(|rejection| {
+        let verified = if self.crls.is_empty() {
+            self.webpki.verify_client_cert(end_entity, intermediates, now)
+        } else {
+            self.verify_with_lists(end_entity, intermediates, now)
+        };
+        verified.or_else(|rejection| {
             self.legacy.review(rejection, end_entity, intermediates, now, Usage::Client).map(|()| ClientCertVerified::assertion())
         })
     }

@@ -11,8 +11,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListD
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{Files, Part, TlsError, ec_key, jks};
-use crate::settings::{StoreSettings, TlsSettings};
+use super::revocation::{RevocationList, RevocationLists};
+use super::{Expiry, Files, Part, TlsError, ec_key, expiry, jks};
+use crate::settings::{ClientAuthentication, StoreSettings, TlsSettings};
 use crate::text;
 
 /// Certificates in the chain sent to a client. Real chains rarely exceed 3.
@@ -26,7 +27,21 @@ pub struct Material {
     pub(super) identity: CertifiedKey,
     /// The trust anchors for client certificates.
     pub(super) anchors: Vec<CertificateDer<'static>>,
-    pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) crls: RevocationLists,
+}
+
+impl Material {
+    /// Sets whether a client is rejected unless its issuer has a revocation list that is valid now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requiring_current_crl(mut self, is_required: bool) -> Self {
+        self.crls.must_be_current = is_required;
+        self
+    }
+
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        expiry::all(&self.identity.cert, &self.anchors, &self.crls)
+    }
 }
 
 /// A certificate chain with its key.
@@ -49,9 +64,13 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
     let anchors = truststore.map(|(bytes, store)| anchors(bytes, store)).transpose()?.unwrap_or_default();
     let mut crls = Vec::new();
     for (n, (bytes, path)) in files.crls.iter().zip(&settings.crls).enumerate() {
-        crls.extend(revocation_lists(bytes).map_err(|message| TlsError::new(Part::Crl(n), path, message))?);
+        let lists = revocation_lists(bytes).map_err(|message| TlsError::new(Part::Crl(n), path, message))?;
+        // Unused lists need not be valid.
+        for der in lists.into_iter().filter(|_| settings.client_authentication != ClientAuthentication::None) {
+            crls.push(RevocationList::parse(der, Part::Crl(n)).map_err(|message| TlsError::new(Part::Crl(n), path, message))?);
+        }
     }
-    Ok(Material { identity, anchors, crls })
+    Ok(Material { identity, anchors, crls: RevocationLists::new(crls) })
 }
 
 /// Parses a key store. `key` is the content and path of a separate PEM file with the private key.
@@ -139,7 +158,7 @@ fn open_jks(bytes: &[u8], settings: &StoreSettings, [store, password]: [Part; 2]
 
 /// Returns the text of a PEM file without indentation and byte order marks, which concatenation may
 /// leave anywhere. `None` if the file is not PEM. Arbitrary text may precede a section.
-fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
     let text = text::decode_lossy(bytes);
     text.contains("-----BEGIN ").then(|| {
         // A file that lacks its last line break runs into the next one.

@@ -113,7 +113,7 @@ fn trust_stores_and_revocation_lists_are_checked() {
     settings.crls.push(put(directory.path(), "no.crl", "-----BEGIN X-----\n-----END X-----\n"));
     refused(&settings, Part::Crl(1), "contains no certificate revocation list");
     settings.crls = vec![put(directory.path(), "garbage.crl", "garbage")];
-    refused(&settings, Part::Crl(0), "could not be parsed");
+    refused(&settings, Part::Crl(0), "is not a valid certificate revocation list");
 }
 
 #[test]

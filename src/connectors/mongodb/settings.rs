@@ -192,6 +192,8 @@ fn read_uri(mongodb: &View<'_>) -> Secret {
         && let Err(problem) = super::uri::check_usable(uri.expose())
     {
         mongodb.at("uri").non_fatal_error(&format!("the sink cannot connect: {problem}"));
+    } else if let Some(files) = super::uri::tls_files(uri.expose()).filter(|_| mongodb.flag("enabled")) {
+        files.announce_expiry(&mongodb.at("uri"));
     }
     uri
 }

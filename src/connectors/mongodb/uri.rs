@@ -8,6 +8,8 @@ use mongodb::error::{Error, ErrorKind};
 use mongodb::options::{AuthMechanism, ClientOptions, ConnectionString, Credential, HostInfo, ServerAddress, Tls, TlsOptions};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
+use troupemq_config::settings::{Secret, StoreSettings};
+use troupemq_config::tls::ClientTls;
 
 use super::database::connection_string;
 
@@ -113,6 +115,15 @@ pub(super) fn check_usable(uri: &str) -> Result<(), String> {
     // Unlike a drop, this is allowed within another runtime.
     runtime.shutdown_background();
     created.map_err(|error| refusal(&error))
+}
+
+/// Returns the TLS files that a URI names.
+pub(super) fn tls_files(uri: &str) -> Option<ClientTls> {
+    let Some(Tls::Enabled(options)) = connection_string(uri).ok()?.tls else { return None };
+    let store = |path| StoreSettings { path, password: Secret::default() };
+    let mut files = ClientTls::default();
+    (files.keystore, files.truststore) = (options.cert_key_file_path.map(store), options.ca_file_path.map(store));
+    Some(files)
 }
 
 /// The driver finds these faults only when it logs in.

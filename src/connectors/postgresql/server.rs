@@ -37,8 +37,12 @@ pub(super) fn read(section: &View<'_>) -> Option<Server> {
         section.error("the element <url> is missing or empty; add <url>postgresql://user@host:5432/database</url>");
         return None;
     };
-    let server = Server::parse(url.expose(), ClientTls::read(&section.at("tls")));
+    let element = ClientTls::read(&section.at("tls"));
+    let server = Server::parse(url.expose(), element.clone());
     let mut server = server.inspect_err(|problem| section.at("url").error(problem.as_str())).ok()?;
+    if element.is_none_or(|tls| (&tls.keystore, &tls.truststore) != (&server.tls.keystore, &server.tls.truststore)) {
+        server.tls.announce_expiry(&section.at("url"));
+    }
     if let Some(password) = section.secret("password") {
         server.config.password(password.expose());
     }

@@ -8,7 +8,7 @@ mod record;
 mod subscribe;
 
 use actix_web::web::{Data, ServiceConfig};
-use troupemq_config::settings::TlsSettings;
+use tokio::sync::watch;
 use troupemq_server::service::ServiceContext;
 use utoipa::OpenApi;
 
@@ -40,13 +40,13 @@ struct Document;
 /// Starts the recorder and returns the routes. Without a listener, the node records nothing until
 /// it hears from a node that has one.
 pub fn start(context: &ServiceContext, is_listening: bool) -> Module {
-    start_with(context, is_listening, Vec::new())
+    start_with(context, is_listening, watch::channel(Vec::new()).1)
 }
 
-/// Like [`start`], and watches the expiry of the certificates, each of which is named by its user.
+/// Like [`start`], and shows the warnings about expiring TLS files.
 #[doc(hidden)]
-pub fn start_with(context: &ServiceContext, is_listening: bool, certificates: Vec<(String, TlsSettings)>) -> Module {
-    let recorder = Data::from(Recorder::start(context, is_listening, certificates));
+pub fn start_with(context: &ServiceContext, is_listening: bool, expiring: watch::Receiver<Vec<String>>) -> Module {
+    let recorder = Data::from(Recorder::start(context, is_listening, expiring));
     let streams = Data::new(subscribe::Streams::default());
     Module::new(Document::openapi(), move |routes: &mut ServiceConfig| {
         routes

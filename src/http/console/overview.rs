@@ -185,7 +185,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let reporting = members.iter().zip(&nodes).filter(|(_, node)| node.reading.is_some());
     let reports: Vec<_> = reporting.filter_map(|(member, _)| Some((member.name.as_str(), conditions.get(&member.id)?))).collect();
     OverviewResponse {
-        attention: attention::list(&reports, &full_stored_queues, now_ms),
+        attention: attention::list(&reports, &full_stored_queues),
         missing_nodes: nodes.iter().filter(|node| node.reading.is_none()).map(|node| node.name.clone()).collect(),
         overview: Overview { node: status.node_name, health, summary, warnings, totals, per_second, nodes, groups },
     }

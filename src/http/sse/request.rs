@@ -17,6 +17,7 @@ pub(super) struct Request {
     pub(super) is_http_1_0: bool,
     /// No further request can follow on the connection.
     pub(super) is_last: bool,
+    pub(super) host: Option<String>,
     pub(super) origin: Option<String>,
     /// The request came from a script or an `EventSource`, which should not open a login dialog.
     pub(super) is_from_script: bool,
@@ -64,6 +65,7 @@ impl Request {
             let value = String::from_utf8_lossy(header.value).into_owned();
             match header.name.to_ascii_lowercase().as_str() {
                 "accept" => request.accepts_events |= value.to_ascii_lowercase().contains("text/event-stream"),
+                "host" => request.host = Some(value),
                 "origin" => request.origin = Some(value),
                 "authorization" => request.authorization = Some(value),
                 "x-forwarded-for" => request.forwarded_for.push(value),

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
+use troupemq_config::web::is_loopback;
 use troupemq_server::actor::mailbox::clock;
-use url::{Host, Url};
 
 /// When a refused `EventSource` tries again. The time is random, so that browsers do not return together.
 const RETRY_MS: Range<u32> = 1000..3000;
@@ -144,15 +144,6 @@ pub(super) fn sharing<'a>(allowed: &[String], origin: Option<&'a str>, is_ambien
     } else {
         Sharing::None
     }
-}
-
-fn is_loopback(origin: &str) -> bool {
-    Url::parse(origin).is_ok_and(|url| match url.host() {
-        Some(Host::Domain(name)) => name == "localhost",
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        None => false,
-    })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde_json::json;
+use troupemq_config::web;
 use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_name};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::caller::{Caller, Credentials};
@@ -95,7 +96,14 @@ async fn admit(service: &Service, request: &Request, peer: &Peer) -> Result<(Rou
     let lines = request.forwarded_for.iter().map(String::as_bytes);
     let address = forwarded::client_ip(peer.address, lines, &service.settings.trusted_proxies);
     let credentials = Credentials { address: Some(address), certificate: peer.certificate.clone(), ..credentials };
-    Ok((route, service.callers.authenticate(credentials).await.map_err(refuse)?))
+    let caller = service.callers.authenticate(credentials).await.map_err(refuse)?;
+    // After DNS rebinding, another site's page counts as same-origin, so CORS does not stop it. It has no login.
+    let host = request.host.as_deref().filter(|_| caller.is_anonymous());
+    if let Some(name) = host.and_then(|host| web::foreign_host(&service.settings.allowed_hosts, host)) {
+        let message = format!("the host name '{name}' is not allowed; add it to <sse><allowed-hosts>, or use an IP address");
+        return Err(Response::error("403 Forbidden", &message).refused("forbidden"));
+    }
+    Ok((route, caller))
 }
 
 fn preflight() -> Response {

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_config::settings::{ClientAuthentication, Network, TlsSettings};
-use troupemq_config::{CustomSection, Level, Rule, Section, View};
+use troupemq_config::{CustomSection, Level, Rule, Section, View, web};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
-use url::Url;
 
 use super::pipeline::{self, PipelineSettings};
 
@@ -38,6 +37,8 @@ pub struct SseSettings {
     pub(super) subscriptions: Vec<(ByteString, QoS)>,
     pub(super) cookie_name: String,
     pub(super) allowed_origins: Vec<String>,
+    /// The DNS names under which callers without a login are served.
+    pub(super) allowed_hosts: Vec<String>,
     pub(super) trusted_proxies: Vec<Network>,
     pub(super) pipelines: Vec<PipelineSettings>,
 }
@@ -70,6 +71,12 @@ impl CustomSection for SseSettings {
         }
         let limit = |name: &str| Some(sse.get::<usize>(name)).filter(|max| *max > 0);
         let bytes = |name: &str| sse.optional(name).unwrap_or(usize::MAX);
+        let (mut allowed_hosts, trusted_proxies) = (web::read_allowed_hosts(sse), Network::read_trusted_proxies(sse));
+        let is_local = address.ip().to_canonical().is_loopback() && tls.is_none() && trusted_proxies.is_empty();
+        if allowed_hosts.is_empty() && !is_local {
+            // Such a port has names that only its operator knows.
+            allowed_hosts.push("*".to_owned());
+        }
         Self {
             enabled,
             address,
@@ -88,7 +95,8 @@ impl CustomSection for SseSettings {
             subscriptions: entries(sse, "subscriptions", "subscription").iter().filter_map(subscription).collect(),
             cookie_name: sse.word("cookie-name").unwrap_or_default().to_owned(),
             allowed_origins: sse.at("cors").all("allowed-origin").iter().filter_map(origin).collect(),
-            trusted_proxies: Network::read_trusted_proxies(sse),
+            allowed_hosts,
+            trusted_proxies,
             pipelines: sse.all("pipeline").iter().filter_map(pipeline::settings::read).collect(),
         }
     }
@@ -108,6 +116,10 @@ fn listener_rules() -> Vec<Rule> {
         .format("an origin such as `https://app.example.com`, or `*`")
         .repeated()
         .if_absent("pages on loopback, and pages that send credentials themselves"),
+        web::allowed_hosts_rule(
+            "A DNS name under which callers without a login are served. `localhost` and IP addresses always work. `*` allows all names.",
+            "no other name on loopback; any name on other addresses, with `tls` or with `trusted-proxies`",
+        ),
         Network::trusted_proxies_rule(),
         Rule::any("acl", "RESTHeart's topic permissions.").notice(Level::Error, acl),
     ]
@@ -190,9 +202,8 @@ fn subscription(entry: &View<'_>) -> Option<(ByteString, QoS)> {
 /// Reads an origin in the form in which browsers send it.
 fn origin(element: &View<'_>) -> Option<String> {
     let text = element.content()?;
-    let is_origin = |url: &Url| url.has_host() && matches!(url.path(), "" | "/") && url.query().is_none() && !text.contains('*');
-    match Url::parse(text).ok().filter(is_origin) {
-        Some(url) => Some(url[..url::Position::AfterPort].to_owned()),
+    match web::origin(text) {
+        Some(origin) => Some(origin),
         None if text == "*" => Some(text.to_owned()),
         None => {
             element.invalid("a scheme, a host and an optional port, such as https://app.example.com, or *");

@@ -123,8 +123,7 @@ impl Endpoint {
             None => Box::new(StreamTransport::new(socket)),
             Some(endpoint) => {
                 let from_proxy = accepted.peer_ip.is_some_and(|peer| options.is_trusted_proxy(peer));
-                let upgrade =
-                    websocket::upgrade_forwarded(socket, endpoint, if from_proxy { &options.trusted_proxies } else { &[] });
+                let upgrade = websocket::upgrade_with(socket, endpoint, options, from_proxy);
                 let (socket, client) = with_timeout(self.idle_timeout, upgrade).await?;
                 if client.is_some() {
                     accepted.set_peer(client);

@@ -160,8 +160,8 @@ fn start_tls(
 ) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let name = settings.name.clone();
-    let (reloader, mut config) =
-        Reloader::start(Arc::clone(tls)).map_err(|source| ListenerError::Tls { name: name.clone(), source })?;
+    let (reloader, mut config) = Reloader::start_with(Arc::clone(tls), options.requires_current_crl)
+        .map_err(|source| ListenerError::Tls { name: name.clone(), source })?;
     config.max_fragment_size = options.tls_record_size_max.map(|size| size + TLS_HEADER_LEN);
     let current = Arc::new(tls::Acceptor::new(config, limit(tls.handshake_timeout_ms)));
     actix_rt::spawn(reload::watch(name, reloader, Arc::clone(&current), reload::PERIOD, stop.clone()));

@@ -212,4 +212,10 @@ spec:
           annotations:
             summary: "The connector {{ `{{ $labels.connector }}` }} could not pass on some messages"
             description: "The log has the cause."
+        - alert: TroupeMQCertificateExpiring
+          expr: troupemq_tls_expiry_timestamp_seconds{{ $of }} and troupemq_tls_expiry_warning_timestamp_seconds{{ $of }} < time()
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ `{{ $labels.file }}` }} on {{ `{{ $labels.pod }}` }} is valid until {{ `{{ $value | humanizeTimestamp }}` }}"
+            description: "Renew the certificate or revocation list. The log names it."
 {{- end }}

@@ -258,7 +258,7 @@ fn a_certificate_that_the_other_nodes_will_refuse_is_warned_of() {
         outcome.warnings.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     let expired = warned(&files.ca.expired_node(&["n1"]), "");
-    assert_eq!(expired.len(), 1, "{expired:?}");
+    assert!(expired.len() == 2 && expired[1].contains("expired at 2020-01-01 00:00 UTC"), "{expired:?}");
     assert!(expired[0].contains(
         "<cluster/transport/tcp/tls/keystore/path>: peers will reject this node: its certificate has expired; renew it"
     ));

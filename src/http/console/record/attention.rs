@@ -7,12 +7,10 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Timestamp, clip};
+use super::clip;
 
 /// Drops and failed logins are listed for this long.
 const RECENT_MINUTES: u64 = 5;
-/// Automatic renewals usually happen earlier than this before the expiry.
-const CERTIFICATE_NOTICE_MS: u64 = 14 * 86_400_000;
 const NAMES_MAX: usize = 5;
 /// Longer names and errors are cut.
 pub const TEXT_BYTES_MAX: usize = 256;
@@ -49,8 +47,8 @@ pub struct Conditions {
     pub full_memory_queues: Names,
     pub recent_drops: u64,
     pub recent_failed_logins: u64,
-    /// The user of each certificate, and its expiry in Unix ms.
-    pub certificates: Vec<(String, u64)>,
+    /// A warning for each TLS file whose certificates or revocation lists have expired or will soon.
+    pub expiring_files: Vec<String>,
     pub damage: Damage,
 }
 
@@ -115,7 +113,7 @@ impl RecentIncrease {
 }
 
 /// Describes the conditions of the named nodes and the full stored queues, most urgent first.
-pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names, now_ms: u64) -> Vec<Attention> {
+pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names) -> Vec<Attention> {
     let mut all = Vec::new();
     let mut add = |kind, message, names| all.push(Attention { kind, message, names });
     let conditions = || nodes.iter().map(|(_, conditions)| *conditions);
@@ -156,11 +154,8 @@ pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names, now_ms: u
         add(AttentionKind::LoginsFailed, message, Vec::new());
     }
     for (node, conditions) in nodes {
-        for (user, ends_ms) in conditions.certificates.iter().filter(|(_, ends_ms)| *ends_ms < now_ms + CERTIFICATE_NOTICE_MS) {
-            let (verb, at) = (if *ends_ms < now_ms { "expired" } else { "expires" }, Timestamp(*ends_ms).to_string());
-            let at = at.get(.."2020-07-20T14:59".len()).unwrap_or_default().replace('T', " ");
-            let message = format!("The certificate of {user} on {node} {verb} at {at} UTC. Replace its file.");
-            add(AttentionKind::CertificateExpiring, message, Vec::new());
+        for warning in &conditions.expiring_files {
+            add(AttentionKind::CertificateExpiring, format!("On {node}, in {warning}."), Vec::new());
         }
     }
     all
@@ -182,8 +177,6 @@ fn count(number: u64, noun: &str) -> String {
 mod tests {
     use super::*;
 
-    const DAY_MS: u64 = 86_400_000;
-
     #[test]
     fn an_increase_is_forgotten_after_five_minutes() {
         let mut recent = RecentIncrease::default();
@@ -201,7 +194,7 @@ mod tests {
         };
         let other = Conditions { slow_receivers: one.slow_receivers.clone(), recent_drops: 2, ..Conditions::default() };
         assert!(serde_json::to_vec(&one).unwrap().len() < 2_000);
-        let all = list(&[("n1", &one), ("n2", &other)], &Names::from_iter(["stored"]), 0);
+        let all = list(&[("n1", &one), ("n2", &other)], &Names::from_iter(["stored"]));
         let [slow, full, drops] = all.as_slice() else { panic!("{all:?}") };
         assert_eq!(slow.names, ["slow"]);
         assert!(full.message.starts_with("101 queues are") && full.names.len() == NAMES_MAX, "{full:?}");
@@ -211,17 +204,8 @@ mod tests {
     #[test]
     fn damage_is_listed_with_its_node_also_after_the_repair() {
         let node = Conditions { damage: Damage { remaining: 0, repaired: 2, lost: 1 }, ..Conditions::default() };
-        let all = list(&[("n1", &Conditions::default()), ("n2", &node)], &Names::default(), 0);
+        let all = list(&[("n1", &Conditions::default()), ("n2", &node)], &Names::default());
         let expected = "n2 found damaged data: 2 repaired, 0 not repaired yet, 1 message lost. Check its disk, and see its log.";
         assert_eq!(all, [Attention { kind: AttentionKind::StorageDamaged, message: expected.to_owned(), names: Vec::new() }]);
-    }
-
-    #[test]
-    fn a_certificate_is_listed_from_two_weeks_before_its_expiry() {
-        let node = Conditions { certificates: vec![("listener a".to_owned(), 20 * DAY_MS)], ..Conditions::default() };
-        let on = |day| list(&[("n1", &node)], &Names::default(), day * DAY_MS).pop().map(|it| it.message);
-        assert_eq!(on(5), None);
-        assert_eq!(on(7).unwrap(), "The certificate of listener a on n1 expires at 1970-01-21 00:00 UTC. Replace its file.");
-        assert!(on(21).unwrap().contains(" expired at "));
     }
 }

@@ -1,14 +1,10 @@
 //! The periodic checks that find this node's [`Conditions`](super::attention::Conditions) and the full stored queues.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
 use prometheus::core::Collector;
 use troupemq_cluster::Cluster;
-use troupemq_config::settings::TlsSettings;
-use troupemq_config::tls::Files;
 use troupemq_core::replica::session::{Queue, QueueHead};
 use troupemq_core::replica::{ShardId, State, consumer};
 use troupemq_server::actor::context::memory::NEARLY_FULL_PERCENT;
@@ -19,10 +15,10 @@ use super::attention::{Damage, FailingConnector, Names, RecentIncrease, TEXT_BYT
 use super::{Recorder, clip};
 
 const CONNECTORS_MAX: usize = 20;
+const EXPIRING_FILES_MAX: usize = 20;
 /// The most sessions that are checked each second, and under one lock.
 const SESSIONS_PER_STEP: usize = 20_000;
 const SESSIONS_PER_LOCK: usize = 128;
-const CERTIFICATES_EVERY: Duration = Duration::from_secs(5);
 
 /// The checks that run with each chart sample.
 #[derive(Default)]
@@ -60,6 +56,7 @@ impl QuickChecks {
             own.slow_receivers = self.waited_for.intersection(&before).collect();
             own.damage =
                 Damage { remaining: damage.waiting + damage.damaged_states, repaired: damage.repaired, lost: damage.lost };
+            own.expiring_files = recorder.expiring.borrow().iter().take(EXPIRING_FILES_MAX).cloned().collect();
             own.recent_drops = self.drops.sample(dropped, clock::now().mono_ms);
             own.recent_failed_logins = self.failed_logins.sample(node.metrics.own.login_failures(), clock::now().mono_ms);
         }
@@ -113,46 +110,5 @@ impl QueueScan {
             }
         }
         sessions.next().and(last).cloned()
-    }
-}
-
-/// Checks the certificates' files, which blocks.
-pub(super) async fn watch_certificates(recorder: &Arc<Recorder>) {
-    let certificate = |(user, settings): &(String, TlsSettings)| Certificate {
-        user: user.clone(),
-        settings: settings.clone(),
-        fingerprint: None,
-        ends_ms: None,
-    };
-    let mut certificates: Vec<_> = recorder.certificates.iter().map(certificate).collect();
-    loop {
-        let checking = tokio::task::spawn_blocking(move || {
-            let ends = certificates.iter_mut().filter_map(Certificate::check).collect();
-            (certificates, ends)
-        });
-        let Ok((checked, ends)) = checking.await else { return };
-        certificates = checked;
-        recorder.conditions.lock().entry(recorder.context.node().id()).or_default().certificates = ends;
-        troupemq_server::reload::next_check(CERTIFICATES_EVERY).await;
-    }
-}
-
-struct Certificate {
-    user: String,
-    settings: TlsSettings,
-    fingerprint: Option<u128>,
-    ends_ms: Option<u64>,
-}
-
-impl Certificate {
-    /// Returns the user and the expiry. Like the listener, it keeps the previous certificate while the files are invalid.
-    fn check(&mut self) -> Option<(String, u64)> {
-        if let Ok(files) = Files::read(&self.settings)
-            && self.fingerprint.replace(files.fingerprint()) != self.fingerprint
-            && let Some(ends_s) = files.parse(&self.settings).ok().and_then(|material| material.own_end_s())
-        {
-            self.ends_ms = Some(u64::try_from(ends_s).unwrap_or(0).saturating_mul(1000));
-        }
-        Some((self.user.clone(), self.ends_ms?))
     }
 }

@@ -22,7 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use troupemq_config::settings::{PersistenceMode, TlsSettings};
+use tokio::sync::watch::Receiver;
+use troupemq_config::settings::PersistenceMode;
 use troupemq_core::replica::{ConnectionRef, Event, NodeId, ShardId, consumer};
 use troupemq_core::signal::removal::Removal;
 use troupemq_core::signal::{ConnectionFacts, Initiator, Signal};
@@ -51,7 +52,8 @@ pub struct Recorder {
     /// The last report of each node, including this one.
     pub conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     pub full_stored_queues: Mutex<Names>,
-    certificates: Vec<(String, TlsSettings)>,
+    /// The warnings about expiring TLS files.
+    expiring: Receiver<Vec<String>>,
     /// `None` in the persistence mode `in-memory`.
     file: Option<HistoryFile>,
     connections: Mutex<Connections>,
@@ -81,7 +83,7 @@ struct Changes {
 }
 
 impl Recorder {
-    pub fn start(context: &ServiceContext, is_listening: bool, certificates: Vec<(String, TlsSettings)>) -> Arc<Self> {
+    pub fn start(context: &ServiceContext, is_listening: bool, expiring: Receiver<Vec<String>>) -> Arc<Self> {
         let now = clock::now();
         let is_persistent = context.config().loaded.settings.persistence == PersistenceMode::File;
         let recorder = Arc::new(Self {
@@ -90,7 +92,7 @@ impl Recorder {
             timeline: Mutex::default(),
             conditions: Mutex::default(),
             full_stored_queues: Mutex::default(),
-            certificates,
+            expiring,
             file: is_persistent.then(|| HistoryFile::new(context.data())),
             connections: Mutex::default(),
             losses: Mutex::default(),

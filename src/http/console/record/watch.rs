@@ -10,7 +10,7 @@ use troupemq_core::replica::{NodeId, ShardId, State};
 use troupemq_server::actor::mailbox::clock;
 
 use super::Recorder;
-use super::checks::{self, QuickChecks};
+use super::checks::QuickChecks;
 use super::samples::{Counters, Rates, Reading};
 use super::timeline::{EARLY_MS, MemberView, View};
 use crate::telemetry::{IncomingPacket, OutgoingPacket};
@@ -22,8 +22,7 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 pub(super) async fn run(recorder: Arc<Recorder>) {
     let Some(cluster) = recorder.context.node().cluster() else { return };
     let stopping = recorder.context.stopping();
-    let tasks =
-        async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster), checks::watch_certificates(&recorder)) };
+    let tasks = async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster)) };
     stopping.run_until_cancelled(tasks).await;
 }
 

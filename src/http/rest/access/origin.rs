@@ -1,30 +1,18 @@
 //! Stops requests that a browser sends on behalf of another site: cross-site requests, and DNS
 //! rebinding, in which the other site's name comes to resolve to this node.
 
-use std::net::IpAddr;
-
 use actix_web::http::header::{HeaderMap, ORIGIN};
 use troupemq_config::settings::ApiAccess;
+use troupemq_config::web;
 
 use crate::rest::ApiError;
 
-/// The name in `name:port`, in lower case.
-fn name_of(authority: &str) -> String {
-    let name = match authority.strip_prefix('[') {
-        Some(rest) => rest.split(']').next(),
-        None => authority.split(':').next(),
-    };
-    name.unwrap_or_default().trim_end_matches('.').to_ascii_lowercase()
-}
-
 /// Refuses a DNS name that is not known to be ours.
 pub(super) fn check_host(settings: &ApiAccess, host: Option<&str>, listens_on_loopback: bool) -> Result<(), ApiError> {
-    let Some(name) = host.map(name_of) else { return Ok(()) };
+    let Some(name) = host.and_then(|host| web::foreign_host(&settings.allowed_hosts, host)) else { return Ok(()) };
     // A rebound page has no credentials, and such a listener has names that only its operator knows.
     let needs_credentials = settings.authentication && settings.anonymous_role.is_none();
-    let allows_any = settings.allowed_hosts.is_empty() && needs_credentials && !listens_on_loopback;
-    let is_listed = settings.allowed_hosts.iter().any(|allowed| allowed == "*" || *allowed == name);
-    if allows_any || is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok() {
+    if settings.allowed_hosts.is_empty() && needs_credentials && !listens_on_loopback {
         return Ok(());
     }
     let remedy = "add it to <rest-api><allowed-hosts>, or use an IP address";

@@ -16,6 +16,7 @@ pub const PERIOD: Duration = Duration::from_secs(10);
 /// Tracks the files of a `tls` block.
 pub struct Reloader {
     settings: Arc<TlsSettings>,
+    requires_current_crl: bool,
     resumption: Resumption,
     /// The last fingerprint of their content, or the last read error.
     seen: Result<u128, TlsError>,
@@ -27,10 +28,15 @@ impl Reloader {
     /// # Errors
     /// The files are unreadable or invalid.
     pub fn start(settings: Arc<TlsSettings>) -> Result<(Self, ServerConfig), TlsError> {
+        Self::start_with(settings, false)
+    }
+
+    /// Like [`Self::start`], with the listener's `require-current-crl`.
+    pub(crate) fn start_with(settings: Arc<TlsSettings>, requires_current_crl: bool) -> Result<(Self, ServerConfig), TlsError> {
         let files = Files::read(&settings)?;
-        let resumption = Resumption::new();
-        let config = tls::server_config(&settings, &files.parse(&settings)?, &resumption)?;
-        Ok((Self { settings, resumption, seen: Ok(files.fingerprint()) }, config))
+        let mut reloader = Self { settings, requires_current_crl, resumption: Resumption::new(), seen: Ok(files.fingerprint()) };
+        let config = reloader.build(&files)?;
+        Ok((reloader, config))
     }
 
     /// Returns `None` if nothing changed since the last call, so each change is reported once.
@@ -46,7 +52,7 @@ impl Reloader {
     }
 
     fn build(&mut self, files: &Files) -> Result<ServerConfig, TlsError> {
-        let material = files.parse(&self.settings)?;
+        let material = files.parse(&self.settings)?.requiring_current_crl(self.requires_current_crl);
         // A resumed session presents no certificate. Discard old tickets, so that a client whose
         // certificate was just revoked cannot resume.
         let resumption = match self.settings.client_authentication {

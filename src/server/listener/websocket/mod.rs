@@ -16,12 +16,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::http::{
     HeaderValue, StatusCode,
-    header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL},
+    header::{ORIGIN, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL},
 };
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
 
-use crate::config::settings::Network;
+use crate::config::settings::ListenerOptions;
+use crate::telemetry::RateLimited;
+
+static FOREIGN_ORIGIN: RateLimited = RateLimited::new(Duration::from_secs(10));
+/// Characters of a refused origin that the log repeats.
+const ORIGIN_LEN_MAX: usize = 100;
 
 /// Limits for draining input after a refused handshake.
 const LINGER: Duration = Duration::from_millis(300);
@@ -42,23 +47,28 @@ pub struct Endpoint {
 /// # Errors
 /// A socket error, or `InvalidData` if the request was refused.
 pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(stream: S, endpoint: &Endpoint) -> io::Result<S> {
-    upgrade_forwarded(stream, endpoint, &[]).await.map(|(stream, _)| stream)
+    upgrade_with(stream, endpoint, &ListenerOptions::default(), false).await.map(|(stream, _)| stream)
 }
 
-/// Like [`upgrade`]. Unless `trusted` is empty, also returns the client's address from
-/// `X-Forwarded-For`. The caller must have checked that the peer is one of the `trusted` proxies.
-pub(super) async fn upgrade_forwarded<S: AsyncRead + AsyncWrite + Unpin>(
+/// Like [`upgrade`], with the listener's allowed origins. If the peer is a trusted proxy, also returns the
+/// client's address from `X-Forwarded-For`.
+pub(super) async fn upgrade_with<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     endpoint: &Endpoint,
-    trusted: &[Network],
+    options: &ListenerOptions,
+    is_from_proxy: bool,
 ) -> io::Result<(S, Option<SocketAddr>)> {
     let mut client = None;
     // The library's WebSocket is dropped after the handshake, so it needs no buffers.
     let config = WebSocketConfig::default().read_buffer_size(0).write_buffer_size(0);
     #[expect(clippy::result_large_err, reason = "the callback's signature is the library's")]
     let check = |request: &Request, response: Response| {
-        if !trusted.is_empty() {
-            client = forwarded::client(request.headers(), trusted);
+        if is_from_proxy {
+            client = forwarded::client(request.headers(), &options.trusted_proxies);
+        }
+        let mut origins = request.headers().get_all(ORIGIN).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+        if let Some(origin) = origins.find(|origin| !options.allows_origin(origin)) {
+            return Err(refuse_origin(&origin));
         }
         answer(request, response, endpoint)
     };
@@ -66,7 +76,7 @@ pub(super) async fn upgrade_forwarded<S: AsyncRead + AsyncWrite + Unpin>(
         Ok(()) => Ok((stream, client)),
         Err(tungstenite::Error::Io(error)) => Err(error),
         Err(error) => {
-            // The library sends a response only for requests that `answer` refuses.
+            // The library sends a response only for requests that `check` refuses.
             if !matches!(error, tungstenite::Error::Http(_)) {
                 let _ = refuse(&mut stream, &error).await;
             }
@@ -129,6 +139,17 @@ fn answer(request: &Request, mut response: Response, endpoint: &Endpoint) -> Res
             Err(refusal(StatusCode::BAD_REQUEST, text))
         }
     }
+}
+
+/// RFC 6455 10.2. A browser does not show the response, so the refusal is also logged.
+fn refuse_origin(origin: &str) -> ErrorResponse {
+    let origin: String = origin.chars().take(ORIGIN_LEN_MAX).collect();
+    crate::warn_limited!(
+        FOREIGN_ORIGIN,
+        origin,
+        "refused a WebSocket connection; to allow its origin, add it to <allowed-origins>"
+    );
+    refusal(StatusCode::FORBIDDEN, "the origin is not in the listener's <allowed-origins>\n".to_owned())
 }
 
 fn refusal(status: StatusCode, text: String) -> ErrorResponse {
