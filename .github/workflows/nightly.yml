@@ -69,3 +69,15 @@ jobs:
         with:
           name: fuzz-artifacts
           path: fuzz/artifacts
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo install cargo-audit --locked
+      # A vulnerability fails the job. An unmaintained crate, such as bincode (see SECURITY.md), is only listed.
+      - run: cargo audit

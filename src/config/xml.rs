@@ -6,9 +6,9 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use quick_xml::Reader;
 use quick_xml::errors::{Error, IllFormedError};
 use quick_xml::events::{BytesRef, BytesStart, Event};
+use quick_xml::{Reader, XmlVersion};
 
 use super::diagnostic::{Report, quote};
 use super::limits::{DEPTH_MAX, ELEMENTS_MAX};
@@ -138,8 +138,8 @@ impl Parser<'_> {
                     self.end();
                     Ok(())
                 }
-                Event::Text(t) => t.decode().map_err(encoding).and_then(|text| self.text(&text, &span)),
-                Event::CData(t) => t.decode().map_err(encoding).and_then(|text| self.text(&text, &span)),
+                Event::Text(t) => self.text(&t, &span),
+                Event::CData(t) => self.text(&t, &span),
                 Event::GeneralRef(reference) => resolve(&reference).and_then(|text| self.text(&text, &span)),
                 Event::DocType(_) => Err("<!DOCTYPE> and entity declarations are not allowed; remove the declaration".into()),
                 // With `expand_empty_elements` the reader gives Start and End instead of Empty.
@@ -186,7 +186,7 @@ impl Parser<'_> {
         if self.open.is_empty() && self.root.is_some() {
             return Err("a second root element; everything belongs inside the first".into());
         }
-        let name = utf8(start.local_name().as_ref())?;
+        let name = start.local_name().as_ref().to_owned();
         let inside = self.open.last().is_some_and(|open| open.secret);
         let secret = inside || self.report.is_secret(&name);
         let name_span = span.start..span.start + 1 + start.name().as_ref().len();
@@ -200,8 +200,8 @@ impl Parser<'_> {
                 if redact_attributes { what.into() } else { fault(what, format!("in the attributes of <{name}>: {error}")) }
             };
             let attribute = attribute.map_err(|error| wrong(&error))?;
-            attribute.unescape_value().map_err(|error| wrong(&error))?;
-            let key = utf8(attribute.key.as_ref())?;
+            attribute.normalized_value(XmlVersion::Implicit1_0).map_err(|error| wrong(&error))?;
+            let key = attribute.key.as_ref().to_owned();
             attributes.push(if redact_attributes && !is_schema_attribute(&key) { redact::NAME.to_owned() } else { key });
         }
         self.counted = self.counted.advanced(&self.expanded.text, span.start);
@@ -271,8 +271,8 @@ fn resolve(reference: &BytesRef<'_>) -> Result<String, Fault> {
             Ok(c.to_string())
         };
     }
-    let name = reference.decode().map_err(encoding)?;
-    quick_xml::escape::resolve_predefined_entity(&name).map(str::to_owned).ok_or_else(|| {
+    let name: &str = reference;
+    quick_xml::escape::resolve_predefined_entity(name).map(str::to_owned).ok_or_else(|| {
         const ALLOWED: &str = "allowed: &lt; &gt; &amp; &quot; &apos; and character references";
         fault(
             format!("found an entity; {ALLOWED}; write &amp; for &"),
@@ -294,14 +294,6 @@ fn syntax_fault(error: &Error) -> Fault {
         Error::IllFormed(IllFormedError::UnclosedReference) => format!("{detail}; write &amp; for &").into(),
         _ => fault("invalid XML syntax", detail),
     }
-}
-
-fn encoding(_: quick_xml::encoding::EncodingError) -> Fault {
-    "text that is not UTF-8".into()
-}
-
-fn utf8(bytes: &[u8]) -> Result<String, Fault> {
-    String::from_utf8(bytes.to_vec()).map_err(|_| "a name that is not UTF-8".into())
 }
 
 /// Whether an attribute declares a namespace or schema. Such attributes are ignored silently.
