@@ -22,9 +22,9 @@ const REMOVED: &str = "troupemq_messages_removed_total{reason=\"permission-withd
 const COMMON: &str = "events/common";
 const PRIVATE: [&str; 3] = ["events/a", "events/b", "events/c"];
 
-/// The users `a` and `b` of the file may read the topics with their names. The node also has built-in users, tokens and a
-/// listener with KubeMQ's grammar.
-fn start() -> (Node, Rbac) {
+/// The users `a` and `b` of the file may read the topics with their names. The node also has tokens and a listener with
+/// KubeMQ's grammar.
+fn start(has_built_in: bool) -> (Node, Rbac) {
     let users = [User::password("a", "pw", "own"), User::password("b", "pw", "own"), User::password("backend", "pw", "all")];
     let files = Rbac::new(&users, &[("own", &["events/${{username}}", COMMON]), ("all", &["#", "$dropped/#"])], "");
     let folder = format!("<file-rbac><folder>{}</folder></file-rbac>", files.path().display());
@@ -33,6 +33,9 @@ fn start() -> (Node, Rbac) {
         &mut config,
         &format!("{folder}<jwt><secret>{SECRET}</secret><allow-any-audience>true</allow-any-audience></jwt>"),
     );
+    if !has_built_in {
+        config.more = config.more.replace("<built-in/>", "");
+    }
     kubemq::enable(&mut config, "", "");
     (Node::ready(config), files)
 }
@@ -40,7 +43,7 @@ fn start() -> (Node, Rbac) {
 #[tokio::test]
 async fn the_messages_of_another_user_are_dropped_and_reported_on_any_later_connection() {
     let _permit = acquire(Weight::Node);
-    let (node, _files) = start();
+    let (node, _files) = start(false);
     let (api, car) = (Api::of(&node), |user: &str| login(user).named("car").persistent());
     let mut backend = Client::connect(node.mqtt(), &login("backend")).await;
     backend.subscribe("$dropped/#", AtLeastOnce).await;
@@ -118,11 +121,11 @@ impl Dice {
 }
 
 /// A login of a random authenticator, and the topics that it may read.
-async fn any_user(dice: &mut Dice, api: &Api) -> (Options, Vec<&'static str>) {
+async fn any_user(dice: &mut Dice, api: &Api, has_built_in: bool) -> (Options, Vec<&'static str>) {
     match dice.below(4) {
         0 => (login("a"), vec!["events/a", COMMON]),
         1 => (login("b"), vec!["events/b", COMMON]),
-        2 => {
+        2 if has_built_in => {
             let topics = dice.topics();
             put_role(api, "changing", &topics).await;
             (login("built-in"), topics)
@@ -135,16 +138,17 @@ async fn any_user(dice: &mut Dice, api: &Api) -> (Options, Vec<&'static str>) {
     }
 }
 
-/// Users of three authenticators resume one session on both listeners. They subscribe to what they may, and leave messages
+/// Users of several authenticators resume one session on both listeners. They subscribe to what they may, and leave messages
 /// behind. No connection gets a forbidden message, and no message that all may read is lost.
-#[tokio::test]
-async fn no_sequence_of_users_changes_and_restarts_delivers_a_forbidden_message() {
+async fn run_random_sequence(has_built_in: bool) {
     const STEPS: usize = 60;
     let _permit = acquire(Weight::Node);
     let seed = std::env::var("TROUPEMQ_FAULTS_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let (mut dice, (mut node, _files)) = (Dice(seed), start());
-    put_role(&Api::of(&node), "changing", &[COMMON]).await;
-    put_user(&Api::of(&node), "built-in", "changing").await;
+    let (mut dice, (mut node, _files)) = (Dice(seed), start(has_built_in));
+    if has_built_in {
+        put_role(&Api::of(&node), "changing", &[COMMON]).await;
+        put_user(&Api::of(&node), "built-in", "changing").await;
+    }
     let (mut owed, mut withheld) = (BTreeSet::new(), 0.0);
     for step in 0..STEPS {
         if step % 25 == 24 {
@@ -153,7 +157,7 @@ async fn no_sequence_of_users_changes_and_restarts_delivers_a_forbidden_message(
             node.start();
         }
         let (api, is_plain) = (Api::of(&node), dice.below(3) > 0);
-        let (user, readable) = any_user(&mut dice, &api).await;
+        let (user, readable) = any_user(&mut dice, &api, has_built_in).await;
         let options = user.named("car").persistent().manual_ack().receive_maximum([1, 2, 20][dice.below(3)]);
         let mut car = Client::connect(if is_plain { node.mqtt() } else { grammar_address(&node) }, &options).await;
         for topic in &readable {
@@ -189,4 +193,14 @@ async fn no_sequence_of_users_changes_and_restarts_delivers_a_forbidden_message(
     }
     assert_eq!(owed, BTreeSet::new(), "seed {seed}");
     assert!(withheld > 0.0, "seed {seed} has queued nothing forbidden");
+}
+
+#[tokio::test]
+async fn no_sequence_of_users_changes_and_restarts_delivers_a_forbidden_message() {
+    run_random_sequence(true).await;
+}
+
+#[tokio::test]
+async fn no_sequence_delivers_a_forbidden_message_without_built_in_users() {
+    run_random_sequence(false).await;
 }
