@@ -30,3 +30,4 @@ mod stored;
 mod takeover;
 mod topic_alias;
 mod unstable_clients;
+mod window_at_resume;

@@ -284,9 +284,11 @@ impl Client {
             Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
             Err(NotRegistered::Unknown) => self.machine.registration_unknown(&mut self.effects),
         }
+        // The effects may send messages of shared subscriptions that came early, which lowers the quota.
+        let window = u16::try_from(self.machine.send_quota()).unwrap_or(u16::MAX);
         self.run_effects(ctx);
         if connected {
-            self.window = u16::try_from(self.machine.send_quota()).unwrap_or(u16::MAX);
+            self.window = window;
             self.admission.accept();
             self.local.node().metrics.connection_opened();
             let grant = Grant {
