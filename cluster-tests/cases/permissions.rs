@@ -131,8 +131,13 @@ async fn a_resumed_session_loses_subscriptions_that_are_no_longer_authorized() {
         came.sort();
         assert_eq!(came, ["both/x", "keep"], "{version:?}");
         let mut dropped = Vec::new();
-        for _ in 0..3 {
+        while dropped.len() < 3 {
             let message = watcher.message().await;
+            // The group ends with its last member, and that report has no order with the session's.
+            if version == ProtocolVersion::V5 && message.topic == "$dropped/group" {
+                assert_eq!(user_property(&message, "hmq-drop-reason"), Some("Shared Subscription Ended"));
+                continue;
+            }
             assert_eq!(user_property(&message, "hmq-drop-reason"), Some("Permission Withdrawn"));
             assert_eq!(user_property(&message, "hmq-drop-client"), Some(&*format!("sleeper {version:?}")));
             dropped.push(message.topic.to_string());
