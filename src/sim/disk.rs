@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, RangeInclusive};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -28,6 +28,7 @@ const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 /// A node's identity, and the log and state of each Raft group. A handle is valid until the node's
 /// process ends.
 pub struct Disk {
+    this: Weak<Self>,
     /// Decides whether the disk has a size, and segments.
     scenario: Scenario,
     identity: Mutex<Option<Vec<u8>>>,
@@ -59,6 +60,7 @@ struct Stall {
 /// Ties a handle to one run of the node's process.
 #[derive(Clone)]
 struct HandleGuard {
+    disk: Weak<Disk>,
     generation: Arc<Mutex<u64>>,
     number: u64,
     stall: Arc<Mutex<Stall>>,
@@ -159,6 +161,8 @@ struct State {
     now: StateContent,
     unsynced: VecDeque<(Changes, Vec<u8>)>,
     snapshots: u64,
+    /// The snapshots that are being received.
+    incoming: Vec<Weak<Mutex<Records>>>,
     segments: Segments,
 }
 
@@ -187,6 +191,12 @@ impl State {
         self.unsynced.clear();
         self.now = self.synced.clone();
         self.segments.found = Arc::default();
+        self.incoming.clear();
+    }
+
+    fn used_bytes(&self) -> usize {
+        let incoming = self.incoming.iter().filter_map(Weak::upgrade).map(|records| record_bytes(&records.lock()));
+        record_bytes(&self.now.records) + incoming.sum::<usize>()
     }
 
     /// The segments, without the records that were deleted.
@@ -198,7 +208,8 @@ impl State {
 
 impl Disk {
     pub fn new(groups: u16, scenario: Scenario) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             scenario,
             identity: Mutex::default(),
             logs: (0..groups).map(|_| Arc::default()).collect(),
@@ -309,6 +320,7 @@ impl Disk {
 
     fn guard(&self) -> HandleGuard {
         HandleGuard {
+            disk: Weak::clone(&self.this),
             generation: Arc::clone(&self.generation),
             number: *self.generation.lock(),
             stall: Arc::clone(&self.stall),
@@ -321,8 +333,7 @@ impl SimulatedDisk for Disk {
     fn volume(&self) -> Option<Volume> {
         let total_bytes = self.scenario.volume_bytes()?;
         let logs = self.logs.iter().map(|log| log.lock().now.entries.values().map(Bytes::len).sum::<usize>());
-        let record_bytes = |records: &Records| records.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-        let states = self.states.iter().map(|state| record_bytes(&state.lock().now.records));
+        let states = self.states.iter().map(|state| state.lock().used_bytes());
         let used_bytes: usize = logs.chain(states).sum();
         Some(Volume { total_bytes, free_bytes: total_bytes.saturating_sub(used_bytes as u64) })
     }
@@ -343,7 +354,7 @@ impl SimulatedDisk for Disk {
 
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>> {
         let state = Arc::clone(self.states.get(usize::from(group))?);
-        Some(Arc::new(StateHandle { state, guard: self.guard(), has_segments: self.scenario == Scenario::Damage }))
+        Some(Arc::new(StateHandle { state, guard: self.guard(), has_segments: self.scenario.has_segments() }))
     }
 }
 
@@ -453,6 +464,10 @@ impl Reads for StateHandle {
     }
 }
 
+fn record_bytes(records: &Records) -> usize {
+    records.iter().map(|(key, value)| key.len() + value.len()).sum()
+}
+
 fn get(records: &Records, key: &[u8]) -> Option<Vec<u8>> {
     records.get(key).map(|value| value.to_vec())
 }
@@ -535,7 +550,13 @@ impl StateStore for StateHandle {
 
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError> {
         self.guard.check()?;
-        Ok(Box::new(Received { state: Arc::clone(&self.state), guard: self.guard.clone(), records: Arc::default() }))
+        let records = Arc::default();
+        self.state.lock().incoming.push(Arc::downgrade(&records));
+        Ok(Box::new(Received { state: Arc::clone(&self.state), guard: self.guard.clone(), records }))
+    }
+
+    fn snapshot_bytes(&self) -> u64 {
+        record_bytes(&self.state.lock().now.records) as u64
     }
 
     fn flush(&self) -> Result<(), StorageError> {
@@ -572,6 +593,10 @@ impl Reads for ReceivedReads {
 impl Incoming for Received {
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError> {
         self.guard.check()?;
+        let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if self.guard.disk.upgrade().and_then(|disk| disk.volume()).is_some_and(|volume| volume.free_bytes < bytes as u64) {
+            return Err(StorageError::Io { path: "state".into(), source: std::io::ErrorKind::StorageFull.into() });
+        }
         self.records.lock().extend(records.into_iter().map(|(key, value)| (key, value.into())));
         Ok(())
     }

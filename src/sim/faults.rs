@@ -67,6 +67,8 @@ const DAMAGE_FAULTS: &[Fault] = &[
     World::lose_other_disk,
 ];
 
+const REFILL_FAULTS: &[Fault] = &[|world| world.refill(true), |world| world.refill(false)];
+
 /// The faults that a scenario injects in turn, and the average time between them.
 fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
     match scenario {
@@ -99,6 +101,7 @@ fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
         Scenario::Resets => (&[|world| world.reject(Firewall::Packets), |world| world.reject(Firewall::Connections)], 9_000),
         Scenario::Zones => (&[|world| world.lose_zone(true), |world| world.lose_zone(false)], 12_000),
         Scenario::Damage => (DAMAGE_FAULTS, 1_000),
+        Scenario::Refills => (REFILL_FAULTS, 40_000),
         Scenario::LargePayloads => (&[|world| world.kill(true), World::lose_disk, World::transfer_leadership], 4_000),
     }
 }
@@ -451,6 +454,23 @@ impl World {
         if self.faults.refilling.is_none() && self.nodes[node].is_running() && self.rng.random_ratio(1, 3) {
             self.lose_disk_of(node);
         }
+    }
+
+    /// Damages all disks but one, and has one of their nodes lose its disk or stay away. The node of the previous call must
+    /// have caught up, however full the disks are.
+    fn refill(&mut self, loses_disk: bool) {
+        if let Some(behind) = self.nodes.iter().find(|node| !node.is_filled(self.nodes.len())) {
+            let what = format!("node {} has not caught up, and waits for {:?}", behind.index, behind.waiting_for());
+            return self.oracle.fail(what);
+        }
+        self.damage_disks(loses_disk);
+        let node = (self.faults.spared + 1) % self.nodes.len();
+        if loses_disk {
+            return self.lose_disk_of(node);
+        }
+        self.fault("long absences", format_args!("node {node}"));
+        self.crash(node, true);
+        self.nodes[node].restart_at_ms = Some(self.now_ms + 15_000);
     }
 
     /// Stops a node and removes it from the cluster. It rejoins later with an empty disk.

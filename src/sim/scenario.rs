@@ -60,6 +60,8 @@ pub enum Scenario {
     Damage,
     /// Sessions expire or start clean, and shared subscriptions lose their members, while nodes stop and fail.
     EndingQueues,
+    /// Offline sessions fill small disks and keep them full, while nodes are away, lose their disks or find damage.
+    Refills,
 }
 
 impl Scenario {
@@ -82,7 +84,16 @@ impl Scenario {
 
     /// The size of each disk. `None` if disks never fill.
     pub(super) fn volume_bytes(self) -> Option<u64> {
-        (self == Self::FullDisk).then_some(12 * MIB)
+        match self {
+            Self::FullDisk => Some(12 * MIB),
+            Self::Refills => Some(24 * MIB),
+            _ => None,
+        }
+    }
+
+    /// Whether the disks keep messages in segments, which can be damaged.
+    pub(super) fn has_segments(self) -> bool {
+        matches!(self, Self::Damage | Self::Refills)
     }
 
     /// Whether it includes the clients that `other` is aimed at.

@@ -243,6 +243,13 @@ fn a_full_disk_refuses_messages_until_it_is_drained() {
     assert!(passes(Scenario::FullDisk, 1).count("messages refused") > 0);
 }
 
+#[test]
+fn a_node_is_refilled_while_the_disks_stay_full() {
+    let coverage = passes_with(Scenario::Refills, 1, &Options { chaos_ms: 72_000, ..Options::default() });
+    assert!(coverage.count("messages refused") > 0 && coverage.count("snapshots installed") > 0, "{coverage}");
+    assert!(coverage.count("long absences") > 0, "the refill was checked");
+}
+
 /// Long enough for one node to stay behind for 14 s, and to return.
 fn one_slow_node() -> Options {
     Options { chaos_ms: 18_000, ..Options::default() }

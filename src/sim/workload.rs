@@ -107,7 +107,7 @@ const WILL_DELAYS_S: &[u32] = &[0, 0, 2, 5];
 /// others connect.
 pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
     let events = ["$client-events/#", "$expired/t/#", "$dropped/t/#"].map(|filter| (filter, AtLeastOnce));
-    let sleep_ms = if scenario == Scenario::Snapshots { 60_000..=90_000 } else { 10_000..=30_000 };
+    let sleep_ms = if matches!(scenario, Scenario::Snapshots | Scenario::Refills) { 60_000..=90_000 } else { 10_000..=30_000 };
     let sleeper = |id, filter| Profile { role: Role::Sleeper, period_ms: sleep_ms.clone(), ..persistent(id, &[filter]) };
     let mut all = vec![
         persistent("events", &events),
@@ -173,7 +173,7 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
         rate: if scenario == Scenario::Mixed { rng.random_range(1.0..4.0) } else { 6.0 },
         expiry_one_in: if matches!(scenario, Scenario::ClockSteps | Scenario::Snapshots | Scenario::LongCuts) { 3 } else { 12 },
         large_one_in: match scenario {
-            Scenario::SmallBudgets | Scenario::FullDisk | Scenario::SlowLink => Some(1),
+            Scenario::SmallBudgets | Scenario::FullDisk | Scenario::Refills | Scenario::SlowLink => Some(1),
             Scenario::LargePayloads | Scenario::Damage => Some(3),
             Scenario::Mixed => Some(40),
             _ => None,
