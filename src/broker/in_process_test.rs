@@ -106,6 +106,7 @@ fn a_purge_reports_each_message_of_a_consumer_as_dropped() {
         assert_eq!(publish(client, "t", QoS::AtLeastOnce).await, Ok(true));
         assert_eq!(client.purge_consumer("c").await, Ok(Some(1)));
         assert_eq!(client.purge_consumer("other").await, Ok(None));
+        assert!(client.node().metrics.encode().contains("troupemq_messages_removed_total{reason=\"purged\"} 1\n"));
         until(|| client.node().metrics.addon_count(crate::telemetry::AddonCounter::Dropped) == 1).await;
     });
 }

@@ -212,7 +212,12 @@ impl Metrics {
     /// Counts queued messages that were removed undelivered. Call it once in the cluster.
     #[doc(hidden)]
     pub fn removed(&self, removal: &Removal) {
-        self.removed.with_label_values(&[removal.reason.label()]).inc_by(removal.messages);
+        self.count_removed(removal.reason, removal.messages);
+    }
+
+    #[doc(hidden)]
+    pub fn count_removed(&self, reason: RemovalReason, messages: u64) {
+        self.removed.with_label_values(&[reason.label()]).inc_by(messages);
     }
 
     /// Adds to an add-on counter.

@@ -19,6 +19,7 @@ use crate::internal_client::InternalClient;
 use crate::mqtt::topic_filter;
 use crate::replica::consumer::{self, Checkpoint, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
 use crate::replica::{Command, Outcome, ShardId};
+use crate::signal::removal::RemovalReason;
 
 const NAME_BYTES_MAX: usize = 512;
 /// The default byte limit of a queue, unless the limit for sessions is higher.
@@ -218,7 +219,8 @@ impl InternalClient {
     /// Discards the messages of a consumer's queue, reports them on `$dropped`, and returns their
     /// number. `None` if there is no such consumer.
     pub async fn purge_consumer(&self, name: &str) -> Result<Option<u64>, SubmitError> {
-        super::reader::purge(self.node().cluster().ok_or(SubmitError::Unavailable)?, name).await
+        let count = |messages: usize| self.node().metrics.count_removed(RemovalReason::Purged, messages as u64);
+        super::reader::purge(self.node().cluster().ok_or(SubmitError::Unavailable)?, name, count).await
     }
 }
 

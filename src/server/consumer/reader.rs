@@ -198,8 +198,8 @@ fn size_bytes(items: &[Item]) -> usize {
     items.iter().map(|item| item.message.size_bytes()).sum()
 }
 
-/// Drops the messages that are queued now.
-pub(super) async fn purge(cluster: &Cluster, name: &str) -> Result<Option<u64>, SubmitError> {
+/// Drops the messages that are queued now. `count` gets their number after each step.
+pub(super) async fn purge(cluster: &Cluster, name: &str, count: impl Fn(usize)) -> Result<Option<u64>, SubmitError> {
     let (shard, client) = (durable::shard_of(cluster, name), consumer::client_id(name));
     let Some(epoch) = durable::read(cluster, name).map(|queue| queue.epoch) else { return Ok(None) };
     let end = cluster.read(shard, |state| state.session(&client).map(|session| session.queue_head.next_seq)).flatten();
@@ -209,7 +209,9 @@ pub(super) async fn purge(cluster: &Cluster, name: &str) -> Result<Option<u64>, 
         let seqs = cluster.read(shard, next).into_iter().flatten().map(|found| found.seq).filter(|seq| Some(*seq) < end);
         let steps: Vec<_> = seqs.map(|seq| (seq, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound))).collect();
         let Some((last, _)) = steps.last() else { return Ok(Some(purged)) };
-        (after, purged) = (*last, purged + steps.len() as u64);
+        let messages = steps.len();
+        (after, purged) = (*last, purged + messages as u64);
         submit(cluster, name, ConsumerAction::Acknowledge { epoch, steps }).await?;
+        count(messages);
     }
 }
