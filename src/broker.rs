@@ -364,8 +364,9 @@ fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageErro
         PersistenceMode::InMemory => Mode::InMemory,
     };
     let shards = settings.cluster.shards.map_or(ShardCount::StoredOr(SHARDS), ShardCount::Exactly);
-    let open = if settings.cluster.enabled { Storage::open_refillable } else { Storage::open };
-    open(data, mode, &settings.cluster.node_name, shards, clock::wall_ms())
+    let repairs =
+        crate::storage::repair::Repairs { purge_mark_of: crate::cluster::purge_mark_of, may_refill: settings.cluster.enabled };
+    Storage::open_repairing(data, mode, &settings.cluster.node_name, shards, clock::wall_ms(), repairs)
 }
 
 fn arbiter_count() -> usize {

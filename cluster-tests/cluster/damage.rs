@@ -212,6 +212,8 @@ async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_
         if fault.what.ends_with("of the log") {
             // Only the newest segment is certain to be needed.
             candidates.sort();
+            // With the summary, the node could rebuild its log and would need no refill.
+            fs::remove_file(node.data().join("log-summary")).unwrap();
         }
         let target = candidates.pop().unwrap_or_else(|| panic!("no file for {}", fault.what));
         (fault.damage)(&target);

@@ -31,8 +31,9 @@ fn find_in_log(node: &Node, number: usize) -> Option<(PathBuf, usize)> {
     super::tree(&node.data().join("wal")).into_iter().find_map(find)
 }
 
-/// Cuts a killed node's log in the middle of the entry with this message.
+/// Cuts a killed node's log in the middle of the entry with this message. The summary of the lost batches is lost too.
 fn cut_log_at(node: &Node, number: usize) {
+    fs::write(node.data().join("log-summary"), "").unwrap();
     let (path, at) = find_in_log(node, number).expect("the message is in the log");
     fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
 }

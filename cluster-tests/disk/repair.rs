@@ -24,6 +24,7 @@ const SMALL: usize = 10_000;
 const LARGE: usize = 30_000;
 /// Together they exceed the size from which an idle node retires its segments.
 const NUMBERS: Range<usize> = 0..150;
+const FEW: Range<usize> = 0..20;
 /// An idle node needs three of its checks to purge and retire.
 const PURGE_TIME: Duration = Duration::from_secs(17);
 
@@ -167,4 +168,44 @@ async fn a_single_node_gives_up_only_the_damaged_messages_and_takes_a_backup() {
     node.start();
     drain(node.mqtt(), "small", NUMBERS.filter(|number| *number != 13), SMALL).await;
     drain(node.mqtt(), "large", NUMBERS.filter(|number| *number != 14), LARGE).await;
+}
+
+/// The messages are few, so the Raft log still has them.
+async fn fill_the_log(node: &Node) {
+    node.wait_for_segments();
+    create_session(node.mqtt(), "small").await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for number in FEW {
+        publisher.publish("small", &payload(number, SMALL), QoS::AtLeastOnce).await;
+    }
+    publisher.disconnect().await;
+}
+
+#[tokio::test]
+async fn a_single_node_starts_with_a_damaged_message_in_its_log() {
+    let _permit = acquire(Weight::Node);
+    let mut node = api::lone_node(|_| {});
+    fill_the_log(&node).await;
+    assert!(node.stop().success());
+    flip(&node, 13, SMALL);
+    let check = script::run(Command::new(program()).args(["storage", "check", "--data"]).arg(node.data()), SOON);
+    assert!(check.code == Some(1) && check.stdout.contains("message 14 in the queue of client \"small\""), "{check:?}");
+    node.start();
+    drain(node.mqtt(), "small", FEW.filter(|number| *number != 13), SMALL).await;
+    wait_for_metric(&node, "troupemq_storage_lost_messages_total", 1.0);
+}
+
+#[tokio::test]
+async fn three_nodes_with_damaged_logs_start_together_and_lose_nothing() {
+    let mut trio = Trio::ready(Weight::Cluster);
+    trio.nodes.iter().for_each(Node::wait_for_segments);
+    fill_the_log(&trio.nodes[0]).await;
+    trio.nodes.iter_mut().for_each(|node| assert!(node.stop().success()));
+    flip(&trio.nodes[0], 3, SMALL);
+    flip(&trio.nodes[1], 4, SMALL);
+    fs::remove_file(find(&trio.nodes[2], 5, SMALL).0).unwrap();
+    trio.start_all();
+    drain(trio.mqtt(2), "small", FEW, SMALL).await;
+    assert!(trio.nodes[..2].iter().all(|node| node.stderr().contains("rebuilt the log")));
+    assert!(trio.nodes.iter().all(|node| node.metric("troupemq_storage_lost_messages_total") == 0.0));
 }

@@ -114,11 +114,12 @@ fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let places: Vec<PathBuf> = beside.into_iter().chain([std::env::temp_dir(), PathBuf::from("/dev/shm")]).collect();
     let mut messages = 0;
     // A lost segment holds very many, so they are not collected.
-    let mut print_message = |_, key: &[u8], place: String| {
+    let mut print_message = |key: Option<&[u8]>, place: String| {
         messages += 1;
-        write_line(out, format_args!("damaged: {}: {place}", crate::replica::repair::describe(key)));
+        let what = key.map_or_else(|| "the Raft log".to_owned(), crate::replica::repair::describe);
+        write_line(out, format_args!("damaged: {what}: {place}"));
     };
-    match check::run_with(data, &places, &mut print_message) {
+    match check::run_with(data, &places, Some(crate::cluster::purge_mark_of), &mut print_message) {
         Ok(report) => {
             print_report(&report, messages, out);
             if report.damage.len() + messages == 0 { 0 } else { EXIT_DAMAGED }
@@ -156,7 +157,7 @@ fn print_report(report: &Report, damaged_messages: usize, out: &mut impl Write) 
         if damaged_messages > 0 {
             write_line(
                 out,
-                "start the node: it repairs these messages from its peers, and gives up only those without a good copy",
+                "start the node: it repairs this damage, and gives up only the messages of which no node has a good copy",
             );
         }
         return;

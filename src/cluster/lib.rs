@@ -54,6 +54,8 @@ pub use membership::removal::RemoveError;
 pub use protocol::ids::node_id;
 pub use protocol::peer_message::{self, PeerMessage, QueueReading, StreamPosition};
 pub use protocol::version::Protocol;
+#[doc(hidden)]
+pub use raft::state_machine::purge_mark_of;
 pub use settings::{ClusterSettings, Dns};
 pub use shard::channel_watch::{ChannelWatch, ChannelWatchers};
 pub use shard::submit::PublishSequence;

@@ -7,6 +7,7 @@
 //! <data>/lock       pid of the owning process; the lock is released when the process ends
 //! <data>/ballast    space that the node frees when another program has filled the volume
 //! <data>/flushed    number of the last flushed log batch
+//! <data>/log-summary  the end and vote of each log, which let a start do without damaged batches
 //! <data>/identity   owner, format version, incarnation, database positions at a clean close
 //! <data>/wal/       log entries and votes, flushed before they are acknowledged; queued messages (`wal`)
 //! <data>/raft/      log entries and votes before cluster version 7 (`engine_log`, `log_segments`)
@@ -21,7 +22,7 @@
 //!
 //! `storage_test/engine_alone.rs` tests the engine by itself, and `storage_test/damage.rs` tests it
 //! with this crate's checks. A dash means not tested. `storage_test/wal.rs` tests the write-ahead log, where
-//! a lost tail has the same result and any other damage is `Damaged`.
+//! a lost tail has the same result.
 //!
 //! | Damage | fjall alone | This crate |
 //! |---|---|---|
@@ -37,6 +38,7 @@
 //! | Byte flipped in a table | - | `Damaged`, with group and index or key |
 //! | Byte flipped in a blob file or log segment | - | `Damaged`, when the value is read |
 //! | A message in a retired segment flipped, truncated or removed | - | only that record is unreadable, until `StateStore::repair` |
+//! | A replayed segment flipped, truncated or removed | - | the same, if the states hold its entries (`wal::rebuild`); else `Damaged` |
 //! | A keyspace's `current` removed | silently deletes the keyspace | `Damaged`, with the file |
 //! | `version` removed | refuses to open, for another reason | `Damaged`, with the file |
 //! | Entry missing between purged and last | - | `Damaged`, with group and index |

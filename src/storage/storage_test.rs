@@ -19,6 +19,7 @@ pub(crate) mod names;
 pub(crate) mod power;
 mod power_cut;
 mod quarantine;
+mod rebuild;
 mod received;
 mod reclaim;
 mod references;

@@ -1,6 +1,7 @@
 //! `Storage`, the handle to a whole data directory.
 
 mod data_version;
+pub(crate) mod log_repair;
 mod quarantine;
 
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use crate::file_log::{self, FileLogs, Opening};
 use crate::file_state::{self, FileStates};
 use crate::interface::error::{DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, StorageError};
 use crate::interface::log::LogStore;
+use crate::interface::repair::{PurgeMarkOf, Repairs};
 use crate::interface::space::{DiskSpace, Volume, free_bytes};
 use crate::interface::state::StateStore;
 use crate::interface::stats::{Health, StorageStats};
@@ -125,7 +127,7 @@ impl Storage {
         shards: impl Into<ShardCount>,
         now_ms: u64,
     ) -> Result<Self, StorageError> {
-        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::Refuse)
+        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::Refuse, None)
     }
 
     /// Like `open`, for a node that can reach its peers. If the log lost its tail in a crash and the
@@ -138,20 +140,24 @@ impl Storage {
         shards: impl Into<ShardCount>,
         now_ms: u64,
     ) -> Result<Self, StorageError> {
-        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::CatchUp)
+        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::CatchUp, None)
     }
 
-    /// Like `open_clustered`, but damaged data of a member with peers is put in quarantine instead of being refused.
+    /// Like `open`, but damaged data is refused only if `repairs` allows nothing better.
     #[doc(hidden)]
-    pub fn open_refillable(
+    pub fn open_repairing(
         path: &Path,
         mode: Mode,
         node_name: &str,
         shards: impl Into<ShardCount>,
         now_ms: u64,
+        repairs: Repairs,
     ) -> Result<Self, StorageError> {
-        Self::open_with(path, mode, node_name, shards.into(), now_ms, OnLostTail::Refill)
-            .or_else(|error| Self::open_quarantined(path, error, now_ms))
+        let on_lost_tail = if repairs.may_refill { OnLostTail::Refill } else { OnLostTail::Refuse };
+        match Self::open_with(path, mode, node_name, shards.into(), now_ms, on_lost_tail, Some(repairs.purge_mark_of)) {
+            Err(error) if repairs.may_refill => Self::open_quarantined(path, error, now_ms),
+            opened => opened,
+        }
     }
 
     fn new(stored: Stored, health: Arc<Health>, backend: Backend) -> Self {
@@ -174,6 +180,7 @@ impl Storage {
         shards: ShardCount,
         now_ms: u64,
         on_lost_tail: OnLostTail,
+        purge_mark_of: Option<PurgeMarkOf>,
     ) -> Result<Self, StorageError> {
         if shards.of_new_data() >= u16::MAX - 1 {
             return Err(StorageError::Engine(format!("{} shards are too many", shards.of_new_data())));
@@ -185,7 +192,7 @@ impl Storage {
                 (Backend::Memory(Memory::new(shards + 1, &health)), new_identity(node_name, shards, now_ms))
             }
             Mode::File => {
-                let opened = Files::open(path, node_name, shards, now_ms, &health, on_lost_tail);
+                let opened = Files::open(path, node_name, shards, now_ms, &health, on_lost_tail, purge_mark_of);
                 let (files, identity) = opened.map_err(|error| with_lone_advice(error, path))?;
                 (Backend::File(files), identity)
             }
@@ -445,7 +452,11 @@ impl Storage {
             stored.allows_wal = true;
             Ok(())
         })?;
-        if files.logs.migrate()? { Ok(()) } else { Err(StorageError::Engine("the copy of the Raft log failed".to_owned())) }
+        if !files.logs.migrate()? {
+            return Err(StorageError::Engine("the copy of the Raft log failed".to_owned()));
+        }
+        files.wal.write_summary();
+        Ok(())
     }
 
     /// Why the storage has stopped, and what the operator should do. `None` while it works.
@@ -468,11 +479,18 @@ impl Storage {
             Backend::Simulated(_) => Ok(()),
             Backend::File(files) => {
                 files.states.check_worker().and_then(|()| files.logs.check_worker())?;
+                files.wal.write_summary();
                 // `reclaim` does this too, but a long compaction delays it.
                 files.garbage_bytes_max.try_lock().map_or(Ok(()), |bytes_max| files.reclaim_segments(*bytes_max))?;
                 files.states.flush_idle_memtables().and_then(|()| files.logs.flush_idle_memtables())
             }
         }
+    }
+
+    /// Whether a damaged log entry was found since the last call. The logs should then be purged, which removes it.
+    #[doc(hidden)]
+    pub fn needs_purge(&self) -> bool {
+        matches!(&self.backend, Backend::File(files) if files.wal.needs_purge.swap(false, Ordering::Relaxed))
     }
 
     /// Bytes of the tables of all logs on the disk, without journals.
@@ -611,6 +629,7 @@ impl Files {
         now_ms: u64,
         health: &Arc<Health>,
         on_lost_tail: OnLostTail,
+        purge_mark_of: Option<PurgeMarkOf>,
     ) -> Result<(Self, Stored), StorageError> {
         let directory = Directory::claim(path)?;
         let file = IdentityFile::in_directory(path);
@@ -654,20 +673,32 @@ impl Files {
                 journal_reset::reset_if_full(dir, *proof, closed_at.is_some(), free_bytes);
             }
         }
-        let lost_tail = |error| accept_lost_tail(error, on_lost_tail, &mut stored, &file);
-        let wal = Arc::new(Wal::new(path, groups));
         let opening = Opening { groups, initialised, closed_at: closed_at.map(|at| at.log), marked };
-        let logs = FileLogs::open(path, Arc::clone(&wal), opening, health.clone(), lost_tail)?;
+        let state_closed_at = closed_at.map(|at| at.state);
+        let open_logs = |lost_tail: &mut dyn FnMut(StorageError) -> Result<(), StorageError>| {
+            let wal = Arc::new(Wal::new(path, groups));
+            Ok::<_, StorageError>((FileLogs::open(path, Arc::clone(&wal), opening, health.clone(), lost_tail)?, wal))
+        };
+        let (logs, wal) = match open_logs(&mut Err) {
+            Err(error @ StorageError::Damaged { .. }) => {
+                if purge_mark_of.is_some_and(|it| log_repair::rebuild(path, &error, opening, state_closed_at, it)) {
+                    let damage = error.to_string().replace(DAMAGE_ADVICE, "");
+                    tracing::warn!(damage, "rebuilt the log without its damaged part, whose entries the state already holds");
+                }
+                open_logs(&mut |error| accept_lost_tail(error, on_lost_tail, &mut stored, &file))?
+            }
+            opened => opened?,
+        };
         if initialised && stored.empty_replica && closed_at.is_none() && wal.is_active() {
             file_state::roll_back(&directory.state(), &wal)?;
         }
-        let state_closed_at = closed_at.map(|at| at.state);
         let states = FileStates::open(directory.state(), groups, initialised, state_closed_at, health.clone(), Arc::clone(&wal))?;
         stored.note_start(Some(wal.last_batch()));
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         stored = Stored { initialised: true, closed_at: None, marked: true, ..stored };
         file.write(&stored)?;
         access::restrict(path);
+        wal.write_summary();
         logs.close_journal_gap()?;
         states.delete_abandoned()?;
         states.migrate()?;
@@ -697,6 +728,7 @@ impl Storage {
         let Backend::File(files) = &self.backend else { return };
         let (log, state) = (files.logs.close(), files.states.close());
         let (Some(log), Some(state)) = (log, state) else { return };
+        files.wal.write_summary();
         let mut stored = self.identity.lock();
         stored.closed_at = Some(ClosedAt { log, state });
         if let Err(error) = files.identity.write(&stored) {

@@ -16,7 +16,9 @@ const GROUP: u16 = 1;
 async fn start(plan: &Plan, node: usize) -> (TestNode, Arc<Storage>) {
     // This waits until the previous node has released the directory.
     drop(plan.open(node).await.unwrap());
-    let storage = Arc::new(Storage::open_refillable(&plan.path(node), Mode::File, &Plan::name(node), SHARDS, wall_ms()).unwrap());
+    let repairs = crate::storage::repair::Repairs { purge_mark_of: crate::purge_mark_of, may_refill: true };
+    let storage =
+        Arc::new(Storage::open_repairing(&plan.path(node), Mode::File, &Plan::name(node), SHARDS, wall_ms(), repairs).unwrap());
     let hooks = Arc::new(Recorder::default());
     let cluster = Cluster::start(plan.settings(node), Arc::clone(&storage), Arc::clone(&hooks) as _).await.unwrap();
     (TestNode { cluster, hooks }, storage)

@@ -91,6 +91,14 @@ impl AppliedMarker {
     }
 }
 
+/// See `storage::repair::PurgeMarkOf`. A dropped copy holds no entry.
+#[doc(hidden)]
+pub fn purge_mark_of(applied: &[u8]) -> Option<(u64, bytes::Bytes)> {
+    let (marker, is_dropped) = AppliedMarker::decode(applied).ok()?;
+    let log_id = marker.log_id.filter(|_| !is_dropped)?;
+    Some((log_id.index(), encoding::encode(&log_id).ok()?.into()))
+}
+
 /// One group's state machine.
 pub struct StateMachine {
     state: Arc<AppliedState>,

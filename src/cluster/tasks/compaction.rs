@@ -19,7 +19,6 @@ use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::protocol::version::WAL_VERSION;
 use crate::state::ClusterState;
-use crate::storage::DiskSpace;
 
 /// The logs are checked every 5 s.
 const INTERVAL_STEP: Duration = Duration::from_millis(500);
@@ -146,8 +145,10 @@ async fn reclaim_for_space(node: &ClusterState) {
         }
         let storage = Arc::clone(&node.storage);
         let Ok(Some(space)) = blocking(move || storage.disk_space()).await else { continue };
-        if space.garbage_bytes_max().is_some_and(|bytes_max| space.log_bytes >= bytes_max) {
-            purge_logs(node, &space, &applied).await;
+        let is_damaged = node.storage.needs_purge();
+        if is_damaged || space.garbage_bytes_max().is_some_and(|bytes_max| space.log_bytes >= bytes_max) {
+            let is_urgent = is_damaged || space.log_bytes >= space.available_bytes.max(space.reserve_bytes / 4);
+            purge_logs(node, &applied, is_urgent).await;
             let (now_purged, storage) = (Some(purged()), Arc::clone(&node.storage));
             if compacted != now_purged && matches!(blocking(move || storage.compact_logs()).await, Ok(Ok(()))) {
                 compacted = now_purged;
@@ -161,10 +162,9 @@ async fn reclaim_for_space(node: &ClusterState) {
     }
 }
 
-/// Purges each log up to its index in `through`. Entries that a member lacks are kept until the logs
-/// take more space than is left for messages. That member then needs a snapshot.
-async fn purge_logs(node: &ClusterState, space: &DiskSpace, through: &[u64]) {
-    let is_urgent = space.log_bytes >= space.available_bytes.max(space.reserve_bytes / 4);
+/// Purges each log up to its index in `through`. Entries that a member lacks are kept, unless `is_urgent`: the logs
+/// take more space than is left for messages, or hold a damaged entry. That member then needs a snapshot.
+async fn purge_logs(node: &ClusterState, through: &[u64], is_urgent: bool) {
     if !is_urgent && !all_here(node) {
         return;
     }

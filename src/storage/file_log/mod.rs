@@ -348,7 +348,11 @@ impl LogStore for FileLog {
                 Err(error) => {
                     let index = self.group.index.read();
                     if (index.epoch(), index.bounds().start) == (epoch, first) {
-                        self.shared.health.note_damage(&error);
+                        if self.shared.wal.is_active() {
+                            self.shared.health.note_unreadable_log(&error);
+                        } else {
+                            self.shared.health.note_damage(&error);
+                        }
                         return Err(error);
                     }
                     // A concurrent truncation or purge removed the entries, so try again.

@@ -1,6 +1,7 @@
 //! The Raft logs in the write-ahead log: writing changes, loading, reading and reclaiming space.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -127,7 +128,13 @@ pub(super) fn retire(shared: &Shared, any: &Arc<Group>, slack_bytes: u64, is_urg
         while entries.peek().is_some() {
             let (mut moved, mut bytes) = (Vec::new(), 0);
             while let Some((group, index)) = entries.next_if(|_| bytes < MOVED_BYTES_MAX) {
-                let read = wal.entry(group, index).inspect_err(|error| shared.health.poison(error))?;
+                let read = match wal.entry(group, index).map_err(StorageError::repairable) {
+                    Err(error) if error.is_repairable() => {
+                        wal.needs_purge.store(true, Ordering::Relaxed);
+                        None
+                    }
+                    read => read.inspect_err(|error| shared.health.poison(error))?,
+                };
                 bytes += read.as_ref().map_or(0, |(_, entry)| entry.len());
                 moved.extend(read.map(|(from, entry)| Moved { group, index, from, entry }));
             }

@@ -218,6 +218,11 @@ impl FileStates {
         (usize::from(id) < groups).then(|| Arc::new(FileState { shared: self.shared.clone(), group: id }) as Arc<dyn StateStore>)
     }
 
+    /// The newest segment of the write-ahead log that a record refers to.
+    pub(crate) fn last_referenced_segment(&self) -> u64 {
+        self.shared.references.iter().flat_map(Versions::segments_in_use).max().unwrap_or(0)
+    }
+
     /// Deletes generations left by an interrupted snapshot install. This writes, so the directory
     /// must already be marked as open.
     pub(super) fn delete_abandoned(&self) -> Result<(), StorageError> {

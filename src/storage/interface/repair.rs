@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::error::StorageError;
@@ -23,6 +24,18 @@ pub type ScanVisitor<'a> = dyn FnMut(&[u8], Scanned<'_>) -> Result<(), StorageEr
 
 /// Makes a value from the summary of a damaged record.
 pub type FromSummary = fn(&[u8]) -> Option<Vec<u8>>;
+
+/// Turns `StateStore::applied` into the index and marker of a purge up to it. `None` if the state holds no entry.
+pub type PurgeMarkOf = fn(&[u8]) -> Option<(u64, Bytes)>;
+
+/// What a start may do about damaged data, instead of refusing it.
+#[derive(Debug, Clone, Copy)]
+pub struct Repairs {
+    /// Lets it rebuild a damaged log whose entries the states hold.
+    pub purge_mark_of: PurgeMarkOf,
+    /// Whether the node can reach peers. It then keeps other damaged data in quarantine until they can refill it.
+    pub may_refill: bool,
+}
 
 /// The result of one step of `StateStore::check`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -55,6 +55,7 @@ pub(crate) struct Health {
     damage: Mutex<Option<Damage>>,
     /// Damage in groups that nothing but maintenance reads.
     ignored: OnceLock<Damage>,
+    unreadable_log: OnceLock<String>,
 }
 
 impl Default for Health {
@@ -68,6 +69,7 @@ impl Default for Health {
             poison: OnceLock::default(),
             damage: Mutex::default(),
             ignored: OnceLock::default(),
+            unreadable_log: OnceLock::default(),
         }
     }
 }
@@ -103,6 +105,17 @@ impl Health {
         if let Some(damage) = Damage::of(error).filter(|_| !self.is_ignored(error)) {
             damage.add_to(&mut self.damage.lock());
         }
+    }
+
+    /// Records that an entry of the write-ahead log is damaged. Its group stops, and the next start deals with the damage.
+    pub(crate) fn note_unreadable_log(&self, error: &StorageError) {
+        if let Some(damage) = Damage::of(error) {
+            self.unreadable_log.get_or_init(|| damage.reason);
+        }
+    }
+
+    pub(crate) fn unreadable_log(&self) -> Option<&str> {
+        self.unreadable_log.get().map(String::as_str)
     }
 
     pub(crate) fn damage(&self) -> Option<Damage> {

@@ -15,9 +15,10 @@ use crate::engine::journal_reset;
 use crate::file_log::{self, FileLogs, Opening, log_segments};
 use crate::file_state::FileStates;
 use crate::interface::error::{DAMAGE_ADVICE, StorageError};
+use crate::interface::repair::PurgeMarkOf;
 use crate::interface::space::fits;
 use crate::interface::stats::Health;
-use crate::store::read_mark;
+use crate::store::{log_repair, read_mark};
 use crate::wal::{self, Wal};
 
 /// Findings listed per log or state, other than damaged messages. Further ones are only counted.
@@ -53,23 +54,29 @@ pub struct GroupReport {
     pub records: u64,
 }
 
-/// Gets the group and key of a damaged message, and the file and position of the damage.
+/// Gets damage that a node repairs by itself: the key of a message or `None` for the log, and the file and position.
 #[doc(hidden)]
-pub type DamagedMessage<'a> = dyn FnMut(u16, &[u8], String) + 'a;
+pub type Repairable<'a> = dyn FnMut(Option<&[u8]>, String) + 'a;
 
 /// Checks the directory. Damage goes into the report, and an error means that the check could not
 /// run. The scratch copy is made in the first directory of `scratch` that has space for it.
 pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
     let (mut first, mut more) = (Vec::new(), 0_u64);
-    let mut keep = |_, _: &[u8], text| if first.len() < FINDINGS_MAX { first.push(text) } else { more += 1 };
-    let mut report = run_with(path, scratch, &mut keep)?;
+    let mut keep = |_: Option<&[u8]>, text| if first.len() < FINDINGS_MAX { first.push(text) } else { more += 1 };
+    let mut report = run_with(path, scratch, None, &mut keep)?;
     report.damage.extend(first.into_iter().chain((more > 0).then(|| format!("{more} more messages are damaged"))));
     Ok(report)
 }
 
-/// Like `run`, but damaged messages, which a running node repairs, go to `message` and not into the report.
+/// Like `run`, but damaged messages, which a running node repairs, go to `message` and not into the report. With
+/// `purge_mark_of`, so does damage in a log that a start can rebuild.
 #[doc(hidden)]
-pub fn run_with(path: &Path, scratch: &[PathBuf], message: &mut DamagedMessage<'_>) -> Result<Report, StorageError> {
+pub fn run_with(
+    path: &Path,
+    scratch: &[PathBuf],
+    purge_mark_of: Option<PurgeMarkOf>,
+    message: &mut Repairable<'_>,
+) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
     let stored = match IdentityFile::in_directory(path).read() {
@@ -102,13 +109,23 @@ pub fn run_with(path: &Path, scratch: &[PathBuf], message: &mut DamagedMessage<'
             None
         }
     };
-    let (health, wal) = (Arc::<Health>::default(), Arc::new(Wal::new(&copy.path, groups)));
+    let (health, mut wal) = (Arc::<Health>::default(), Arc::new(Wal::new(&copy.path, groups)));
+    let state_closed_at = stored.closed_at.map(|at| at.state);
     let opening = Opening { groups, initialised: true, closed_at: stored.closed_at.map(|at| at.log), marked };
-    match FileLogs::open(&copy.path, Arc::clone(&wal), opening, Arc::clone(&health), Err) {
+    let open_logs = |wal: &Arc<Wal>| FileLogs::open(&copy.path, Arc::clone(wal), opening, Arc::clone(&health), Err);
+    let mut logs = open_logs(&wal);
+    if let (Err(error), Some(purge_mark_of)) = (&logs, purge_mark_of)
+        && log_repair::rebuild(&copy.path, error, opening, state_closed_at, purge_mark_of)
+    {
+        message(None, found.text(error));
+        wal = Arc::new(Wal::new(&copy.path, groups));
+        logs = open_logs(&wal);
+    }
+    match logs {
         Ok(logs) => (0..groups).for_each(|group| check_log(&logs, group, &mut found)),
         Err(error) => found.add(&error),
     }
-    match FileStates::open(copy.path.join("state"), groups, true, stored.closed_at.map(|at| at.state), health, wal) {
+    match FileStates::open(copy.path.join("state"), groups, true, state_closed_at, health, wal) {
         Ok(states) => (0..groups).for_each(|group| check_state(&states, group, &mut found, message)),
         Err(error) => found.add(&error),
     }
@@ -140,10 +157,10 @@ fn check_log(logs: &FileLogs, group: u16, found: &mut Findings<'_>) {
     found.report.groups[usize::from(group)].entries = entries;
 }
 
-fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>, message: &mut DamagedMessage<'_>) {
+fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>, message: &mut Repairable<'_>) {
     let mut faults = Faults::default();
     let records = states.check(group, &mut |key, error| match key {
-        Some(key) => message(group, key, found.text(&error)),
+        Some(key) => message(Some(key), found.text(&error)),
         None => faults.add(error),
     });
     found.add_all(&format!("state of {}", group_name(group)), faults);
@@ -212,6 +229,8 @@ impl ScratchCopy {
             DirBuilder::new().mode(0o700).create(place.join(&name))?;
             let copy = Self { path: place.join(&name) };
             parts.iter().try_for_each(|part| copy_folder(&original.join(part), &copy.path.join(part), true))?;
+            // A missing summary only makes damage in the log more serious.
+            let _ = fs::copy(original.join(wal::SUMMARY_FILE), copy.path.join(wal::SUMMARY_FILE));
             Ok::<_, io::Error>(copy)
         };
         let mut failures = String::new();

@@ -2,8 +2,10 @@
 
 use super::*;
 
+const REFILL: crate::repair::Repairs = crate::repair::Repairs { purge_mark_of: |_| None, may_refill: true };
+
 fn open_member(path: &Path) -> Storage {
-    Storage::open_refillable(path, Mode::File, NODE, SHARDS, 1000).unwrap()
+    Storage::open_repairing(path, Mode::File, NODE, SHARDS, 1000, REFILL).unwrap()
 }
 
 /// Stores a voter with these peers. Groups 1 and 2 have a record, a vote, and a log that starts at entry 10.
@@ -101,6 +103,6 @@ fn a_node_without_peers_has_no_quarantine() {
     assert_eq!(storage.restart_reason(), None);
     drop(storage);
     fs::remove_file(dir.path().join("flushed")).unwrap();
-    let error = Storage::open_refillable(dir.path(), Mode::File, NODE, SHARDS, 1000).err().unwrap();
+    let error = Storage::open_repairing(dir.path(), Mode::File, NODE, SHARDS, 1000, REFILL).err().unwrap();
     assert!(error.to_string().contains("--lose-all"), "{error}");
 }

@@ -87,10 +87,14 @@ impl Storage {
     }
 
     /// Has the next start put `found_damage` in quarantine, and asks for that restart. Does nothing if there is
-    /// none, or if the node has no peers. Blocks on the disk.
+    /// none, or if the node has no peers. An unreadable log entry only needs the restart. Blocks on the disk.
     #[doc(hidden)]
     pub fn quarantine_found_damage(&self) -> Result<(), StorageError> {
-        self.found_damage().map_or(Ok(()), |damage| self.quarantine_at_restart(damage))
+        self.found_damage().map_or(Ok(()), |damage| self.quarantine_at_restart(damage))?;
+        if let Some(reason) = self.health.unreadable_log() {
+            self.restart.get_or_init(|| format!("{reason}; the node must restart to rebuild its log"));
+        }
+        Ok(())
     }
 
     fn quarantine_at_restart(&self, damage: Damage) -> Result<(), StorageError> {

@@ -40,6 +40,14 @@ pub(crate) struct GroupLog {
     pub(crate) purged: Option<(u64, Bytes)>,
 }
 
+impl GroupLog {
+    /// The index after the last entry, purged or not.
+    pub(super) fn next_index(&self) -> u64 {
+        let last = self.entries.keys().next_back().max(self.purged.as_ref().map(|(through, _)| through));
+        last.map_or(0, |last| last.saturating_add(1))
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Segment {
     pub(super) file_bytes: u64,

@@ -12,7 +12,9 @@ mod format;
 mod index;
 mod messages;
 mod page_cache;
+mod rebuild;
 mod replay;
+mod summary;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -32,6 +34,7 @@ use index::{Index, Segment};
 pub(crate) use format::{CLEAR, Kind};
 pub(crate) use index::{GroupLog, Position};
 pub(crate) use messages::MessageWriter;
+pub(crate) use summary::FILE_NAME as SUMMARY_FILE;
 pub(crate) use writer::Writer;
 
 /// The folder in the data directory.
@@ -55,6 +58,10 @@ pub(crate) struct Wal {
     is_active: AtomicBool,
     rolled_at: Mutex<Option<Instant>>,
     message_writer: Mutex<Option<Arc<dyn MessageWriter>>>,
+    /// The batch that the summary describes.
+    summarized: Mutex<Option<u64>>,
+    /// Set when a damaged entry keeps its segment from being retired. A purge ends that.
+    pub(crate) needs_purge: AtomicBool,
 }
 
 /// Disk space of the segments.
@@ -76,6 +83,8 @@ impl Wal {
             is_active: false.into(),
             rolled_at: Mutex::default(),
             message_writer: Mutex::default(),
+            summarized: Mutex::default(),
+            needs_purge: false.into(),
         }
     }
 
@@ -110,6 +119,8 @@ impl Wal {
         assert!(!self.is_active(), "the node's log is never discarded");
         let mut index = self.index.write();
         *index = Index::new(index.groups.len());
+        // The file is usually absent, and a new log replaces it soon.
+        let _ = std::fs::remove_file(self.summary_path());
         self.files.remove_all().map_err(|error| StorageError::io(self.dir(), error))
     }
 

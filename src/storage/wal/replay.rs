@@ -34,7 +34,7 @@ impl Wal {
             replay(files, &mut index, number, &read(files, number)?)?;
         }
         let end = replay(files, &mut index, last, &newest)?;
-        if let Some(later) = later_batch(&newest, end, index.last_batch, header.salt) {
+        if let Some((later, ..)) = later_batch(&newest, end, index.last_batch, header.salt) {
             let what = format!("a batch is unreadable, although the batch at byte {later} proves that it had been flushed");
             return Err(files.damaged(last, end as u64, &what));
         }
@@ -42,11 +42,11 @@ impl Wal {
     }
 }
 
-fn read(files: &Files, number: u64) -> Result<Vec<u8>, StorageError> {
+pub(super) fn read(files: &Files, number: u64) -> Result<Vec<u8>, StorageError> {
     fs::read(files.path(number)).map_err(|error| files.error(number, 0, error))
 }
 
-fn header_of<'a>(files: &Files, number: u64, bytes: &'a [u8]) -> Result<(Header, Body<'a>), StorageError> {
+pub(super) fn header_of<'a>(files: &Files, number: u64, bytes: &'a [u8]) -> Result<(Header, Body<'a>), StorageError> {
     let read = || {
         let mut body = Body::of(bytes, number, 0)?;
         Some((body.header().filter(|header| header.replay_start <= number)?, body))
@@ -72,12 +72,12 @@ fn replay(files: &Files, index: &mut Index, number: u64, bytes: &[u8]) -> Result
     }
 }
 
-/// The offset of a whole batch after `end`. Each batch is flushed before the next is written, so there
-/// is none after a torn write.
-fn later_batch(bytes: &[u8], end: usize, last_batch: u64, salt: u64) -> Option<usize> {
-    let possible = last_batch..=last_batch.saturating_add((bytes.len() / BLOCK_BYTES) as u64);
-    (end..bytes.len()).step_by(BLOCK_BYTES).find(|at| {
-        let number = Body::claimed_number(&bytes[*at..]).filter(|number| possible.contains(number));
-        number.is_some_and(|number| Body::of(&bytes[*at..], number, salt).is_some())
+/// The offset, number and body of the first whole batch from `end` on that is newer than `last_batch`. Each batch is
+/// flushed before the next is written, so there is none after a torn write.
+pub(super) fn later_batch(bytes: &[u8], end: usize, last_batch: u64, salt: u64) -> Option<(usize, u64, Body<'_>)> {
+    let possible = last_batch.saturating_add(1)..=last_batch.saturating_add((bytes.len() / BLOCK_BYTES) as u64);
+    (end..bytes.len()).step_by(BLOCK_BYTES).find_map(|at| {
+        let number = Body::claimed_number(&bytes[at..]).filter(|number| possible.contains(number))?;
+        Some((at, number, Body::of(&bytes[at..], number, salt)?))
     })
 }

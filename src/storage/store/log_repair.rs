@@ -1,0 +1,37 @@
+//! Rebuilds a damaged log at a start, with the help of the states (`wal::rebuild`).
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::file_log::Opening;
+use crate::file_state::FileStates;
+use crate::interface::error::StorageError;
+use crate::interface::repair::PurgeMarkOf;
+use crate::wal::Wal;
+
+/// Returns whether the log at `data`, which failed to open with `error`, was rebuilt. Otherwise it is unchanged.
+pub(crate) fn rebuild(
+    data: &Path,
+    error: &StorageError,
+    opening: Opening,
+    state_closed_at: Option<u64>,
+    purge_mark_of: PurgeMarkOf,
+) -> bool {
+    let wal = Arc::new(Wal::new(data, opening.groups));
+    if !matches!(error, StorageError::Damaged { file, .. } if file.starts_with(wal.dir())) {
+        return false;
+    }
+    let attempt = || {
+        let left_out = wal.load_after_damage(opening.closed_at.max(opening.marked).unwrap_or(0))?;
+        let states =
+            FileStates::open(data.join("state"), opening.groups, true, state_closed_at, Arc::default(), Arc::clone(&wal))?;
+        let mut applied = Vec::new();
+        for state in (0..opening.groups).filter_map(|group| states.group(group)) {
+            applied.push(state.applied()?.and_then(|bytes| purge_mark_of(&bytes)));
+        }
+        let last_referenced = states.last_referenced_segment();
+        // Closing flushes the states.
+        Ok::<_, StorageError>(states.close().is_some() && wal.rebuild(left_out, &applied, last_referenced)?)
+    };
+    attempt().inspect_err(|error| tracing::debug!(%error, "cannot rebuild the damaged log")).unwrap_or(false)
+}
