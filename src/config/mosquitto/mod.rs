@@ -149,7 +149,7 @@ impl CustomSection for MosquittoAccess {
             .if_absent("none"),
         ];
         let intro = "Authenticates clients with Mosquitto's password and ACL files. \
-                     `troupemq config import` writes this section. See [migrating.md](migrating.md#from-mosquitto).";
+                     `troupemq config import` writes this section. See [from-mosquitto.md](from-mosquitto.md).";
         Section::new("mosquitto-access", "Mosquitto's password and ACL files", intro).rules(rules)
     }
 
