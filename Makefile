@@ -169,7 +169,7 @@ test-containers: container-needs test-build ## Run the tests of the image and of
 	cat /dev/null $$(ls *.skipped 2>/dev/null)
 
 # Starts a local cluster, or uses yours: KUBECONFIG=file IMAGE=repository:tag. Only the command line can name a cluster, because
-# an exported KUBECONFIG may point at production. ARGS selects tests by name; docs/kubernetes.md lists the variables.
+# an exported KUBECONFIG may point at production. ARGS selects tests by name; docs/internals/kubernetes.md lists the variables.
 KUBERNETES_TESTS = PATH="$(CURDIR)/$(KUBE)/bin:$$PATH" TROUPEMQ_BIN="$(or $(TROUPEMQ_BIN),target/release/troupemq)"
 ifeq ($(origin KUBECONFIG),command line)
 KUBERNETES_TESTS += TROUPEMQ_KUBECONFIG="$(abspath $(KUBECONFIG))" TROUPEMQ_IMAGE="$(IMAGE)"

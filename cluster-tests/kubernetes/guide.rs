@@ -1,5 +1,5 @@
-//! Checks docs/kubernetes.md. Runs the commands that need no cluster, and validates the chart
-//! values, files and subcommands named in the rest.
+//! Checks the manual's pages on Kubernetes. Runs the commands that need no cluster, and validates
+//! the chart values, files and subcommands named in the rest.
 
 use std::fs;
 use std::path::Path;
@@ -14,6 +14,8 @@ use super::pod::contents;
 use super::tools::{Tools, succeeded, tools};
 
 const WITHIN: Duration = Duration::from_secs(60);
+/// In the order in which their commands run.
+const PAGES: [&str; 3] = ["docs/kubernetes.md", "docs/kubernetes-values.md", "docs/kubernetes-operations.md"];
 
 pub struct Block {
     pub info: String,
@@ -21,7 +23,7 @@ pub struct Block {
 }
 
 fn blocks() -> Vec<Block> {
-    blocks_of("docs/kubernetes.md")
+    PAGES.into_iter().flat_map(blocks_of).collect()
 }
 
 /// The fenced code blocks of a document, with their info strings.
@@ -151,7 +153,7 @@ fn the_commands_in_pods_are_commands_of_the_program() {
 
 #[test]
 fn files_that_the_guide_names_are_there() {
-    let guide = fs::read_to_string(repository().join("docs/kubernetes.md")).expect("the guide");
+    let guide = PAGES.map(|page| fs::read_to_string(repository().join(page)).expect("a page")).concat();
     let words = guide.split(|c: char| c.is_whitespace() || "`(),;".contains(c));
     let named: Vec<&str> =
         words.filter(|word| ["k8s/", "config/", "cluster-tests/"].iter().any(|start| word.starts_with(start))).collect();

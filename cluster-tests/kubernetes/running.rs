@@ -143,7 +143,7 @@ impl Pods {
     }
 }
 
-/// Follows docs/kubernetes.md: starts one pod, then three, adds a fourth, removes it, and restarts
+/// Follows docs/kubernetes-operations.md: starts one pod, then three, adds a fourth, removes it, and restarts
 /// one.
 #[tokio::test]
 async fn pods_bootstrap_grow_and_shrink_as_documented() {

@@ -21,7 +21,8 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
     ("k8s/components/monitoring/prometheusrule.yaml", "{namespace=\"mqtt\",service=\"troupemq-peers\"}", ["", ""]),
     ("k8s/helm/troupemq/templates/monitoring.yaml", "{{ $of }}", ["{{ `", "` }}"]),
 ];
-pub const FILES: [&str; 5] = [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", KUBERNETES[0].0, KUBERNETES[1].0];
+pub const FILES: [&str; 6] =
+    [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", "docs/metrics.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
 /// Series that exist only with a configured feature.
 const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_", "troupemq_tls_expiry_"];

@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/kubernetes.md and docs/tutorial.md."""
+"""Runs the shell blocks of docs/kubernetes.md, docs/kubernetes-operations.md and docs/tutorial.md."""
 
 import contextlib
 import os
@@ -12,8 +12,10 @@ from collections.abc import Mapping
 from kube import PATIENCE, REPOSITORY, environment
 from release import Release
 
+PAGES = ("docs/kubernetes.md", "docs/kubernetes-operations.md")
 
-def blocks(heading: str, page: str = "docs/kubernetes.md", language: str = "sh") -> list[str]:
+
+def blocks(heading: str, page: str, language: str = "sh") -> list[str]:
     """The blocks between this heading and the next."""
     text = (REPOSITORY / page).read_text()
     section = re.search(rf"^##+ {re.escape(heading)}\n(.*?)(?=^##+ |\Z)", text, re.MULTILINE | re.DOTALL)
@@ -29,7 +31,8 @@ def free_port() -> int:
 
 def follow(release: Release, heading: str, *numbers: int, replace: Mapping[str, str] | None = None) -> str:
     """Runs a section's blocks with these numbers, or all. Returns the output."""
-    found = blocks(heading)
+    page = next((page for page in PAGES if f"# {heading}\n" in (REPOSITORY / page).read_text()), PAGES[0])
+    found = blocks(heading, page)
     return execute(release, heading, "".join(found[number] for number in numbers or range(len(found))), replace)
 
 

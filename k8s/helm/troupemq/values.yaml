@@ -46,7 +46,7 @@ listeners:
     # -- Delays new connections that exceed the rate.
     enabled: true
     # -- Connections per second, per listener and pod. Null follows the CPU in `resources`, and is
-    # at least 500; see "Connect rate" in docs/kubernetes.md. With authentication.existingSecret,
+    # at least 500; see "Connect rate" in docs/kubernetes-values.md. With authentication.existingSecret,
     # authentication.builtIn or authentication.extraConfig, null means 500.
     perSecond: null
     # -- Connections allowed in a burst.
@@ -99,7 +99,7 @@ cluster:
   # voters remain. It votes again when it returns. 0 disables this.
   demoteDeadVotersAfterSeconds: 15
   # -- The zone of each pod, in the order of their ordinals. Only for Kubernetes before 1.35, which
-  # does not label pods with their zone; see docs/kubernetes.md. It does not place the pods.
+  # does not label pods with their zone; see docs/kubernetes-values.md. It does not place the pods.
   podZones: []
   # -- Number of Raft groups that hold the sessions, fixed at bootstrap. Null means the number
   # stored on the volume, or 3 if the volume is empty.

@@ -10,7 +10,7 @@
 {{- end -}}
 
 {{/*
-A listener's connections per second. Takes the root and whether the listener has TLS. docs/sizing.md derives the rates
+A listener's connections per second. Takes the root and whether the listener has TLS. docs/internals/sizing.md derives the rates
 per core. They do not depend on `replicas`, so that scaling restarts no pods. The chart cannot see what a login costs
 with your own users or authenticators, so those get the minimum.
 */}}
