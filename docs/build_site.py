@@ -31,6 +31,10 @@ def main() -> None:
     linked = {file for page in pages for file in linked_files(page)}
     markdown = {file for file in linked if file.suffix == ".md" and file.is_file()} | set(DOCS.rglob("*.md"))
     exit_on([f"{file.relative_to(ROOT)} is not in docs/SUMMARY.md" for file in sorted(markdown - pages - {SUMMARY})])
+    # A redirect would hide these from `broken_links`, but they are broken where the pages are read as files.
+    links = [(page, file) for page in sorted(pages) for file in sorted(linked_files(page))]
+    missing = [(page, file) for page, file in links if file.suffix == ".md" and not file.exists()]
+    exit_on([f"{page.relative_to(ROOT)} links to {file.relative_to(ROOT)}, which does not exist" for page, file in missing])
     copy_sources(pages | linked)
     exit_on(["mdbook failed"] if subprocess.run(["mdbook", "build", DOCS], check=False).returncode else [])
     exit_on(broken_links(pages))

@@ -25,7 +25,8 @@ use crate::common::new_runtime;
 
 pub const SCENE: &str = "instructions";
 pub const LIMITS_FILE: &str = "instructions.txt";
-const LIMITS_HEAD: &str = "# The most instructions that one operation may cost. docs/performance.md describes the counts.\n";
+const LIMITS_HEAD: &str =
+    "# The most instructions that one operation may cost. docs/internals/benchmarks.md describes the counts.\n";
 /// A count may exceed its limit by this share.
 const TOLERANCE: f64 = 0.05;
 /// A count that is this share below its limit fails too, so that gains are recorded.

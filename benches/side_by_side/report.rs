@@ -151,7 +151,7 @@ impl<'a> Report<'a> {
         // A quick run gets no verdicts.
         let with_verdicts = !self.settings.quick;
         let mut text = format!("# Results of `make bench`\n\n{} The run took {} s.\n", self.head, took.as_secs());
-        text += "[Performance](../docs/performance.md#comparison-with-other-brokers) describes the method.\n";
+        text += "[Benchmark methods](../docs/internals/benchmarks.md#comparison-with-other-brokers) describes the method.\n";
         if self.settings.quick {
             text += "\nQuick run with small numbers. This is a smoke test; do not quote its figures.\n";
         }

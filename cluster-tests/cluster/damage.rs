@@ -1,4 +1,4 @@
-//! Tests of every kind of data corruption on one node. `docs/reliability.md` lists the expected
+//! Tests of every kind of data corruption on one node. `docs/internals/storage-faults.md` lists the expected
 //! outcomes.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Checks `guarantees.txt`, which maps each guarantee of the README and of `docs/reliability.md` to tests.
+//! Checks `guarantees.txt`, which maps each guarantee of the README and of `docs/guarantees.md` to tests.
 
 use std::fs;
 use std::sync::LazyLock;
@@ -7,7 +7,7 @@ use super::source;
 use crate::harness::repository;
 
 const README: &str = "README.md";
-const RELIABILITY: &str = "docs/reliability.md";
+const GUARANTEES: &str = "docs/guarantees.md";
 
 static TABLE: LazyLock<String> = LazyLock::new(|| read("cluster-tests/evidence/guarantees.txt"));
 
@@ -62,11 +62,11 @@ fn the_table_has_every_guarantee_of_the_pages_and_no_other() {
     let all = all();
     let stale = all.iter().filter(|row| !on_one_line(&read(row.page)).contains(row.quote));
     let mut faults: Vec<String> = stale.map(|row| format!("{} does not say: {}", row.page, row.quote)).collect();
-    for page in [README, RELIABILITY] {
+    for page in [README, GUARANTEES] {
         let text = read(page);
         let mut promises = listed(&text);
         assert!(!promises.is_empty(), "{page} lists no guarantee");
-        if page == RELIABILITY {
+        if page == GUARANTEES {
             promises.extend(text.lines().filter(|line| line.starts_with("##") && *line != "## Guarantees").map(str::to_owned));
         }
         promises.retain(|promise| !all.iter().any(|row| row.page == page && promise.contains(row.quote)));

@@ -28,11 +28,11 @@ blocks() {
   ' "$repository/docs/tutorial.md"
 }
 
-# Runs the commands of a section, with local paths, the addresses of `ip` in running.rs, and a smaller storm.
+# Runs the commands of a section, with local paths, the addresses of `ip` in running.rs, and smaller loads.
 follow() {
   local script
-  script=$(blocks sh "$1" | sed -e '/pip install/d' \
-    -e "s/localhost:18830/$first/; s/localhost:\(18831\|8883\)/$second/" \
+  script=$(blocks sh "$1" | sed -e '/pip install/d; /^sleep /d; s/--duration 30/--duration 1/' \
+    -e "s/localhost:18830/$first/; s/localhost:\(18831\|8883\)/$second/; s/troupemq:8883/$second/" \
     -e 's/DNS:localhost/IP:127.0.0.101,IP:127.0.0.102/; s|/etc/troupemq/tls/|broker/|; s/--clients 2000/--clients 200/')
   eval "$script"
 }
@@ -49,7 +49,7 @@ helm() {
 kubectl() {
   case $* in
     "-n mqtt create secret "*) { echo ---; "$TOOLS/kubectl" "$@" --dry-run=client -o yaml; } >>secrets.yaml ;;
-    "-n mqtt get secret troupemq-users "*) printf %s "$LOGIN" | base64 ;;
+    "-n mqtt get secret troupemq-"@(users|api)" "*) printf %s "$LOGIN" | base64 ;;
     "-n mqtt exec troupemq-1 -- troupemq bench "*) timeout "$limit" "$TROUPEMQ" "${@:7}" ;;
     # These need Kubernetes.
     "create namespace mqtt" | "-n mqtt "@(rollout|port-forward|delete)" "* | *" -- troupemq cluster status") ;;
@@ -76,6 +76,7 @@ case $step in
     cd target/tutorial
     export PASSWORD=$LOGIN
     follow_and_compare "Stop a node"
+    follow "Watch a failover"
     follow "Run a connect storm"
     ;;
   *) echo "tutorial.sh: there is no step $step" >&2 && exit 2 ;;

@@ -206,8 +206,8 @@ fn messaging_rules() -> Vec<Rule> {
         Rule::number(
             MEMBER_WAIT,
             0..=86_400,
-            "How long a shared subscription [keeps its queue](reliability.md#when-a-shared-subscription-ends) after a node's \
-             stop, crash or lag has ended a member's connection. With 0, it does not wait.",
+            "How long a shared subscription [keeps its queue](shared-subscriptions.md#when-a-shared-subscription-ends) \
+             after a node's stop, crash or lag has ended a member's connection. With 0, it does not wait.",
         )
         .default(MEMBER_WAIT_DEFAULT_S)
         .unit("s")
@@ -251,7 +251,7 @@ fn messaging_rules() -> Vec<Rule> {
         Rule::choice(
             BACKPRESSURE,
             BACKPRESSURE_MODES,
-            "When publishers [wait for a full subscriber](reliability.md#backpressure). `auto`: for at most 2 s if another \
+            "When publishers [wait for a full subscriber](queues.md#backpressure). `auto`: for at most 2 s if another \
              receiver has room. `always`: as long as it makes progress. `off`: never, as in HiveMQ and Mosquitto.",
         )
         // `Settings` lacks this value and the next, so nodes cannot compare them, and `Config::render` fills them in.
@@ -261,7 +261,7 @@ fn messaging_rules() -> Vec<Rule> {
             MAX_IN_FLIGHT,
             1..=U16_MAX,
             "The number of unacknowledged QoS 1 and 2 messages that the broker \
-             [sends to one subscriber](reliability.md#the-in-flight-window). A smaller Receive Maximum applies instead.",
+             [sends to one subscriber](queues.md#the-in-flight-window). A smaller Receive Maximum applies instead.",
         )
         .if_absent(MAX_IN_FLIGHT_ABSENT)
         .per_node()
