@@ -18,6 +18,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, program, script, wait};
+use crate::kubemq;
 
 /// A message that is stored in its queue entry, and one whose payload is stored apart.
 const SMALL: usize = 10_000;
@@ -208,4 +209,22 @@ async fn three_nodes_with_damaged_logs_start_together_and_lose_nothing() {
     drain(trio.mqtt(2), "small", FEW, SMALL).await;
     assert!(trio.nodes[..2].iter().all(|node| node.stderr().contains("rebuilt the log")));
     assert!(trio.nodes.iter().all(|node| node.metric("troupemq_storage_lost_messages_total") == 0.0));
+}
+
+#[tokio::test]
+async fn a_kubemq_message_without_a_good_copy_is_given_up_on_every_node_and_counted_once() {
+    let mut trio = Trio::new(Weight::Cluster, |config| kubemq::enable(config, "", ""));
+    trio.start_all();
+    trio.nodes.iter().for_each(Node::wait_for_segments);
+    let mut publisher = Client::connect(kubemq::grammar_address(&trio.nodes[0]), &Options::v5("publisher")).await;
+    for number in FEW {
+        publisher.publish("queues/jobs", &payload(number, SMALL), QoS::AtLeastOnce).await;
+    }
+    publisher.disconnect().await;
+    trio.nodes.iter_mut().for_each(|node| assert!(node.stop().success()));
+    trio.nodes.iter().for_each(|node| flip(node, 3, SMALL));
+    trio.start_all();
+    trio.nodes.iter().for_each(|node| wait_for_metric(node, "troupemq_storage_lost_messages_total", 1.0));
+    let removed = |node: &Node| node.metric("troupemq_messages_removed_total{reason=\"damaged\"}");
+    assert_eq!(trio.nodes.iter().map(removed).sum::<f64>(), 1.0);
 }

@@ -145,6 +145,8 @@ impl Replica<'_> {
                     }
                     MessageCopy::Intact(bytes) => {
                         let value = self.shard.read(|state| state.value_from_copy(&asked.key, bytes)).flatten();
+                        // If this copy does not match, it is the empty message that the peer has put in place of its own.
+                        asked.denials += usize::from(value.is_some() && matches!(asked.wanted, Wanted::ChannelMessage { .. }));
                         values.extend(value.map(|value| (asked.key.clone(), value)));
                     }
                     // The peer has removed the message, and this replica will do the same.
@@ -200,6 +202,9 @@ impl Replica<'_> {
             let (store, key) = (Arc::clone(&self.store), key.clone());
             if blocking(move || store.replace_damaged(&key, channel_placeholder)).await?.map_err(std::io::Error::other)? {
                 tracing::error!(channel, "a message is damaged and has no good copy; an empty message takes its place");
+                if self.shard.leads() {
+                    self.node.hooks.channel_message_lost(&channel);
+                }
                 lost += 1;
             }
         }

@@ -14,11 +14,12 @@ use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
 use crate::actor::publish::{backpressure, forward, probe, routed_sessions};
 use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
-use crate::mqtt::{Delivery, ReasonCode, Source};
+use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
 use crate::replica::access::{self, AccessChanges};
 use crate::replica::{ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, consumer};
 use crate::routing::RouteState;
-use crate::signal::Lifecycle;
+use crate::signal::removal::{Removal, RemovalReason};
+use crate::signal::{Lifecycle, Receiver};
 use crate::telemetry::event_log::Event as Recorded;
 
 use super::{drain, skipped_events};
@@ -113,6 +114,13 @@ impl Hooks for NodeHooks {
 
     fn outbox_repaired(&self) {
         self.0.outbox_consumers().iter().for_each(|consumer| consumer.post(ConsumerItem::Look));
+    }
+
+    fn channel_message_lost(&self, topic: &str) {
+        let receiver = || Receiver::Consumer(topic.into());
+        if let Some(removal) = Removal::of([QoS::AtLeastOnce], receiver, RemovalReason::Damaged, clock::wall_ms()) {
+            self.0.report_local_removal(&removal);
+        }
     }
 
     fn access_changed(&self, changes: &AccessChanges) {
