@@ -379,7 +379,9 @@ impl SimClient {
 
     fn delivered(&mut self, publish: &Publish, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         let Some(connection) = &mut self.connection else { return };
-        let due_ms = now_ms + rng.random_range(0..=self.profile.ack_delay_ms);
+        // A slow worker's backlog grows with the length of the run, and must drain at its end.
+        let delay_ms = if self.quiet && self.profile.ending_queue.is_some() { 0 } else { self.profile.ack_delay_ms };
+        let due_ms = now_ms + rng.random_range(0..=delay_ms);
         let id = publish.packet_id.map_or(0, NonZeroU16::get);
         let mut is_new = true;
         match publish.qos {
