@@ -1,4 +1,6 @@
-# Makes the CAs, devices and revocation lists of a fleet in ./fleet. The tests run it with `sh -e`.
+#!/bin/sh
+# Makes the CAs, devices and revocation lists of a fleet in ./fleet.
+set -e
 mkdir fleet
 cd fleet
 cat > openssl.cnf <<'END'
@@ -27,13 +29,13 @@ issuingDistributionPoint = critical,onlyCA:TRUE
 [delta]
 2.5.29.27 = critical,ASN1:INTEGER:1
 END
-key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+request() { openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "$@"; }
 by() { ca=$1; shift; touch "$ca.index"; CA=$ca openssl ca -batch -notext -config openssl.cnf "$@"; }
-root() { openssl req -x509 $key -days 30 -subj "/CN=Fleet CA" -keyout "$1.key" -out "$1.crt"; }
+root() { request -x509 -days 30 -subj "/CN=Fleet CA" -keyout "$1.key" -out "$1.crt"; }
 issue() {
     ca=$1 name=$2 kind=$3
     shift 3
-    openssl req $key -subj "/CN=$name" -keyout "$name.key" -out "$name.csr"
+    request -subj "/CN=$name" -keyout "$name.key" -out "$name.csr"
     by "$ca" -in "$name.csr" -extensions "$kind" -out "$name.crt" "$@"
 }
 
