@@ -15,7 +15,6 @@ is_present() {
     c++) ${CXX:-c++} -E -x c++ - <<<'#include <cstdio>' ;;
     # A minimal Debian has `perl`, but not the modules that OpenSSL's build uses.
     perl) perl -MFindBin -MIPC::Cmd -MFile::Compare -MFile::Copy -e 1 ;;
-    libssl) pkg-config --exists openssl ;;
     python3-venv) python3 -c 'import ensurepip' ;;
     # Debian keeps these folders off a user's PATH. They are listed at each check, because apt may have just created one.
     *) PATH=$PATH$(printf ':%s' /usr/sbin "${POSTGRESQL_ROOT:-/usr/lib/postgresql}"/*/bin) command -v "$1" ;;
