@@ -224,7 +224,10 @@ async fn a_kubemq_message_without_a_good_copy_is_given_up_on_every_node_and_coun
     trio.nodes.iter_mut().for_each(|node| assert!(node.stop().success()));
     trio.nodes.iter().for_each(|node| flip(node, 3, SMALL));
     trio.start_all();
-    trio.nodes.iter().for_each(|node| wait_for_metric(node, "troupemq_storage_lost_messages_total", 1.0));
+    // A node that is behind may get the empty message with a snapshot, and gives up nothing itself.
+    let is_done =
+        |node: &Node| node.metric("troupemq_storage_checks_total") >= 1.0 && node.metric("troupemq_storage_damaged") == 0.0;
+    wait::until("no node has damage left", 3 * SOON, || trio.nodes.iter().all(is_done).then_some(()));
     let removed = |node: &Node| node.metric("troupemq_messages_removed_total{reason=\"damaged\"}");
-    assert_eq!(trio.nodes.iter().map(removed).sum::<f64>(), 1.0);
+    wait::until("the loss is counted once", SOON, || (trio.nodes.iter().map(removed).sum::<f64>() == 1.0).then_some(()));
 }

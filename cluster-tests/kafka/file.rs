@@ -39,7 +39,8 @@ fn a_reload_under_load_removes_and_changes_mappings_without_a_loss() {
     };
     reload(&file(&[kept]));
     wait::until("the removed mapping is gone", SOON, || {
-        (!node.metrics().keys().any(|name| name.contains("removed"))).then_some(())
+        (!node.metrics().keys().any(|name| name.split_once('{').is_some_and(|(_, labels)| labels.contains("removed"))))
+            .then_some(())
     });
     extension.write("<kafka-configuration>");
     wait_logged(&node, "the previous settings stay in effect");

@@ -103,10 +103,11 @@ struct Connection {
     framing: [Framing; 2],
 }
 
-/// Finds the frames in one direction of a connection. Each starts with its length.
+/// Finds the frames in one direction of a connection. Each starts with its length. One with a checksum repeats the
+/// length inverted, and has four more bytes at its end.
 #[derive(Default)]
 struct Framing {
-    length: Vec<u8>,
+    head: Vec<u8>,
     body_left: usize,
 }
 
@@ -117,12 +118,17 @@ impl Framing {
             let skipped = self.body_left.min(bytes.len());
             self.body_left -= skipped;
             let Some((byte, rest)) = bytes[skipped..].split_first() else { return frames };
-            self.length.push(*byte);
+            self.head.push(*byte);
             bytes = rest;
-            if let Ok(length) = self.length.as_slice().try_into() {
-                (self.body_left, frames) = (u32::from_le_bytes(length) as usize, frames + 1);
-                self.length.clear();
-            }
+            let Some((length, next)) = self.head.split_first_chunk() else { continue };
+            let length = u32::from_le_bytes(*length);
+            self.body_left = match (!length).to_le_bytes().strip_prefix(next) {
+                Some([]) => length as usize + size_of::<u32>(),
+                Some(_) => continue,
+                None => (length as usize).saturating_sub(next.len()),
+            };
+            frames += 1;
+            self.head.clear();
         }
     }
 }
