@@ -111,6 +111,7 @@ async fn a_file_beyond_the_memory_budget_is_refused_before_its_end() {
 }
 
 #[tokio::test]
+#[expect(clippy::async_yields_async, reason = "the import must run on while the test changes its users")]
 async fn a_user_that_is_changed_during_an_import_gets_both_changes() {
     let _permit = acquire(Weight::Node);
     let (node, api) = node(|_| {});
