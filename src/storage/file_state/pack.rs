@@ -1,15 +1,15 @@
-//! Makes room for a snapshot: packs the messages of partly used segments into new ones.
+//! Packs the messages of partly used segments into new ones, and makes room for a snapshot in that way.
 //!
 //! All groups share the segments. So a group that drops its copy frees no file in which another group has messages,
 //! and `retired` leaves a segment alone while half of it is used.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::edit::Edit;
 use super::reclaim::Pressure;
 use super::references::Versions;
 use super::run::Item;
-use super::view::View;
+use super::view::{Detail, View};
 use super::{FileStates, Shared};
 use crate::engine;
 use crate::interface::error::{StorageError, closed};
@@ -18,15 +18,32 @@ use crate::wal::Position;
 
 /// A segment is packed if at least this part of it is unused. Padding and record headers take less.
 const UNUSED_PART: u64 = 16;
-/// About the bytes that one batch moves.
-const BATCH_BYTES: u64 = 1024 * 1024;
+/// About the bytes that one batch moves. It shares a flush with clients' entries.
+const BATCH_BYTES: u64 = 256 * 1024;
+/// The garbage that `free_garbage` leaves.
+const GARBAGE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Messages that were read for a move.
+#[derive(Default)]
+struct Batch {
+    /// The keys of their runs.
+    runs: BTreeSet<fjall::UserKey>,
+    /// By segment, offset and length. Several records can refer to one message.
+    messages: BTreeMap<(u64, u64, u32), Vec<u8>>,
+    /// Counted once per reference.
+    bytes: u64,
+}
+
+fn place(position: Position) -> (u64, u64, u32) {
+    (position.segment, position.offset, position.len)
+}
 
 impl FileStates {
     /// Compacts the states as on a full volume, and replaces the journal.
     pub(crate) fn free_garbage(&self) -> Result<(), StorageError> {
-        let (shared, pressure) = (&self.shared, Pressure::Tight { garbage_bytes_max: BATCH_BYTES });
+        let (shared, pressure) = (&self.shared, Pressure::Tight { garbage_bytes_max: GARBAGE_BYTES_MAX });
         (0..shared.groups()).try_for_each(|group| shared.compact(group, pressure))?;
-        if engine::journal_reset::journal_bytes(&shared.dir) >= BATCH_BYTES { shared.reset_journal() } else { Ok(()) }
+        if engine::journal_reset::journal_bytes(&shared.dir) >= GARBAGE_BYTES_MAX { shared.reset_journal() } else { Ok(()) }
     }
 
     /// Empties the least used retired segments before `end`, until their release will free `wanted_bytes` or the
@@ -80,12 +97,13 @@ impl Shared {
         sizes.into_iter().take_while(is_taken).map(|(.., segment)| segment).collect()
     }
 
-    fn pack_group(&self, group: u16, segments: &BTreeSet<u64>) -> Result<(), StorageError> {
+    /// Moves what a group has in `segments` to the end of the log. A damaged message stays where it is until it is repaired.
+    pub(super) fn pack_group(&self, group: u16, segments: &BTreeSet<u64>) -> Result<(), StorageError> {
         let view = View::current(self, group)?;
         if !segments.iter().any(|segment| view.references.segments.contains_key(segment)) {
             return Ok(());
         }
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut batch = Batch::default();
         for first in view.references.first_bytes() {
             for record in view.stored_from(&[first]) {
                 let read = record.into_inner_if(|key| view.references.is_run(key));
@@ -95,25 +113,35 @@ impl Shared {
                 }
                 let Some(stored) = stored else { continue };
                 let items = self.stop_on_error(self.run(group, &key, &stored))?.items;
-                let positions = items.iter().filter_map(|(_, item)| item.position());
-                let moving: u64 = positions.filter(|it| segments.contains(&it.segment)).map(|it| u64::from(it.len)).sum();
-                keys.extend((moving > 0).then(|| key.clone()));
-                bytes += moving;
-                if bytes >= BATCH_BYTES {
-                    bytes = 0;
-                    self.pack_runs(group, &std::mem::take(&mut keys), segments)?;
-                    self.stop_on_error(view.wait_for_memtables())?;
+                for (byte, item) in items {
+                    let Some(position) = item.position().filter(|position| segments.contains(&position.segment)) else {
+                        continue;
+                    };
+                    let Some(message) = self.read_intact(position) else {
+                        // This read notes the damage for its repair.
+                        let is_it = |key: &[u8]| key.last() == Some(&byte);
+                        self.stop_on_error(view.expand_scanned((&key, &stored), &is_it, Detail::Value, &mut |_, _| Ok(true)))?;
+                        continue;
+                    };
+                    batch.runs.insert(key.clone());
+                    batch.messages.insert(place(position), message);
+                    batch.bytes += u64::from(position.len);
+                    if batch.bytes >= BATCH_BYTES {
+                        self.store_packed(group, &std::mem::take(&mut batch))?;
+                        // The engine stalls all writers of a keyspace whose memtables pile up.
+                        self.stop_on_error(view.wait_for_memtables())?;
+                    }
                 }
             }
         }
-        self.pack_runs(group, &keys, segments)
+        self.store_packed(group, &batch)
     }
 
-    /// Moves what these runs have in `segments` to the end of the log. A damaged message stays where it is.
-    fn pack_runs(&self, group: u16, keys: &[fjall::UserKey], segments: &BTreeSet<u64>) -> Result<(), StorageError> {
+    /// Appends the messages that the runs still refer to. They were read before, because the group's writes wait for this.
+    fn store_packed(&self, group: u16, batch: &Batch) -> Result<(), StorageError> {
         let mut edit = Edit::begin(self, group)?;
         let mut stored = Vec::new();
-        for key in keys {
+        for key in &batch.runs {
             let now = edit.keyspace.get(key).map_err(|error| self.engine_error("scan of runs", error))?;
             stored.extend(now.map(|now| (key, now)));
         }
@@ -122,13 +150,9 @@ impl Shared {
         let (mut moving, mut bytes) = (Vec::new(), Vec::new());
         for (_, item) in runs.iter_mut().flat_map(|run| &mut run.items) {
             let Item::InLog { position, .. } = item else { continue };
-            if let Some(message) = segments.contains(&position.segment).then(|| self.read_intact(*position)).flatten() {
-                bytes.extend(message);
+            if let Some(message) = batch.messages.get(&place(*position)) {
+                bytes.extend_from_slice(message);
                 moving.push(position);
-            }
-            // One run can refer to 64 large messages.
-            if bytes.len() as u64 >= BATCH_BYTES {
-                self.append_moved(std::mem::take(&mut moving), std::mem::take(&mut bytes))?;
             }
         }
         self.append_moved(moving, bytes)?;

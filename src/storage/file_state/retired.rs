@@ -1,20 +1,17 @@
 //! Frees the retired segments of the write-ahead log.
 //!
 //! A segment is released once no record refers to it. If the segments take more than twice what is
-//! referred to, the messages in those that are less than half used move into the state's own records.
+//! referred to, the messages in those that are less than half used move to the end of the log. They do not move into
+//! the state's own records, where damage to one message would cost the whole replica.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::edit::Edit;
 use super::reclaim::Pressure;
 use super::references::Versions;
-use super::run::Item;
-use super::view::{Detail, View};
 use super::{Engine, FileStates, Shared};
 use crate::engine;
 use crate::interface::error::StorageError;
-use crate::interface::repair::Scanned;
 use crate::interface::space::usable_bytes;
 
 const MIB: u64 = 1024 * 1024;
@@ -26,10 +23,9 @@ const BUSY_SLACK_BYTES: u64 = 64 * MIB;
 const DRAIN_TIME: Duration = Duration::from_secs(30);
 const DRAINED_PART: u64 = 8;
 const DRAIN_SLACK_BYTES: u64 = 512 * MIB;
-/// The most that one pass moves unless the tables are larger, and about the most that one of its batches does.
+/// The most that one pass moves unless the tables are larger.
 const PASS_BYTES_MAX: u64 = 128 * MIB;
-const BATCH_BYTES: usize = 256 * 1024;
-/// A moved byte is written to the journal and to a table, and its record has a key.
+/// A moved byte is written to the log, and its reference, which can be as large, to the journal and to a table.
 const WRITTEN_PER_MOVED: u64 = 3;
 
 /// Since when the retired segments of a busy node waste space, and their sizes then.
@@ -50,13 +46,6 @@ impl Waste {
         let has_grown = now.all_bytes >= self.all_bytes + DRAIN_SLACK_BYTES;
         if has_grown || now.since.duration_since(self.since) >= DRAIN_TIME { BUSY_SLACK_BYTES } else { u64::MAX }
     }
-}
-
-/// A run as it was read, with the values that leave the log by the last byte of their keys.
-struct Moving {
-    key: fjall::UserKey,
-    stored: fjall::UserValue,
-    values: BTreeMap<u8, Vec<u8>>,
 }
 
 impl FileStates {
@@ -84,7 +73,7 @@ impl FileStates {
     #[cfg(test)]
     pub(crate) fn move_all_messages(&self) {
         let (shared, segments) = (&self.shared, self.shared.wal.retired().into_keys().collect());
-        (0..shared.groups()).for_each(|group| shared.move_messages_of(group, &segments).unwrap());
+        (0..shared.groups()).for_each(|group| shared.pack_group(group, &segments).unwrap());
     }
 }
 
@@ -96,7 +85,7 @@ impl Shared {
         if segments.is_empty() {
             return Ok(());
         }
-        (0..self.groups()).try_for_each(|group| self.move_messages_of(group, &segments))
+        (0..self.groups()).try_for_each(|group| self.pack_group(group, &segments))
     }
 
     fn segments_to_empty(&self, pressure: Pressure) -> BTreeSet<u64> {
@@ -131,68 +120,6 @@ impl Shared {
         };
         retired.into_iter().take_while(fits).map(|(.., segment)| segment).collect()
     }
-
-    fn move_messages_of(&self, group: u16, segments: &BTreeSet<u64>) -> Result<(), StorageError> {
-        let view = View::current(self, group)?;
-        if !segments.iter().any(|segment| view.references.segments.contains_key(segment)) {
-            return Ok(());
-        }
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        for first in view.references.first_bytes() {
-            for record in view.stored_from(&[first]) {
-                let read = record.into_inner_if(|key| view.references.is_run(key));
-                let (key, stored) = self.stop_on_error(read.map_err(|error| view.failed("scan of runs", error)))?;
-                if key.first() != Some(&first) {
-                    break;
-                }
-                let Some(stored) = stored else { continue };
-                let values = self.stop_on_error(values_in(&view, (&key, &stored), segments))?;
-                bytes += values.values().map(Vec::len).sum::<usize>();
-                batch.extend((!values.is_empty()).then_some(Moving { key, stored, values }));
-                if bytes >= BATCH_BYTES {
-                    bytes = 0;
-                    self.store_moved(group, std::mem::take(&mut batch))?;
-                    // The engine stalls all writers of a keyspace whose memtables pile up.
-                    self.stop_on_error(view.wait_for_memtables())?;
-                }
-            }
-        }
-        self.store_moved(group, batch)
-    }
-
-    /// Replaces references with their values. A run that has changed since it was read waits for the next pass.
-    fn store_moved(&self, group: u16, batch: Vec<Moving>) -> Result<(), StorageError> {
-        let mut edit = Edit::begin(self, group)?;
-        for Moving { key, stored, values } in batch {
-            if edit.keyspace.get(&key).is_ok_and(|now| now.as_ref() == Some(&stored)) {
-                let mut run = self.run(group, &key, &stored)?;
-                edit.remove_run(&key, &run);
-                for (byte, item) in &mut run.items {
-                    *item = values.get(byte).map_or(*item, |value| Item::Inline(value));
-                }
-                edit.add_run(&run);
-            }
-        }
-        edit.commit()
-    }
-}
-
-/// The values of a run that are in these segments. A damaged one stays where it is until it is repaired.
-fn values_in(view: &View<'_>, record: (&[u8], &[u8]), segments: &BTreeSet<u64>) -> Result<BTreeMap<u8, Vec<u8>>, StorageError> {
-    let is_moved = |item: &Item<'_>| item.position().is_some_and(|position| segments.contains(&position.segment));
-    let items = view.shared.run(view.group, record.0, record.1)?.items;
-    let moved: Vec<u8> = items.into_iter().filter(|(_, item)| is_moved(item)).map(|(byte, _)| byte).collect();
-    let mut values = BTreeMap::new();
-    if !moved.is_empty() {
-        let mut keep = |key: &[u8], scanned: Scanned<'_>| {
-            if let Scanned::Intact(value) = scanned {
-                values.extend(key.last().map(|byte| (*byte, value.to_vec())));
-            }
-            Ok(true)
-        };
-        view.expand_scanned(record, &|key| key.last().is_some_and(|byte| moved.contains(byte)), Detail::Value, &mut keep)?;
-    }
-    Ok(values)
 }
 
 #[cfg(test)]

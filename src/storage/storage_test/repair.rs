@@ -92,12 +92,13 @@ fn a_segment_that_is_deleted_while_it_is_open_is_found_repaired_and_freed_with_i
 #[test]
 fn emptying_a_segment_leaves_a_damaged_message_in_it() {
     let dir = tempfile::tempdir().unwrap();
-    flip(&fill(dir.path()));
+    let segment = fill(dir.path());
+    flip(&segment);
     let storage = open(dir.path());
     let state = storage.state(1).unwrap();
     storage.file_states().move_all_messages();
     storage.compact_logs().unwrap();
-    assert!(!storage.stats().poisoned && storage.wal().retired().len() == 1);
+    assert!(!storage.stats().poisoned && segment.exists());
     assert_eq!(state.damaged_keys().unwrap(), [key(0, 5)]);
     assert_eq!(state.repair(&[(key(0, 5), value(5))]).unwrap(), [true]);
     assert!(records(&state).into_iter().eq((0..MESSAGES).map(|number| (key(0, number), value(number)))));
@@ -114,4 +115,20 @@ fn only_a_damaged_record_is_replaced_by_what_its_summary_gives() {
     assert_eq!(replaced, [false, true, false]);
     let expected = (0..MESSAGES).map(|number| (key(0, number), if number == 5 { b"s!".to_vec() } else { value(number) }));
     assert!(records(&state).into_iter().eq(expected));
+}
+
+#[test]
+fn damage_to_a_message_that_was_moved_out_of_a_segment_costs_only_that_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = fill(dir.path());
+    let storage = open(dir.path());
+    storage.file_states().move_all_messages();
+    storage.compact_logs().unwrap();
+    drop(storage);
+    assert!(!first.exists());
+
+    flip(&files(&dir.path().join("wal"))[0]);
+    let storage = open(dir.path());
+    assert_eq!(check_all(&storage.state(1).unwrap()), [key(0, 5)]);
+    assert!(!storage.stats().poisoned);
 }
