@@ -42,7 +42,8 @@ impl World {
             let mut replicas: Vec<(u64, u64, usize)> = (serving.iter())
                 .filter_map(|(node, groups)| {
                     let (_, applied, _) = groups.get(usize::from(shard.0) + 1)?;
-                    Some((*applied, node.read(shard, State::digest)?, node.index))
+                    let digest = node.read(shard, |state| (state.incomplete_events().len() == 0).then(|| state.digest()))??;
+                    Some((*applied, digest, node.index))
                 })
                 .collect();
             replicas.sort_unstable();

@@ -42,10 +42,12 @@ impl ClusterState {
         let Some((group, shard)) = group.and_then(|group| Some((group, Arc::clone(self.shard(group.shard()?)?)))) else {
             return Response::Refused("no such shard here".to_owned());
         };
+        let applied = || group.applied_state().last_applied().map_or(0, |id| id.index);
+        let applied_before = applied();
         let copies = blocking_read(move || {
             let (mut copies, mut bytes) = (Vec::new(), 0);
             for wanted in wanted {
-                copies.push(match shard.read(|state| state.read_copy(wanted))?.run() {
+                copies.push(match shard.read(|state| state.read_copy(wanted, applied_before))?.run() {
                     Ok(Some(copy)) => {
                         bytes += copy.len();
                         MessageCopy::Intact(copy.into())
@@ -62,9 +64,7 @@ impl ClusterState {
         });
         match copies.await {
             // The position is read last, so that it covers every removal that the reads saw.
-            Ok(Some(copies)) => {
-                Response::Copies { applied: group.applied_state().last_applied().map_or(0, |id| id.index), copies }
-            }
+            Ok(Some(copies)) => Response::Copies { applied: applied(), copies },
             Ok(None) | Err(_) => Response::Refused("this replica cannot be read".to_owned()),
         }
     }

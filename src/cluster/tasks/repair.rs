@@ -151,7 +151,7 @@ impl Replica<'_> {
                     }
                     // The peer has removed the message, and this replica will do the same.
                     MessageCopy::Absent if applied >= own_applied => {}
-                    // The peer has yet to apply the move, from a copy that may be good.
+                    // The peer has yet to make the event, from a copy that may be good.
                     MessageCopy::Absent if matches!(asked.wanted, Wanted::Event { .. }) && votes => {}
                     MessageCopy::Absent | MessageCopy::Damaged => asked.denials += 1,
                 }
@@ -191,7 +191,9 @@ impl Replica<'_> {
     async fn give_up(&self, open: Vec<Open>) -> std::io::Result<bool> {
         let mut lost = 0;
         for Open { key, wanted, .. } in &open {
-            if matches!(wanted, Wanted::Event { .. }) && self.complete_event(key, None).await? {
+            // The message of a report has already been counted as expired or dropped.
+            let is_move = self.shard.read(|state| state.is_move(key)).unwrap_or(false);
+            if matches!(wanted, Wanted::Event { .. }) && self.complete_event(key, None).await? && is_move {
                 tracing::error!(
                     shard = self.shard.id.0,
                     "a message of a shared subscription is damaged and has no good copy; it is dropped"
@@ -210,16 +212,20 @@ impl Replica<'_> {
         }
         self.node.damage.lost.fetch_add(lost, Ordering::Relaxed);
         let keys: Vec<Vec<u8>> = open.into_iter().map(|open| open.key).collect();
-        let discards = self.shard.read(|state| state.discards_of_damaged(&keys)).unwrap_or_default();
-        for (command, messages) in discards {
+        let discards = || self.shard.read(|state| state.discards_of_damaged(&keys)).unwrap_or_default();
+        let mut submitted = 0_u64;
+        for (command, messages) in discards() {
             if command.since() > self.node.cluster_version() {
                 return Err(std::io::Error::other("giving up a message needs cluster version 8; finish the upgrade"));
             }
             let outcome = self.shard.submitter.submit(command, &self.group.view(), None).map_err(std::io::Error::other)?;
             outcome.await.map_err(std::io::Error::other)?.map_err(std::io::Error::other)?;
-            self.node.damage.lost.fetch_add(messages, Ordering::Relaxed);
-            lost += messages;
+            submitted += messages;
         }
+        // A command has no effect if its client has connected meanwhile. The next round repeats it.
+        let discarded = submitted.saturating_sub(discards().iter().map(|(_, messages)| messages).sum());
+        self.node.damage.lost.fetch_add(discarded, Ordering::Relaxed);
+        lost += discarded;
         // A backup waits until the records are gone.
         let group = Arc::clone(self.group);
         blocking(move || group.applied_state().write()).await??;

@@ -11,8 +11,8 @@ use crate::mqtt::{Message, Origin, QoS, UserProperties};
 pub const CONTENT_OMITTED: &str = "troupemq-content-omitted";
 /// The topic in the report of a message whose own topic is unreadable.
 const UNREADABLE_TOPIC: &str = "troupemq-damaged";
-/// No client can publish to a topic with U+0000. It is stored from cluster version 8.
-const AWAITED_TOPIC: &str = "\0damaged";
+/// The user property of a message that `awaited` made. No client can send U+0000. It is stored from cluster version 8.
+const AWAITED: &str = "\0damaged";
 
 /// The address and length of some bytes. They do not move while they are held, so no other bytes
 /// can have the same place.
@@ -64,16 +64,22 @@ pub(super) fn marked_without_content(message: &Message) -> Arc<Message> {
     Arc::new(Message { user_properties, ..without_content(message) })
 }
 
-/// Stands for a damaged message in an event that moves it to another queue, until a peer's copy replaces it.
-pub(super) fn awaited_message(qos: QoS, now_ms: u64) -> Arc<Message> {
-    Arc::new(Message { topic: ByteString::from_static(AWAITED_TOPIC), ..without_content(&unreadable_message(qos, now_ms)) })
+/// Marks what is readable of a damaged message. An outbox event with it is incomplete until a peer's copy replaces it.
+pub(super) fn awaited(mut readable: Arc<Message>) -> Arc<Message> {
+    Arc::make_mut(&mut readable).user_properties.insert(0, (ByteString::from_static(AWAITED), ByteString::new()));
+    readable
 }
 
 pub(super) fn is_awaited(message: &Message) -> bool {
-    message.topic == AWAITED_TOPIC
+    message.user_properties.first().is_some_and(|(name, _)| name == AWAITED)
 }
 
-/// Stands for a damaged message in a report.
+/// Undoes `awaited`.
+pub(super) fn remove_awaited_mark(message: &mut Arc<Message>) {
+    Arc::make_mut(message).user_properties.retain(|(name, _)| name != AWAITED);
+}
+
+/// Stands for a damaged message of which nothing is readable.
 pub(super) fn unreadable_message(qos: QoS, now_ms: u64) -> Arc<Message> {
     marked_without_content(&Message {
         topic: ByteString::from_static(UNREADABLE_TOPIC),

@@ -45,14 +45,14 @@ impl State {
         self.update_channels().finish_step(id, losses);
     }
 
-    /// The content of each loss that is stored. A damaged one is reported without its content.
-    fn read_losses(&self, id: ChannelId, losses: &[Entry]) -> Result<Vec<Arc<Content>>, ReadError> {
+    /// The content of each loss that is stored, or `None` if it is damaged.
+    fn read_losses(&self, id: ChannelId, losses: &[Entry]) -> Result<Vec<Option<Arc<Content>>>, ReadError> {
         match (self.read_entries(id, losses).run(), losses) {
-            (Err(error), [_]) if error.is_damaged() => Ok(vec![Arc::new(Content::of_damaged())]),
+            (Err(error), [_]) if error.is_damaged() => Ok(vec![None]),
             (Err(error), _) if error.is_damaged() => {
                 Ok(losses.chunks(1).map(|loss| self.read_losses(id, loss)).collect::<Result<Vec<_>, _>>()?.concat())
             }
-            (read, _) => Ok(read?.iter().map(|message| Arc::clone(message.content())).collect()),
+            (read, _) => Ok(read?.iter().map(|message| Some(Arc::clone(message.content()))).collect()),
         }
     }
 
@@ -67,15 +67,21 @@ impl State {
             Some(Ok(_)) => return self.fail(ReadError(format!("a message of queue {:?} is missing", key.name))),
             Some(Err(error)) => return self.fail(error),
         };
-        let (topic, empty) = (key.topic(), Content::default());
+        let topic = key.topic();
         for (at, entry) in losses.iter().enumerate() {
-            let mut message = to_mqtt(&topic, messages.get(at).map_or(&empty, |content| content), scope.now_ms);
+            let with = |content: &Content| Arc::new(to_mqtt(&topic, content, scope.now_ms));
+            let mut message = match messages.get(at) {
+                Some(Some(content)) => with(content),
+                Some(None) => self.damaged_to_report(with(&Content::of_damaged())),
+                None => with(&Content::default()),
+            };
             let receiver = Receiver::Consumer(topic.clone());
             if entry.is_exhausted() {
-                message.user_properties.push((ByteString::from_static(DROP_CAUSE.0), ByteString::from_static(DROP_CAUSE.1)));
-                self.report_dropped(scope, Arc::new(message), QoS::AtLeastOnce, receiver, DropReason::ExtensionPreventedOutbound);
+                let cause = (ByteString::from_static(DROP_CAUSE.0), ByteString::from_static(DROP_CAUSE.1));
+                Arc::make_mut(&mut message).user_properties.push(cause);
+                self.report_dropped(scope, message, QoS::AtLeastOnce, receiver, DropReason::ExtensionPreventedOutbound);
             } else if is_heard {
-                self.report_expired(scope, Arc::new(message), QoS::AtLeastOnce, receiver);
+                self.report_expired(scope, message, QoS::AtLeastOnce, receiver);
             } else {
                 self.count_expired(scope, &message, QoS::AtLeastOnce, receiver);
             }

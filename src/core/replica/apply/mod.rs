@@ -191,7 +191,9 @@ impl State {
 
     fn apply_extension(&mut self, scope: &mut Scope, extension: &Extension) {
         match extension {
-            Extension::DiscardDamaged { owner, seqs } => self.discard_damaged(scope, owner, seqs),
+            Extension::DiscardDamaged { owner, connected_at_ms, seqs } => {
+                self.discard_damaged(scope, owner, *connected_at_ms, seqs)
+            }
             Extension::Purge { owner, seqs } => self.purge(scope, owner, seqs),
             Extension::EndGroup { group, next_seq, annotation } => self.end_group(scope, group, *next_seq, annotation),
             Extension::SetMemberWait { seconds } => self.waits.set_seconds(*seconds, &mut self.dirty),

@@ -11,7 +11,7 @@ use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{Message, QoS};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::{Event, Outcome};
-use crate::replica::message::{marked_without_content, place, with_payload, without_content};
+use crate::replica::message::{is_awaited, marked_without_content, place, with_payload, without_content};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::Slot;
 use crate::replica::records::{Position, QueueOwner, RecordKey};
@@ -35,7 +35,7 @@ impl State {
         self.head.outbox_last = position;
         self.outbox.push(position, event.clone());
         self.dirty.created(RecordKey::Outbox(position));
-        scope.emit(Event::Outbox { position, event });
+        scope.emit(Event::Outbox { position, event: event.readable_part() });
     }
 
     pub(super) fn raise_lifecycle(
@@ -88,6 +88,9 @@ impl State {
             return self.message_of_taken(owner, slot);
         }
         let (header, payload) = self.header_of_taken(owner, slot)?;
+        if is_awaited(&header) {
+            return Some(header);
+        }
         let reported = &mut scope.reported;
         let key = (header.topic.clone(), header.received_at_ms, bytes);
         let known = reported.messages.get(&key);

@@ -89,8 +89,10 @@ impl State {
     }
 
     /// The queue's reader is woken, because it may be waiting for one of these entries.
-    pub(super) fn discard_damaged(&mut self, scope: &mut Scope, owner: &QueueOwner, seqs: &[u64]) {
-        if self.remove_entries(scope, owner, seqs, RemovalReason::Damaged).is_empty() {
+    pub(super) fn discard_damaged(&mut self, scope: &mut Scope, owner: &QueueOwner, connected_at_ms: Option<u64>, seqs: &[u64]) {
+        if self.connected_at_ms(owner) != connected_at_ms
+            || self.remove_entries(scope, owner, seqs, RemovalReason::Damaged).is_empty()
+        {
             return;
         }
         match owner {

@@ -83,7 +83,9 @@ fn damaged_entries_are_removed_in_any_state_without_a_read() {
     bench.state = disk.load(0);
     disk.set_broken(true);
     for owner in [QueueOwner::Session("c".into()), QueueOwner::Group(workers())] {
-        let (_, events) = bench.run(Extension::DiscardDamaged { owner: owner.clone(), seqs: vec![1, 2, 2, 8] }.into());
+        let connected_at_ms = bench.state.connected_at_ms(&owner);
+        let (_, events) =
+            bench.run(Extension::DiscardDamaged { owner: owner.clone(), connected_at_ms, seqs: vec![1, 2, 2, 8] }.into());
         assert!(matches!(events[..], [Event::Queued { .. } | Event::GroupQueued { .. }]), "{events:?}");
         assert_eq!(removals(&mut bench), [(owner.receiver(), RemovalReason::Damaged, 2)]);
     }
@@ -190,7 +192,10 @@ fn a_wait_is_stored_and_starts_again_with_a_node() {
 fn extensions_need_version_8_and_keep_their_encoding() {
     let annotation = Annotation::new(vec![("k".into(), "v".into())], Some(9));
     let cases: [(Extension, &[u8]); 5] = [
-        (Extension::DiscardDamaged { owner: QueueOwner::Session("c".into()), seqs: vec![7] }, b"\x01\0\0\x01c\x01\x07"),
+        (
+            Extension::DiscardDamaged { owner: QueueOwner::Session("c".into()), connected_at_ms: Some(5), seqs: vec![7] },
+            b"\x01\0\0\x01c\x01\x05\x01\x07",
+        ),
         (Extension::Purge { owner: QueueOwner::Group(group("g", "t")), seqs: vec![7] }, b"\x01\x01\x01\x01g\x01t\x01\x07"),
         (
             Extension::EndGroup { group: group("g", "t"), next_seq: 7, annotation },

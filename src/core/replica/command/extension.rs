@@ -25,8 +25,9 @@ const CARRIER: &str = "x";
 #[non_exhaustive]
 pub enum Extension {
     /// Removes entries whose messages no node can read, whatever their delivery state, and counts them.
-    /// It reads nothing from disk, and skips entries that are gone.
-    DiscardDamaged { owner: QueueOwner, seqs: Vec<u64> },
+    /// It reads nothing from disk, and skips entries that are gone. It has no effect if the session's last connection
+    /// did not begin at this time, because a new session uses the same sequence numbers again.
+    DiscardDamaged { owner: QueueOwner, connected_at_ms: Option<u64>, seqs: Vec<u64> },
     /// Removes and counts entries on an operator's request, except those that may be in flight.
     Purge { owner: QueueOwner, seqs: Vec<u64> },
     /// One step of `Command::RemoveGroup` that publishes the removed messages on `$dropped`. The step that

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, SubscriptionIds};
+use crate::replica::message::{is_awaited, remove_awaited_mark};
 use crate::signal::{Dropped, Expired, Lifecycle};
 
 /// An event that every shard consumes exactly once.
@@ -51,6 +52,21 @@ impl OutboxEvent {
     /// checked for subscribers.
     pub fn is_will(&self) -> bool {
         matches!(self, Self::Publish { message, dead_known: false } if message.publisher().is_some())
+    }
+
+    /// Whether its message was damaged on this replica, so that it waits for a peer's copy.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        message_of_event(self).is_some_and(|message| is_awaited(message))
+    }
+
+    /// The event for those who cannot wait until it is complete.
+    pub(crate) fn readable_part(mut self: Arc<Self>) -> Arc<Self> {
+        if self.is_incomplete()
+            && let Some(message) = message_of_event_mut(Arc::make_mut(&mut self))
+        {
+            remove_awaited_mark(message);
+        }
+        self
     }
 
     /// Bytes of its message; 0 where there is none.

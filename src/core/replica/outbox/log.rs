@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::event::{OutboxEvent, message_of_event};
 use crate::mqtt::{Message, Origin};
-use crate::replica::message::{Place, is_awaited, place};
+use crate::replica::message::{Place, place};
 use crate::replica::records::{DirtyRecords, Position, RecordKey};
 
 /// A payload of at least this length counts once for all events that share it.
@@ -65,7 +65,7 @@ impl Outbox {
         {
             self.to_retain.push_back((position, message.clone()));
         }
-        if message_of_event(&event).is_some_and(|message| is_awaited(message)) {
+        if event.is_incomplete() {
             self.incomplete.push_back(position);
         }
         self.bytes.add(&event);

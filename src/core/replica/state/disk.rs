@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::State;
 use crate::mqtt::{GroupId, Message};
 use crate::replica::ids::ShardId;
-use crate::replica::message::{awaited_message, marked_without_content, unreadable_message};
+use crate::replica::message::{awaited, marked_without_content, unreadable_message};
 use crate::replica::payloads::DiskReader;
 use crate::replica::queues::Slot;
 use crate::replica::records::{PayloadId, QueueOwner, ReadError, RecordKey, StoredRecords, missing};
@@ -41,8 +41,8 @@ impl State {
         std::mem::take(&mut self.lost_at_load)
     }
 
-    /// The message of an entry that was taken out of its queue, for a report. What is damaged here is left out, so the
-    /// content of a report can differ between replicas. Nothing in `apply` depends on that content.
+    /// The message of an entry that was taken out of its queue, for a report. If it is damaged here, the report is
+    /// incomplete on this replica. Nothing in `apply` depends on the content of a report.
     pub(crate) fn message_of_taken(&mut self, owner: &QueueOwner, slot: Slot) -> Option<Arc<Message>> {
         let (header, payload) = self.header_of_taken(owner, slot)?;
         self.with_stored_payload(header, payload)
@@ -54,7 +54,9 @@ impl State {
             return Some((slot.into_message()?, None));
         }
         match self.read_header(owner, slot.seq()) {
-            Err(error) if error.is_damaged() => Some((unreadable_message(slot.qos(), self.head.last_at_ms), None)),
+            Err(error) if error.is_damaged() => {
+                Some((self.damaged_to_report(unreadable_message(slot.qos(), self.head.last_at_ms)), None))
+            }
             read => read.map_err(|error| self.fail(error)).ok(),
         }
     }
@@ -62,9 +64,15 @@ impl State {
     /// Completes the result of `header_of_taken`.
     pub(crate) fn with_stored_payload(&mut self, header: Arc<Message>, id: Option<PayloadId>) -> Option<Arc<Message>> {
         match self.read_payload(&header, id) {
-            Err(error) if error.is_damaged() => Some(marked_without_content(&header)),
+            Err(error) if error.is_damaged() => Some(self.damaged_to_report(marked_without_content(&header))),
             read => read.map_err(|error| self.fail(error)).ok(),
         }
+    }
+
+    /// What is readable of a damaged message, for a report. The report waits for the rest if a peer can supply it.
+    pub(crate) fn damaged_to_report(&self, readable: Arc<Message>) -> Arc<Message> {
+        let can_ask_peers = self.disk.as_ref().is_some_and(|disk| disk.records().has_repair() && !disk.records().is_only_copy());
+        if can_ask_peers { awaited(readable) } else { readable }
     }
 
     /// The message of an entry that moves to another queue, which needs all of it. If it is damaged, the event of the
@@ -75,7 +83,7 @@ impl State {
         }
         match self.read_header(owner, slot.seq()).and_then(|(header, id)| self.read_payload(&header, id)) {
             Err(error) if error.is_damaged() && self.disk.as_ref().is_some_and(|disk| disk.records().has_repair()) => {
-                Some(awaited_message(slot.qos(), self.head.last_at_ms))
+                Some(awaited(unreadable_message(slot.qos(), self.head.last_at_ms)))
             }
             read => read.map_err(|error| self.fail(error)).ok(),
         }

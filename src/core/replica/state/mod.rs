@@ -21,6 +21,8 @@ mod on_disk_test;
 #[cfg(test)]
 mod record_test;
 #[cfg(test)]
+mod repair_test;
+#[cfg(test)]
 mod sharing_test;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -348,7 +350,12 @@ impl State {
     pub fn outbox_after(&self, after: Position, max: usize) -> Vec<(Position, Arc<OutboxEvent>)> {
         let start = self.outbox.events().partition_point(|(position, _)| *position <= after);
         let by_ms = self.to_local_ms();
-        self.outbox.events().range(start..).take(max).map(|(position, event)| (*position, shifted_event(event, by_ms))).collect()
+        self.outbox
+            .events()
+            .range(start..)
+            .take(max)
+            .map(|(position, event)| (*position, shifted_event(event, by_ms).readable_part()))
+            .collect()
     }
 
     /// How many events there are in the outbox after `after`.

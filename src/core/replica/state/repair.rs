@@ -101,7 +101,7 @@ impl State {
         keys.iter().map(|key| key.as_ref().and_then(source).unwrap_or(Source::Unneeded)).collect()
     }
 
-    /// The keys of the outbox events that move a message to another queue, and lack it because it was damaged here. The
+    /// The keys of the outbox events that move or report a message, and lack it because it was damaged here. The
     /// other replicas keep such an event until all shards have consumed it.
     #[doc(hidden)]
     pub fn incomplete_events(&self) -> impl ExactSizeIterator<Item = Vec<u8>> {
@@ -118,16 +118,24 @@ impl State {
         events
     }
 
-    /// Completes an event with a peer's copy. Without one, the event becomes the report of a dropped message. Returns
-    /// whether it was incomplete.
+    /// Completes an event with a peer's copy. Without one, a move becomes the report of a dropped message, and a report
+    /// stays without content. Returns whether the event was incomplete.
     #[doc(hidden)]
     pub fn complete_event(&mut self, key: &[u8], copy: Option<&[u8]>) -> bool {
         let Ok(RecordKey::Outbox(position)) = RecordKey::decode(key) else { return false };
         let event = match copy {
             Some(copy) => decode(key, copy).ok(),
-            None => self.outbox.get(position).and_then(report_of_move),
+            None => self.outbox.get(position).map(|event| {
+                report_of_move(event).unwrap_or_else(|| Arc::unwrap_or_clone(Arc::new(event.clone()).readable_part()))
+            }),
         };
         event.is_some_and(|event| self.outbox.complete(position, event, &mut self.dirty))
+    }
+
+    /// Whether this is the key of an outbox event that moves a message to another queue.
+    #[doc(hidden)]
+    pub fn is_move(&self, key: &[u8]) -> bool {
+        matches!(RecordKey::decode(key), Ok(RecordKey::Outbox(position)) if self.outbox.get(position).and_then(report_of_move).is_some())
     }
 
     /// This replica's value for a record, made from a peer's copy. The store must verify it.
@@ -140,9 +148,9 @@ impl State {
         Some(payload_of(&parsed).map_or_else(|| copy.to_vec(), |id| encode_part(self.payloads.length(id) as u64, copy)))
     }
 
-    /// Prepares the read of a copy for another replica.
+    /// Prepares the read of a copy for another replica. This one has applied the log at least up to `applied`.
     #[doc(hidden)]
-    pub fn read_copy(&self, wanted: Wanted) -> CopyRead {
+    pub fn read_copy(&self, wanted: Wanted, applied: u64) -> CopyRead {
         let on_disk = || self.disk.clone().map(Found::OnDisk);
         let (Wanted::Entry { key, .. }
         | Wanted::Part { entry: key, .. }
@@ -156,10 +164,12 @@ impl State {
                 let slot = self.slot(&owner, seq).filter(|slot| slot.has_message());
                 slot.and_then(|slot| slot.entry().map(Found::Entry).or_else(on_disk))
             }
-            (Ok(RecordKey::Outbox(position)), Wanted::Event { .. }) => {
-                let is_incomplete = self.outbox.incomplete().contains(&position);
-                self.outbox.get(position).map(|event| if is_incomplete { Found::Incomplete } else { Found::Value(encode(event)) })
-            }
+            (Ok(RecordKey::Outbox(position)), Wanted::Event { .. }) => match self.outbox.get(position) {
+                Some(event) if event.is_incomplete() => Some(Found::Incomplete),
+                Some(event) => Some(Found::Value(encode(event))),
+                // Only a replica that could not read the topic has made this report (`end_group`).
+                None => (position > self.head.outbox_trimmed && position.index <= applied).then_some(Found::Incomplete),
+            },
             _ => None,
         };
         CopyRead { wanted, found: found.unwrap_or(Found::Nothing) }
@@ -170,9 +180,16 @@ impl State {
     pub fn discards_of_damaged(&self, keys: &[Vec<u8>]) -> Vec<(Command, u64)> {
         let discard = |(owner, seqs): (QueueOwner, Vec<u64>)| {
             let messages = seqs.len() as u64;
-            (Extension::DiscardDamaged { owner, seqs }.into(), messages)
+            let connected_at_ms = self.connected_at_ms(&owner);
+            (Extension::DiscardDamaged { owner, connected_at_ms, seqs }.into(), messages)
         };
         self.dependants(keys).into_iter().map(discard).collect()
+    }
+
+    /// When the owner of a session's queue last connected.
+    pub(crate) fn connected_at_ms(&self, owner: &QueueOwner) -> Option<u64> {
+        let QueueOwner::Session(client) = owner else { return None };
+        self.sessions.get(client).map(|session| session.facts.connected_at_ms)
     }
 
     /// The queue entries that these records hold, or hold the payload of.
