@@ -14,20 +14,47 @@ const HEAD_BYTES: usize = 64 * 1024;
 
 /// The titles of each column, in lowercase and without punctuation. An earlier one takes precedence.
 const NAME: &[&str] = &["username", "user", "login", "name"];
-const PASSWORD: &[&str] = &["password", "passwd", "pass"];
+const PASSWORD: &[&str] = &["password", "passwd", "pass", "newpassword"];
 const HASH: &[&str] = &["passwordhash", "hash"];
 const ROLES: &[&str] = &["roles", "role"];
-const ENABLED: &[&str] = &["enabled", "active"];
-const DISABLED: &[&str] = &["disabled", "inactive", "blocked", "locked"];
+const ENABLED: &[&str] = &["enabled", "active", "isenabled", "isactive"];
+const DISABLED: &[&str] = &["disabled", "inactive", "blocked", "locked", "isdisabled", "isinactive", "isblocked", "islocked"];
 const CLIENT_IDS: &[&str] = &["clientids"];
 const COLUMNS: [&[&str]; 7] = [NAME, PASSWORD, HASH, ROLES, ENABLED, DISABLED, CLIENT_IDS];
+
+/// A column that is not read, because it may describe something else than the login.
+const STATUS: &[&str] = &["status", "state"];
 
 /// What a spreadsheet calls a row of sums, in the form of a title.
 const TOTALS: [&str; 8] = ["total", "totals", "subtotal", "grandtotal", "sum", "count", "summe", "gesamt"];
 /// How the hashes of crypt(3) and of password libraries begin.
-const HASH_PREFIXES: [&str; 10] = ["$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$7$", "$argon2", "$pbkdf2", "$scrypt$"];
+const HASH_PREFIXES: &[&str] = &[
+    "$1$",
+    "$2a$",
+    "$2b$",
+    "$2y$",
+    "$5$",
+    "$6$",
+    "$7$",
+    "$y$",
+    "$apr1$",
+    "$argon2",
+    "$pbkdf2",
+    "$scrypt$",
+    "pbkdf2_",
+    "pbkdf2:",
+    "PBKDF2$",
+    "SCRAM-SHA-",
+    "{SHA",
+    "{SSHA",
+    "{MD5}",
+    "{CRYPT}",
+    "{bcrypt}",
+];
 const HASH_BYTES_MIN: usize = 26;
 
+/// What a database writes in place of a missing value.
+const NULL_VALUES: [&str; 4] = ["null", "\\N", "(null)", "<null>"];
 /// What a spreadsheet writes in place of a formula that has failed.
 const ERROR_VALUES: [&str; 7] = ["#NAME?", "#VALUE!", "#REF!", "#N/A", "#DIV/0!", "#NUM!", "#ERROR!"];
 
@@ -100,21 +127,17 @@ pub(super) fn read(
 ) -> Option<Contents> {
     let header = find_header(text)?;
     let mut contents = Contents::default();
-    let used: Vec<String> = header.positions.iter().flatten().map(|at| title(&header.cells[*at])).collect();
-    for (at, cell) in header.cells.iter().enumerate().filter(|(at, cell)| !cell.trim().is_empty() && !header.has(*at)) {
-        let shown = &cell[..cell.floor_char_boundary(40)];
-        if used.contains(&title(cell)) {
-            problems.add(header.line, format_args!("column {} repeats the title {shown:?}; remove one of them", at + 1));
-        }
-        contents.warnings.push(format!("the column {shown:?} is ignored"));
-    }
-    let is_blank = |cells: &StringRecord| cells.iter().all(|cell| cell.trim().is_empty());
+    header.report_ignored_columns(&mut contents.warnings, problems);
+    header.report_users_above(text, &mut contents.warnings);
+    // Dashes underline the header in Markdown and in the output of database shells.
+    let is_blank = |cells: &StringRecord| cells.iter().all(|cell| cell.chars().all(|c| c.is_whitespace() || "-+:".contains(c)));
     for (line, cells, written) in records(text, header.delimiter).filter(|(line, ..)| *line > header.line) {
         let may_be_header = cells.iter().any(|cell| has_title(cell, NAME));
         if is_blank(&cells) || (may_be_header && cells.iter().map(title).eq(header.cells.iter().map(title))) {
             continue;
         }
-        if may_be_header && header.is_another_header(&cells) {
+        let has_password_as_name = header.cell(&cells, NAME).is_some_and(|name| has_title(name, &PASSWORD[..1]));
+        if has_password_as_name || (may_be_header && header.is_another_header(&cells)) {
             // The cells of the following rows would be in the wrong columns.
             problems
                 .add(line, format_args!("the row is a header that differs from line {}; import each part alone", header.line));
@@ -137,6 +160,68 @@ pub(super) fn read(
 impl Header {
     fn has(&self, position: usize) -> bool {
         self.positions.contains(&Some(position))
+    }
+
+    /// The position of one of `COLUMNS`.
+    fn position(&self, column: &[&str]) -> Option<usize> {
+        self.positions[COLUMNS.iter().position(|known| *known == column)?]
+    }
+
+    /// A row's cell in one of `COLUMNS`, unless it is empty.
+    fn cell<'a>(&self, cells: &'a StringRecord, column: &[&str]) -> Option<&'a str> {
+        cells.get(self.position(column)?).filter(|cell| !cell.trim().is_empty())
+    }
+
+    fn report_ignored_columns(&self, warnings: &mut Vec<String>, problems: &mut Problems) {
+        let used: Vec<String> = self.positions.iter().flatten().map(|at| title(&self.cells[*at])).collect();
+        // Otherwise the header may be a row of data, whose password must not be quoted.
+        let has_secret = self.position(PASSWORD).or(self.position(HASH)).is_some();
+        for (at, cell) in self.cells.iter().enumerate().filter(|(at, cell)| !cell.trim().is_empty() && !self.has(*at)) {
+            let shown = &cell[..cell.floor_char_boundary(40)];
+            if used.contains(&title(cell)) {
+                problems.add(self.line, format_args!("column {} repeats the title {shown:?}; remove one of them", at + 1));
+            }
+            if self.position(PASSWORD).is_some() && has_title(cell, &["salt"]) {
+                problems.add(
+                    self.line,
+                    "the file has salts, so its passwords seem to be hashes; import plain passwords, without that column",
+                );
+            }
+            warnings.push(if has_secret {
+                format!("the column {shown:?} is ignored")
+            } else {
+                format!("column {} is ignored", at + 1)
+            });
+        }
+    }
+
+    /// Sorting a sheet with its header moves users above it. They cannot be told from title rows with several cells.
+    fn report_users_above(&self, text: &str, warnings: &mut Vec<String>) {
+        let is_user = |cells: &StringRecord| {
+            self.cell(cells, NAME).is_some() && COLUMNS[1..].iter().any(|column| self.cell(cells, column).is_some())
+        };
+        let above = records(text, self.delimiter).take_while(|(line, ..)| *line < self.line);
+        let lines: Vec<String> = above.filter(|(_, cells, _)| is_user(cells)).map(|(line, ..)| line.to_string()).collect();
+        if !lines.is_empty() {
+            let lines = lines.join(", ");
+            warnings.insert(
+                0,
+                format!("rows above the header are not imported (line {lines}); if they are users, move the header to the top"),
+            );
+        }
+    }
+
+    /// Whether the cell after the password is filled, and takes any text. It may be the rest of a password with a delimiter.
+    fn may_continue_password(&self, cells: &StringRecord) -> bool {
+        self.position(PASSWORD).map(|at| at + 1).is_some_and(|next| {
+            (!self.has(next) || self.position(CLIENT_IDS) == Some(next))
+                && cells.get(next).is_some_and(|cell| !cell.trim().is_empty())
+        })
+    }
+
+    /// Whether a column that is not read calls the user disabled.
+    fn has_disabled_status(&self, cells: &StringRecord) -> bool {
+        self.cells.iter().zip(cells).any(|(column, cell)| has_title(cell, DISABLED) && has_title(column, STATUS))
     }
 
     /// Whether the file aligns its cells with spaces, as its header shows.
@@ -163,7 +248,7 @@ impl Header {
         if !is_well_quoted(written, delimiter) {
             return Err("a quotation mark is not closed; inside quotation marks, write one twice".to_owned());
         }
-        if cells.iter().skip(self.cells.len()).any(|cell| !cell.trim().is_empty()) {
+        if cells.iter().skip(self.cells.len()).any(|cell| !cell.trim().is_empty() || self.may_continue_password(cells)) {
             return Err(format!(
                 "the row has more cells than the header; put a value that contains {delimiter:?} in quotation marks"
             ));
@@ -175,6 +260,9 @@ impl Header {
     }
 
     fn row(&self, cells: &StringRecord, is_unicode: bool, known_roles: &HashSet<String>) -> Result<(String, Change), String> {
+        if self.position(ENABLED).or(self.position(DISABLED)).is_none() && self.has_disabled_status(cells) {
+            return Err("the status says that the user is disabled; give that column the title enabled, or remove it".to_owned());
+        }
         let cells = self.positions.map(|position| cells.get(position?));
         if !is_unicode && cells.iter().flatten().any(|cell| !cell.is_ascii()) {
             return Err("the text is not UTF-8; save the file as CSV UTF-8".to_owned());
@@ -182,12 +270,22 @@ impl Header {
         let [name, password, hash, roles, enabled, disabled, client_ids] = cells;
         let name = self.value("user name", name.unwrap_or_default().trim())?;
         let is_number = |cell: &&str| cell.trim().bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte));
-        if has_title(name, &TOTALS) && cells.iter().skip(1).flatten().all(is_number) {
+        if name.split(' ').any(|word| has_title(word, &TOTALS))
+            && !name.contains(|c: char| c.is_ascii_digit())
+            && cells.iter().skip(1).flatten().all(is_number)
+        {
             return Err("the row looks like a sum; remove it, or add this user through the API".to_owned());
         }
         let password = password.filter(|cell| !cell.trim().is_empty()).map(|cell| self.value("password", cell)).transpose()?;
         if password.is_some_and(is_hash) {
-            return Err("the password is a hash; give the column the title passwordHash".to_owned());
+            return Err("the password is a hash; give the column the title passwordHash if it is from File RBAC or Mosquitto, \
+                and otherwise import the plain password"
+                .to_owned());
+        }
+        if password.is_some_and(is_placeholder) {
+            return Err(
+                "the password stands for a missing or hidden value; enter the password, or leave the cell empty".to_owned()
+            );
         }
         // An empty cell keeps the user's value.
         let [hash, roles, enabled, disabled, client_ids] =
@@ -253,6 +351,10 @@ fn is_hash(text: &str) -> bool {
     text.len() >= HASH_BYTES_MIN && (hashes::of_text(text).is_some() || HASH_PREFIXES.iter().any(|it| text.starts_with(it)))
 }
 
+fn is_placeholder(text: &str) -> bool {
+    NULL_VALUES.iter().any(|null| text.eq_ignore_ascii_case(null)) || text.chars().all(|c| "*•".contains(c))
+}
+
 fn split_list(cell: &str) -> impl Iterator<Item = &str> {
     cell.split([',', ';', '|', '\n']).map(str::trim).filter(|part| !part.is_empty())
 }
@@ -273,10 +375,10 @@ fn is_scientific(text: &str) -> bool {
 fn state(cell: &str, if_true: bool) -> Result<bool, String> {
     // Spreadsheets write TRUE and FALSE in their own language.
     match cell.to_lowercase().as_str() {
-        "enabled" => Ok(true),
-        "disabled" => Ok(false),
-        "true" | "yes" | "y" | "1" | "on" | "wahr" | "vrai" | "verdadero" | "vero" | "waar" => Ok(if_true),
-        "false" | "no" | "n" | "0" | "off" | "falsch" | "faux" | "falso" | "onwaar" => Ok(!if_true),
+        "enabled" | "active" => Ok(true),
+        "disabled" | "inactive" | "blocked" | "locked" => Ok(false),
+        "true" | "t" | "yes" | "y" | "1" | "on" | "wahr" | "vrai" | "verdadero" | "vero" | "waar" => Ok(if_true),
+        "false" | "f" | "no" | "n" | "0" | "off" | "falsch" | "faux" | "falso" | "onwaar" => Ok(!if_true),
         _ => Err(format!("the value of `{}` is not known; allowed: true or false", if if_true { "enabled" } else { "disabled" })),
     }
 }

@@ -37,6 +37,10 @@ fn csv_is_read_as_spreadsheets_save_it() {
         ("password,Name,username,note,enabled\rpw,Ann,a,\"two\rlines\",WAHR", "2 a pw  true"),
         ("user, password, roles\na, pw, device read\n", "2 a pw device+read"),
         ("user,password,,\n=\"007\",5\"x,,\nuser,password,,\n", "2 007 5\"x "),
+        ("username,new password,is_active\na,pw,f\n", "2 a pw  false"),
+        ("username,password,status\na,pw,shipped\n", "2 a pw "),
+        ("| user | password |\n| --- | :-- |\n| a | pw |\n", "3 a pw "),
+        ("user,password,roles\na,pw,device,\n", "2 a pw device"),
         ("username\nuser\n", "2 user - "),
     ] {
         assert_eq!(read(text).unwrap(), [expected], "{text}");
@@ -90,4 +94,30 @@ fn the_files_of_file_rbac_and_mosquitto_keep_their_hashes() {
     );
     assert!(limited.unwrap().has_too_many);
     assert!(read(passwords + "b:secret\n").unwrap_err().starts_with("On line 3: there is no valid hash"));
+}
+
+#[test]
+fn a_row_that_would_give_a_wrong_login_is_refused() {
+    for (text, why) in [
+        ("user,password\na,NULL\n", "line 2: the password stands for"),
+        ("user,password\na,\\N\n", "line 2: the password stands for"),
+        ("user,password\na,********\n", "line 2: the password stands for"),
+        ("user,password\na,pbkdf2_sha256$600000$secret$secret\n", "line 2: the password is a hash"),
+        ("user,password,salt\na,secret,x\n", "line 1: the file has salts"),
+        ("user,password,note\na,se,cret,\n", "line 2: the row has more cells"),
+        ("user,password,status\na,secret,Disabled\n", "line 2: the status says"),
+        ("user,password\na,pw\npassword,device\nsecret,b\n", "line 3: the row is a header"),
+        ("user,password\na,pw\nTotal users,1\n", "line 3: the row looks like a sum"),
+    ] {
+        let error = read(text).unwrap_err();
+        assert!(error.contains(why) && !error.contains("cret"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn what_is_not_imported_is_named_without_a_password() {
+    let warnings = |text: &str| read_with(text, &ImportOptions::default()).unwrap().warnings;
+    assert!(warnings("a,pw\nb,pw\nusername,password\nv,pw\n")[0].contains("not imported (line 1, 2)"));
+    assert_eq!(warnings("user,secret\nb,other\n"), ["column 2 is ignored"]);
+    assert!(warnings("Devices,\nusername,password\nv,pw\n").is_empty());
 }
