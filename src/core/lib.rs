@@ -1,5 +1,5 @@
-//! The broker's state and decisions as plain data: signals, queues, the routing table and the
-//! replicated state machine.
+//! The broker's state and decisions as plain data: signals, queues, backpressure, the routing table
+//! and the replicated state machine.
 //!
 //! This crate is pure: it has no I/O, clock or randomness.
 
@@ -10,6 +10,8 @@
 
 use troupemq_mqtt as mqtt;
 
+#[doc(hidden)]
+pub mod backpressure;
 #[doc(hidden)]
 pub mod bounded_cache;
 mod compat;

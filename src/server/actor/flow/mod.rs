@@ -4,8 +4,6 @@ pub mod credits;
 pub mod disk_budget;
 pub mod load;
 pub mod loop_lag;
-pub(crate) mod overflow;
-pub(crate) mod pace;
 pub(crate) mod payloads;
 pub(crate) mod peer_stream;
 pub mod rate_limit;

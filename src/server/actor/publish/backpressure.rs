@@ -1,5 +1,5 @@
 //! Makes a publisher wait before a QoS 1 or 2 message is routed, while a connected receiver that
-//! makes progress has no room for it. `flow::receiver_window` has the rules.
+//! makes progress has no room for it. `troupemq_core::backpressure` has the rules.
 //!
 //! Most messages cost one counter per receiver. Once half of a receiver's window is used, a task
 //! reads its queue, and keeps doing so while the queue is filling.
@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
+use troupemq_core::backpressure::{FULL, Monitor, Verdict, fraction};
 
 use crate::actor::context::ServerContext;
-use crate::actor::flow::receiver_window::{FULL, Other, ReceiverKey, Usage, Verdict, Wait, fraction};
+use crate::actor::flow::receiver_window::{Other, ReceiverKey, Usage, Wait};
 use crate::actor::mailbox::clock;
 use crate::config::Backpressure;
 use crate::mqtt::{Message, QoS};
@@ -40,13 +41,17 @@ pub(crate) struct Offer<'a> {
 
 /// Counts a message against its receivers' windows and returns those that have no place for it, or returns what it must wait for.
 pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_outbox: bool) -> Result<Overflowing, Wait> {
-    let (node, mode) = (offer.node, offer.node.resources().backpressure);
+    let node = offer.node;
+    let resources = node.resources();
+    let mode = resources.backpressure;
     if message.qos == QoS::AtMostOnce || mode == Backpressure::Off {
         return Ok(Overflowing::default());
     }
-    let (windows, limits) = (&node.limits.windows, node.limits.windows.limits());
-    let (unit, bytes, resources) = (unit(node), message.size_bytes() as u64, node.resources());
-    let has_room = |usage: Usage<'_>, weight| usage.has_room(weight, limits) && !offer.behind.contains(&usage.key());
+    let windows = &node.limits.windows;
+    let window = windows.window();
+    let unit = unit(node);
+    let bytes = message.size_bytes() as u64;
+    let has_room = |usage: Usage<'_>, weight| usage.has_room(weight, window) && !offer.behind.contains(&usage.key());
     // Most messages are small and have one receiver with room.
     if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
         && bytes * u64::from(node.settings.queue.max_queue_size)
@@ -77,7 +82,10 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
         let must_send = via_outbox || (client.is_none_or(|state| state.persistent) && *needs_shard);
         (!must_send).then(|| (client.unwrap_or_default(), offer.now_ms))
     };
-    let (mut full, mut slow, mut lagging, mut overflowing) = (Vec::new(), None, 0, Overflowing::default());
+    let mut full = Vec::new();
+    let mut slow = None;
+    let mut lagging = 0;
+    let mut overflowing = Overflowing::default();
     let is_shared = matches.clients.len() + matches.groups.len() > 1;
     // Check all of them, so that their queues are read in parallel.
     receivers.clone().filter(|(_, usage, weight)| !has_room(*usage, *weight)).for_each(|(index, usage, weight)| {
@@ -87,7 +95,10 @@ pub(super) fn check(offer: Offer<'_>, message: &Message, matches: &Matches, via_
             Verdict::Admit | Verdict::Wait if offer.behind.contains(&usage.key()) => full.insert(0, usage),
             Verdict::Admit => {}
             Verdict::Wait => full.push(usage),
-            Verdict::WaitIfAlone => (slow, lagging) = (Some(usage), lagging + 1),
+            Verdict::WaitIfAlone => {
+                lagging += 1;
+                slow = Some(usage);
+            }
             Verdict::Ignore => lagging += 1,
             Verdict::Drop => {
                 lagging += 1;
@@ -116,7 +127,8 @@ fn emptiest(node: &ServerContext, matches: &Matches) -> Vec<Other> {
             receiver.is_connected(node)
                 || (receiver.queues_offline(qos) && probe::stored(node, &receiver).is_none_or(|reading| reading.fill < FULL))
         };
-        let other = (receiver.usage().key(), if let Watched::Client(route) = &receiver { Some(Arc::clone(route)) } else { None });
+        let route = if let Watched::Client(route) = &receiver { Some(Arc::clone(route)) } else { None };
+        let other = Other { key: receiver.usage().key(), route };
         match node.limits.windows.status(receiver.usage()) {
             None if has_room() => return vec![other],
             Some(status) => monitored.push(((status.is_released, status.fill), other)),
@@ -142,21 +154,21 @@ fn unit(node: &ServerContext) -> u32 {
 
 /// Starts to read the queue of a receiver that may be short of room. Returns false if that is not needed.
 fn watch(node: &Arc<ServerContext>, receiver: Watched, weight: u32) -> bool {
-    let (windows, usage) = (&node.limits.windows, receiver.usage());
+    let windows = &node.limits.windows;
+    let usage = receiver.usage();
     if !receiver.is_connected(node) {
         windows.relax(usage, usage.used());
         return false;
     }
     count_nodes(node);
-    let limits = windows.limits();
-    // A queue without a monitor was below this at its last reading, unless its client has reconnected.
-    let fill = probe::stored(node, &receiver).map_or(limits.relaxed(), |reading| reading.fill.max(limits.relaxed()));
-    if fill == limits.relaxed() && usage.used() + weight <= limits.window / 2 {
+    let stored = probe::stored(node, &receiver).map(|reading| reading.fill);
+    let Some(fill) = windows.window().fill_to_monitor(stored, usage.used() + weight) else {
         windows.relax(usage, 0);
         return false;
-    }
-    if let Some(wanted) = windows.start(usage, fill) {
-        tokio::spawn(monitor::run(Arc::clone(node), receiver, wanted, unit(node)));
+    };
+    let is_auto = node.resources().backpressure == Backpressure::Auto;
+    if let Some(wanted) = windows.start(usage, Monitor::new(fill, unit(node), is_auto)) {
+        tokio::spawn(monitor::run(Arc::clone(node), receiver, wanted));
     }
     true
 }

@@ -1,8 +1,9 @@
+use std::time::Duration;
+
+use troupemq_core::backpressure::{Reading, Request, Sample};
+
 use super::*;
 use crate::actor::fixture::{local_with, message};
-use crate::actor::flow::overflow::Occupancy;
-use crate::actor::flow::pace::Pace;
-use crate::actor::flow::receiver_window::Sample;
 use crate::config::ResourceSettings;
 use crate::mqtt::{GroupId, SubscriptionIds};
 use crate::routing::{ClientMatch, ClientRoute, GroupMatch, RouteState};
@@ -18,19 +19,17 @@ fn qos_1() -> Arc<Message> {
     Arc::new(Message { qos: QoS::AtLeastOnce, ..Message::clone(&message(10)) })
 }
 
-/// Makes a receiver stalled, with a queue that a flood has filled.
+/// Releases a receiver, with a queue that a flood has filled.
 fn overflow(node: &ServerContext, matches: &Matches, index: usize) {
     let (windows, (receiver, _)) = (&node.limits.windows, Watched::at(node, matches, index).unwrap());
     let (usage, owner) = (receiver.usage(), receiver.state());
-    windows.start(usage, FULL);
+    windows.start(usage, Monitor::new(FULL, unit(node), true));
+    windows.release(usage, 10_000);
     for _ in 0..2 {
         (0..100).for_each(|_| _ = windows.verdict(usage, 1, false, true, || Some((owner, 0))));
-        let occupancy = Some(Occupancy { messages: 1_000, limit: 1_000, valid_ms: 0..u64::MAX, owner });
-        windows.record(
-            usage,
-            Sample { seen: 0, fill: FULL, pace: Pace::Stalled, elapsed_ms: 20, uses_grace: true, occupancy },
-            1,
-        );
+        let plan = windows.plan(usage, Request { owner, ..Request::default() }).unwrap();
+        let reading = Reading { fill: FULL, messages: 1_000, position: 0, discards_beyond: plan.needs_limit.then_some(1_000) };
+        windows.record(usage, Sample { plan, reading: Some(reading), now: Duration::ZERO });
     }
 }
 

@@ -6,25 +6,15 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
+use troupemq_core::backpressure::{Failure, Next, Reading, Request, Sample, Status};
 
 use super::probe::{self, Probed, Watched};
 use super::releases;
 use crate::actor::context::ServerContext;
-use crate::actor::flow::overflow::{self, Occupancy};
-use crate::actor::flow::pace::{Pace, Progress};
-use crate::actor::flow::receiver_window::{FULL, Next, Sample, Status};
 use crate::actor::mailbox::clock;
-use crate::config::Backpressure;
+use crate::cluster::QueueReading;
 use crate::telemetry::RateLimited;
 
-/// The pause between readings doubles from the first value to the second while a receiver finishes
-/// nothing.
-const PAUSE_MIN_MS: u64 = 1;
-const PAUSE_MAX_MS: u64 = 32;
-/// The pause while no publisher waits.
-const IDLE_PAUSE_MS: u64 = 100;
-/// A receiver whose queue cannot be read for this long counts as stalled.
-const UNREADABLE_MAX: Duration = Duration::from_secs(10);
 /// Longer names of receivers are cut.
 const NAME_CHARS_MAX: usize = 200;
 
@@ -33,85 +23,63 @@ static SERIES: Semaphore = Semaphore::const_new(100);
 static HOLDING: RateLimited = RateLimited::new(Duration::from_secs(1));
 static RELEASED: RateLimited = RateLimited::new(Duration::from_secs(1));
 
-/// Runs until the receiver has room again. `unit` is the weight of a small message.
-///
-/// Only the pauses between readings count towards its pace. A reading that is slow, for example
-/// during an election, therefore does not make the receiver look stalled.
-pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc<Notify>, unit: u32) {
-    let (windows, usage) = (&node.limits.windows, receiver.usage());
+/// Reads the queue for the receiver's `Monitor` and carries out its decisions, until it stops or the receiver is gone.
+pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc<Notify>) {
+    let windows = &node.limits.windows;
+    let usage = receiver.usage();
+    let started = Instant::now();
     let mut report = Report { node: &node, receiver: &receiver, last: Status::default(), is_logged: false, series: None };
-    let (mut progress, mut read_at) = (Progress::default(), Instant::now());
-    let (mut pause_ms, mut waited_ms, mut announce_at) = (PAUSE_MIN_MS, 0, read_at);
-    let mut confirmed_ms = 0;
+    let mut paused = Duration::ZERO;
     releases::listen(&node);
     loop {
         let (seen, via_outbox) = usage.begin_reading();
-        let (requested_ms, owner, is_replicated) = (clock::wall_ms(), receiver.state(), receiver.shard(&node).is_some());
-        let (last, mut occupancy) = (report.last, None);
-        let catch_up = if last.is_overflowing {
-            confirmed_ms = overflow::last_confirmed_ms([confirmed_ms, probe::last_entry_ms(&node, &receiver)], requested_ms);
-            seen > 0 || requested_ms - confirmed_ms >= overflow::CONFIRM_MS
-        } else {
-            !last.is_released && (seen > 0 || pause_ms == PAUSE_MAX_MS)
+        let request = Request {
+            seen,
+            wall_ms: clock::wall_ms(),
+            owner: receiver.state(),
+            is_replicated: receiver.shard(&node).is_some(),
+            last_entry_ms: if report.last.is_overflowing { probe::last_entry_ms(&node, &receiver) } else { 0 },
+            paused,
         };
-        let (fill, pace, elapsed_ms) = match probe::read(&node, &receiver, catch_up, via_outbox).await {
+        let Some(plan) = windows.plan(usage, request) else { return };
+        let reading = match probe::read(&node, &receiver, plan.catch_up, via_outbox).await {
             Probed::Gone => return windows.stop(usage),
-            Probed::Reading(reading) => {
-                if catch_up || !is_replicated {
-                    confirmed_ms = requested_ms;
+            Probed::Reading(QueueReading { fill, messages, position }) => {
+                let discards_beyond = if plan.needs_limit { probe::discards_beyond(&node, &receiver) } else { None };
+                Some(Reading { fill, messages, position, discards_beyond })
+            }
+            Probed::Failed => match windows.failure(usage, started.elapsed()) {
+                Some(Failure::Retry(pause)) => {
+                    usage.add(0, via_outbox);
+                    sleep(pause).await;
+                    continue;
                 }
-                let valid_ms =
-                    confirmed_ms..confirmed_ms + if is_replicated { 2 * overflow::CONFIRM_MS } else { overflow::VALID_MS };
-                let limit = last.is_released.then(|| probe::discards_beyond(&node, &receiver)).flatten();
-                occupancy = limit.map(|limit| Occupancy { messages: reading.messages, limit, valid_ms, owner });
-                let has_moved = progress.observe(reading, waited_ms, unit);
-                pause_ms = if has_moved { PAUSE_MIN_MS } else { (pause_ms * 2).min(PAUSE_MAX_MS) };
-                let pace = match progress.pace {
-                    pace if pace == Pace::Stalled || node.resources().backpressure != Backpressure::Auto => pace,
-                    // Probably a person who watches `#`.
-                    _ if progress.stays_slow && !is_replicated => Pace::Stalled,
-                    _ => Pace::Normal,
-                };
-                (reading.fill, pace, capped_ms(std::mem::replace(&mut read_at, Instant::now())))
-            }
-            Probed::Failed if read_at.elapsed() >= UNREADABLE_MAX => {
-                sleep(Duration::from_millis(IDLE_PAUSE_MS)).await;
-                (FULL, Pace::Stalled, 0)
-            }
-            Probed::Failed => {
-                usage.add(0, via_outbox);
-                sleep(Duration::from_millis(PAUSE_MIN_MS)).await;
-                continue;
-            }
+                Some(Failure::GiveUp(pause)) => {
+                    sleep(pause).await;
+                    None
+                }
+                None => return,
+            },
         };
-        // At such a rate, the commits of a replicated queue set its pace, and not the client.
-        let uses_grace = !progress.is_fast(elapsed_ms) || !is_replicated;
-        let next = windows.record(usage, Sample { seen, fill, pace, elapsed_ms, uses_grace, occupancy }, unit);
-        report.update(windows.status(usage).unwrap_or_default());
-        if report.last.release_ms > 0 && read_at >= announce_at {
-            announce_at = read_at + Duration::from_millis(releases::INTERVAL_MS);
-            releases::announce(&node, &receiver, report.last.release_ms);
+        let Some(decision) = windows.record(usage, Sample { plan, reading, now: started.elapsed() }) else { return };
+        report.update(decision.status);
+        if let Some(left_ms) = decision.announce_ms {
+            releases::announce(&node, &receiver, left_ms);
         }
-        waited_ms = match next {
+        paused = match decision.next(usage.used(), windows.window()) {
             Next::Stop => return,
-            Next::Soon if !report.last.is_released && usage.used() > windows.limits().window / 2 => 0,
-            Next::Soon => {
-                sleep(Duration::from_millis(pause_ms)).await;
-                pause_ms
+            Next::ReadNow => Duration::ZERO,
+            Next::Sleep(pause) => {
+                sleep(pause).await;
+                pause
             }
-            Next::Later => {
+            Next::Idle(pause) => {
                 let since = Instant::now();
-                let pause_ms = if report.last.is_overflowing { overflow::READ_INTERVAL_MS } else { IDLE_PAUSE_MS };
-                let _ = timeout(Duration::from_millis(pause_ms), wanted.notified()).await;
-                capped_ms(since)
+                let _ = timeout(pause, wanted.notified()).await;
+                since.elapsed()
             }
         };
     }
-}
-
-/// The time since an instant, rounded. Time beyond the longest pause is the node's delay, not the receiver's.
-fn capped_ms(since: Instant) -> u64 {
-    u64::try_from((since.elapsed().as_micros() + 500) / 1000).unwrap_or(u64::MAX).min(IDLE_PAUSE_MS)
 }
 
 /// What has been reported about a receiver.
@@ -125,7 +93,8 @@ struct Report<'a> {
 
 impl Report<'_> {
     fn update(&mut self, status: Status) {
-        let (last, publishers) = (std::mem::replace(&mut self.last, status), status.held_publishers);
+        let last = std::mem::replace(&mut self.last, status);
+        let publishers = status.held_publishers;
         if publishers == 0 && last.held_publishers == 0 && last.is_released == status.is_released {
             return;
         }
@@ -133,7 +102,8 @@ impl Report<'_> {
             Watched::Client(route) => ("client", route.client.to_string()),
             Watched::Group(group, _) => ("shared", group.full().to_string()),
         };
-        let (receiver, metrics) = (name.chars().take(NAME_CHARS_MAX).collect::<String>(), &self.node.metrics.vitals);
+        let receiver: String = name.chars().take(NAME_CHARS_MAX).collect();
+        let metrics = &self.node.metrics.vitals;
         if status.is_released && !last.is_released {
             metrics.backpressure_releases_total.inc();
             self.is_logged = false;

@@ -1,4 +1,4 @@
-//! The receivers for which the publisher's node drops a message. `flow::overflow` has the rules.
+//! The receivers for which the publisher's node drops a message. `troupemq_core::backpressure` has the rules.
 
 use std::sync::Arc;
 

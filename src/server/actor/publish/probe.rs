@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use troupemq_core::backpressure::fraction;
 
 use crate::actor::context::ServerContext;
-use crate::actor::flow::receiver_window::{Usage, fraction};
+use crate::actor::flow::receiver_window::Usage;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
@@ -21,10 +22,8 @@ use crate::routing::{ClientRoute, GroupMatch, Matches, RouteState};
 
 use super::forward;
 
-/// How long to wait for a peer's reading before asking again.
-const PEER_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long to wait for a shard to consume the outboxes before starting again.
-const OUTBOX_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a reading waits for a peer's answer, or for a shard to consume the outboxes, before it fails.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// With more waiting events than this, an outbox is not searched for a receiver's messages.
 const OUTBOX_SEARCH_MAX: usize = 4096;
 const OUTBOX_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -132,7 +131,7 @@ async fn reach_queue(node: &ServerContext, cluster: &Cluster, receiver: &Watched
             sleep(OUTBOX_POLL_INTERVAL).await;
         }
     };
-    timeout(OUTBOX_WAIT_MAX, consumed).await.is_ok()
+    timeout(WAIT_MAX, consumed).await.is_ok()
 }
 
 /// The position of the last message for the receiver in the outbox of `source` that `shard` has not
@@ -230,7 +229,7 @@ async fn on_peer(node: &ServerContext, cluster: &Cluster, peer: NodeId, connecti
     let (ticket, (sender, answer)) = (node.limits.windows.next_probe.fetch_add(1, Ordering::Relaxed), oneshot::channel());
     node.limits.windows.probes.lock().insert(ticket, sender);
     let is_sent = cluster.send(peer, PeerMessage::ReadQueue { ticket, connection });
-    let reading = if is_sent { timeout(PEER_WAIT_MAX, answer).await.ok().and_then(Result::ok) } else { None };
+    let reading = if is_sent { timeout(WAIT_MAX, answer).await.ok().and_then(Result::ok) } else { None };
     node.limits.windows.probes.lock().remove(&ticket);
     reading
 }

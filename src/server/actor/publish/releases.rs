@@ -13,13 +13,10 @@ use crate::actor::flow::receiver_window::Usage;
 use crate::mqtt::GroupId;
 
 const SERVICE: &str = "release";
-/// The interval between announcements. Each states that much less time than is left, so that nodes cannot
-/// prolong each other's releases.
-pub(super) const INTERVAL_MS: u64 = 500;
 
 /// A lost announcement is replaced by the next.
 pub(super) fn announce(node: &ServerContext, receiver: &Watched, left_ms: u64) {
-    let (Some(cluster), Some(left_ms)) = (node.cluster(), left_ms.checked_sub(INTERVAL_MS)) else { return };
+    let Some(cluster) = node.cluster() else { return };
     let body = match receiver {
         Watched::Client(route) => encode(left_ms, "", &route.client),
         Watched::Group(group, _) => encode(left_ms, &group.share, &group.filter),

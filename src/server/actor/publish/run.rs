@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use smallvec::SmallVec;
+use troupemq_core::backpressure::{FULL, fraction};
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
 use crate::actor::flow::disk_budget::Charge;
-use crate::actor::flow::receiver_window::{FULL, fraction};
 use crate::cluster::{Cluster, CommandRun, PublishSequence, Refusals, RunCommand, SubmitError};
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::ShardId;

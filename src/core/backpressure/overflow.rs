@@ -8,12 +8,12 @@ use std::ops::Range;
 use crate::routing::RouteState;
 
 /// The pause between readings of a queue that overflows.
-pub(crate) const READ_INTERVAL_MS: u64 = 20;
+pub(super) const READ_INTERVAL_MS: u64 = 20;
 /// A reading of an in-memory queue counts for this long after it was requested.
-pub(crate) const VALID_MS: u64 = 100;
+pub(super) const VALID_MS: u64 = 100;
 /// Any applied entry confirms that the local replica was current when that entry was made. After this time without
 /// one, the node commits its own. The replica's readings count for twice as long after a confirmation.
-pub(crate) const CONFIRM_MS: u64 = 250;
+pub(super) const CONFIRM_MS: u64 = 250;
 /// Messages that are further apart on average are no flood. The readings would cost more than they save.
 const FLOOD_GAP_MS: u64 = 5;
 /// A flood outlasts a pause of this length, such as that of publishers who wait for a commit.
@@ -25,24 +25,24 @@ const MESSAGES_MIN: u32 = 500;
 const FREE_PART: u32 = 16;
 
 /// The latest of the confirmations, by the wall clock. One in the future is from before a step of the clock.
-pub(crate) fn last_confirmed_ms(times_ms: [u64; 2], now_ms: u64) -> u64 {
+pub(super) fn last_confirmed_ms(times_ms: [u64; 2], now_ms: u64) -> u64 {
     times_ms.into_iter().filter(|at_ms| *at_ms <= now_ms).max().unwrap_or(0)
 }
 
 /// A reading of a queue that discards new messages when it is full.
 #[derive(Debug, Clone)]
-pub(crate) struct Occupancy {
-    pub(crate) messages: u32,
-    pub(crate) limit: u32,
+pub(super) struct Occupancy {
+    pub(super) messages: u32,
+    pub(super) limit: u32,
     /// When it counts, by the wall clock. A drop needs that time anyway, and a step of the clock leaves the range.
-    pub(crate) valid_ms: Range<u64>,
+    pub(super) valid_ms: Range<u64>,
     /// The client's state before the reading. Another connection may have another queue.
-    pub(crate) owner: RouteState,
+    pub(super) owner: RouteState,
 }
 
 /// The state for one receiver that no publisher waits for.
 #[derive(Debug, Default)]
-pub(crate) struct Overflow {
+pub(super) struct Overflow {
     /// The last reading, if a flood overflowed the queue then, and how many more messages are sent.
     last: Option<(Occupancy, u32)>,
     /// How long the messages so far count as a flood.
@@ -50,12 +50,13 @@ pub(crate) struct Overflow {
 }
 
 impl Overflow {
-    pub(crate) fn is_active(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.last.is_some()
     }
 
     /// Counts a message, and returns whether it is dropped.
-    pub(crate) fn drops(&mut self, owner: RouteState, now_ms: u64) -> bool {
+    #[inline]
+    pub(super) fn drops(&mut self, owner: RouteState, now_ms: u64) -> bool {
         self.flood_ms = FLOOD_PAUSE_MS.min(self.flood_ms + FLOOD_GAP_MS);
         let is_valid = |reading: &Occupancy| reading.owner == owner && reading.valid_ms.contains(&now_ms);
         let Some((_, room)) = self.last.as_mut().filter(|(reading, _)| is_valid(reading)) else { return false };
@@ -63,12 +64,13 @@ impl Overflow {
     }
 
     /// Replaces the last reading.
-    pub(crate) fn record(&mut self, reading: Option<Occupancy>, elapsed_ms: u64) {
+    pub(super) fn record(&mut self, reading: Option<Occupancy>, elapsed_ms: u64) {
         let left_ms = self.flood_ms.checked_sub(elapsed_ms.max(READ_INTERVAL_MS));
         self.flood_ms = left_ms.unwrap_or(0);
         let unused = self.last.take().map(|(_, room)| room);
         let Some(reading) = reading.filter(|_| left_ms.is_some()) else { return };
-        let (free, part) = (reading.limit.saturating_sub(reading.messages), reading.limit / FREE_PART);
+        let free = reading.limit.saturating_sub(reading.messages);
+        let part = reading.limit / FREE_PART;
         let room = match unused {
             None if reading.messages >= MESSAGES_MIN && free <= part => free,
             Some(0) if free < part => 0,
