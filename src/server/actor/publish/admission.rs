@@ -46,15 +46,44 @@ pub(crate) enum Admission {
     Refuse(Refusal),
 }
 
-/// What an accepted message holds until it is stored.
-#[derive(Default)]
+/// What an accepted message holds until it is stored. Only `admit` creates it, and only on a node with a cluster.
 pub(crate) struct Reservations {
-    /// False if the disk reserve allows only deliveries from memory.
-    pub(super) may_queue: bool,
+    outcome: Outcome,
     pub(super) disk: Option<Charge>,
     /// Without it, the message is not retained.
     pub(super) retained: Option<Reserved>,
     pub(super) overflowing: Overflowing,
+}
+
+impl Reservations {
+    fn empty(outcome: Outcome) -> Self {
+        Self { outcome, disk: None, retained: None, overflowing: Overflowing::default() }
+    }
+
+    pub(super) fn may_queue(&self) -> bool {
+        self.outcome != Outcome::AcceptWithout(Storage::Queues)
+    }
+
+    pub(super) fn is_resend(&self) -> bool {
+        self.outcome == Outcome::Resend
+    }
+}
+
+/// How a message is accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Accept,
+    /// The publisher cannot be told of a limit, so the message is delivered as far as the limit allows.
+    AcceptWithout(Storage),
+    /// It repeats an accepted QoS 2 message. It is acknowledged at any limit, and not routed again.
+    Resend,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Storage {
+    Retention,
+    /// Replicated queues, and retention too. Only deliveries from memory remain.
+    Queues,
 }
 
 /// Why a message is not routed.
@@ -65,65 +94,101 @@ pub(crate) enum Refusal {
     QueueFull,
     DiskReserve,
     RetainedLimit,
-    /// It is the resend of an accepted QoS 2 message, which succeeds at any limit.
-    AlreadyAccepted,
+    /// The node is starting, so nothing could store the message.
+    NoCluster,
 }
 
 impl Refusal {
     pub(crate) fn code(self) -> ReasonCode {
-        if self == Self::AlreadyAccepted { ReasonCode::Success } else { ReasonCode::QuotaExceeded }
+        if self == Self::NoCluster { ReasonCode::UnspecifiedError } else { ReasonCode::QuotaExceeded }
     }
 }
 
 /// Applies backpressure and all limits to a message, and counts what they refuse.
 pub(crate) fn admit(node: &ServerContext, message: &Arc<Message>, matches: &Matches, request: Request<'_>) -> Admission {
-    let Some(cluster) = node.cluster() else { return Admission::Accept(Reservations::default()) };
+    let Some(cluster) = node.cluster() else { return Admission::Refuse(Refusal::NoCluster) };
     let overflowing = match request.offer.map(|offer| backpressure::check(offer, message, matches, request.exchange.is_some())) {
         Some(Err(wait)) => return Admission::Wait(wait),
         Some(Ok(overflowing)) => overflowing,
         None => Overflowing::default(),
     };
-    let is_resend = |(client, id): (&ByteString, PacketId)| {
-        let has_id = |state: &State| state.session(client).is_some_and(|session| session.received.contains(&id.get()));
-        cluster.read(node.shard_of(client), has_id) == Some(true)
-    };
-    let refusal = match reserve(node, cluster, message, matches, request) {
-        Ok(reservations) => return Admission::Accept(Reservations { overflowing, ..reservations }),
-        Err(_) if request.exchange.is_some_and(is_resend) => Refusal::AlreadyAccepted,
-        Err(refusal) => refusal,
-    };
-    match refusal {
-        Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
-        Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
-        Refusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
-        Refusal::RetainedLimit | Refusal::AlreadyAccepted => {}
+    match reserve(node, cluster, message, matches, request) {
+        Ok(reservations) => Admission::Accept(Reservations { overflowing, ..reservations }),
+        Err(_) if is_resend(node, cluster, request) => Admission::Accept(Reservations::empty(Outcome::Resend)),
+        Err(limit) => match storage_to_omit(limit, message, request) {
+            Some(Storage::Retention) => accept_without_retention(node, cluster, message, matches, request),
+            Some(Storage::Queues) => accept_without_queues(node, message, matches),
+            None => refuse(node, message, matches, request, limit),
+        },
     }
-    // Where the publisher cannot be told, the message is delivered as far as the limit allows.
-    if refusal == Refusal::RetainedLimit && !request.can_reject {
-        retained_limits::raise_not_retained(node, message);
-        let unretained = Arc::new(Message { retain: false, ..Message::clone(message) });
-        return admit(node, &unretained, matches, Request { offer: None, ..request });
+}
+
+fn is_resend(node: &ServerContext, cluster: &Cluster, request: Request<'_>) -> bool {
+    let Some((client, packet_id)) = request.exchange else { return false };
+    let has_id = |state: &State| state.session(client).is_some_and(|session| session.received.contains(&packet_id.get()));
+    cluster.read(node.shard_of(client), has_id) == Some(true)
+}
+
+/// What a message that exceeds a limit is accepted without, or `None` if it is refused.
+fn storage_to_omit(limit: Refusal, message: &Message, request: Request<'_>) -> Option<Storage> {
+    match limit {
+        Refusal::RetainedLimit if !request.can_reject => Some(Storage::Retention),
+        Refusal::DiskReserve if message.qos == QoS::AtMostOnce || message.publisher().is_none() => Some(Storage::Queues),
+        _ => None,
     }
-    let is_from_client = message.publisher().is_some();
-    let is_delivered = refusal == Refusal::DiskReserve && (message.qos == QoS::AtMostOnce || !is_from_client);
-    if is_delivered || (message.qos == QoS::AtMostOnce && !request.can_reject) {
-        let queued_for = matches.clients.iter().filter(|found| is_stored_for(message, found));
-        for name in queued_for.filter_map(|found| consumer::name_of(&found.route.client)) {
-            node.observers.each(|observer| observer.not_queued(name, message));
+}
+
+/// The message still needs space in its queues, so the other limits apply.
+fn accept_without_retention(
+    node: &ServerContext,
+    cluster: &Cluster,
+    message: &Arc<Message>,
+    matches: &Matches,
+    request: Request<'_>,
+) -> Admission {
+    retained_limits::raise_not_retained(node, message);
+    let message = &Arc::new(Message { retain: false, ..Message::clone(message) });
+    match reserve(node, cluster, message, matches, request) {
+        Ok(reserved) => Admission::Accept(Reservations { outcome: Outcome::AcceptWithout(Storage::Retention), ..reserved }),
+        Err(limit) if storage_to_omit(limit, message, request) == Some(Storage::Queues) => {
+            accept_without_queues(node, message, matches)
         }
+        Err(limit) => refuse(node, message, matches, request, limit),
     }
-    if !is_delivered {
-        if refusal != Refusal::AlreadyAccepted {
-            node.observers.each(|observer| observer.refused(message));
-        }
-        return Admission::Refuse(refusal);
-    }
-    if !is_from_client {
+}
+
+fn accept_without_queues(node: &ServerContext, message: &Arc<Message>, matches: &Matches) -> Admission {
+    node.metrics.disk.refused_messages_total.inc();
+    report_not_queued(node, message, matches);
+    if message.publisher().is_none() {
         node.metrics.own.addon_messages_not_stored_total.inc();
     } else if message.retain {
         retained_limits::raise_not_retained(node, message);
     }
-    Admission::Accept(Reservations::default())
+    Admission::Accept(Reservations::empty(Outcome::AcceptWithout(Storage::Queues)))
+}
+
+fn refuse(node: &ServerContext, message: &Arc<Message>, matches: &Matches, request: Request<'_>, refusal: Refusal) -> Admission {
+    match refusal {
+        Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
+        Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
+        Refusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
+        Refusal::RetainedLimit | Refusal::NoCluster => {}
+    }
+    // Such a publisher does not learn of the refusal, and does not send the message again.
+    if message.qos == QoS::AtMostOnce && !request.can_reject {
+        report_not_queued(node, message, matches);
+    }
+    node.observers.each(|observer| observer.refused(message));
+    Admission::Refuse(refusal)
+}
+
+/// Tells the observers which durable consumers miss the message.
+fn report_not_queued(node: &ServerContext, message: &Arc<Message>, matches: &Matches) {
+    let queued_for = matches.clients.iter().filter(|found| is_stored_for(message, found));
+    for name in queued_for.filter_map(|found| consumer::name_of(&found.route.client)) {
+        node.observers.each(|observer| observer.not_queued(name, message));
+    }
 }
 
 /// Reserves what the message needs, or returns the first limit that it would exceed.
@@ -139,9 +204,10 @@ fn reserve(
         matches.groups.iter().filter(|found| message.qos.min(found.qos) != QoS::AtMostOnce).map(|found| &found.group);
     let queues = (sessions.clone().count() + groups.clone().count()) as u64;
     // An add-on message has no publisher to refuse, and is never retained.
-    let (is_from_client, via_outbox) = (message.publisher().is_some(), request.exchange.is_some());
-    let (is_retained, mut reservations) =
-        (message.retain && is_from_client, Reservations { may_queue: true, ..Reservations::default() });
+    let is_from_client = message.publisher().is_some();
+    let is_retained = message.retain && is_from_client;
+    let via_outbox = request.exchange.is_some();
+    let mut reservations = Reservations::empty(Outcome::Accept);
     if queues > 0 && is_from_client && node.exceeds_stored_bytes(message.size_bytes()) {
         return Err(Refusal::StoredBytes);
     }
@@ -172,4 +238,51 @@ fn reserve(
         reservations.retained = Some(reserved);
     }
     Ok(reservations)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::actor::fixture::{local, message};
+    use crate::actor::publish::{self, Published};
+    use crate::cluster::SubmitError;
+    use crate::mqtt::Origin;
+
+    #[test]
+    fn a_message_beyond_a_limit_is_accepted_only_if_its_publisher_cannot_be_told() {
+        let client = || Origin::Client("c".into());
+        for (limit, origin, qos, can_reject, expected) in [
+            (Refusal::RetainedLimit, client(), QoS::AtLeastOnce, true, None),
+            (Refusal::RetainedLimit, client(), QoS::AtLeastOnce, false, Some(Storage::Retention)),
+            (Refusal::DiskReserve, client(), QoS::AtLeastOnce, false, None),
+            (Refusal::DiskReserve, client(), QoS::AtMostOnce, false, Some(Storage::Queues)),
+            (Refusal::DiskReserve, Origin::Broker, QoS::AtLeastOnce, false, Some(Storage::Queues)),
+            (Refusal::StoredBytes, client(), QoS::AtMostOnce, false, None),
+            (Refusal::QueueFull, client(), QoS::AtMostOnce, false, None),
+        ] {
+            let message = Message { origin, qos, ..Message::clone(&message(1)) };
+            let request = Request { can_reject, ..Request::default() };
+            assert_eq!(storage_to_omit(limit, &message, request), expected, "{limit:?}, {qos:?}, {can_reject}");
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_accepts_no_message() {
+        let local = local();
+        let node = local.node();
+        let message = Arc::new(Message { qos: QoS::ExactlyOnce, ..Message::clone(&message(1)) });
+        let admission = admit(node, &message, &publish::matches(node, &message), Request::default());
+        assert!(matches!(admission, Admission::Refuse(refusal) if refusal.code().is_error()));
+
+        let client = ByteString::from("c");
+        let exchange = (&client, node.new_connection(0), PacketId::new(1).unwrap());
+        for published in
+            [publish::publish(node, &message, true, None), publish::receive(node, &message, exchange, true, &Arc::default())]
+        {
+            let Published::Stored(stored) = published else { panic!("the message was answered") };
+            assert_eq!(stored.now_or_never(), Some(Err(SubmitError::Unavailable)));
+        }
+    }
 }

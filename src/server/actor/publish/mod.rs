@@ -38,7 +38,7 @@ use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target, consumer};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::{DropReason, Receiver};
 
-use admission::{Admission, Request, Reservations, admit};
+use admission::{Admission, Refusal, Request, Reservations, admit};
 pub(crate) use readable::Readers;
 pub use readable::matches;
 pub(crate) use routing::Routing;
@@ -54,6 +54,14 @@ pub enum Published {
     Done(ReasonCode),
     /// The message can be acknowledged when the future resolves.
     Stored(Stored),
+}
+
+impl Published {
+    /// The result on a node that has no cluster yet.
+    #[cold]
+    fn unavailable() -> Self {
+        Self::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))))
+    }
 }
 
 /// Publishes a message to local clients, peers, replicated queues and the retained store.
@@ -81,6 +89,7 @@ fn without_waiting(
     let matches = matches(node, message);
     match admit(node, message, &matches, request) {
         Admission::Accept(reservations) => route(&matches, reservations),
+        Admission::Refuse(Refusal::NoCluster) => Published::unavailable(),
         Admission::Refuse(refusal) => Published::Done(refusal.code()),
         Admission::Wait(_) => unreachable!("only a request with an offer waits"),
     }
@@ -142,11 +151,17 @@ pub(crate) fn route_via_outbox(
     message: &Arc<Message>,
     (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
     matches: &Matches,
-    Reservations { disk: charge, retained: reserved, .. }: Reservations,
+    reservations: Reservations,
     sequence: &Arc<PublishSequence>,
 ) -> Published {
-    let (code, dead, shard) = (code_of(matches), !matches.any, node.shard_of(client));
-    let Some(cluster) = node.cluster() else { return Published::Done(code) };
+    let Some(cluster) = node.cluster() else { return Published::unavailable() };
+    if reservations.is_resend() {
+        return Published::Done(ReasonCode::Success);
+    }
+    let Reservations { disk: charge, retained: reserved, .. } = reservations;
+    let code = code_of(matches);
+    let dead = !matches.any;
+    let shard = node.shard_of(client);
     let unretained =
         (message.retain && reserved.is_none()).then(|| Arc::new(Message { retain: false, ..Message::clone(message) }));
     let message = unretained.as_ref().unwrap_or(message);
@@ -213,7 +228,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
         let source = Source::Member { group: found.group.clone() };
         let given = delivery(message, QoS::AtMostOnce, retain, subscription_ids);
         enqueue_local(node, connection.2, Delivery { source, ..given });
-    } else if let Some(cluster) = node.cluster() {
+    } else {
         let shared = PeerMessage::DeliverShared {
             message: Arc::clone(message),
             group: found.group.clone(),
@@ -222,7 +237,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
             retain,
             subscription_ids,
         };
-        if !send_to_node(node, cluster, connection.0, shared, Vec::new()) {
+        if !node.cluster().is_some_and(|cluster| send_to_node(node, cluster, connection.0, shared, Vec::new())) {
             let shared_subscription = found.group.full();
             let receiver = Receiver::SharedSubscriptionMember { shared_subscription, client: member.route.client.clone() };
             let lost = delivery(message, QoS::AtMostOnce, retain, SubscriptionIds::new());

@@ -25,6 +25,7 @@ use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ConsumerItem, ConsumerMailbox};
 use crate::actor::publish;
+use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
@@ -251,7 +252,8 @@ impl OutboxConsumer {
     /// Scans the next part of a source's outbox. Returns `None` at its end.
     fn scan_source(&self, source: ShardId) -> Option<Scanned> {
         let seen = self.seen(source);
-        let events = self.node.cluster()?.read(source, |state| state.complete_events_after(seen.to, TAKE_MAX))?;
+        let cluster = self.node.cluster()?;
+        let events = cluster.read(source, |state| state.complete_events_after(seen.to, TAKE_MAX))?;
         if events.is_empty() {
             return None;
         }
@@ -260,7 +262,7 @@ impl OutboxConsumer {
         scanned.bytes = seen.bytes;
         let (mut bytes, mut names) = (0, 0);
         // Older nodes would store a copy of the payload for each report.
-        let is_shared = self.node.cluster()?.cluster_version() >= Command::BYTE_LIMITS_SINCE;
+        let is_shared = cluster.cluster_version() >= Command::BYTE_LIMITS_SINCE;
         let first = events.first().and_then(|(_, event)| reported_payload(event)).filter(|_| is_shared);
         for (at, (position, event)) in events.iter().enumerate() {
             let repeated = reported_payload(event).filter(|payload| at > 0 && first.is_some_and(|first| is_same(first, payload)));
@@ -271,7 +273,7 @@ impl OutboxConsumer {
                 break;
             }
             let (enqueued, refused) = (scanned.command.enqueue.len(), scanned.refused.len());
-            self.consume_event(event, source, now_ms, &mut scanned);
+            self.consume_event(cluster, event, source, now_ms, &mut scanned);
             names +=
                 scanned.command.enqueue.iter().skip(enqueued).flat_map(|(_, targets)| targets).map(target_bytes).sum::<usize>();
             assert!(*position > scanned.command.to, "an outbox is consumed in order, each event once");
@@ -286,7 +288,7 @@ impl OutboxConsumer {
         Some(scanned)
     }
 
-    fn consume_event(&self, event: &Arc<OutboxEvent>, source: ShardId, now_ms: u64, scanned: &mut Scanned) {
+    fn consume_event(&self, cluster: &Cluster, event: &Arc<OutboxEvent>, source: ShardId, now_ms: u64, scanned: &mut Scanned) {
         let Scanned { command, direct, not_retained, reserved, uncounted, refused, capacities, .. } = scanned;
         let dead_known = match &**event {
             OutboxEvent::Returned { group, message } => {
@@ -310,7 +312,7 @@ impl OutboxConsumer {
                         retain: *retain,
                         subscription_ids: subscription_ids.clone(),
                     };
-                    let is_known = self.node.cluster().is_some_and(|cluster| target.since() <= cluster.cluster_version());
+                    let is_known = target.since() <= cluster.cluster_version();
                     let target = if is_known { target } else { assigned(client, *retain, subscription_ids) };
                     command.enqueue.push((Arc::clone(message), vec![target]));
                 }
@@ -392,7 +394,7 @@ impl OutboxConsumer {
             && self.node.shard_of(&message.topic) == self.shard
         {
             // A message whose publisher was already told that it is retained skips the limit check.
-            let capacity = if dead_known { None } else { self.reserve_retained(&message) };
+            let capacity = (!dead_known).then(|| retained_limits::reserve(&self.node, cluster, &message));
             match capacity {
                 Some(Capacity::Full) => not_retained.push(Arc::clone(&message)),
                 Some(Capacity::There(capacity)) => {
@@ -404,7 +406,7 @@ impl OutboxConsumer {
         }
         self.drop_excess(&message, &mut targets, now_ms);
         if is_in_namespace(&message.topic, Namespace::Dropped) {
-            self.refuse(&message, &mut targets, capacities, refused, now_ms);
+            self.refuse(cluster, &message, &mut targets, capacities, refused, now_ms);
         }
         if !targets.is_empty() {
             command.enqueue.push((message, targets));
@@ -416,13 +418,13 @@ impl OutboxConsumer {
     /// dropped.
     fn refuse(
         &self,
+        cluster: &Cluster,
         message: &Arc<Message>,
         targets: &mut Vec<Target>,
         capacities: &mut QueueCapacities,
         refused: &mut Vec<Dropped>,
         at_ms: u64,
     ) {
-        let Some(cluster) = self.node.cluster() else { return };
         targets.retain(|target| {
             let (capacity, receiver, qos) = match target {
                 Target::Session { client, qos, .. } => {
@@ -453,10 +455,6 @@ impl OutboxConsumer {
                 None => true,
             }
         });
-    }
-
-    fn reserve_retained(&self, message: &Message) -> Option<Capacity> {
-        self.node.cluster().map(|cluster| retained_limits::reserve(&self.node, cluster, message))
     }
 
     /// Drops the message for targets that do not fit into one command, which would block the outbox

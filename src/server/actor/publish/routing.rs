@@ -33,11 +33,9 @@ pub(crate) struct Routing<'a> {
 
 impl<'a> Routing<'a> {
     pub(crate) fn new(node: &'a ServerContext, message: &'a Arc<Message>, matches: &'a Matches, reserved: Reservations) -> Self {
-        let Reservations { disk: charge, retained, may_queue, overflowing } = reserved;
+        let may_queue = reserved.may_queue();
+        let Reservations { disk: charge, retained, overflowing, .. } = reserved;
         let mut routing = Self { node, message, matches, plan: Plan::default(), charge, retained };
-        if node.cluster().is_none() {
-            return routing;
-        }
         let plan = &mut routing.plan;
         let clients = (0..).zip(&matches.clients).filter(|(index, _)| !overflowing.has(*index));
         let clients = clients.filter(|(_, found)| plan.add_client(node, message, found)).count();
@@ -92,7 +90,7 @@ impl<'a> Routing<'a> {
     /// Submits the message's commands, and passes it to its other receivers.
     pub(crate) fn submit(mut self, sequence: Option<&Arc<PublishSequence>>) -> Published {
         let (node, message, matches, code) = (self.node, self.message, self.matches, code_of(self.matches));
-        let Some(cluster) = node.cluster() else { return Published::Done(code) };
+        let Some(cluster) = node.cluster() else { return Published::unavailable() };
         let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
         stored.extend(self.retained.take().map(|reserved| retain(node, cluster, message, reserved, sequence)));
         for (shard, targets) in self.plan.shards.drain(..) {
