@@ -25,7 +25,7 @@ use crate::replica::{Command, Incarnation, NodeId, ShardId};
 use crate::routing::{ClientRoute, Matches};
 use crate::signal::{DropReason, Receiver};
 
-use super::{delivery, routed_sessions, send_to_node, session_target};
+use super::{delivery, is_stored_for, routed_sessions, send_to_node};
 
 /// Limit on the unacknowledged messages for one peer. Their bytes are limited to a quarter of the
 /// memory budget. Receiver windows normally slow publishers long before either is reached.
@@ -76,7 +76,7 @@ fn receivers_on(peer: NodeId, message: &Message, matches: &Matches) -> (Receiver
     let (mut receivers, mut newest) = (Receivers::new(), 0);
     for found in &matches.clients {
         if let Some((_, incarnation, _)) = found.route.state().connection.filter(|connection| connection.0 == peer)
-            && session_target(message, found).is_none()
+            && !is_stored_for(message, found)
         {
             receivers.push((Arc::clone(&found.route), message.qos.min(found.qos)));
             newest = newest.max(incarnation);

@@ -1,5 +1,11 @@
 //! Routes a message to local connections, peers and shards: steps 3 to 5 of the PUBLISH path in
 //! ARCHITECTURE.md.
+//!
+//! A message passes `matches`, `admit`, and then `route` or `route_via_outbox`. Optional features stay apart from that:
+//!
+//! - The MongoDB sink meets it only in `session_target`, where its queue entry gets a routing time.
+//! - Sparkplug follows it: the caller passes a routed birth to `sparkplug::with_certificate`, which publishes a second message.
+//! - KubeMQ has no code here. Its gRPC subscribers are live subscribers, like those of SSE.
 
 pub(crate) mod admission;
 pub(crate) mod backpressure;
@@ -269,7 +275,11 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
         client: found.route.client.clone(),
         qos,
         retain: message.retain && found.retain_as_published,
-        subscription_ids: routing_time::stamp(&found.route.client, message).unwrap_or_else(|| found.subscription_ids.clone()),
+        subscription_ids: if routing_time::is_mongodb_sink(&found.route.client) {
+            routing_time::stamp(message)
+        } else {
+            found.subscription_ids.clone()
+        },
         retained_origin: false,
     })
 }

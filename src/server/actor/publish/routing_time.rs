@@ -21,15 +21,16 @@ thread_local! {
     static LAST_NS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// `None` unless `client` is the MongoDB sink.
-pub(super) fn stamp(client: &str, message: &Message) -> Option<SubscriptionIds> {
-    if consumer::name_of(client) != Some(TIMED_CONSUMER) {
-        return None;
-    }
+pub(super) fn is_mongodb_sink(client: &str) -> bool {
+    consumer::name_of(client) == Some(TIMED_CONSUMER)
+}
+
+/// The current time, as the sink's queue entry holds it.
+pub(super) fn stamp(message: &Message) -> SubscriptionIds {
     let now_ns = after(LAST_NS.get(), wall_ns());
     LAST_NS.set(now_ns);
     let since_ns = now_ns.saturating_sub(message.received_at_ms.saturating_mul(1_000_000));
-    Some(smallvec![u32::try_from(since_ns).unwrap_or(u32::MAX)])
+    smallvec![u32::try_from(since_ns).unwrap_or(u32::MAX)]
 }
 
 /// Keeps the times of one thread distinct, unless the clock was set back.
