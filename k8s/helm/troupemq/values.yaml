@@ -150,13 +150,17 @@ authentication:
   # empty, a Secret with one user is generated at install and kept across upgrades and
   # reinstalls. Changes take effect within about two minutes, without a restart.
   existingSecret: ""
+  # -- Whether the generated user exists: true, false or auto. With `auto`, it exists unless you set
+  # anonymous, existingSecret or clientCertificate. With builtIn, `auto` keeps the user of a release
+  # that has one, and generates none otherwise. That needs cluster access, so set true under Argo CD.
+  generatedUser: auto
   # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
   # -- Refuses a client whose id has a session of another user; see docs/access.md.
   sessionOwnership: false
   builtIn:
     # -- Users and roles that you manage in the console; see docs/users.md. It needs restApi.enabled.
-    # No user is generated then, so no client can connect until you add one.
+    # In a new installation, no client can connect until you add a user.
     enabled: false
   clientCertificate:
     # -- Accepts clients with a certificate signed by ca.crt in the TLS Secret.

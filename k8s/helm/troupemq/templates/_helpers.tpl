@@ -56,13 +56,6 @@ labels:
 {{- default (printf "%s-peers-tls" (include "troupemq.fullname" .)) .Values.cluster.tls.secretName -}}
 {{- end -}}
 
-{{/* Whether File RBAC is used: not with anonymous access, nor with built-in users or client certificates alone. */}}
-{{- define "troupemq.hasUsers" -}}
-{{- if not .Values.authentication.anonymous -}}
-{{- if or .Values.authentication.existingSecret (not (or .Values.authentication.clientCertificate.enabled (.Values.authentication.builtIn).enabled)) -}}true{{- end -}}
-{{- end -}}
-{{- end -}}
-
 {{- define "troupemq.hasPlain" -}}
 {{- if not (and .Values.tls.enabled .Values.tls.only) -}}true{{- end -}}
 {{- end -}}
@@ -136,6 +129,7 @@ all
 {{/* Checks that the values schema cannot express. */}}
 {{- define "troupemq.check" -}}
 {{- include "troupemq.checkServices" . -}}
+{{- include "troupemq.checkSecrets" . -}}
 {{- if not (trim (include "troupemq.mqttPorts" .)) -}}
 {{- fail "no client listener is enabled: set listeners.mqtt.enabled, listeners.websocket.enabled or tls.enabled" -}}
 {{- end -}}

@@ -13,7 +13,7 @@ recreate a deleted pod from the new revision, which would take out a second node
 {{- if not .Values.cluster.existingSecret }}
 {{- $needed = append $needed (dig "data" .Values.cluster.secretKey "" (lookup "v1" "Secret" $namespace (include "troupemq.clusterSecret" .) | default dict)) }}
 {{- end }}
-{{- if and (include "troupemq.hasUsers" .) (not .Values.authentication.existingSecret) }}
+{{- if include "troupemq.hasGeneratedUser" . }}
 {{- $needed = append $needed (lookup "v1" "Secret" $namespace (include "troupemq.usersSecret" .)) }}
 {{- end }}
 {{- if and (include "troupemq.apiPort" .) (not .Values.restApi.existingSecret) }}

@@ -22,8 +22,8 @@ data:
 {{- end }}
 {{- $live := lookup "v1" "Secret" .Release.Namespace (printf "%s-users" $name) | default dict }}
 {{- /* Once generated, the Secret stays in the release: older pods mount it, and a rollback needs it. */}}
-{{- $generated := and (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $live) .Release.Name) (dig "data" "password" "" $live) (ne .Values.authentication.existingSecret (printf "%s-users" $name)) }}
-{{- if or $generated (and (include "troupemq.hasUsers" .) (not .Values.authentication.existingSecret)) }}
+{{- $generated := and (include "troupemq.ownsUsersSecret" .) (ne .Values.authentication.existingSecret (printf "%s-users" $name)) }}
+{{- if or $generated (include "troupemq.hasGeneratedUser" .) }}
 {{- $password := dig "data" "password" "" $live | b64dec | default (randAlphaNum 32) }}
 ---
 apiVersion: v1
@@ -36,6 +36,7 @@ metadata:
   annotations:
     # Sessions survive an uninstall, so the password of their clients is kept too.
     helm.sh/resource-policy: keep
+    secret/in-use: {{ include "troupemq.hasGeneratedUser" . | default "false" | quote }}
 type: Opaque
 stringData:
   # For operators. The broker reads only the files below.

@@ -38,8 +38,9 @@ spec:
       resources:
         {{- include "troupemq.hookResources" $ | nindent 8 }}
   {{- end }}
-{{- /* With built-in users alone, the chart knows no login. */}}
-{{- if or $login $settings.certificateSecret (not (.Values.authentication.builtIn).enabled) }}
+{{- /* With built-in or external users alone, the chart knows no login. */}}
+{{- $othersOnly := or (.Values.authentication.builtIn).enabled (eq (include "troupemq.generatedUserMode" .) "false") }}
+{{- if or $login $settings.certificateSecret .Values.authentication.anonymous (not $othersOnly) }}
 ---
 # Each publisher and its subscriber connect to different pods. A lost message fails the test.
 apiVersion: v1
