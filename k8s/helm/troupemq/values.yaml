@@ -8,6 +8,10 @@ replicas: 3
 # -- Allows an upgrade to lower `replicas`. Set it for that one upgrade, after the nodes have left.
 allowShrink: false
 
+# -- Fails instead of generating a secret, and names the Secrets to supply. Set it with `helm
+# template` and Argo CD, which cannot read the installed Secrets and so generate new ones each time.
+requireExistingSecrets: false
+
 # -- Replaces the chart name in object names.
 nameOverride: ""
 # -- Replaces both the release and chart name in object names.
@@ -105,8 +109,7 @@ cluster:
   # stored on the volume, or 3 if the volume is empty.
   shards: null
   # -- The secret with which pods authenticate each other, at least 16 characters. If empty, one is
-  # generated at install and kept across upgrades. When rendering without cluster access (`helm
-  # template`, Argo CD), set existingSecret, or every rendering generates a new one.
+  # generated at install and kept across upgrades. See also requireExistingSecrets.
   secret: ""
   # -- An existing Secret that holds the cluster secret.
   existingSecret: ""

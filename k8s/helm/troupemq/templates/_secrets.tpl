@@ -46,8 +46,31 @@ true
 {{- if or .Values.authentication.existingSecret (include "troupemq.hasGeneratedUser" .) -}}true{{- end -}}
 {{- end -}}
 
+{{/*
+The annotation of a Secret with random content. Takes the name of the value that replaces the Secret. A template cannot
+print a warning, and Argo CD shows neither notes nor comments.
+*/}}
+{{- define "troupemq.generatedWarning" -}}
+secret/warning: helm upgrade keeps this Secret, but helm template and Argo CD generate a new one each time. With those, set {{ . }}.
+{{- end -}}
+
 {{/* Checks that the values schema cannot express. */}}
 {{- define "troupemq.checkSecrets" -}}
+{{- if .Values.requireExistingSecrets -}}
+{{- $missing := list -}}
+{{- if not (or .Values.cluster.existingSecret .Values.cluster.secret) -}}
+{{- $missing = append $missing (printf "cluster.existingSecret (with the key %s)" .Values.cluster.secretKey) -}}
+{{- end -}}
+{{- if include "troupemq.hasGeneratedUser" . -}}
+{{- $missing = append $missing "authentication.existingSecret (with the key credentials.xml)" -}}
+{{- end -}}
+{{- if and (include "troupemq.apiPort" .) (not .Values.restApi.existingSecret) -}}
+{{- $missing = append $missing "restApi.existingSecret (with the key password)" -}}
+{{- end -}}
+{{- if $missing -}}
+{{- fail (printf "requireExistingSecrets is set, so the chart generates no secrets: name your own Secret in %s" (join ", " $missing)) -}}
+{{- end -}}
+{{- end -}}
 {{- with .Values.authentication -}}
 {{- if and (eq (include "troupemq.generatedUserMode" $) "true") (or .anonymous .existingSecret) -}}
 {{- fail "authentication.generatedUser=true cannot be combined with authentication.anonymous or authentication.existingSecret: set it to auto" -}}

@@ -12,6 +12,9 @@ metadata:
   labels:
     {{- include "troupemq.labels" . | nindent 4 }}
   annotations:
+    {{- if not .Values.cluster.secret }}
+    {{- include "troupemq.generatedWarning" "cluster.existingSecret" | nindent 4 }}
+    {{- end }}
     # Volumes survive an uninstall, so the cluster secret is kept too.
     helm.sh/resource-policy: keep
 type: Opaque
@@ -34,6 +37,7 @@ metadata:
   labels:
     {{- include "troupemq.labels" . | nindent 4 }}
   annotations:
+    {{- include "troupemq.generatedWarning" "authentication.existingSecret" | nindent 4 }}
     # Sessions survive an uninstall, so the password of their clients is kept too.
     helm.sh/resource-policy: keep
     secret/in-use: {{ include "troupemq.hasGeneratedUser" . | default "false" | quote }}
@@ -93,6 +97,7 @@ metadata:
   labels:
     {{- include "troupemq.labels" . | nindent 4 }}
   annotations:
+    {{- include "troupemq.generatedWarning" "restApi.existingSecret" | nindent 4 }}
     # Older pods still need it during a rollout that turns the API off.
     helm.sh/resource-policy: keep
 type: Opaque
