@@ -120,8 +120,8 @@ fn values_and_their_schema_name_the_same() {
     let (mut of_values, mut of_schema) = (BTreeSet::new(), BTreeSet::new());
     paths_of_values(&values, &schema, "", &mut of_values);
     paths_of_schema(&schema, "", &mut of_schema);
-    // Helm adds `global` to subcharts, and probes accept an optional initial delay.
-    for extra in ["/global", "/probes/liveness/initialDelaySeconds", "/probes/readiness/initialDelaySeconds"] {
+    // A subchart gets `global` and `enabled`, and probes accept an optional initial delay.
+    for extra in ["/global", "/enabled", "/probes/liveness/initialDelaySeconds", "/probes/readiness/initialDelaySeconds"] {
         assert!(of_schema.remove(extra), "{extra}");
     }
     assert_eq!(of_values, of_schema);
@@ -158,7 +158,7 @@ fn every_value_has_a_comment() {
     for line in values.lines() {
         let name = line.trim_start().split(':').next().unwrap_or_default();
         if !line.starts_with(' ') {
-            foreign = ["resources", "accessModes"].contains(&name);
+            foreign = ["resources", "accessModes", "podSecurityContext", "securityContext"].contains(&name);
         }
         let is_value = line.contains(':') && !line.trim_start().starts_with(['#', '-']) && !line.trim_end().ends_with(':');
         if is_value && !foreign {

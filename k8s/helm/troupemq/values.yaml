@@ -39,6 +39,10 @@ listeners:
     enabled: true
     # -- Pod and Service port.
     port: 1883
+    # -- Reads the client address from a PROXY header, with and without TLS. It needs trustedProxies.
+    proxyProtocol: false
+    # -- Addresses or ranges, such as 10.0.0.0/24, that may send a PROXY header.
+    trustedProxies: []
   websocket:
     # -- MQTT over plain WebSocket. Omitted if tls.enabled and tls.only are set.
     enabled: true
@@ -46,6 +50,13 @@ listeners:
     port: 8000
     # -- URL path, also used for secure WebSocket.
     path: /mqtt
+    # -- Origins of the web pages that may connect, with and without TLS, such as
+    # https://app.example.com. Empty allows all. Clients that send no origin can always connect.
+    allowedOrigins: []
+    # -- Reads the client address from a PROXY header, with and without TLS. It needs trustedProxies.
+    proxyProtocol: false
+    # -- Addresses or ranges, such as 10.0.0.0/24, that may send a PROXY header or X-Forwarded-For.
+    trustedProxies: []
   connectRate:
     # -- Delays new connections that exceed the rate.
     enabled: true
@@ -301,6 +312,8 @@ sse:
   port: 8090
   # -- Origins of the web pages that may open streams, such as https://app.example.com.
   allowedOrigins: []
+  # -- Addresses or ranges, such as 10.0.0.0/24, that may send X-Forwarded-For.
+  trustedProxies: []
   # -- Extra elements inside <sse>.
   extraConfig: ""
 
@@ -316,6 +329,10 @@ kubemq:
     enabled: false
     # -- Pod and Service port.
     port: 1884
+    # -- Reads the client address from a PROXY header, with and without TLS. It needs trustedProxies.
+    proxyProtocol: false
+    # -- Addresses or ranges, such as 10.0.0.0/24, that may send a PROXY header.
+    trustedProxies: []
   # -- Extra elements inside <kubemq>.
   extraConfig: ""
 
@@ -333,6 +350,8 @@ restApi:
   existingSecret: ""
   # -- DNS names for the API in addition to those of its Service, such as that of an Ingress.
   allowedHosts: []
+  # -- Addresses or ranges, such as 10.0.0.0/24, that may send X-Forwarded-For.
+  trustedProxies: []
   # -- Extra elements inside <auth>, such as <tokens> with variables from extraEnv.
   extraAuth: ""
 
@@ -465,6 +484,9 @@ topologySpread:
 service:
   # -- ClusterIP or NodePort.
   type: ClusterIP
+  # -- Fixed node ports by port name, such as {mqtt: 31883}. The names are mqtt, websocket, mqtts, wss,
+  # sse, kubemq-mqtt and kubemq-grpc. Kubernetes chooses the ports that you leave out.
+  nodePorts: {}
   # -- Annotations for the Service.
   annotations: {}
 
@@ -480,6 +502,8 @@ loadBalancer:
   sourceRanges: []
   # -- Local preserves client addresses, which bans and logs rely on.
   externalTrafficPolicy: Local
+  # -- Fixed node ports, as in service.nodePorts.
+  nodePorts: {}
 
 networkPolicy:
   # -- Creates a NetworkPolicy. Only pods of this release can reach the cluster port.
@@ -522,6 +546,26 @@ serviceAccount:
   # -- Annotations for the service account.
   annotations: {}
 
+# -- Security context of all pods, including hooks. Set a field to null to remove it. On OpenShift,
+# remove runAsUser, runAsGroup and fsGroup.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10000
+  runAsGroup: 10000
+  fsGroup: 10000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+# -- Security context of all containers. Set a field to null to remove it.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# -- Extra labels for all objects and pods. Volume claims do not get them, because a StatefulSet's
+# claim template cannot change.
+commonLabels: {}
 # -- Extra pod labels.
 podLabels: {}
 # -- Extra pod annotations.

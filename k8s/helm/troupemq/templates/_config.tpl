@@ -81,13 +81,14 @@ with your own users or authenticators, so those get the minimum.
             <port>{{ .Values.listeners.mqtt.port }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
             {{- include "troupemq.connectRate" (list . false) | nindent 12 }}
+            {{- include "troupemq.proxies" (list .Values.listeners.mqtt 12) }}
         </tcp-listener>
         {{- end }}
         {{- if .Values.listeners.websocket.enabled }}
         <websocket-listener>
             <port>{{ .Values.listeners.websocket.port }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
-            <path>{{ .Values.listeners.websocket.path }}</path>
+            {{- include "troupemq.websocket" .Values.listeners.websocket | nindent 12 }}
             {{- include "troupemq.connectRate" (list . false) | nindent 12 }}
         </websocket-listener>
         {{- end }}
@@ -98,11 +99,12 @@ with your own users or authenticators, so those get the minimum.
             <bind-address>{{ .Values.bindAddress }}</bind-address>
             {{- include "troupemq.connectRate" (list . true) | nindent 12 }}
             {{- include "troupemq.listenerTls" . | nindent 12 }}
+            {{- include "troupemq.proxies" (list .Values.listeners.mqtt 12) }}
         </tls-tcp-listener>
         <tls-websocket-listener>
             <port>{{ .Values.tls.websocketPort }}</port>
             <bind-address>{{ .Values.bindAddress }}</bind-address>
-            <path>{{ .Values.listeners.websocket.path }}</path>
+            {{- include "troupemq.websocket" .Values.listeners.websocket | nindent 12 }}
             {{- include "troupemq.connectRate" (list . true) | nindent 12 }}
             {{- include "troupemq.listenerTls" . | nindent 12 }}
         </tls-websocket-listener>

@@ -18,11 +18,25 @@ app.kubernetes.io/name: {{ include "troupemq.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
-{{- define "troupemq.labels" -}}
+{{- define "troupemq.ownLabels" -}}
 {{ include "troupemq.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name (.Chart.Version | replace "+" "_") }}
+{{- end -}}
+
+{{/* Takes the root and an object's extra labels, which take precedence over commonLabels. */}}
+{{- define "troupemq.extraLabels" -}}
+{{- with mergeOverwrite (dict) ((index . 0).Values.commonLabels | default dict) (index . 1 | default dict) -}}
+{{- toYaml . -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "troupemq.labels" -}}
+{{ include "troupemq.ownLabels" . }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end -}}
 
 {{- define "troupemq.metadata" -}}
@@ -130,6 +144,13 @@ all
 {{- define "troupemq.check" -}}
 {{- include "troupemq.checkServices" . -}}
 {{- include "troupemq.checkSecrets" . -}}
+{{- include "troupemq.checkNodePorts" . -}}
+{{- include "troupemq.checkProxies" . -}}
+{{- range $label, $_ := .Values.commonLabels -}}
+{{- if or (hasKey (include "troupemq.ownLabels" $ | fromYaml) $label) (eq $label "app.kubernetes.io/component") -}}
+{{- fail (printf "commonLabels has %s, which the chart sets itself: remove it" $label) -}}
+{{- end -}}
+{{- end -}}
 {{- if not (trim (include "troupemq.mqttPorts" .)) -}}
 {{- fail "no client listener is enabled: set listeners.mqtt.enabled, listeners.websocket.enabled or tls.enabled" -}}
 {{- end -}}

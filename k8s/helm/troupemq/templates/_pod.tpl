@@ -1,17 +1,24 @@
 {{/* Parts of a pod that the StatefulSet and the hooks share. */}}
 
+{{/*
+Takes a context and its default from values.yaml, which `--reuse-values` omits after an older chart. Null fields are
+left out, because Helm does not always remove them.
+*/}}
+{{- define "troupemq.securityContext" -}}
+{{- $context := dict -}}
+{{- range $field, $value := ternary (index . 0) (index . 1) (kindIs "map" (index . 0)) -}}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $context $field $value }}{{ end -}}
+{{- end -}}
+securityContext:
+  {{- toYaml $context | nindent 2 }}
+{{- end -}}
+
 {{- define "troupemq.podBasics" -}}
 # The broker uses DNS and never calls the Kubernetes API.
 automountServiceAccountToken: false
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10000
-  runAsGroup: 10000
-  fsGroup: 10000
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+{{- $default := dict "runAsNonRoot" true "runAsUser" 10000 "runAsGroup" 10000 "fsGroup" 10000 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{ include "troupemq.securityContext" (list .Values.podSecurityContext $default) }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
@@ -30,11 +37,8 @@ tolerations:
 image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 command: ["troupemq"]
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: ["ALL"]
+{{- $default := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+{{ include "troupemq.securityContext" (list .Values.securityContext $default) }}
 {{- end -}}
 
 {{/* All variables but POD_NAME. `--reuse-values` omits values that an older chart lacked, so those need a default here. */}}
@@ -209,7 +213,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
 {{- define "troupemq.hookLabels" -}}
-{{- toYaml (merge (include "troupemq.hookSelector" . | fromYaml) (.Values.podLabels | default dict)) -}}
+{{- toYaml (merge (include "troupemq.hookSelector" . | fromYaml) (include "troupemq.extraLabels" (list . .Values.podLabels) | fromYaml)) -}}
 {{- end -}}
 
 {{/* Hook pods request little, so that they fit beside the brokers. */}}

@@ -177,6 +177,7 @@ lacked, so each is read with a default.
 <{{ $element }}>
     {{- include "troupemq.serviceListener" (list . "kubemq-mqtt") | nindent 4 }}
     {{- include "troupemq.connectRate" (list . .Values.tls.enabled) | nindent 4 }}
+    {{- include "troupemq.proxies" (list .Values.kubemq.mqtt 4) }}
     <topic-grammar>kubemq</topic-grammar>
 </{{ $element }}>
 {{- end -}}
@@ -187,12 +188,9 @@ lacked, so each is read with a default.
 <sse>
     {{- include "troupemq.serviceListener" (list . "sse") | nindent 4 }}
     {{- with .Values.sse.allowedOrigins }}
-    <cors>
-        {{- range . }}
-        <allowed-origin>{{ . | html }}</allowed-origin>
-        {{- end }}
-    </cors>
+    {{- include "troupemq.xmlList" (list "cors" "allowed-origin" .) | nindent 4 }}
     {{- end }}
+    {{- include "troupemq.proxies" (list .Values.sse 4) }}
     {{- with .Values.sse.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
 </sse>
 {{- end }}
@@ -295,6 +293,7 @@ lacked, so each is read with a default.
         <host>{{ . }}</host>
         {{- end }}
     </allowed-hosts>
+    {{- include "troupemq.proxies" (list .Values.restApi 4) }}
 </rest-api>
 {{- end }}
 {{- end -}}

@@ -6,9 +6,9 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "troupemq.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "troupemq.ownLabels" . | nindent 4 }}
+    {{- with include "troupemq.extraLabels" (list . .Values.monitoring.serviceMonitor.labels) }}
+    {{- . | nindent 4 }}
     {{- end }}
 spec:
   # Selects the headless Service, so that pods that are not ready are scraped too.
@@ -29,9 +29,9 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "troupemq.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.prometheusRule.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "troupemq.ownLabels" . | nindent 4 }}
+    {{- with include "troupemq.extraLabels" (list . .Values.monitoring.prometheusRule.labels) }}
+    {{- . | nindent 4 }}
     {{- end }}
 spec:
   groups:

@@ -1,5 +1,4 @@
 {{- $name := include "troupemq.fullname" . }}
-{{- $ports := include "troupemq.clientPorts" . | fromYamlArray }}
 # Headless Service for peer discovery. It includes pods that are not ready, because pods must find
 # each other to become ready.
 apiVersion: v1
@@ -70,16 +69,7 @@ spec:
   type: {{ .Values.service.type }}
   selector:
     {{- include "troupemq.selector" . | nindent 4 }}
-  ports:
-    {{- range $ports }}
-    - name: {{ .name }}
-      port: {{ .port }}
-      targetPort: {{ .name }}
-      protocol: TCP
-      {{- if and (eq .name "kubemq-grpc") (not $.Values.tls.enabled) }}
-      appProtocol: grpc
-      {{- end }}
-    {{- end }}
+  {{- include "troupemq.clientServicePorts" (list . .Values.service.nodePorts) | nindent 2 }}
 {{- if .Values.loadBalancer.enabled }}
 ---
 # For clients outside.
@@ -107,16 +97,7 @@ spec:
   {{- end }}
   selector:
     {{- include "troupemq.selector" . | nindent 4 }}
-  ports:
-    {{- range $ports }}
-    - name: {{ .name }}
-      port: {{ .port }}
-      targetPort: {{ .name }}
-      protocol: TCP
-      {{- if and (eq .name "kubemq-grpc") (not $.Values.tls.enabled) }}
-      appProtocol: grpc
-      {{- end }}
-    {{- end }}
+  {{- include "troupemq.clientServicePorts" (list . .Values.loadBalancer.nodePorts) | nindent 2 }}
 {{- end }}
 {{- with include "troupemq.apiPort" . }}
 ---

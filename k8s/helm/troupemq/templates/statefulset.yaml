@@ -25,8 +25,8 @@ spec:
     metadata:
       labels:
         {{- include "troupemq.selector" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
+        {{- with include "troupemq.extraLabels" (list . .Values.podLabels) }}
+        {{- . | nindent 8 }}
         {{- end }}
       annotations:
         # A configuration change triggers a rolling restart.
