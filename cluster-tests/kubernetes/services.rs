@@ -47,7 +47,7 @@ fn the_broker_finds_each_service_and_its_secrets_come_from_secrets() {
         .filter(|variable| variable["valueFrom"]["secretKeyRef"].is_object())
         .map(|variable| text(&variable["name"]))
         .collect();
-    let expected = "TROUPEMQ_CLUSTER_SECRET MONGODB_URI WEBHOOK_0_SIGNATURE WEBHOOK_1_AUTHORIZATION WEBHOOK_1_URL REST_API_PASSWORD KAFKA_PASSWORD";
+    let expected = "TROUPEMQ_CLUSTER_SECRET MONGODB_URI WEBHOOK_0_SIGNATURE WEBHOOK_1_AUTHORIZATION WEBHOOK_1_URL REST_API_PASSWORD TROUPEMQ_PASSWORD KAFKA_PASSWORD";
     assert_eq!(from_secrets.join(" "), expected);
 }
 

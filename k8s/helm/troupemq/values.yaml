@@ -343,6 +343,9 @@ restApi:
   enabled: false
   # -- Pod and Service port.
   port: 8888
+  # -- With tls.enabled, commands in `kubectl exec` use this plaintext port on the pod's loopback
+  # address. It requires a login too. Null means the first port from 8890 that the chart does not use.
+  localPort: null
   # -- Name of the user, who has the role operator.
   user: admin
   # -- An existing Secret with the user's password in the key `password`. If empty, one is generated

@@ -80,6 +80,20 @@ labels:
 {{- include "troupemq.servicePorts" . }}
 {{- end -}}
 
+{{/* All ports on the pod's address, as a YAML list of name and port. */}}
+{{- define "troupemq.podPorts" -}}
+{{- include "troupemq.clientPorts" . }}
+- {name: cluster.port, port: {{ .Values.cluster.port }}}
+- {name: http.port, port: {{ .Values.http.port }}}
+- {name: health.port, port: {{ .Values.health.port }}}
+{{- if .Values.prometheus.enabled }}
+- {name: prometheus.port, port: {{ .Values.prometheus.port }}}
+{{- end }}
+{{- with include "troupemq.apiPort" . }}
+- {name: restApi.port, port: {{ . }}}
+{{- end }}
+{{- end -}}
+
 {{- define "troupemq.mqttPorts" -}}
 {{- if include "troupemq.hasPlain" . }}
 {{- if .Values.listeners.mqtt.enabled }}
@@ -229,8 +243,9 @@ all
 {{- end -}}
 {{- end -}}
 {{- $ports := dict -}}
-{{- $api := include "troupemq.apiPort" . -}}
-{{- range concat (include "troupemq.clientPorts" . | fromYamlArray) (list (dict "name" "cluster.port" "port" .Values.cluster.port) (dict "name" "http.port" "port" .Values.http.port) (dict "name" "health.port" "port" .Values.health.port)) (ternary (list (dict "name" "prometheus.port" "port" .Values.prometheus.port)) list .Values.prometheus.enabled) (ternary list (list (dict "name" "restApi.port" "port" $api)) (empty $api)) -}}
+{{- $all := include "troupemq.podPorts" . | fromYamlArray -}}
+{{- with include "troupemq.localApiPort" . }}{{ $all = append $all (dict "name" "restApi.localPort" "port" .) }}{{ end -}}
+{{- range $all -}}
 {{- $port := .port | int | toString -}}
 {{- if hasKey $ports $port -}}
 {{- fail (printf "port %s is used by both %s and %s: change one of them" $port (get $ports $port) .name) -}}

@@ -24,6 +24,33 @@ lacked, so each is read with a default.
 {{- if (.Values.restApi).enabled }}{{ .Values.restApi.port | default 8888 }}{{ end -}}
 {{- end -}}
 
+{{/*
+The port of the API's plaintext listener on loopback, or nothing if the API has no TLS. Commands in the pod cannot use
+HTTPS, because the certificate need not name localhost, and its Secret need not contain the CA.
+*/}}
+{{- define "troupemq.localApiPort" -}}
+{{- if and (include "troupemq.apiPort" .) .Values.tls.enabled -}}
+{{- $free := untilStep 8890 8990 1 -}}
+{{- range include "troupemq.podPorts" . | fromYamlArray }}{{ $free = without $free (int .port) }}{{ end -}}
+{{- .Values.restApi.localPort | default (first $free) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The API login for commands in `kubectl exec`, unless extraEnv has a part of one. */}}
+{{- define "troupemq.commandEnv" -}}
+{{- $hasOwn := false }}
+{{- range .Values.extraEnv }}
+{{- $hasOwn = or $hasOwn (has .name (list "TROUPEMQ_URL" "TROUPEMQ_USER" "TROUPEMQ_PASSWORD")) }}
+{{- end }}
+{{- if not $hasOwn }}
+- name: TROUPEMQ_URL
+  value: http://127.0.0.1:{{ include "troupemq.localApiPort" . | default (include "troupemq.apiPort" .) }}
+- name: TROUPEMQ_USER
+  value: {{ .Values.restApi.user | default "admin" | quote }}
+{{- include "troupemq.secretVariable" (list "TROUPEMQ_PASSWORD" (include "troupemq.apiSecret" .) "password") }}
+{{- end }}
+{{- end -}}
+
 {{- define "troupemq.apiSecret" -}}
 {{- default (printf "%s-api" (include "troupemq.fullname" .)) (.Values.restApi).existingSecret -}}
 {{- end -}}
@@ -109,6 +136,7 @@ lacked, so each is read with a default.
 {{- end }}
 {{- if include "troupemq.apiPort" . }}
 {{- include "troupemq.secretVariable" (list "REST_API_PASSWORD" (include "troupemq.apiSecret" .) "password") }}
+{{- include "troupemq.commandEnv" . }}
 {{- end }}
 {{- end -}}
 
@@ -276,6 +304,13 @@ lacked, so each is read with a default.
             </tls>
             {{- end }}
         </{{ $scheme }}>
+        {{- with include "troupemq.localApiPort" . }}
+        <!-- For commands inside the pod. -->
+        <http>
+            <port>{{ . }}</port>
+            <bind-address>127.0.0.1</bind-address>
+        </http>
+        {{- end }}
     </listeners>
     <auth>
         <users>
