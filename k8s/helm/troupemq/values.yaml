@@ -349,7 +349,8 @@ restApi:
   # -- Name of the user, who has the role operator.
   user: admin
   # -- An existing Secret with the user's password in the key `password`. If empty, one is generated
-  # and kept across upgrades. Pods read it when they start.
+  # and kept across upgrades. Pods read it when they start. With a newline at its end, commands in
+  # `kubectl exec` cannot log in.
   existingSecret: ""
   # -- DNS names for the API in addition to those of its Service, such as that of an Ingress.
   allowedHosts: []
