@@ -95,6 +95,17 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ("webhooks: {enabled: true}", "at least one entry in webhooks.endpoints"),
         ("webhooks: {enabled: true, endpoints: [{name: a, topics: [t], urlKey: url}]}", "set its existingSecret"),
         ("sse: {enabled: true, port: 8888}\nrestApi: {enabled: true}", "port 8888 is used by both sse and restApi.port"),
+        ("authentication: {generatedUser: false}", "no client could connect"),
+        ("authentication: {generatedUser: true, existingSecret: x}", "set it to auto"),
+        ("commonLabels: {app.kubernetes.io/name: x}", "which the chart sets itself"),
+        ("service: {nodePorts: {mqtt: 31883}}", "needs service.type=NodePort"),
+        ("service: {type: NodePort, nodePorts: {mqtts: 31883}}", "use one of mqtt, websocket"),
+        ("loadBalancer: {enabled: true, nodePorts: {mqtt: 31883, websocket: 31883}}", "node port 31883 is used by both"),
+        ("listeners: {mqtt: {proxyProtocol: true}}", "needs listeners.mqtt.trustedProxies"),
+        ("kubemq: {mqtt: {trustedProxies: [192.0.2.1]}}", "set kubemq.mqtt.proxyProtocol=true"),
+        ("restApi: {trustedProxies: [ingress]}", "at '/restApi/trustedProxies/0'"),
+        ("listeners: {websocket: {allowedOrigins: [app.example]}}", "at '/listeners/websocket/allowedOrigins/0'"),
+        ("restApi: {enabled: true, localPort: 8888}\ntls: {enabled: true, secretName: x}", "restApi.port and restApi.localPort"),
         ("http: {port: 1883}", "port 1883 is used by both mqtt and http.port"),
         ("listeners: {mqtt: {enabled: false}, websocket: {enabled: false}}", "no client listener is enabled"),
         ("shutdown: {clientsPerNode: 1000000, clientsPerSecond: 7}", "takes 142864 seconds, but the limit is 86400"),
@@ -191,8 +202,25 @@ impl Api {
 
     /// Renders the manifests that an upgrade would apply.
     pub fn upgrade(&self, tools: &Tools, values: &str) -> crate::harness::script::Finished {
-        let server = format!("http://127.0.0.1:{}", self.port);
-        tools.template(values, &["--is-upgrade", "--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", &server])
+        self.upgrade_with(tools, values, &[])
+    }
+
+    pub fn upgrade_with(&self, tools: &Tools, values: &str, more: &[&str]) -> crate::harness::script::Finished {
+        let arguments = ["--is-upgrade", "--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", &self.url()];
+        tools.template(values, &[&arguments[..], more].concat())
+    }
+
+    /// The notes of an installation, which `helm template` does not print.
+    pub fn notes(&self, tools: &Tools, values: &str) -> String {
+        let mut command = tools.command("helm");
+        command.args(["install", RELEASE]).arg(chart()).args(["-n", NAMESPACE, "-f"]).arg(tools.values(values));
+        command.args(["--dry-run=client", "--disable-openapi-validation", "--kube-apiserver", &self.url()]);
+        let printed = succeeded(values, crate::harness::script::run(&mut command, SOON));
+        printed.split_once("\nNOTES:\n").expect("notes").1.to_owned()
+    }
+
+    fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port)
     }
 }
 
@@ -218,6 +246,20 @@ pub fn installed(kind: &str, version: &str, name: &str, content: &Value) -> Valu
         object[key] = value.clone();
     }
     object
+}
+
+/// The objects of these kinds, as the API server has them after Helm applied the manifest.
+pub fn applied(manifest: &Manifest, kinds: &[&str]) -> Value {
+    let apply = |object: &Value| {
+        let mut object = object.clone();
+        object["metadata"]["annotations"]["meta.helm.sh/release-name"] = RELEASE.into();
+        object["metadata"]["annotations"]["meta.helm.sh/release-namespace"] = NAMESPACE.into();
+        if object["kind"] == "Secret" {
+            object["data"] = contents(&object).into_iter().map(|(key, value)| (key, STANDARD.encode(value))).collect();
+        }
+        object
+    };
+    kinds.iter().flat_map(|kind| manifest.of_kind(kind)).map(apply).collect()
 }
 
 fn secrets(manifest: &Manifest) -> (String, String) {

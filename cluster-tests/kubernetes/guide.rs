@@ -142,6 +142,10 @@ fn the_commands_in_pods_are_commands_of_the_program() {
         let mut command = Command::new(program());
         let finished = run(command.args(inside.split(' ')).arg("--help"), WITHIN);
         assert!(finished.code == Some(0) && finished.stdout.contains("Usage: troupemq"), "{line}: {finished:?}");
+        // `logins.rs` runs the commands that use the REST API.
+        if ["top", "role ", "user "].iter().any(|start| inside.starts_with(start)) {
+            continue;
+        }
         // Without --help, the command must parse and then fail because no node is running.
         let directory = tempfile::tempdir().expect("a directory");
         let mut command = Command::new(program());

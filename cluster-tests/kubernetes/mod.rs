@@ -4,12 +4,15 @@
 
 mod chart;
 pub mod guide;
+mod logins;
 mod manifest;
 mod objects;
 mod overlays;
+mod platform;
 mod pod;
 mod revisions;
 mod running;
+mod secrets;
 mod services;
 mod sets;
 mod tools;

@@ -30,35 +30,57 @@ use super::tools::{succeeded, tools};
 const JOINED: Duration = Duration::from_secs(60);
 /// The exit status of a node that is restarted after leaving the cluster.
 const WRONG_CONFIGURATION: i32 = 2;
+const PORTS: [&str; 10] = [
+    "listeners.mqtt.port",
+    "listeners.websocket.port",
+    "tls.mqttPort",
+    "tls.websocketPort",
+    "cluster.port",
+    "http.port",
+    "health.port",
+    "prometheus.port",
+    "restApi.port",
+    "restApi.localPort",
+];
+/// A stub for the uses of kubectl in `Pods::shell`.
+const KUBECTL: &str = r#"
+kubectl() {
+  case $* in
+    "-n mqtt exec"*" troupemq-0 -- troupemq "*) while [ "$1" != -- ]; do shift; done; "$TROUPEMQ" "${@:3}" ;;
+    "-n mqtt get secret troupemq-users "*'{.data.password}') printf %s "$USERS_PASSWORD" | base64 ;;
+    "-n mqtt get secret troupemq-users "*'{.data.credentials\.xml}') printf %s "$USERS_FILE" | base64 ;;
+    "-n mqtt rollout status "*) ;;
+    *) echo "no stub for: kubectl $*" >&2 && return 1 ;;
+  esac
+}
+"#;
 
 /// The pods of one release.
-struct Pods {
-    manifest: Manifest,
+pub struct Pods {
+    pub manifest: Manifest,
+    /// The argument of helm that gives the pods free ports.
+    pub own_ports: String,
     nodes: Vec<Node>,
     hosts: PathBuf,
-    pki: Pki,
+    pub pki: Pki,
     /// Declared last, so that the nodes stop before their files are deleted.
     home: tempfile::TempDir,
 }
 
 /// Prints the reason and returns `None` if the chart cannot be rendered or per-process host names
 /// are unavailable.
-fn pods(test: &str, values: &str) -> Option<Pods> {
+pub fn pods(test: &str, values: &str) -> Option<Pods> {
     let tools = tools(test)?;
     if !private_hosts() {
         leave_out("a mount namespace is not permitted here");
         return None;
     }
-    let free: Vec<u16> = (0..8).map(|_| ports::reserve()).collect();
-    let own_ports = format!(
-        "--set=listeners.mqtt.port={},listeners.websocket.port={},tls.mqttPort={},tls.websocketPort={},cluster.port={},http.port={},health.port={},prometheus.port={}",
-        free[0], free[1], free[2], free[3], free[4], free[5], free[6], free[7]
-    );
+    let own_ports = format!("--set={}", PORTS.map(|name| format!("{name}={}", ports::reserve())).join(","));
     let rendered = succeeded(test, tools.template(values, &[&own_ports]));
     let manifest = tools.objects(&[rendered]).remove(0);
     let home = tempfile::Builder::new().prefix("troupemq-").tempdir().expect("a directory");
     let hosts = home.path().join("hosts");
-    let pods = Pods { manifest, nodes: Vec::new(), hosts, pki: Pki::new(), home };
+    let pods = Pods { manifest, own_ports, nodes: Vec::new(), hosts, pki: Pki::new(), home };
     pods.resolve(0);
     Some(pods)
 }
@@ -81,15 +103,17 @@ impl Pods {
     }
 
     /// Starts the next pod without waiting for it.
-    fn launch(&mut self, expected_nodes: usize) {
+    pub fn launch(&mut self, expected_nodes: usize) {
         let ordinal = self.nodes.len();
         let root = self.home.path().join(ordinal.to_string());
         let pod = Pod::new(&self.manifest, ordinal, &root, &self.pki);
-        let config = pod.config.replace("0.0.0.0", &ip(ordinal).to_string());
+        // Each pod has its own loopback interface, so its address stands in for that too.
+        let address = ip(ordinal).to_string();
+        let config = pod.config.replace(">127.0.0.1</bind", ">0.0.0.0</bind").replace("0.0.0.0", &address);
         let files = Files { config, declared: None };
         let mut node = Node::within(&root.join("home"), &pod.name, Config { files: Some(files), ..Config::default() });
         node.hosts = Some(self.hosts.clone());
-        node.env = pod.env;
+        node.env = pod.env.into_iter().map(|(name, value)| (name, value.replace("127.0.0.1", &address))).collect();
         let founders = node.env.iter_mut().find(|(name, _)| name == "EXPECTED_NODES").expect("the number of founders");
         founders.1 = expected_nodes.to_string();
         self.nodes.push(node);
@@ -97,7 +121,29 @@ impl Pods {
         self.nodes[ordinal].launch();
     }
 
-    fn at(&self, ordinal: usize, port: &str) -> SocketAddr {
+    /// Restarts the only pod from a new manifest, with its data.
+    pub fn upgrade(&mut self, manifest: Manifest) {
+        assert_eq!(self.nodes.len(), 1);
+        assert!(self.nodes.remove(0).stop().success());
+        self.manifest = manifest;
+        self.launch(1);
+        self.wait_ready(0);
+    }
+
+    /// Runs shell commands and returns their output. `kubectl exec` gets the first pod's environment, and port 11883 leads to that pod.
+    pub fn shell(&self, script: &str) -> String {
+        let mut command = Command::new("bash");
+        command.env_clear().env("PATH", std::env::var("PATH").unwrap_or_default());
+        command.envs(self.nodes[0].env.clone()).env("TROUPEMQ", program());
+        if let Some(users) = self.manifest.find("Secret", "troupemq-users").map(contents) {
+            command.env("USERS_PASSWORD", &users["password"]).env("USERS_FILE", &users["credentials.xml"]);
+        }
+        let pod = format!("-h {} -p {}", ip(0), self.manifest.port("mqtt").unwrap_or_default());
+        let script = format!("{KUBECTL}{}", script.replace("-h 127.0.0.1 -p 11883", &pod));
+        succeeded(&script, run(command.args(["-euo", "pipefail", "-c", &script]), JOINED))
+    }
+
+    pub fn at(&self, ordinal: usize, port: &str) -> SocketAddr {
         SocketAddr::from((ip(ordinal), self.manifest.port(port).unwrap_or_else(|| panic!("no port {port}"))))
     }
 
@@ -107,7 +153,7 @@ impl Pods {
         Some(http::get(self.at(ordinal, text(&get["port"])), text(&get["path"]))?.0)
     }
 
-    fn wait_ready(&self, ordinal: usize) {
+    pub fn wait_ready(&self, ordinal: usize) {
         wait::until("the readiness probe is content", JOINED, || (self.probe(ordinal, "readiness") == Some(200)).then_some(()));
     }
 
@@ -137,7 +183,7 @@ impl Pods {
         });
     }
 
-    fn user(&self) -> Options {
+    pub fn user(&self) -> Options {
         let users = contents(self.manifest.get("Secret", "troupemq-users"));
         Options::v5("visitor").username(&users["user"]).password(&users["password"])
     }

@@ -92,6 +92,12 @@ fn the_chart_works_without_the_defaults_of_the_services() {
         "sse",
         "kubemq",
         "restApi",
+        "podSecurityContext",
+        "securityContext",
+        "commonLabels",
+        "requireExistingSecrets",
+        "authentication.generatedUser",
+        "service.nodePorts",
     ]
     .map(|name| format!("{name}=null"))
     .join(",");

@@ -140,6 +140,23 @@ restApi: {enabled: true, port: 18443, user: ops, existingSecret: our-api}
 ",
     ),
     set(
+        "proxies, node ports and labels",
+        "
+tls: {enabled: true, only: false, certManager: {enabled: true, issuerRef: {name: troupemq-ca}}}
+listeners:
+  mqtt: {proxyProtocol: true, trustedProxies: [192.0.2.1]}
+  websocket: {trustedProxies: [192.0.2.2, '2001:db8::/32'], allowedOrigins: ['https://app.example', loopback]}
+kubemq: {mqtt: {enabled: true, proxyProtocol: true, trustedProxies: [192.0.2.3]}}
+sse: {enabled: true, trustedProxies: [192.0.2.4]}
+restApi: {enabled: true, port: 8890, trustedProxies: [192.0.2.5]}
+service: {type: NodePort, nodePorts: {mqtt: 31883}}
+loadBalancer: {enabled: true, nodePorts: {wss: 31884}}
+commonLabels: {team: iot, tier: common}
+podLabels: {tier: pod}
+monitoring: {serviceMonitor: {enabled: true, labels: {tier: monitor}}, prometheusRule: {enabled: true}}
+",
+    ),
+    set(
         "Secrets of one's own",
         "
 cluster: {existingSecret: our-cluster, secretKey: word}

@@ -60,7 +60,7 @@ impl Tools {
         command
     }
 
-    fn values(&self, values: &str) -> PathBuf {
+    pub fn values(&self, values: &str) -> PathBuf {
         let file = self.path().join("values.yaml");
         fs::write(&file, values).expect("a file");
         file
