@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::table::SETTLED_PER_STEP;
 use super::{AccessCommand as C, AccessTable};
-use crate::replica::records::{DirtyRecords, RecordKey, encode};
+use crate::replica::records::{DirtyRecords, RecordKey};
 
 /// A table, and the records that its writes have left on a disk.
 #[derive(Default)]
@@ -17,10 +17,8 @@ struct Stored {
 
 impl Stored {
     fn apply(&mut self, command: C) -> bool {
-        let carried = C::of(&command.clone().into_carrier()).unwrap();
-        assert_eq!(carried, command);
         let mut dirty = DirtyRecords::default();
-        let is_done = self.table.apply(&carried, self.now_ms, &mut dirty);
+        let is_done = self.table.apply(&command, self.now_ms, &mut dirty);
         for (key, _) in dirty.changes() {
             let RecordKey::Access(record) = key else { panic!("{key:?}") };
             match self.table.value(record) {
@@ -97,8 +95,6 @@ fn the_formats_never_change() {
     let expected: [(&[u8], &[u8]); 3] =
         [(b"\x60\x01", b"\x01\x07\x00\x09"), (b"\x60\x02k2", b"\x01\x01b"), (b"\x60\x03k1", b"\x01\x01a")];
     assert_eq!(stored.disk, expected.map(|(key, value)| (key.to_vec(), value.to_vec())).into());
-    let stage = C::Stage { import: 7, records: records([2], "b") }.into_carrier();
-    assert_eq!(encode(&stage), b"\x01\x0d\x00access/stage\x00\x02\x02k2\x01b\x00\x00\x07\x00");
 }
 
 proptest! {

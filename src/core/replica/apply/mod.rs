@@ -43,7 +43,8 @@ mod retained_cursor_test;
 use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::ReasonCode;
-use crate::replica::command::{Batch, Command, Extension, Proposal};
+use crate::replica::channel::{ChannelOutcome, Refusal};
+use crate::replica::command::{Batch, Command, Extension, Operation, Proposal, carries_node_condition};
 use crate::replica::event::{Answer, Applied, Outcome};
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::records::{QueueOwner, RecordKey};
@@ -130,7 +131,7 @@ impl State {
             Command::Disconnect { client, connection, initiator, reason_code, will, session_expiry_interval_s, sent_seq } => {
                 let ending = Ending {
                     initiator: *initiator,
-                    reason_code: reason_code.filter(|_| *initiator != Initiator::Unspecified),
+                    reason_code: if carries_node_condition(*initiator, *reason_code) { None } else { *reason_code },
                     is_due_to_node: *initiator != Initiator::Client && reason_code.is_some_and(ending::is_due_to_node),
                     will: WillAction::of(*will),
                     sent_seq: Some(*sent_seq),
@@ -165,12 +166,8 @@ impl State {
             Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
             Command::QueueRetained(page) => return self.queue_retained(scope, page),
             Command::Restore(restore) => self.restore(scope, restore),
-            Command::Channel(command) => match Extension::of(command) {
-                Some(Ok(extension)) => self.apply_extension(scope, &extension),
-                Some(Err(_)) => return Outcome::Refused(ReasonCode::UnspecifiedError),
-                None => return Outcome::Channel(self.apply_channel(scope, command)),
-            },
-            Command::Consumer(command) => return self.apply_consumer(scope, command),
+            Command::Channel(command) => return self.apply_operation(scope, command.operation()),
+            Command::Consumer(command) => return self.apply_operation(scope, command.operation()),
             Command::Retain { message } => return self.retain(scope, message),
             Command::Take(take) => return self.take(scope, take),
             Command::TrimOutbox { through } => self.trim_outbox(*through),
@@ -187,6 +184,30 @@ impl State {
             Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
         }
         Outcome::Done
+    }
+
+    fn apply_operation(&mut self, scope: &mut Scope, operation: Operation<'_>) -> Outcome {
+        let done_if = |has_effect| if has_effect { Outcome::Done } else { Outcome::Stale };
+        match operation {
+            Operation::Consumer { name, action, drop_detail } => self.apply_consumer(scope, name, action, drop_detail),
+            Operation::SaveCheckpoint { name, checkpoint } => {
+                done_if(self.sessions.save_checkpoint(name, checkpoint, &mut self.due, &mut self.dirty))
+            }
+            Operation::Access(command) => done_if(self.access.apply(&command, scope.now_ms, &mut self.dirty)),
+            Operation::Channel(command) => Outcome::Channel(self.apply_channel(scope, command)),
+            Operation::Durable(command) => {
+                let (node, incarnation, _) = scope.origin;
+                let applied = self.update_channels().apply_durable((node, incarnation), &command);
+                Outcome::Channel(applied.unwrap_or_else(ChannelOutcome::Refused))
+            }
+            Operation::Extension(extension) => {
+                self.apply_extension(scope, &extension);
+                Outcome::Done
+            }
+            Operation::MalformedAccess => Outcome::Stale,
+            Operation::MalformedDurable => Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound)),
+            Operation::MalformedExtension => Outcome::Refused(ReasonCode::UnspecifiedError),
+        }
     }
 
     fn apply_extension(&mut self, scope: &mut Scope, extension: &Extension) {

@@ -93,7 +93,8 @@ impl State {
             bytes_max: u64::MAX,
             discard_oldest: false,
         };
-        self.apply_consumer(scope, &ConsumerCommand { name: name.into(), action: ConsumerAction::Declare(declaration) });
+        let command = ConsumerCommand { name: name.into(), action: ConsumerAction::Declare(declaration) };
+        self.apply_operation(scope, command.operation());
     }
 
     fn restore_entry(&mut self, scope: &mut Scope, client: &ByteString, entry: &QueueEntry, was_sent: bool) {

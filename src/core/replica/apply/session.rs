@@ -9,14 +9,13 @@ use super::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter};
-use crate::replica::access::AccessCommand;
 use crate::replica::command::Target;
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
-use crate::replica::sessions::{Checkpoint, ConsumerAction, ConsumerCommand, SubscriptionRecord, client_id};
+use crate::replica::sessions::{ConsumerAction, SubscriptionRecord, client_id};
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
 
@@ -90,20 +89,17 @@ impl State {
         Outcome::Received { duplicate: false }
     }
 
-    pub(super) fn apply_consumer(&mut self, scope: &mut Scope, command: &ConsumerCommand) -> Outcome {
-        if AccessCommand::is_carried_by(command) {
-            let is_done = AccessCommand::of(command).is_some_and(|it| self.access.apply(&it, scope.now_ms, &mut self.dirty));
-            return if is_done { Outcome::Done } else { Outcome::Stale };
-        }
-        if let Some((name, next)) = Checkpoint::of(command) {
-            let is_saved = self.sessions.save_checkpoint(name, next, &mut self.due, &mut self.dirty);
-            return if is_saved { Outcome::Done } else { Outcome::Stale };
-        }
-        let (name, drop_detail) = command.name_and_drop_detail();
+    pub(super) fn apply_consumer(
+        &mut self,
+        scope: &mut Scope,
+        name: &str,
+        action: &ConsumerAction,
+        drop_detail: Option<&str>,
+    ) -> Outcome {
         let client = client_id(name);
         let owner = QueueOwner::Session(client.clone());
         let session = self.sessions.get_mut(&client);
-        match &command.action {
+        match action {
             ConsumerAction::Declare(declaration) => {
                 let (now_ms, on_change) = (scope.now_ms, scope.subscription_events(&client));
                 self.sessions.declare_consumer(&client, declaration, now_ms, &mut self.due, &mut self.dirty, on_change);

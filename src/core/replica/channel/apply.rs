@@ -14,9 +14,6 @@ pub(super) type Applied = Result<ChannelOutcome, Refusal>;
 
 impl ChannelUpdate<'_> {
     pub(crate) fn apply(&mut self, submitter: (NodeId, Incarnation), command: &ChannelCommand) -> Applied {
-        if let Some(envelope) = command.envelope() {
-            return self.apply_durable(submitter, &envelope.open()?);
-        }
         let store = |name: &ByteString| ChannelKey::new(Pattern::Store, name.clone());
         let queue = |name: &ByteString| ChannelKey::new(Pattern::Queues, name.clone());
         match command {

@@ -12,7 +12,6 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{BackupChannel, BackupMessage};
-use super::durable::DurableCommand;
 use super::key::{ChannelKey, Pattern};
 use super::message::{Content, Delivery, Traffic};
 use super::transfer::AcceptCommand;
@@ -35,8 +34,8 @@ pub enum ChannelCommand {
     Delete { key: ChannelKey },
     /// Adds to the statistics of channels. Creates those of a pattern that stores no messages.
     Count { pattern: Pattern, traffic: Vec<(ByteString, Traffic)>, channels_max: u32 },
-    /// Appends an event to a store and sets its retention. Outcome: `Stored`. With an empty name, it
-    /// carries a command of cluster version 7 instead.
+    /// Appends an event to a store and sets its retention. Outcome: `Stored`. The empty name is reserved
+    /// (see `command/carrier.rs`).
     Append { name: ByteString, content: Arc<Content>, retention: Retention, channels_max: u32 },
     /// Adds a member to a group of a store. The first member's `start` is the group's.
     Join { name: ByteString, group: ByteString, member: HolderId, start: Start, channels_max: u32 },
@@ -175,11 +174,6 @@ impl ChannelCommand {
     /// The cluster version that introduced channels.
     pub const SINCE: u16 = 6;
 
-    /// The cluster version that this command requires.
-    pub(crate) fn since(&self) -> u16 {
-        if self.envelope().is_some() { DurableCommand::SINCE } else { Self::SINCE }
-    }
-
     /// The approximate size. It includes every string whose length a client chooses.
     pub fn size_bytes(&self) -> usize {
         match self {
@@ -202,35 +196,6 @@ impl ChannelCommand {
             Self::Restore(channel) => FIXED_BYTES + channel.key.name.len(),
             Self::Import { key, message } => key.name.len() + message.size_bytes(),
         }
-    }
-
-    /// Whether a consumer submits this command. These keep their order among themselves, and never
-    /// wait behind senders' commands.
-    pub fn is_of_consumer(&self) -> bool {
-        matches!(
-            self,
-            Self::Join { .. }
-                | Self::Claim { .. }
-                | Self::Leave { .. }
-                | Self::Receive(_)
-                | Self::Settle { .. }
-                | Self::Extend { .. }
-        ) || self.envelope().is_some_and(|envelope| envelope.is_of_consumer())
-    }
-
-    /// The channel that this command adds a message to. Such commands must keep their order.
-    pub fn adds_to(&self) -> Option<&ByteString> {
-        if let Some(envelope) = self.envelope() {
-            return envelope.adds_to();
-        }
-        if let Self::Append { name, .. }
-        | Self::Send { name, .. }
-        | Self::Accept(AcceptCommand { name, .. })
-        | Self::Import { key: ChannelKey { name, .. }, .. } = self
-        {
-            return Some(name);
-        }
-        None
     }
 
     /// Removes a body that is too large for one log entry (see `large_payload`).

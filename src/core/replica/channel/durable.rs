@@ -1,21 +1,17 @@
 //! The commands that keep the progress of a channel's clients, since cluster version 7. The order
 //! of variants and fields is part of the disk and wire format.
 
-use std::sync::Arc;
-
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Applied, check_holder};
-use super::command::{ChannelCommand, ChannelOutcome, HolderId, Refusal, Retention, Start};
+use super::command::{ChannelOutcome, HolderId, Start};
 use super::key::{ChannelKey, Pattern};
-use super::message::Content;
 use super::session_position::SessionPosition;
 use super::staged::Staged;
 use super::table::ChannelUpdate;
 use crate::mqtt::packet::PacketId;
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
-use crate::replica::records::{decode, encode};
 
 /// Submit it as a `ChannelCommand`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,52 +44,8 @@ impl DurableCommand {
     pub const SINCE: u16 = 7;
 }
 
-/// A `DurableCommand` in a `ChannelCommand`, which is released and cannot gain a variant. No store has
-/// an empty name, so an `Append` to that name carries the encoded command as its body.
-pub(super) struct Envelope<'a>(&'a Content);
-
-/// The metadata of an envelope whose command a consumer submits.
-const OF_CONSUMER: &str = "c";
-
-impl<'a> Envelope<'a> {
-    pub(super) fn open(&self) -> Result<DurableCommand, Refusal> {
-        decode(&[], &self.0.body).map_err(|_| Refusal::NotFound)
-    }
-
-    pub(super) fn is_of_consumer(&self) -> bool {
-        self.0.metadata == OF_CONSUMER
-    }
-
-    pub(super) fn adds_to(&self) -> Option<&'a ByteString> {
-        Some(&self.0.id).filter(|name| !name.is_empty())
-    }
-}
-
-impl ChannelCommand {
-    pub(super) fn envelope(&self) -> Option<Envelope<'_>> {
-        if let Self::Append { name, content, .. } = self { name.is_empty().then(|| Envelope(content)) } else { None }
-    }
-}
-
-impl From<DurableCommand> for ChannelCommand {
-    fn from(command: DurableCommand) -> Self {
-        let mut content = Content { body: encode(&command).into(), ..Content::default() };
-        match command {
-            DurableCommand::Join { .. } | DurableCommand::Claim { .. } | DurableCommand::Leave { .. } => {
-                content.metadata = ByteString::from_static(OF_CONSUMER);
-            }
-            DurableCommand::Stage { message: Some(message), .. } | DurableCommand::Forward { message, .. } => {
-                content.id = message.key.name;
-            }
-            // `Advance` must not overtake the `Subscribe` before it, as a consumer's command could.
-            DurableCommand::Advance { .. } | DurableCommand::RestoreGroup { .. } | DurableCommand::Stage { .. } => {}
-        }
-        Self::Append { name: ByteString::new(), content: Arc::new(content), retention: Retention::default(), channels_max: 0 }
-    }
-}
-
 impl ChannelUpdate<'_> {
-    pub(super) fn apply_durable(&mut self, submitter: (NodeId, Incarnation), command: &DurableCommand) -> Applied {
+    pub(crate) fn apply_durable(&mut self, submitter: (NodeId, Incarnation), command: &DurableCommand) -> Applied {
         let store = |name: &ByteString| ChannelKey::new(Pattern::Store, name.clone());
         match command {
             DurableCommand::Join { name, group, member, owner, start, channels_max } => {

@@ -1,23 +1,15 @@
 //! The commands of cluster version 8 and later.
 //!
-//! `Command` is released as an exhaustive enum, so all newer commands are variants of `Extension`. It
-//! travels as the body of an `Append` to a store without a name. Only this file knows that.
-
-use std::sync::Arc;
+//! `Command` is released as an exhaustive enum, so all newer commands are variants of `Extension`.
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::Command;
 use crate::mqtt::GroupId;
-use crate::replica::channel::{ChannelCommand, Content, Retention};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
-use crate::replica::records::{QueueOwner, RecordError, decode, encode};
+use crate::replica::records::QueueOwner;
 use crate::signal::namespace::Annotation;
-
-/// The metadata of the `Append` that carries an extension.
-const CARRIER: &str = "x";
 
 /// Submit it with `into()`. The outcome is `Done`. The order of variants and fields is part of the disk and
 /// wire format, so a new command is a new variant at the end.
@@ -53,32 +45,4 @@ pub enum Extension {
 impl Extension {
     /// The cluster version that introduced the carrier, and all commands so far.
     pub const SINCE: u16 = 8;
-
-    pub(crate) fn is_carried_by(command: &ChannelCommand) -> bool {
-        body(command).is_some()
-    }
-
-    /// `None` for a command that concerns a channel.
-    pub(crate) fn of(command: &ChannelCommand) -> Option<Result<Self, RecordError>> {
-        body(command).map(|body| decode(&[], body))
-    }
-}
-
-fn body(command: &ChannelCommand) -> Option<&[u8]> {
-    let ChannelCommand::Append { name, content, .. } = command else { return None };
-    (name.is_empty() && content.metadata == CARRIER).then_some(&content.body)
-}
-
-impl From<Extension> for Command {
-    fn from(extension: Extension) -> Self {
-        let content =
-            Content { metadata: ByteString::from_static(CARRIER), body: encode(&extension).into(), ..Content::default() };
-        ChannelCommand::Append {
-            name: ByteString::new(),
-            content: Arc::new(content),
-            retention: Retention::default(),
-            channels_max: 0,
-        }
-        .into()
-    }
 }

@@ -10,20 +10,23 @@ use serde::{Deserialize, Serialize};
 use self::restore::Restore;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds, UserProperties};
-use crate::replica::access::AccessCommand;
 use crate::replica::channel::ChannelCommand;
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::replica::queues::{IN_FLIGHT_MAX, StoredLimits};
 use crate::replica::records::Position;
 use crate::replica::retained::cursor::RetainedPage;
-use crate::replica::sessions::{ConsumerAction, ConsumerCommand};
+use crate::replica::sessions::ConsumerCommand;
 use crate::signal::{ConnectionFacts, Initiator};
 
+mod carrier;
+#[cfg(test)]
+mod carrier_test;
 mod extension;
 pub(super) mod restore;
 
 pub use crate::replica::queues::QueueStep;
 pub use crate::replica::sessions::{SubscriptionRecord, WillRecord};
+pub(super) use carrier::{Operation, carries_node_condition};
 #[doc(hidden)]
 pub use extension::Extension;
 
@@ -210,12 +213,12 @@ impl Command {
         match self {
             Self::Whole { command, .. } => command.since(),
             Self::QueueRetained(_) => RetainedPage::SINCE,
-            Self::Consumer(command) if AccessCommand::is_carried_by(command) => AccessCommand::SINCE,
             Self::Consumer(command) => command.since(),
             Self::Subscribe { connection: ConnectionRef::OPERATOR, .. }
             | Self::Unsubscribe { connection: ConnectionRef::OPERATOR, .. } => ConnectionRef::OPERATOR_SINCE,
-            Self::Channel(command) if Extension::is_carried_by(command) => Extension::SINCE,
-            Self::Disconnect { initiator: Initiator::Unspecified, reason_code: Some(_), .. } => Extension::SINCE,
+            Self::Disconnect { initiator, reason_code, .. } if carries_node_condition(*initiator, *reason_code) => {
+                Extension::SINCE
+            }
             Self::Channel(command) => command.since(),
             Self::Restore(_) => Restore::SINCE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
@@ -304,7 +307,7 @@ impl Command {
     pub fn is_acknowledged_as_effective(&self) -> bool {
         match self {
             Self::Subscribe { .. } | Self::Unsubscribe { .. } | Self::Declare(_) | Self::Restore(_) => true,
-            Self::Consumer(command) => matches!(command.action, ConsumerAction::Declare(_)),
+            Self::Consumer(command) => command.is_acknowledged_as_effective(),
             // Clean Start removes the previous session's subscriptions.
             Self::Connect(connect) | Self::ConnectWithin { connect, .. } => connect.clean_start,
             Self::Retain { message } => message.qos != QoS::AtMostOnce,
@@ -336,12 +339,6 @@ impl Command {
     }
 }
 
-impl From<AccessCommand> for Command {
-    fn from(command: AccessCommand) -> Self {
-        Self::Consumer(Box::new(command.into_carrier()))
-    }
-}
-
 impl From<ChannelCommand> for Command {
     fn from(command: ChannelCommand) -> Self {
         Self::Channel(Box::new(command))
@@ -363,27 +360,6 @@ pub struct ConnectCommand {
     /// Whether lifecycle events are wanted (the add-on is on).
     pub lifecycle: bool,
     pub take_over: TakeOver,
-}
-
-/// `ConnectCommand` is released and cannot gain a field, so its last user property carries this flag. No client can send the name.
-const FOR_OWNER: &str = "\0owner";
-
-impl ConnectCommand {
-    /// Makes the outcome `Refused(NotAuthorized)` if the client id has a session of another user. It needs
-    /// [`Extension::SINCE`].
-    #[doc(hidden)]
-    pub fn restrict_to_owner(&mut self) {
-        self.user_properties.push((ByteString::from_static(FOR_OWNER), ByteString::new()));
-    }
-
-    pub(super) fn is_restricted_to_owner(&self) -> bool {
-        self.user_properties.last().is_some_and(|(name, _)| name == FOR_OWNER)
-    }
-
-    /// Those of the CONNECT packet.
-    pub(super) fn own_user_properties(&self) -> UserProperties {
-        self.user_properties.iter().filter(|(name, _)| name != FOR_OWNER).cloned().collect()
-    }
 }
 
 /// Which connection of the session a new one may take over.

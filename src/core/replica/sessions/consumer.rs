@@ -96,22 +96,6 @@ impl ConsumerCommand {
     #[doc(hidden)]
     pub const DROP_DETAIL_SINCE: u16 = 7;
 
-    /// Adds a text to the reports of the messages that this command drops. The released types have no field
-    /// for it, so it follows the name after U+0000, which no consumer's name contains.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_drop_detail(self, detail: &str) -> Self {
-        Self { name: format!("{}\0{detail}", self.name).into(), ..self }
-    }
-
-    /// The consumer's name, and the text of `with_drop_detail`.
-    pub(crate) fn name_and_drop_detail(&self) -> (&str, Option<&str>) {
-        match (&self.action, self.name.split_once('\0')) {
-            (ConsumerAction::Acknowledge { .. }, Some((name, detail))) => (name, Some(detail)),
-            _ => (&self.name, None),
-        }
-    }
-
     /// Approximate encoded size.
     pub fn size_bytes(&self) -> usize {
         self.name.len()

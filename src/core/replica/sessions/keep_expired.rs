@@ -8,10 +8,16 @@ use super::checkpoint::Checkpoint;
 use crate::replica::queues::{ALL_ENTRIES, QueueHead};
 
 /// The text of the checkpoint while the setting is on. It is part of the data format.
-pub(crate) const KEEP_EXPIRED: &str = "keep-expired";
+const KEEP_EXPIRED: &str = "keep-expired";
 
-pub(crate) fn keeps_expired(setting: Option<&Checkpoint>) -> bool {
+fn keeps_expired(setting: Option<&Checkpoint>) -> bool {
     setting.is_some_and(|setting| &*setting.text == KEEP_EXPIRED)
+}
+
+/// The checkpoint that must follow `stored` for the setting to be `keep`. `None` if it has that value already.
+pub(crate) fn keep_expired_change(stored: &Checkpoint, keep: bool) -> Option<Checkpoint> {
+    let text = if keep { KEEP_EXPIRED } else { "" };
+    (keeps_expired(Some(stored)) != keep).then(|| Checkpoint { revision: stored.revision + 1, text: text.into() })
 }
 
 /// The last entry of a consumer's queue that must not expire.

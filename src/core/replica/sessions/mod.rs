@@ -21,7 +21,7 @@ pub use consumer::{
 pub use session::{Session, SubscriptionRecord, WillRecord};
 
 pub(super) use ending::{Ending, WillAction};
-pub(super) use keep_expired::{KEEP_EXPIRED, keeps_expired};
+pub(super) use keep_expired::keep_expired_change;
 pub(super) use layout::{Layout, SessionFormat, decode_session};
 pub(super) use shard::Sessions;
 pub(super) use subscriptions::SubscriptionChange;

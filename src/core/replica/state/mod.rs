@@ -47,8 +47,8 @@ use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
 use crate::replica::sessions::{
-    Checkpoint, ConsumerCommand, ConsumerState, Declaration, KEEP_EXPIRED, Session, SessionFormat, Sessions, client_id,
-    keeps_expired, live_client_id, name_of,
+    Checkpoint, ConsumerCommand, ConsumerState, Declaration, Session, SessionFormat, Sessions, client_id, keep_expired_change,
+    live_client_id, name_of,
 };
 use crate::replica::time::shifted_event;
 
@@ -253,10 +253,7 @@ impl State {
     #[doc(hidden)]
     pub fn keep_expired_command(&self, name: &str, keep: bool) -> Option<ConsumerCommand> {
         let client = client_id(name);
-        let stored = self.checkpoint(&client);
-        let text = if keep { KEEP_EXPIRED } else { "" };
-        (keeps_expired(Some(&stored)) != keep)
-            .then(|| Checkpoint { revision: stored.revision + 1, text: text.into() }.into_command(&client))
+        keep_expired_change(&self.checkpoint(&client), keep).map(|change| change.into_command(&client))
     }
 
     pub fn group(&self, group: &GroupId) -> Option<&Group> {
