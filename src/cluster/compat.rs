@@ -8,7 +8,7 @@ use crate::error::SubmitError;
 use crate::handle::Cluster;
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::event::Outcome;
-use crate::replica::{Command, NodeId, ShardId};
+use crate::replica::{Command, NodeId, ShardId, since};
 use crate::shard::submit::PublishSequence;
 
 pub use crate::env::blocking::spawn_detached as beside;
@@ -109,6 +109,13 @@ impl PublishSequence {
 }
 
 impl PeerMessage {
+    #[doc(hidden)]
+    pub const NUMBERED_SINCE: u16 = since::NUMBERED_MESSAGES;
+    #[doc(hidden)]
+    pub const CALLS_SINCE: u16 = since::CALLS;
+    #[doc(hidden)]
+    pub const SESSIONS_SINCE: u16 = since::ROUTED_SESSIONS;
+
     #[doc(hidden)]
     #[inline]
     pub fn cut(&mut self) -> Bytes {

@@ -20,13 +20,13 @@ use crate::leadership::{drain, transfer};
 use crate::membership::leave::{self, LeaveError};
 use crate::membership::removal::{self, RemoveError};
 use crate::membership::{dead_voters, node_info, zones};
-use crate::protocol::control::{Control, FEATURES};
+use crate::protocol::control::Control;
 use crate::protocol::ids::{group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::meta::Member;
-use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId, State};
+use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId, State, since};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::submit::PublishSequence;
@@ -39,7 +39,6 @@ use crate::state::{ClusterState, members};
 use crate::storage::Storage;
 use crate::telemetry::PeerLinkSample;
 use crate::telemetry::histogram::{Histogram, SECONDS};
-use crate::visibility::CONNECTS_REPORTED_SINCE;
 
 #[doc(hidden)]
 pub use crate::compat::GOODBYE;
@@ -232,7 +231,7 @@ impl Cluster {
         (client, connection): (&ByteString, ConnectionRef),
         subscriptions: &[SubscriptionRecord],
     ) -> Option<impl Future<Output = Result<(), SubmitError>> + Send + use<>> {
-        let (replica, _) = self.shard(shard).filter(|_| self.cluster_version() >= CONNECTS_REPORTED_SINCE)?;
+        let (replica, _) = self.shard(shard).filter(|_| self.cluster_version() >= since::CONNECT_REPORTS)?;
         let has_all = |state: &State| {
             let session = state.session(client).filter(|session| session.connection == Some(connection))?;
             subscriptions.iter().all(|wanted| session.subscriptions.get(&wanted.filter) == Some(wanted)).then_some(())
@@ -363,7 +362,7 @@ impl Cluster {
         self.send_for(node, message, Vec::new())
     }
 
-    /// Like `send`. A peer that has `PeerMessage::SESSIONS_SINCE` also gets `sessions`.
+    /// Like `send`. A peer that has `since::ROUTED_SESSIONS` also gets `sessions`.
     #[doc(hidden)]
     #[must_use]
     pub fn send_for(&self, node: NodeId, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
@@ -709,7 +708,7 @@ impl Cluster {
     pub fn rebalance(&self) {
         let node = &self.inner.node;
         if let Some(transport) = &node.transport {
-            transport.broadcast(|version| (version >= FEATURES).then_some(Control::Rebalance));
+            transport.broadcast(|version| (version >= since::EXTENDED_CONTROL).then_some(Control::Rebalance));
         }
         node.hooks.rebalance();
     }

@@ -1,4 +1,4 @@
-//! Aliases that keep the public paths of commit 5cd2421 compiling. New code must not use them.
+//! Aliases that keep released names compiling. New code must not use them.
 
 use std::sync::Arc;
 
@@ -6,7 +6,12 @@ use bytestring::ByteString;
 
 use crate::mqtt::GroupId;
 use crate::queue::{Dispatcher, PrefetchWindow, ReserveRequest, SharedQueueView};
-use crate::replica::{Command, QueueRead, ShardId, State, StoredRecords};
+use crate::replica::access::AccessCommand;
+use crate::replica::backup::Restore;
+use crate::replica::channel::{ChannelCommand, DurableCommand};
+use crate::replica::consumer::{Checkpoint, ConsumerCommand};
+use crate::replica::retained_cursor::RetainedPage;
+use crate::replica::{Command, ConnectionRef, QueueRead, ShardId, State, StoredRecords, since};
 
 pub use crate::signal::namespace::is_in_namespace as is_told_already;
 
@@ -78,6 +83,17 @@ impl PrefetchWindow {
 
 impl Command {
     #[doc(hidden)]
+    pub const LEND_SHARED_SINCE: u16 = since::SHARED_PREFETCH;
+    #[doc(hidden)]
+    pub const UNHEARD_SINCE: u16 = since::OUTBOX_BYPASS;
+    #[doc(hidden)]
+    pub const CLOCK_SKEW_SINCE: u16 = since::CLOCK_SKEW;
+    #[doc(hidden)]
+    pub const BYTE_LIMITS_SINCE: u16 = since::BYTE_LIMITS;
+    #[doc(hidden)]
+    pub const DISCARD_SINCE: u16 = since::DISCARD;
+
+    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn unheard(self, version: u16) -> Self {
@@ -92,6 +108,9 @@ impl Command {
 }
 
 impl State {
+    #[doc(hidden)]
+    pub const INLINE_SESSIONS_SINCE: u16 = since::INLINE_SESSIONS;
+
     #[doc(hidden)]
     #[inline]
     pub fn over(shard: ShardId, records: Arc<dyn StoredRecords>, resident_bytes_max: usize) -> Self {
@@ -139,4 +158,48 @@ impl State {
     pub fn take_filling(&mut self) -> Option<ByteString> {
         self.take_nearly_full()
     }
+}
+
+impl AccessCommand {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::ACCESS_TABLE;
+}
+
+impl ChannelCommand {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::CHANNELS;
+}
+
+impl DurableCommand {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::CHANNEL_POSITIONS;
+}
+
+impl Restore {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::RESTORE;
+    #[doc(hidden)]
+    pub const WAITING_SINCE: u16 = since::RESTORED_GROUP_WAIT;
+}
+
+impl ConnectionRef {
+    #[doc(hidden)]
+    pub const OPERATOR_SINCE: u16 = since::OPERATOR_SUBSCRIPTIONS;
+}
+
+impl RetainedPage {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::RETAINED_CURSORS;
+}
+
+impl Checkpoint {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::CHECKPOINTS;
+}
+
+impl ConsumerCommand {
+    #[doc(hidden)]
+    pub const SINCE: u16 = since::CONSUMERS;
+    #[doc(hidden)]
+    pub const DROP_DETAIL_SINCE: u16 = since::DROP_DETAILS;
 }

@@ -15,10 +15,9 @@ use parking_lot::Mutex;
 use crate::raft::TypeConfig;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::type_config::{LogId, Vote};
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 
 use super::Group;
-use super::short_lease::SHORT_LEASES;
 
 /// No election has this term, so a pre-vote with it only asks for the log.
 const INQUIRY_TERM: u64 = 0;
@@ -59,7 +58,7 @@ impl Group {
         };
         let peers = transport.peer_ids().into_iter();
         let answers =
-            join_all(peers.filter(|peer| transport.connected(*peer) && transport.version(*peer) >= SHORT_LEASES).map(ask));
+            join_all(peers.filter(|peer| transport.connected(*peer) && transport.version(*peer) >= since::SHORT_LEASES).map(ask));
         let (longest, own) = (answers.await.into_iter().flatten().max(), self.last_log_id().await);
         *self.longer_log.0.lock() = longest.filter(|(longest, _)| Some(*longest) > own);
     }

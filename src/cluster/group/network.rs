@@ -20,14 +20,13 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use crate::env::blocking::blocking;
 use crate::env::clock::monotonic_ms;
 use crate::env::random;
-use crate::protocol::control::SNAPSHOT_OFFERS;
 use crate::protocol::ids::group_name;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::snapshot::{ChunkReader, SnapshotData};
 use crate::raft::state_machine::AppliedState;
 use crate::raft::transfers::Progress;
 use crate::raft::type_config::{PeerNode, SnapshotMeta, TypeConfig, Vote};
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::transport::{CallError, Transport};
 
 use super::accepted_loss::LongerLog;
@@ -196,7 +195,8 @@ impl Caller {
 
     /// Lets the peer make room for the snapshot. After a refusal, openraft pauses and tries again.
     async fn offer(&self, meta: &SnapshotMeta) -> Result<(), RPCError<TypeConfig>> {
-        let takes_offers = self.transport.as_ref().is_some_and(|transport| transport.version(self.target) >= SNAPSHOT_OFFERS);
+        let takes_offers =
+            self.transport.as_ref().is_some_and(|transport| transport.version(self.target) >= since::SNAPSHOT_OFFERS);
         let Some(store) = self.applied.as_ref().filter(|_| takes_offers).map(|applied| applied.store()) else { return Ok(()) };
         let bytes = blocking(move || store.snapshot_bytes()).await.map_err(|error| NetworkError::new(&error))?;
         let offer = Request::SnapshotOffer { bytes, last_log_id: meta.last_log_id };

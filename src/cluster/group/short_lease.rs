@@ -7,8 +7,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The first protocol version whose shard leaders keep to the short lease.
-pub const SHORT_LEASES: u16 = 6;
 /// The leader gives up this fraction of the lease, to allow for clock drift.
 const DRIFT_DIVISOR: u64 = 16;
 

@@ -12,16 +12,15 @@ use crate::env::clock::monotonic_ms;
 use crate::raft::TypeConfig;
 use crate::raft::rpc::{Request, Response, execute};
 use crate::raft::type_config::Vote;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 
 use super::Group;
-use super::short_lease::SHORT_LEASES;
 
 impl Group {
     /// The silence that ends this leader's short lease. `None` if it relies on its whole Raft lease,
     /// as the leader of `meta` and older releases do.
     fn short_lease_ms(&self, leader: NodeId) -> Option<u64> {
-        let keeps_to_it = self.transport.as_ref()?.version(leader) >= SHORT_LEASES;
+        let keeps_to_it = self.transport.as_ref()?.version(leader) >= since::SHORT_LEASES;
         self.short_lease.as_ref().filter(|_| keeps_to_it).map(|lease| lease.silence_ms)
     }
 

@@ -11,8 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use crate::env::clock::monotonic_ms;
-use crate::protocol::control::REFILLS;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::storage::identity::DataVersion;
 use crate::transport::Transport;
 
@@ -40,7 +39,7 @@ struct Responses {
 impl Responses {
     /// Peers of older releases never respond.
     fn lacks(&self, transport: &Transport, peer: NodeId) -> bool {
-        !self.from.contains(&peer) && !(1..REFILLS).contains(&transport.version(peer))
+        !self.from.contains(&peer) && !(1..since::REFILLS).contains(&transport.version(peer))
     }
 
     fn awaits(&self, transport: &Transport, peer: NodeId) -> bool {

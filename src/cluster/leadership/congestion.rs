@@ -14,8 +14,7 @@ use std::sync::Arc;
 use crate::env::clock::monotonic_ms;
 use crate::group::Group;
 use crate::protocol::control::Control;
-use crate::protocol::lease::MAJORITY_LEASES;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::visibility::lag::behind_ms;
 use crate::visibility::tracker::Tracker;
@@ -48,7 +47,7 @@ struct Link {
 }
 
 fn links(node: &ClusterState) -> Vec<Link> {
-    let Some(transport) = node.transport.as_ref().filter(|_| node.cluster_version() >= MAJORITY_LEASES) else {
+    let Some(transport) = node.transport.as_ref().filter(|_| node.cluster_version() >= since::MAJORITY_LEASES) else {
         return Vec::new();
     };
     let (answers, now_ms) = (node.visibility.read(Tracker::answers), monotonic_ms());

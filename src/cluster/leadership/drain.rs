@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
-use crate::protocol::control::{Control, FEATURES};
-use crate::replica::NodeId;
+use crate::protocol::control::Control;
 use crate::replica::meta::MetaCommand;
+use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 use crate::transport::QUIET_MS;
@@ -47,7 +47,7 @@ pub async fn run(node: Arc<ClusterState>) {
         if announced_ms.is_some_and(|announced| announced + ANNOUNCE_MS <= now_ms) || draining != announced_ms.is_some() {
             announced_ms = draining.then_some(now_ms);
             if let Some(transport) = &node.transport {
-                transport.broadcast(|version| (version >= FEATURES).then_some(Control::Draining { draining }));
+                transport.broadcast(|version| (version >= since::EXTENDED_CONTROL).then_some(Control::Draining { draining }));
             }
         }
         tokio::select! {

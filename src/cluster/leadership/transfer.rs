@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::protocol::control::{Control, FEATURES, LeaderId};
+use crate::protocol::control::{Control, LeaderId};
 use crate::protocol::ids::{group_name, node_id};
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::{leaderless, names, reachability};
 
@@ -189,7 +189,7 @@ async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Re
         // After an election, the caller sees who leads.
         return if group.view().term == term { Err(cannot_keep_up(node, successor)) } else { Ok(()) };
     }
-    if transport.version(successor) >= FEATURES {
+    if transport.version(successor) >= since::EXTENDED_CONTROL {
         transport.send_control(successor, Control::KeepLeading { group: group.index });
     }
     group.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())
@@ -197,7 +197,7 @@ async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Re
 
 fn ask(node: &ClusterState, leader: NodeId, group: &Group, to: Option<NodeId>) -> Result<(), String> {
     let Some(transport) = &node.transport else { return Ok(()) };
-    if transport.version(leader) < FEATURES {
+    if transport.version(leader) < since::EXTENDED_CONTROL {
         return Err(format!(
             "{} leads group {} and runs an older release; run the command on that node",
             node.name_of(leader),

@@ -22,10 +22,10 @@ use crate::env::blocking::blocking;
 use crate::env::random;
 use crate::error::ClusterError;
 use crate::group::placement::{Candidates, placement};
-use crate::protocol::control::{Control, FEATURES};
+use crate::protocol::control::Control;
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::state::{ClusterState, members};
 
 use super::{join, zones};
@@ -205,7 +205,7 @@ fn step(bootstrap_node: Option<(Option<Source>, u16)>, asked: Duration) -> Step 
     match bootstrap_node {
         Some((Some(Source::Founded), _)) => Step::Keep,
         // Older releases do not report whether they bootstrapped the cluster.
-        Some((Some(_), version)) if (1..FEATURES).contains(&version) => Step::Keep,
+        Some((Some(_), version)) if (1..since::EXTENDED_CONTROL).contains(&version) => Step::Keep,
         Some((Some(Source::Joined), _)) | None => Step::Join,
         Some((Some(Source::Hello) | None, _)) if asked < BOOTSTRAP_NODE_WAIT => Step::Ask,
         Some(_) => Step::Join,
@@ -293,7 +293,11 @@ async fn initialise(node: &ClusterState, initial_members: BTreeMap<NodeId, PeerN
         let members: Vec<_> = initial_members.into_values().map(|member| (member.name, member.address)).collect();
         transport.broadcast(|version| {
             let (id, members) = (id.clone(), members.clone());
-            Some(if version >= FEATURES { Control::Founded { id, members } } else { Control::Cluster { id, members } })
+            Some(if version >= since::EXTENDED_CONTROL {
+                Control::Founded { id, members }
+            } else {
+                Control::Cluster { id, members }
+            })
         });
         elect(node).await?;
     }
@@ -334,13 +338,13 @@ mod tests {
         let late = BOOTSTRAP_NODE_WAIT;
         let cases = [
             (None, soon, Step::Join),
-            (Some((Some(Source::Founded), FEATURES)), late, Step::Keep),
-            (Some((Some(Source::Joined), FEATURES)), soon, Step::Join),
-            (Some((Some(Source::Hello), FEATURES)), soon, Step::Ask),
-            (Some((Some(Source::Hello), FEATURES)), late, Step::Join),
-            (Some((None, FEATURES)), soon, Step::Ask),
-            (Some((None, FEATURES)), late, Step::Join),
-            (Some((Some(Source::Joined), FEATURES - 1)), soon, Step::Keep),
+            (Some((Some(Source::Founded), since::EXTENDED_CONTROL)), late, Step::Keep),
+            (Some((Some(Source::Joined), since::EXTENDED_CONTROL)), soon, Step::Join),
+            (Some((Some(Source::Hello), since::EXTENDED_CONTROL)), soon, Step::Ask),
+            (Some((Some(Source::Hello), since::EXTENDED_CONTROL)), late, Step::Join),
+            (Some((None, since::EXTENDED_CONTROL)), soon, Step::Ask),
+            (Some((None, since::EXTENDED_CONTROL)), late, Step::Join),
+            (Some((Some(Source::Joined), since::EXTENDED_CONTROL - 1)), soon, Step::Keep),
         ];
         for (bootstrap_node, asked, expected) in cases {
             assert_eq!(step(bootstrap_node, asked), expected, "{bootstrap_node:?} {asked:?}");

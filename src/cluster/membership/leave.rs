@@ -13,10 +13,10 @@ use tokio::time::timeout;
 use crate::env::blocking::blocking;
 use crate::group::Group;
 use crate::leadership::drain;
-use crate::protocol::control::{Control, FEATURES};
+use crate::protocol::control::Control;
 use crate::protocol::ids::group_name;
-use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
+use crate::replica::{NodeId, since};
 use crate::state::queries::{propose_meta, reachability};
 use crate::state::{ClusterState, members};
 
@@ -165,7 +165,7 @@ fn helper(node: &ClusterState) -> Result<Option<(NodeId, String)>, LeaveError> {
     let members = node.meta.members().into_iter();
     let alive: Vec<NodeId> =
         members.filter(|(id, member)| *id != node.id && member.alive && transport.connected(*id)).map(|(id, _)| id).collect();
-    let able: Vec<NodeId> = alive.iter().copied().filter(|peer| transport.version(*peer) >= FEATURES).collect();
+    let able: Vec<NodeId> = alive.iter().copied().filter(|peer| transport.version(*peer) >= since::EXTENDED_CONTROL).collect();
     if able.is_empty() && !alive.is_empty() {
         return Err(LeaveError::Release);
     }

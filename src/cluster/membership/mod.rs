@@ -58,11 +58,11 @@ use tokio::time::{timeout, timeout_at};
 use crate::env::blocking::blocking;
 use crate::env::clock::{aligned_deadline, monotonic_ms};
 use crate::group::{Group, empty_replica};
-use crate::protocol::control::{Control, FEATURES, LEADER_IDS, LeaderId};
+use crate::protocol::control::{Control, LeaderId};
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
-use crate::replica::NodeId;
 use crate::replica::meta::{Member, MetaCommand};
+use crate::replica::{NodeId, since};
 use crate::state::queries::propose_meta;
 use crate::state::{ClusterState, members};
 
@@ -179,7 +179,7 @@ pub async fn answer_vote_request(node: &ClusterState, from: NodeId, bootstrap_no
 fn send_cluster(node: &ClusterState, to: NodeId, id: String) {
     let members = node.raft_members().into_values().map(|member| (member.name, member.address)).collect();
     if let Some(transport) = &node.transport {
-        let bootstrapped = bootstrap::bootstrapped_itself(node) && transport.version(to) >= FEATURES;
+        let bootstrapped = bootstrap::bootstrapped_itself(node) && transport.version(to) >= since::EXTENDED_CONTROL;
         transport
             .send_control(to, if bootstrapped { Control::Founded { id, members } } else { Control::Cluster { id, members } });
     }
@@ -205,7 +205,8 @@ fn dial_members(node: &ClusterState) {
 fn ask_to_join(node: &ClusterState) {
     let Some(transport) = &node.transport else { return };
     for group in node.groups.iter().filter(|group| !group.may_vote()) {
-        let older = transport.peers().into_iter().filter(|peer| (1..FEATURES).contains(&transport.version(peer.id)));
+        let older =
+            transport.peers().into_iter().filter(|peer| (1..since::EXTENDED_CONTROL).contains(&transport.version(peer.id)));
         older.for_each(|peer| group.term_reports().record_legacy_peer(peer.id));
     }
     if node.groups.iter().any(|group| !group.may_vote() || misses(node, group)) {
@@ -217,7 +218,7 @@ fn ask_to_join(node: &ClusterState) {
 pub fn join(node: &ClusterState, version: u16) -> Control {
     let (name, address) = (node.settings.node_name.clone(), node.settings.advertised.clone());
     match &node.transport {
-        Some(transport) if version >= FEATURES => {
+        Some(transport) if version >= since::EXTENDED_CONTROL => {
             let groups = node.groups.iter().filter(|group| !group.may_vote()).map(|group| group.index).collect();
             Control::JoinEmpty { name, address, process: transport.process(), groups }
         }
@@ -326,7 +327,7 @@ async fn store_other_members(node: &ClusterState) {
 fn leader_is_older(node: &ClusterState, group: &Group) -> bool {
     let Some((transport, leader)) = node.transport.as_ref().zip(group.view().reachable_leader()) else { return false };
     let version = transport.version(leader);
-    version > 0 && version < FEATURES && group.lag() == 0
+    version > 0 && version < since::EXTENDED_CONTROL && group.lag() == 0
 }
 
 /// Handles `Control::Counted`, if it comes from the leader and is meant for this process.
@@ -348,7 +349,7 @@ pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16])
     };
     let groups: Vec<_> = groups.iter().filter_map(term_report).collect();
     if let Some(transport) = node.transport.as_ref().filter(|_| !groups.is_empty()) {
-        let report = if transport.version(to) >= LEADER_IDS {
+        let report = if transport.version(to) >= since::LEADER_IDS {
             Control::LeaderIds { process, groups }
         } else {
             let groups = groups.into_iter().map(|(group, leader, voters)| (group, leader.term, voters)).collect();

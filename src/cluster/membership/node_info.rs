@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::env::clock::sleep_aligned;
-use crate::protocol::control::{Control, FEATURES};
-use crate::replica::NodeId;
+use crate::protocol::control::Control;
+use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::peers::NodeInfo;
 
@@ -30,7 +30,10 @@ pub async fn run(node: Arc<ClusterState>) {
         for peer in transport.peers() {
             let epoch = transport.link_epoch(peer.id);
             let known = sent.get(&peer.id).is_some_and(|(at, when)| *at == epoch && when.elapsed() < RETRY_INTERVAL);
-            if !known && transport.version(peer.id) >= FEATURES && transport.send_control(peer.id, Control::About(info.clone())) {
+            if !known
+                && transport.version(peer.id) >= since::EXTENDED_CONTROL
+                && transport.send_control(peer.id, Control::About(info.clone()))
+            {
                 sent.insert(peer.id, (epoch, Instant::now()));
             }
         }

@@ -15,7 +15,8 @@ use std::time::Duration;
 use crate::env::blocking::blocking;
 use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
-use crate::protocol::control::{Control, REFILLS};
+use crate::protocol::control::Control;
+use crate::replica::since;
 use crate::state::ClusterState;
 use crate::state::queries::voters;
 use crate::storage::Damage;
@@ -100,7 +101,7 @@ async fn take_turn(node: &ClusterState, transport: &Transport) {
     let stored = if storage.quarantined().is_some() {
         // The peers count this node as being refilled from now on.
         transport.broadcast_control(&Control::Damaged { groups: Vec::new() });
-        let may_clear_groups = node.cluster_version().max(transport.peers_cluster_version()) >= REFILLS;
+        let may_clear_groups = node.cluster_version().max(transport.peers_cluster_version()) >= since::REFILLS;
         blocking(move || storage.discard_quarantined(may_clear_groups)).await
     } else {
         blocking(move || storage.quarantine_found_damage()).await

@@ -19,8 +19,7 @@ use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::group::placement::{Candidates, VOTERS_MAX, placement};
 use crate::leadership::drain;
-use crate::protocol::control::ZONES;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::voters;
 
@@ -66,7 +65,7 @@ fn surplus_voter(node: &ClusterState, group: &Group) -> Option<NodeId> {
     let is_available = |id: NodeId| !candidates.dead.contains(&id) && node.is_connected_to(id) && !drain::is_draining(node, id);
     let surplus = next_surplus(&candidates.voters, &placement(group.index, &candidates), is_available)?;
     debug_assert!(surplus != node.id, "placement keeps the leader");
-    (node.cluster_version() >= ZONES && zones::are_recorded(node)).then_some(surplus)
+    (node.cluster_version() >= since::ZONES && zones::are_recorded(node)).then_some(surplus)
 }
 
 /// The next voter to demote, once all of `placed` vote. An available voter stays while another

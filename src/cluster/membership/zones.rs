@@ -11,10 +11,9 @@ use tokio::time::Instant;
 
 use crate::env::clock::sleep_aligned;
 use crate::group::placement::{Candidates, Zones, critical_zone, placement};
-use crate::protocol::control::ZONES;
 use crate::protocol::ids::META_GROUP;
 use crate::raft::Payload;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::write_meta;
 
@@ -27,7 +26,7 @@ pub async fn run(node: Arc<ClusterState>) {
     let mut log_at: Option<Instant> = None;
     loop {
         sleep_aligned(POLL_INTERVAL).await;
-        if node.meta_group().view().leads && node.cluster_version() >= ZONES {
+        if node.meta_group().view().leads && node.cluster_version() >= since::ZONES {
             let changes = unrecorded(&node);
             if !changes.is_empty() {
                 write_meta(&node, Payload::Zones(changes)).await;
@@ -87,7 +86,7 @@ pub fn warning(node: &ClusterState) -> Option<String> {
     if zones.is_empty() || members.len() == 1 {
         return None;
     }
-    if node.cluster_version() < ZONES {
+    if node.cluster_version() < since::ZONES {
         return Some("zones have no effect until all members run a release that supports them".to_owned());
     }
     critical_zone_warning(&Candidates { members, zones, ..Candidates::default() })

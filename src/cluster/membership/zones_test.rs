@@ -57,7 +57,7 @@ async fn wait_voters_in(node: &TestNode, expected: &str) {
 
 async fn restart(plan: &Plan, nodes: &mut Vec<TestNode>, node: usize, zone: Option<&str>) {
     nodes.remove(node).cluster.shutdown().await;
-    nodes.insert(node, start(plan, node, zone, ZONES).await);
+    nodes.insert(node, start(plan, node, zone, since::ZONES).await);
     nodes[node].ready().await;
 }
 
@@ -66,10 +66,10 @@ async fn zones_take_effect_after_an_upgrade_and_follow_changes_of_the_members() 
     let plan = Plan::new(6, Mode::File);
     let mut nodes = Vec::new();
     for (node, zone) in ["a", "a", "a", "b", "b"].into_iter().enumerate() {
-        nodes.push(start(&plan, node, Some(zone), if node == 4 { ZONES - 1 } else { ZONES }).await);
+        nodes.push(start(&plan, node, Some(zone), if node == 4 { since::ZONES - 1 } else { since::ZONES }).await);
     }
     wait_voters_in(&nodes[0], "-----").await;
-    nodes.push(start(&plan, 5, Some("c"), ZONES).await);
+    nodes.push(start(&plan, 5, Some("c"), since::ZONES).await);
     nodes[5].ready().await;
     let warnings = nodes[5].cluster.warnings();
     assert!(warnings.iter().any(|warning| warning.starts_with("zones have no effect until")), "{warnings:?}");

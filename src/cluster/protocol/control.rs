@@ -7,23 +7,10 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::replica::meta::MetaCommand;
-use crate::replica::{Incarnation, NodeId, ShardId};
+use crate::replica::{Incarnation, NodeId, ShardId, since};
 use crate::storage::identity::DataVersion;
 
-use super::lease::{LeaseReply, LeaseRequest, MAJORITY_LEASES};
-
-/// The first protocol version that has the messages from `About` to `Founded`.
-pub const FEATURES: u16 = 3;
-/// The first protocol version that has `LeaderIds` and the messages after it.
-pub const LEADER_IDS: u16 = 5;
-/// The first protocol version that has zones and `NoMajority`.
-pub const ZONES: u16 = 7;
-/// The first protocol version that has `AskShardTimes` and `ShardTimes`.
-const SHARD_TIMES: u16 = 7;
-/// The first protocol version that has the messages from `Damaged` to `KnownData`.
-pub const REFILLS: u16 = 8;
-/// The first protocol version that has snapshot offers, and in which a replica may drop its copy.
-pub(crate) const SNAPSHOT_OFFERS: u16 = 8;
+use super::lease::{LeaseReply, LeaseRequest};
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.
@@ -41,7 +28,7 @@ pub enum Control {
     PromiseRequest { bootstrap_node: String },
     /// Names the node that holds the sender's bootstrap vote.
     PromiseReply { promised_to: String },
-    /// Needs protocol `FEATURES`, like the variants up to `Founded`. The sender's `NodeInfo`, as JSON so that
+    /// Needs protocol `since::EXTENDED_CONTROL`, like the variants up to `Founded`. The sender's `NodeInfo`, as JSON so that
     /// fields can be added without a new variant.
     About(String),
     /// Like `Join`, from a node with empty replicas of `groups`. It does not vote in them until it
@@ -73,7 +60,7 @@ pub enum Control {
     /// Like `Cluster`, from the node that bootstrapped it. A receiver that gave its bootstrap vote
     /// to the sender may vote in this cluster.
     Founded { id: String, members: Vec<(String, String)> },
-    /// Replaces `Terms` from protocol `LEADER_IDS` on: (group, leader id, voter sets).
+    /// Replaces `Terms` from protocol `since::LEADER_IDS` on: (group, leader id, voter sets).
     LeaderIds { process: u64, groups: Vec<(u16, LeaderId, Vec<Vec<NodeId>>)> },
     /// The IP addresses at which the sender reaches nodes that advertise a host name.
     Addresses(Vec<PeerAddress>),
@@ -108,7 +95,7 @@ impl Control {
             | Self::Remove { .. }
             | Self::Cluster { .. }
             | Self::PromiseRequest { .. }
-            | Self::PromiseReply { .. } => 2,
+            | Self::PromiseReply { .. } => since::BASELINE,
             Self::About(_)
             | Self::JoinEmpty { .. }
             | Self::Counted { .. }
@@ -120,12 +107,12 @@ impl Control {
             | Self::Rebalance
             | Self::Gone { .. }
             | Self::Terms { .. }
-            | Self::Founded { .. } => FEATURES,
-            Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => LEADER_IDS,
-            Self::NoMajority { .. } => ZONES,
-            Self::AskShardTimes { .. } | Self::ShardTimes { .. } => SHARD_TIMES,
-            Self::Congested { .. } => MAJORITY_LEASES,
-            Self::Damaged { .. } | Self::DataVersion(_) | Self::AskKnownData { .. } | Self::KnownData { .. } => REFILLS,
+            | Self::Founded { .. } => since::EXTENDED_CONTROL,
+            Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => since::LEADER_IDS,
+            Self::NoMajority { .. } => since::ZONES,
+            Self::AskShardTimes { .. } | Self::ShardTimes { .. } => since::SHARD_TIMES,
+            Self::Congested { .. } => since::MAJORITY_LEASES,
+            Self::Damaged { .. } | Self::DataVersion(_) | Self::AskKnownData { .. } | Self::KnownData { .. } => since::REFILLS,
         }
     }
 }
@@ -197,7 +184,7 @@ pub enum Progress {
     Held {
         incarnation: Incarnation,
     },
-    /// Replaces `Ask` from protocol `MAJORITY_LEASES` on, and `Renew` from that cluster version on.
+    /// Replaces `Ask` from protocol `since::MAJORITY_LEASES` on, and `Renew` from that cluster version on.
     LeaseRequest(Box<LeaseRequest>),
     LeaseReply(Box<LeaseReply>),
 }
@@ -206,9 +193,9 @@ impl Progress {
     /// The protocol version that introduced this message.
     pub fn since(&self) -> u16 {
         match self {
-            Self::Applied { .. } | Self::Ask | Self::Positions { .. } => 2,
-            Self::Renew { .. } | Self::Renewed { .. } | Self::Hold | Self::Held { .. } => FEATURES,
-            Self::LeaseRequest(_) | Self::LeaseReply(_) => MAJORITY_LEASES,
+            Self::Applied { .. } | Self::Ask | Self::Positions { .. } => since::BASELINE,
+            Self::Renew { .. } | Self::Renewed { .. } | Self::Hold | Self::Held { .. } => since::EXTENDED_CONTROL,
+            Self::LeaseRequest(_) | Self::LeaseReply(_) => since::MAJORITY_LEASES,
         }
     }
 }

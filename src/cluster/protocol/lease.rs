@@ -4,10 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::{Incarnation, NodeId};
 
-/// The first protocol version that has these messages, and the cluster version from which nodes rely
-/// on them.
-pub const MAJORITY_LEASES: u16 = 7;
-
 /// The term and index of the log entry that holds the voters of `meta`. A greater value is newer.
 pub type VotersId = (u64, u64);
 

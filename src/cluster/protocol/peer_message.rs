@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::large_payload::{INLINE_BYTES_MAX, with_payload};
-use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId, time};
+use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId, since, time};
 
 /// One message to another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -148,15 +148,6 @@ pub struct QueueReading {
 }
 
 impl PeerMessage {
-    /// The protocol version that introduced `Numbered` and `ReadQueue`, with their responses.
-    pub const NUMBERED_SINCE: u16 = 5;
-    /// The protocol version that introduced `Call` and `Response`.
-    pub const CALLS_SINCE: u16 = 6;
-    /// From this protocol version on, `Publish` and `Numbered` travel with the persistent sessions that
-    /// they were routed to.
-    #[doc(hidden)]
-    pub const SESSIONS_SINCE: u16 = 7;
-
     /// Removes and returns a large payload, to be sent after the message. Returns no bytes if the
     /// payload is small.
     pub fn take_payload(&mut self) -> Bytes {
@@ -199,13 +190,13 @@ impl PeerMessage {
             | Self::DispatchStored { .. }
             | Self::DispatchDone { .. }
             | Self::Settle { .. }
-            | Self::Settled { .. } => 2,
-            Self::DispatchRefused { .. } => 3,
-            Self::Load { .. } => 4,
-            Self::DiskAllowance { .. } => 5,
-            Self::Call { .. } | Self::Response { .. } => Self::CALLS_SINCE,
+            | Self::Settled { .. } => since::BASELINE,
+            Self::DispatchRefused { .. } => since::DISPATCH_REFUSALS,
+            Self::Load { .. } => since::LOAD_REPORTS,
+            Self::DiskAllowance { .. } => since::DISK_REPORTS,
+            Self::Call { .. } | Self::Response { .. } => since::CALLS,
             Self::Numbered { .. } | Self::Received { .. } | Self::ReadQueue { .. } | Self::QueueRead { .. } => {
-                Self::NUMBERED_SINCE
+                since::NUMBERED_MESSAGES
             }
         }
     }

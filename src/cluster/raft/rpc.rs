@@ -45,7 +45,7 @@ pub enum Request {
         #[serde(with = "encoding")]
         last_log_id: Option<LogId>,
     },
-    /// Asks for copies of messages that are damaged on the sender's disk. Needs protocol `REPAIR_SINCE`.
+    /// Asks for copies of messages that are damaged on the sender's disk. Needs protocol `since::REPAIR`.
     ReadCopies(Vec<Wanted>),
 }
 

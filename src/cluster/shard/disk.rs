@@ -6,8 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 
 use super::log_copies::AppliedEntries;
-use crate::protocol::version::REPAIR_SINCE;
-use crate::replica::{ReadError, ShardId, State, StoredRecords};
+use crate::replica::{ReadError, ShardId, State, StoredRecords, since};
 use crate::storage::repair::Scanned;
 use crate::storage::state::Reads;
 use crate::storage::{StateStore, Storage, StorageError};
@@ -118,7 +117,7 @@ impl StoredRecords for Records {
     }
 
     fn has_repair(&self) -> bool {
-        self.is_only_copy() || self.cluster_version.get().is_some_and(|version| version() >= REPAIR_SINCE)
+        self.is_only_copy() || self.cluster_version.get().is_some_and(|version| version() >= since::REPAIR)
     }
 }
 

@@ -19,8 +19,8 @@ use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::{Applied, QueueEvent};
-use crate::replica::time;
 use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId, Proposal, ShardId, State, StoredRecords, Unwritten};
+use crate::replica::{since, time};
 use crate::storage::StorageError;
 use crate::storage::state::{Changes, Incoming, NewRecord};
 use crate::telemetry::Metrics;
@@ -205,7 +205,7 @@ impl Shard {
         let version = self.disk.cluster_version.get().map_or(0, |version| version());
         let mut state = self.state.write();
         self.disk.check_intact(&state)?;
-        if version >= State::INLINE_SESSIONS_SINCE {
+        if version >= since::INLINE_SESSIONS {
             state.allow_inline_sessions();
         }
         Ok(state)

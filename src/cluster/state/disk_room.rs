@@ -10,13 +10,11 @@ use parking_lot::Mutex;
 use crate::env::blocking::blocking;
 use crate::env::clock::monotonic_ms;
 use crate::group::Group;
-use crate::protocol::control::SNAPSHOT_OFFERS;
-use crate::protocol::version::WAL_VERSION;
 use crate::raft::TypeConfig;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::transfers::{LOG_INTERVAL, Shortage};
 use crate::raft::type_config::{Entry, LogId};
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 
 use super::{ClusterState, is_behind};
 
@@ -66,7 +64,10 @@ impl ClusterState {
     /// records, which need working space.
     fn waits_for_log_migration(&self, group: &Group) -> bool {
         let version = || self.transport.as_ref().map_or(0, |peers| peers.peers_cluster_version()).max(self.cluster_version());
-        group.shard().is_some() && group.applied_index() == 0 && self.storage.needs_log_migration() && version() >= WAL_VERSION
+        group.shard().is_some()
+            && group.applied_index() == 0
+            && self.storage.needs_log_migration()
+            && version() >= since::WRITE_AHEAD_LOG
     }
 
     /// Missed entries of one group can arrive before another group has freed the space of its old copy.
@@ -114,7 +115,7 @@ impl ClusterState {
     async fn drop_copy(self: &Arc<Self>, group: &Group, committed: LogId) {
         let node = Arc::clone(self);
         let is_unused = move || !node.accepts_clients() && !node.track(|tracker| tracker.is_serving());
-        if self.cluster_version() < SNAPSHOT_OFFERS || !is_unused() {
+        if self.cluster_version() < since::SNAPSHOT_OFFERS || !is_unused() {
             return;
         }
         match group.drop_copy(committed, is_unused).await {

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
-use crate::protocol::control::{Control, ZONES};
-use crate::replica::NodeId;
+use crate::protocol::control::Control;
+use crate::replica::{NodeId, since};
 
 use super::ClusterState;
 
@@ -85,7 +85,7 @@ pub async fn report_to_followers(node: Arc<ClusterState>) {
         // A new leader has no acknowledgements yet, so it takes two checks in one term.
         let groups: Vec<u16> = previous.intersection(&current).map(|(index, _)| *index).collect();
         if has_reported || !groups.is_empty() {
-            transport.broadcast(|version| (version >= ZONES).then(|| Control::NoMajority { groups: groups.clone() }));
+            transport.broadcast(|version| (version >= since::ZONES).then(|| Control::NoMajority { groups: groups.clone() }));
         }
         (previous, has_reported) = (current, !groups.is_empty());
     }

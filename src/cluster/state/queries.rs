@@ -13,7 +13,7 @@ use crate::protocol::ids::group_name;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::Payload;
 use crate::replica::meta::MetaCommand;
-use crate::replica::{Command, NodeId, Position};
+use crate::replica::{Command, NodeId, Position, since};
 
 use super::{ClusterState, members};
 
@@ -109,14 +109,11 @@ pub fn common_version(node: &ClusterState) -> Option<u16> {
     all.into_iter().map(version).min().filter(|version| *version >= VERSION_MIN)
 }
 
-/// From this protocol version on, messages between nodes are in the time of the first shard.
-const LINK_TIME_SINCE: u16 = 5;
-
 impl ClusterState {
     /// The time that messages to and from a peer use, minus this node's wall clock. Each side
     /// converts with its own skew, so the two wall clocks need not agree.
     pub(crate) fn link_skew_ms(&self, peer: NodeId) -> i64 {
-        let converts = self.transport.as_ref().is_some_and(|transport| transport.version(peer) >= LINK_TIME_SINCE);
+        let converts = self.transport.as_ref().is_some_and(|transport| transport.version(peer) >= since::LINK_TIME);
         self.shards.first().filter(|_| converts).map_or(0, |shard| shard.clock.skew_ms())
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::env::blocking::blocking;
 use crate::env::clock::sleep_aligned;
 use crate::group::Group;
-use crate::protocol::version::WAL_VERSION;
+use crate::replica::since;
 use crate::state::ClusterState;
 
 /// The logs are checked every 5 s.
@@ -25,8 +25,6 @@ const INTERVAL_STEP: Duration = Duration::from_millis(500);
 const INTERVAL_STEPS: u64 = 10;
 /// Interval of checks of the free disk space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
-/// The first cluster version whose members can all read log segments.
-const SEGMENTS_VERSION: u16 = 5;
 /// The pause after a migration of the log that did not fit on the disk.
 const MIGRATION_PAUSE: Duration = Duration::from_secs(15);
 /// A log is purged again only after it has grown by this much.
@@ -76,7 +74,7 @@ pub async fn run(node: Arc<ClusterState>) {
 /// Moves the logs to the write-ahead log, once no older release can run on this data directory.
 async fn migrate_logs(node: &ClusterState) {
     while node.storage.needs_log_migration() {
-        if node.cluster_version() < WAL_VERSION {
+        if node.cluster_version() < since::WRITE_AHEAD_LOG {
             sleep_aligned(SPACE_INTERVAL).await;
             continue;
         }
@@ -140,7 +138,7 @@ async fn reclaim_for_space(node: &ClusterState) {
     let mut applied = vec![0; node.groups.len()];
     loop {
         sleep_aligned(SPACE_INTERVAL).await;
-        if node.cluster_version() >= SEGMENTS_VERSION {
+        if node.cluster_version() >= since::LARGE_ENTRY_FILES {
             node.storage.allow_log_segments();
         }
         let storage = Arc::clone(&node.storage);

@@ -19,7 +19,7 @@ use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::protocol::ids::META_GROUP;
-use crate::replica::{Command, ExpiryBatch, Extension, Incarnation, NodeId, Position, ShardId};
+use crate::replica::{Command, ExpiryBatch, Extension, Incarnation, NodeId, Position, ShardId, since};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -122,7 +122,7 @@ fn due(node: &ClusterState, shard: &Shard, is_first_of_tick: bool) -> Option<Com
     // One message per tick expires even behind a busy outbox, because wills and sessions wait in the
     // same order.
     let bytes_max = if shard.outbox_bytes() < share { share } else { usize::from(is_first_of_tick && !shard.is_outbox_full()) };
-    let is_heard = node.cluster_version() < Command::BYTE_LIMITS_SINCE || node.hooks.reports_expiry();
+    let is_heard = node.cluster_version() < since::BYTE_LIMITS || node.hooks.reports_expiry();
     let batch = ExpiryBatch { items_max: EXPIRE_LIMIT, entries_max: EXPIRE_ENTRIES, bytes_max: bytes_max as u64, is_heard };
     let limit = shard.state.read().due_within(now_ms, batch);
     (limit > 0).then_some(if is_heard { Command::Expire { limit } } else { Command::ExpireUnheard { limit } })
@@ -131,7 +131,7 @@ fn due(node: &ClusterState, shard: &Shard, is_first_of_tick: bool) -> Option<Com
 /// Gives the shard its leader's queue limits. Any node sets the first ones, so that they precede its
 /// clients' commands.
 fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(wanted) = node.hooks.stored_limits().filter(|_| node.cluster_version() >= Command::BYTE_LIMITS_SINCE) else {
+    let Some(wanted) = node.hooks.stored_limits().filter(|_| node.cluster_version() >= since::BYTE_LIMITS) else {
         return;
     };
     let is_due = shard.state.read().limits().is_none_or(|present| present != wanted && shard.leads());
@@ -142,7 +142,7 @@ fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mute
 
 /// Like `set_limits`, for the time that shared subscriptions wait for their members.
 fn set_member_wait(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(seconds) = node.hooks.member_wait_s().filter(|_| node.cluster_version() >= Extension::SINCE) else { return };
+    let Some(seconds) = node.hooks.member_wait_s().filter(|_| node.cluster_version() >= since::EXTENSIONS) else { return };
     let is_due = shard.state.read().member_wait_s().is_none_or(|present| present != seconds && shard.leads());
     if is_due && !std::mem::replace(&mut in_flight.lock().member_wait, true) {
         submit(node, shard, Extension::SetMemberWait { seconds }.into(), in_flight, |in_flight| in_flight.member_wait = false);

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::{OptionFuture, join_all};
 
 use crate::env::clock::monotonic_ms;
-use crate::protocol::control::{FEATURES, Progress};
-use crate::protocol::lease::{MAJORITY_LEASES, Phase};
-use crate::replica::{Incarnation, NodeId, ShardId};
+use crate::protocol::control::Progress;
+use crate::protocol::lease::Phase;
+use crate::replica::{Incarnation, NodeId, ShardId, since};
 use crate::state::ClusterState;
 use crate::state::queries::commit_no_op;
 use crate::transport::Transport;
@@ -40,7 +40,7 @@ pub async fn run(node: Arc<ClusterState>) {
                 tracker.tick(|peer| transport.silent_ms(peer).is_none_or(|silent_ms| silent_ms >= lease_ms));
             }
             send_requests(&node, transport, tracker, &mut reported);
-            if node.cluster_version() < MAJORITY_LEASES {
+            if node.cluster_version() < since::MAJORITY_LEASES {
                 renew_leader_lease(&node, transport, tracker);
             }
             (tracker.wanted_barrier(), tracker.is_catching_up())
@@ -91,7 +91,7 @@ fn renew_leader_lease(node: &ClusterState, transport: &Transport, tracker: &mut 
     } else if let Some(leader) = view.leader.filter(|leader| *leader != node.id)
         && leases.is_due(now_ms)
     {
-        if !(1..FEATURES).contains(&transport.version(leader)) {
+        if !(1..since::EXTENDED_CONTROL).contains(&transport.version(leader)) {
             node.visibility.send(leader, Progress::Renew { sent_ms: now_ms });
         } else if view.reachable {
             // A leader with protocol 2 grants no leases and declares deaths without them.
@@ -103,14 +103,14 @@ fn renew_leader_lease(node: &ClusterState, transport: &Transport, tracker: &mut 
 
 /// Asks the peers before protocol 7 for the positions that a catch-up or an acknowledgement waits for.
 fn ask_older_peers(node: &ClusterState, transport: &Transport) {
-    if node.cluster_version() >= MAJORITY_LEASES {
+    if node.cluster_version() >= since::MAJORITY_LEASES {
         return;
     }
     let mut peers = node.visibility.late_peers(monotonic_ms());
     node.visibility.read(|tracker| peers.extend(tracker.missing_admissions().filter(|_| tracker.is_catching_up())));
     peers.sort_unstable();
     peers.dedup();
-    for peer in peers.into_iter().filter(|peer| transport.version(*peer) < MAJORITY_LEASES) {
+    for peer in peers.into_iter().filter(|peer| transport.version(*peer) < since::MAJORITY_LEASES) {
         node.visibility.send(peer, Progress::Ask);
     }
 }
@@ -159,7 +159,7 @@ pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
 fn grant_leader_lease(node: &ClusterState, to: NodeId, sent_ms: u64) {
     let meta = node.meta_group();
     // A caught-up leader has applied all deaths that earlier leaders declared.
-    let leads = meta.led_until_ms() > monotonic_ms() && meta.view().leads && node.cluster_version() < MAJORITY_LEASES;
+    let leads = meta.led_until_ms() > monotonic_ms() && meta.view().leads && node.cluster_version() < since::MAJORITY_LEASES;
     let Some(member) = node.meta.member(to).filter(|member| member.alive && leads) else { return };
     node.track(|tracker| {
         if !tracker.is_condemned(to, member.incarnation) {

@@ -1,7 +1,7 @@
 //! Frames on a peer connection: a little-endian `u32` length, then that many bytes of `codec`
 //! encoding.
 //!
-//! From protocol `CHECKSUMS_SINCE` on, each frame after the handshake is sent with checks:
+//! From protocol `since::FRAME_CHECKSUMS` on, each frame after the handshake is sent with checks:
 //!
 //! ```text
 //! length | length with all bits inverted | content | CRC-32 of the content
@@ -19,8 +19,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::protocol::codec::{decode, decode_small, encode_behind};
 use crate::protocol::control::{Control, Progress};
 use crate::protocol::peer_message::PeerMessage;
-use crate::protocol::version::CHECKSUMS_SINCE;
 use crate::raft::rpc::{Request, Response};
+use crate::replica::since;
 
 /// Largest frame; a longer one ends the connection before anything is allocated for it.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -66,11 +66,11 @@ pub enum Outbound {
     /// Replica progress. Sent on the consensus link, so that publishes do not delay it.
     Progress(Progress),
     /// The connection's number within the dialing process. It is the first frame of a message
-    /// connection, from protocol `FEATURES` on. The receiver then ignores connections with lower
+    /// connection, from protocol `since::EXTENDED_CONTROL` on. The receiver then ignores connections with lower
     /// numbers, whose messages would be out of order.
     Turn(u64),
     /// The persistent sessions that the message in the next frame was routed to, as ascending hashes
-    /// of their client ids. From `PeerMessage::SESSIONS_SINCE` on, a message without it is for none.
+    /// of their client ids. From `since::ROUTED_SESSIONS` on, a message without it is for none.
     Sessions(Vec<u64>),
 }
 
@@ -96,7 +96,7 @@ struct Damaged;
 impl Framing {
     /// Returns the framing of a negotiated protocol version.
     pub(crate) fn of(version: u16) -> Self {
-        if version >= CHECKSUMS_SINCE { Self::Checked } else { Self::Unchecked }
+        if version >= since::FRAME_CHECKSUMS { Self::Checked } else { Self::Unchecked }
     }
 
     /// Writes the result of [`frame`] or [`message_frames`], and returns the number of bytes written. The
@@ -214,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_changed_bit_is_noticed_and_a_damaged_length_without_its_content() {
-        let wire = sent(CHECKSUMS_SINCE, &frame(&"hello".to_owned()).unwrap()).await;
+        let wire = sent(since::FRAME_CHECKSUMS, &frame(&"hello".to_owned()).unwrap()).await;
         assert_eq!(Framing::Checked.read::<String>(&mut wire.as_slice()).await.unwrap(), "hello");
         for bit in 0..wire.len() * 8 {
             let mut changed = wire.clone();

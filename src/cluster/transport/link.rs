@@ -13,9 +13,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::env::clock::monotonic_ms;
 use crate::env::socket::{Reading, Stream, Writing};
-use crate::protocol::control::FEATURES;
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::rpc::{Request, Response};
+use crate::replica::since;
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
@@ -347,7 +347,7 @@ pub(super) async fn introduce(
 
 /// Serves a connection until it ends. Returns its replacement, if a better one was found.
 async fn serve_link(transport: &Transport, peer: &Peer, class: Class, connection: Connection) -> Option<Connection> {
-    let sends_number = |who: &Introduction| class == Class::Messages && who.version >= FEATURES;
+    let sends_number = |who: &Introduction| class == Class::Messages && who.version >= since::EXTENDED_CONTROL;
     let Connection { stream, who, relayed, queue, .. } = connection;
     let (numbered, framing) = (sends_number(&who), Framing::of(who.version));
     peer.met(who);

@@ -40,7 +40,7 @@ use crate::protocol::ids::node_id;
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 use crate::raft::rpc::{Request, Response};
-use crate::replica::{Incarnation, NodeId};
+use crate::replica::{Incarnation, NodeId, since};
 use crate::settings::Dns;
 use crate::telemetry::{PeerLinkSample, RateLimited};
 
@@ -301,7 +301,7 @@ impl Transport {
 
     /// Like `send`, with the message's `Outbound::Sessions` if the peer's protocol has them.
     pub fn send_for(&self, node: NodeId, message: PeerMessage, mut sessions: Vec<u64>) -> bool {
-        if !sessions.is_empty() && self.version(node) < PeerMessage::SESSIONS_SINCE {
+        if !sessions.is_empty() && self.version(node) < since::ROUTED_SESSIONS {
             sessions.clear();
         }
         let since = message.since();

@@ -18,8 +18,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::env::clock::monotonic_ms;
 use crate::env::socket::Stream;
-use crate::protocol::control::FEATURES;
 use crate::protocol::ids::node_id;
+use crate::replica::since;
 
 use super::frame::{Class, read_handshake_frame, write_frame};
 use super::handshake::{HandshakeError, Introduction};
@@ -93,7 +93,7 @@ pub(super) async fn find(transport: &Transport, peer: &Peer, class: Class) -> Op
 }
 
 fn speaks(peer: &Peer) -> bool {
-    peer.who().is_some_and(|who| who.version >= FEATURES)
+    peer.who().is_some_and(|who| who.version >= since::EXTENDED_CONTROL)
 }
 
 async fn dial(transport: &Transport, via: &Peer, peer: &Peer, class: Class) -> Result<(Stream, Introduction), HandshakeError> {

@@ -40,8 +40,6 @@ use tracker::Tracker;
 
 /// A command that is not applied everywhere within this time is not acknowledged.
 pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
-/// From this cluster version on, a node reports every connect that it has applied to its origin.
-pub(crate) const CONNECTS_REPORTED_SINCE: u16 = 7;
 /// A healthy peer applies a command within this time.
 const LATE_MS: u64 = 100;
 /// Minimum time between two warnings about one node.

@@ -13,6 +13,7 @@ use super::command::{
 use super::event::{Applied, Event, Position};
 use super::ids::{ConnectionRef, NodeId, ShardId};
 use super::large_payload::{Cut, INLINE_BYTES_MAX, PART_BYTES, cut, with_payload};
+use super::since;
 use super::state::State;
 use super::testing::{Disk, connect, expiring, filter, group, on, subscription, will};
 use crate::draw::Draw;
@@ -389,7 +390,7 @@ impl World {
             ..connect(&client, on(draw.below(3) as u64, 1 + draw.below(2) as u64, self.connections))
         };
         let command = Command::connect(connect, 1 + flags as usize / 4, 3);
-        if flags & 2 == 2 { command.bypassing_outbox(Command::UNHEARD_SINCE) } else { command }
+        if flags & 2 == 2 { command.bypassing_outbox(since::OUTBOX_BYPASS) } else { command }
     }
 
     /// The session's current connection; sometimes another.

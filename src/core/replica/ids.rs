@@ -49,9 +49,6 @@ impl ConnectionRef {
     /// the data format.
     #[doc(hidden)]
     pub const OPERATOR: Self = Self { node: u64::MAX, incarnation: u64::MAX, connection: u64::MAX };
-    /// The cluster version that introduced `OPERATOR`.
-    #[doc(hidden)]
-    pub const OPERATOR_SINCE: u16 = 7;
 }
 
 #[cfg(test)]

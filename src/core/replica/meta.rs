@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::ids::{Incarnation, NodeId};
+use super::since;
 
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +39,7 @@ impl MetaCommand {
     /// decode it.
     pub fn since(&self) -> u16 {
         match self {
-            Self::NodeUp { .. } | Self::NodeDown { .. } | Self::NodeRemoved { .. } | Self::Raise { .. } => 2,
+            Self::NodeUp { .. } | Self::NodeDown { .. } | Self::NodeRemoved { .. } | Self::Raise { .. } => since::BASELINE,
         }
     }
 }

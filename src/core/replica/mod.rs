@@ -30,6 +30,8 @@ mod queues;
 mod records;
 pub mod retained;
 mod sessions;
+#[doc(hidden)]
+pub mod since;
 pub mod state;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code))]

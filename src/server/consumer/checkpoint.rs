@@ -4,13 +4,13 @@ use super::durable::shard_of;
 use crate::cluster::SubmitError;
 use crate::internal_client::InternalClient;
 use crate::replica::consumer::Checkpoint;
-use crate::replica::{Command, Outcome};
+use crate::replica::{Command, Outcome, since};
 
 #[doc(hidden)]
 impl InternalClient {
     /// Whether the cluster version has checkpoints.
     pub fn has_checkpoints(&self) -> bool {
-        self.node().cluster().is_some_and(|cluster| cluster.cluster_version() >= Checkpoint::SINCE)
+        self.node().cluster().is_some_and(|cluster| cluster.cluster_version() >= since::CHECKPOINTS)
     }
 
     /// The local replica's copy, which may be behind. `None` if the replica cannot be read.

@@ -17,8 +17,8 @@ use crate::actor::context::ServerContext;
 use crate::cluster::{Cluster, SubmitError};
 use crate::internal_client::InternalClient;
 use crate::mqtt::topic_filter;
-use crate::replica::consumer::{self, Checkpoint, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
-use crate::replica::{Command, Outcome, ShardId};
+use crate::replica::consumer::{self, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
+use crate::replica::{Command, Outcome, ShardId, since};
 use crate::signal::removal::RemovalReason;
 
 const NAME_BYTES_MAX: usize = 512;
@@ -274,8 +274,8 @@ impl Task {
         cluster.raise_version_early();
         let (mut old_since, mut is_reported) = (None, false);
         loop {
-            if cluster.is_ready() && cluster.cluster_version() >= ConsumerCommand::SINCE {
-                let can_set_expiry = cluster.cluster_version() >= Checkpoint::SINCE;
+            if cluster.is_ready() && cluster.cluster_version() >= since::CONSUMERS {
+                let can_set_expiry = cluster.cluster_version() >= since::CHECKPOINTS;
                 let is_known = read(cluster, &self.spec.name).is_some_and(|queue| queue.declaration == self.declaration);
                 if (!can_set_expiry || self.set_expiry(cluster).await) && (is_known || self.submit_declaration(cluster).await) {
                     return can_set_expiry;
@@ -317,7 +317,7 @@ impl Task {
                 continue;
             }
             // Only once, so that nodes with different settings do not change it in turn.
-            if !has_set_expiry && cluster.cluster_version() >= Checkpoint::SINCE {
+            if !has_set_expiry && cluster.cluster_version() >= since::CHECKPOINTS {
                 has_set_expiry = self.set_expiry(cluster).await;
             }
             let queue = read(cluster, name);

@@ -3,6 +3,7 @@
 use crate::mqtt::codec::has_discouraged;
 use crate::replica::command::QueueStep;
 use crate::replica::consumer::{ConsumerAction, ConsumerCommand};
+use crate::replica::since;
 use crate::signal::DropReason;
 
 /// A longer detail on `$dropped` is cut.
@@ -43,7 +44,7 @@ impl Finished {
     pub(super) fn into_commands(self, name: &str, epoch: u64, cluster_version: u16) -> impl Iterator<Item = ConsumerCommand> {
         self.0.into_iter().map(move |Part { steps, detail }| {
             let command = ConsumerCommand { name: name.into(), action: ConsumerAction::Acknowledge { epoch, steps } };
-            match detail.filter(|_| cluster_version >= ConsumerCommand::DROP_DETAIL_SINCE) {
+            match detail.filter(|_| cluster_version >= since::DROP_DETAILS) {
                 Some(detail) => command.with_drop_detail(&detail),
                 None => command,
             }

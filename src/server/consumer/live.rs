@@ -19,8 +19,7 @@ use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::command::{SubscriptionRecord, TakeOver};
-use crate::replica::consumer::{self, ConsumerCommand};
-use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, ShardId};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, ShardId, consumer, since};
 
 /// Why a live subscription was not made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -103,7 +102,7 @@ impl InternalClient {
         filters.sort_unstable();
         filters.dedup();
         let cluster = self.node().cluster().filter(|cluster| cluster.accepts_clients()).ok_or(SubscribeError::Unavailable)?;
-        if cluster.cluster_version() < ConsumerCommand::SINCE {
+        if cluster.cluster_version() < since::CONSUMERS {
             cluster.raise_version_early();
             return Err(SubscribeError::OldRelease);
         }

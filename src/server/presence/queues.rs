@@ -27,7 +27,7 @@ use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::consumer::{self, Checkpoint};
 use crate::replica::presence_read::Start;
-use crate::replica::{Command, Outcome, Position, ShardId, State, Target};
+use crate::replica::{Command, Outcome, Position, ShardId, State, Target, since};
 use crate::routing::ClientMatch;
 use crate::signal::presence_topic::{Clients, clients_of};
 use crate::telemetry::RateLimited;
@@ -151,7 +151,7 @@ impl Leader<'_> {
             let Entry::Vacant(place) = self.feeds.entry(key) else { continue };
             let start = |index| match self.saved.get(&key) {
                 Some(versions) => versions.get(index).copied().map_or(Start::Resume, Start::After),
-                None if self.cluster.cluster_version() < Checkpoint::SINCE => Start::Resume,
+                None if self.cluster.cluster_version() < since::CHECKPOINTS => Start::Resume,
                 None => Start::Snapshot,
             };
             place.insert(Fed { feed: Feed::from_starts(self.node, clients.clone(), start), owner, clients, generation: None });
@@ -166,7 +166,7 @@ impl Leader<'_> {
         let positions: Positions = self.feeds.iter().map(|(key, fed)| (*key, fed.feed.positions().unwrap_or_default())).collect();
         let is_due =
             !positions.keys().eq(self.saved.keys()) || (positions != self.saved && self.saved_at.elapsed() >= SAVE_INTERVAL);
-        if is_due && self.cluster.cluster_version() >= Checkpoint::SINCE {
+        if is_due && self.cluster.cluster_version() >= since::CHECKPOINTS {
             let revision = self.read(|state| state.checkpoint(CHECKPOINT).revision)? + 1;
             let checkpoint = Checkpoint { revision, text: serde_json::to_string(&positions).ok()?.into() };
             self.submit(Command::Consumer(Box::new(checkpoint.into_command(CHECKPOINT)))).await?;

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::env::clock::{sleep_aligned, wall_ms};
 use crate::group::Group;
-use crate::replica::{Command, Position};
+use crate::replica::{Command, Position, since};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -36,7 +36,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
         if shard.clock.may_be_ahead() {
             measure_at = measure_at.min(measured_at + MEASURE_RETRY);
         }
-        let is_stored = node.cluster_version() >= Command::CLOCK_SKEW_SINCE;
+        let is_stored = node.cluster_version() >= since::CLOCK_SKEW;
         if group.is_leader() {
             if !is_stored {
                 // Older nodes compare shard time with their wall clocks, so it must not fall behind.

@@ -2,6 +2,8 @@
 
 use bytestring::ByteString;
 
+use crate::replica::since;
+
 /// A change of the access table. Submit it with `into()`. The outcome is `Done`, or `Stale` if it had no effect. Each can be
 /// repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +36,7 @@ pub enum AccessCommand {
     /// Does one step of merging a committed import, or of discarding an aborted or abandoned one.
     Settle,
     /// Like `Commit`, but only if this many records are staged. A change of a record removes its staged text. It needs
-    /// [`Self::COMMIT_WHOLE_SINCE`].
+    /// `since::WHOLE_IMPORTS`.
     CommitWhole {
         import: u64,
         records: usize,
@@ -42,7 +44,5 @@ pub enum AccessCommand {
 }
 
 impl AccessCommand {
-    /// The cluster version that introduced the access table.
-    pub const SINCE: u16 = 7;
-    pub const COMMIT_WHOLE_SINCE: u16 = 8;
+    pub const COMMIT_WHOLE_SINCE: u16 = since::WHOLE_IMPORTS;
 }

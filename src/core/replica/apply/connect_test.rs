@@ -2,6 +2,7 @@ use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::command::{Command, ConnectCommand, TakeOver};
 use crate::replica::event::{Event, Outcome};
+use crate::replica::since;
 use crate::replica::testing::{Bench, connect, disconnect, filter, message, on, outbox_of, subscription, to_session, will};
 use crate::signal::Initiator;
 
@@ -58,13 +59,13 @@ fn lifecycle_events_are_raised_only_where_wanted() {
 #[test]
 fn lifecycle_events_without_subscribers_are_reported_and_not_stored() {
     let mut bench = Bench::new();
-    let unheard = |command: Command| command.bypassing_outbox(Command::UNHEARD_SINCE);
+    let unheard = |command: Command| command.bypassing_outbox(since::OUTBOX_BYPASS);
     let mut end = disconnect("c", FIRST, true);
     for (command, reported) in [
         (Command::connect(connect("c", FIRST), 7, 4), vec!["Connected", "Unheard"]),
         (end.clone(), vec!["Unheard", "Disconnected"]),
     ] {
-        assert_eq!(command.clone().bypassing_outbox(Command::UNHEARD_SINCE - 1), command, "the release before could not read it");
+        assert_eq!(command.clone().bypassing_outbox(since::OUTBOX_BYPASS - 1), command, "the release before could not read it");
         let (_, events) = bench.run(unheard(command));
         assert_eq!((names(&events), outbox_of(&events)), (reported, Vec::new()));
     }

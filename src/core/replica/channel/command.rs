@@ -171,9 +171,6 @@ pub enum Refusal {
 const FIXED_BYTES: usize = 96;
 
 impl ChannelCommand {
-    /// The cluster version that introduced channels.
-    pub const SINCE: u16 = 6;
-
     /// The approximate size. It includes every string whose length a client chooses.
     pub fn size_bytes(&self) -> usize {
         match self {

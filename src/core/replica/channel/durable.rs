@@ -39,11 +39,6 @@ pub enum DurableCommand {
     Forward { source: ShardId, after: u64, number: u64, message: Staged },
 }
 
-impl DurableCommand {
-    /// The cluster version that introduced these commands.
-    pub const SINCE: u16 = 7;
-}
-
 impl ChannelUpdate<'_> {
     pub(crate) fn apply_durable(&mut self, submitter: (NodeId, Incarnation), command: &DurableCommand) -> Applied {
         let store = |name: &ByteString| ChannelKey::new(Pattern::Store, name.clone());

@@ -13,7 +13,7 @@ use crate::replica::command::PartCommand;
 use crate::replica::large_payload::{self, Cut};
 use crate::replica::payloads::{INLINE_BYTES_MAX, PART_BYTES};
 use crate::replica::testing::{Bench, Disk, LEADER, on, outbox_of};
-use crate::replica::{Command, Event, ExpiryBatch, OutboxEvent, Outcome, ShardId};
+use crate::replica::{Command, Event, ExpiryBatch, OutboxEvent, Outcome, ShardId, since};
 
 const OWNER: u64 = 7;
 
@@ -418,7 +418,7 @@ fn a_large_payload_travels_in_parts_and_is_stored_once() {
         let (bytes_total, offset) = (body.len() as u64, (at * PART_BYTES) as u64);
         rig.apply(LEADER, Command::Part(PartCommand { bytes_total, offset, bytes: Bytes::copy_from_slice(part) }));
     }
-    assert_eq!(command.since(), ChannelCommand::SINCE);
+    assert_eq!(command.since(), since::CHANNELS);
     rig.apply(LEADER, command);
     rig.restart();
     assert_eq!(rig.bench.state.stored_payload_count(), 0);

@@ -26,6 +26,7 @@ use crate::replica::access::AccessCommand;
 use crate::replica::channel::{AcceptCommand, ChannelCommand, ChannelKey, Content, DurableCommand, Retention};
 use crate::replica::records::{decode, encode};
 use crate::replica::sessions::{Checkpoint, ConsumerAction, ConsumerCommand, Declaration};
+use crate::replica::since;
 use crate::signal::Initiator;
 
 const ACCESS_PREFIX: &str = "\0access/";
@@ -65,13 +66,13 @@ impl ConsumerCommand {
     /// See `Command::since`. Unlike `operation`, it does not copy the records of an `AccessCommand`.
     pub(crate) fn since(&self) -> u16 {
         if self.access_verb().is_some() {
-            AccessCommand::SINCE
+            since::ACCESS_TABLE
         } else if self.checkpoint().is_some() {
-            Checkpoint::SINCE
+            since::CHECKPOINTS
         } else if self.name_and_drop_detail().is_some() {
-            ConsumerCommand::DROP_DETAIL_SINCE
+            since::DROP_DETAILS
         } else {
-            ConsumerCommand::SINCE
+            since::CONSUMERS
         }
     }
 
@@ -169,9 +170,9 @@ impl ChannelCommand {
     /// See `Command::since`.
     pub(crate) fn since(&self) -> u16 {
         match self.envelope() {
-            Some(envelope) if envelope.metadata == EXTENSION => Extension::SINCE,
-            Some(_) => DurableCommand::SINCE,
-            None => ChannelCommand::SINCE,
+            Some(envelope) if envelope.metadata == EXTENSION => since::EXTENSIONS,
+            Some(_) => since::CHANNEL_POSITIONS,
+            None => since::CHANNELS,
         }
     }
 
@@ -246,7 +247,7 @@ fn append_without_name(content: Content) -> ChannelCommand {
 
 impl ConnectCommand {
     /// Makes the outcome `Refused(NotAuthorized)` if the client id has a session of another user. It needs
-    /// [`Extension::SINCE`].
+    /// `since::EXTENSIONS`.
     #[doc(hidden)]
     pub fn restrict_to_owner(&mut self) {
         self.user_properties.push((ByteString::from_static(FOR_OWNER), ByteString::new()));

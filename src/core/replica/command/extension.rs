@@ -9,6 +9,7 @@ use crate::mqtt::GroupId;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
 use crate::replica::records::QueueOwner;
+use crate::replica::since;
 use crate::signal::namespace::Annotation;
 
 /// Submit it with `into()`. The outcome is `Done`. The order of variants and fields is part of the disk and
@@ -44,5 +45,5 @@ pub enum Extension {
 
 impl Extension {
     /// The cluster version that introduced the carrier, and all commands so far.
-    pub const SINCE: u16 = 8;
+    pub const SINCE: u16 = since::EXTENSIONS;
 }

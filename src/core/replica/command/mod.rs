@@ -16,6 +16,7 @@ use crate::replica::queues::{IN_FLIGHT_MAX, StoredLimits};
 use crate::replica::records::Position;
 use crate::replica::retained::cursor::RetainedPage;
 use crate::replica::sessions::ConsumerCommand;
+use crate::replica::since;
 use crate::signal::{ConnectionFacts, Initiator};
 
 mod carrier;
@@ -29,14 +30,6 @@ pub use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 pub(super) use carrier::{Operation, carries_node_condition};
 #[doc(hidden)]
 pub use extension::Extension;
-
-/// The cluster version that introduced `Command::ConnectWithin`.
-const CONNECT_WITHIN_SINCE: u16 = 3;
-/// The cluster version from which a window may exceed `IN_FLIGHT_MAX`. Older nodes would apply it as
-/// `IN_FLIGHT_MAX`.
-const LARGE_WINDOW_SINCE: u16 = 7;
-/// The cluster version that introduced `TakeOver::Lost`.
-const LOST_SINCE: u16 = 3;
 
 /// One Raft entry: the commands that arrived while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -196,42 +189,32 @@ pub struct PartCommand {
 }
 
 impl Command {
-    /// The cluster version that introduced `LendShared`.
-    pub const LEND_SHARED_SINCE: u16 = 3;
-    /// The cluster version that introduced `Unheard`.
-    pub const UNHEARD_SINCE: u16 = 4;
-    /// The cluster version that introduced `ClockSkew`.
-    pub const CLOCK_SKEW_SINCE: u16 = 5;
-    /// The cluster version that introduced `SetLimits` and `ExpireUnheard`.
-    pub const BYTE_LIMITS_SINCE: u16 = 5;
-    /// The cluster version that introduced `Discard`.
-    pub const DISCARD_SINCE: u16 = 6;
-
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier.
     pub fn since(&self) -> u16 {
         match self {
             Self::Whole { command, .. } => command.since(),
-            Self::QueueRetained(_) => RetainedPage::SINCE,
+            Self::QueueRetained(_) => since::RETAINED_CURSORS,
             Self::Consumer(command) => command.since(),
             Self::Subscribe { connection: ConnectionRef::OPERATOR, .. }
-            | Self::Unsubscribe { connection: ConnectionRef::OPERATOR, .. } => ConnectionRef::OPERATOR_SINCE,
+            | Self::Unsubscribe { connection: ConnectionRef::OPERATOR, .. } => since::OPERATOR_SUBSCRIPTIONS,
             Self::Disconnect { initiator, reason_code, .. } if carries_node_condition(*initiator, *reason_code) => {
-                Extension::SINCE
+                since::EXTENSIONS
             }
             Self::Channel(command) => command.since(),
-            Self::Restore(_) => Restore::SINCE,
+            Self::Restore(_) => since::RESTORE,
             Self::Enqueue { targets, .. } => newest(targets.iter()),
             Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
-            Self::Declare(_) | Self::AssignSharedFrom { .. } => 3,
-            Self::Connect(connect) | Self::ConnectWithin { connect, .. } if connect.is_restricted_to_owner() => Extension::SINCE,
+            Self::Declare(_) => since::DECLARED_GROUPS,
+            Self::AssignSharedFrom { .. } => since::RETURNED_ASSIGNMENTS,
+            Self::Connect(connect) | Self::ConnectWithin { connect, .. } if connect.is_restricted_to_owner() => since::EXTENSIONS,
             Self::ConnectWithin { connect, window } => Self::window_since(*window).max(connect.take_over.since()),
             Self::Connect(connect) => connect.take_over.since(),
-            Self::LendShared { .. } => Self::LEND_SHARED_SINCE,
-            Self::ClockSkew { .. } => Self::CLOCK_SKEW_SINCE,
-            Self::Discard { .. } => Self::DISCARD_SINCE,
-            Self::SetLimits(_) | Self::ExpireUnheard { .. } => Self::BYTE_LIMITS_SINCE,
-            Self::Unheard(command) => Self::UNHEARD_SINCE.max(command.since()),
+            Self::LendShared { .. } => since::SHARED_PREFETCH,
+            Self::ClockSkew { .. } => since::CLOCK_SKEW,
+            Self::Discard { .. } => since::DISCARD,
+            Self::SetLimits(_) | Self::ExpireUnheard { .. } => since::BYTE_LIMITS,
+            Self::Unheard(command) => since::OUTBOX_BYPASS.max(command.since()),
             Self::Disconnect { .. }
             | Self::NodeDown { .. }
             | Self::Subscribe { .. }
@@ -247,12 +230,12 @@ impl Command {
             | Self::Expire { .. }
             | Self::RemoveSession { .. }
             | Self::Kick { .. }
-            | Self::Part(_) => 2,
+            | Self::Part(_) => since::BASELINE,
         }
     }
 
     fn window_since(window: u16) -> u16 {
-        if usize::from(window) > IN_FLIGHT_MAX { LARGE_WINDOW_SINCE } else { CONNECT_WITHIN_SINCE }
+        if usize::from(window) > IN_FLIGHT_MAX { since::LARGE_WINDOWS } else { since::CONNECT_WINDOWS }
     }
 
     /// Builds the connect command for a client with send window `window`, at cluster version
@@ -263,7 +246,7 @@ impl Command {
     pub fn connect(connect: impl Into<Arc<ConnectCommand>>, window: usize, level: u16) -> Self {
         let mut connect = connect.into();
         if let TakeOver::Lost(connection) = connect.take_over
-            && level < LOST_SINCE
+            && level < since::LOST_CONNECTIONS
         {
             Arc::make_mut(&mut connect).take_over = TakeOver::Settled(Some(connection));
         }
@@ -279,7 +262,7 @@ impl Command {
     /// that. Use it only when they have no subscribers.
     #[must_use]
     pub fn bypassing_outbox(self, level: u16) -> Self {
-        if level >= Self::UNHEARD_SINCE { Self::Unheard(Box::new(self)) } else { self }
+        if level >= since::OUTBOX_BYPASS { Self::Unheard(Box::new(self)) } else { self }
     }
 
     /// Whether the command's lifecycle events bypass the outbox.
@@ -379,8 +362,8 @@ impl TakeOver {
     /// See `Command::since`.
     fn since(self) -> u16 {
         match self {
-            Self::Settled(_) | Self::Any => 2,
-            Self::Lost(_) => LOST_SINCE,
+            Self::Settled(_) | Self::Any => since::BASELINE,
+            Self::Lost(_) => since::LOST_CONNECTIONS,
         }
     }
 
@@ -422,14 +405,14 @@ impl Target {
     /// See `Command::since`.
     pub fn since(&self) -> u16 {
         match self {
-            Self::Session { .. } | Self::Group { .. } => 2,
-            Self::Member { .. } | Self::Returned { .. } => 3,
+            Self::Session { .. } | Self::Group { .. } => since::BASELINE,
+            Self::Member { .. } | Self::Returned { .. } => since::RETURNED_ASSIGNMENTS,
         }
     }
 }
 
 fn newest<'a>(targets: impl Iterator<Item = &'a Target>) -> u16 {
-    targets.map(Target::since).max().unwrap_or(2)
+    targets.map(Target::since).max().unwrap_or(since::BASELINE)
 }
 
 /// The assignment of a shared queue's entry to one member.

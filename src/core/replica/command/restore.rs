@@ -42,17 +42,11 @@ pub enum Step {
 }
 
 impl Restore {
-    /// The cluster version that introduced `Command::Restore`.
-    pub const SINCE: u16 = 6;
-
     /// A `queue_limit` that marks the queues of `Step::GroupEntry` as waiting for a member. The next
     /// message that is published to such a queue replaces the limit, and so ends the wait. The value is
     /// part of the data format.
     #[doc(hidden)]
     pub const WAITING_LIMIT: u32 = u32::MAX - 1;
-    /// The cluster version from which dispatchers keep a waiting queue.
-    #[doc(hidden)]
-    pub const WAITING_SINCE: u16 = 7;
 
     /// The approximate encoded size.
     pub fn size_bytes(&self) -> usize {

@@ -60,9 +60,6 @@ pub struct RetainedPage {
 }
 
 impl RetainedPage {
-    /// The cluster version that introduced `Command::QueueRetained`.
-    pub const SINCE: u16 = 5;
-
     /// The approximate size of the encoded page.
     pub fn size_bytes(&self) -> usize {
         let after = |cursor: &RetainedCursor| cursor.after.as_ref().map_or(0, |after| after.len());

@@ -13,8 +13,3 @@ pub struct Checkpoint {
     pub revision: u64,
     pub text: ByteString,
 }
-
-impl Checkpoint {
-    /// The cluster version that introduced checkpoints.
-    pub const SINCE: u16 = 7;
-}

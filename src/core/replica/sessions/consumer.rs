@@ -89,13 +89,6 @@ pub struct Declaration {
 }
 
 impl ConsumerCommand {
-    /// The cluster version that introduced consumers.
-    pub const SINCE: u16 = 6;
-
-    /// The cluster version that introduced [`Self::with_drop_detail`].
-    #[doc(hidden)]
-    pub const DROP_DETAIL_SINCE: u16 = 7;
-
     /// Approximate encoded size.
     pub fn size_bytes(&self) -> usize {
         self.name.len()

@@ -10,12 +10,9 @@ use crate::replica::sessions::{Layout, SessionFormat, Stored};
 type RecordChange = (Vec<u8>, Option<Vec<u8>>);
 
 impl State {
-    /// The cluster version whose members can all read sessions in the inline format.
-    #[doc(hidden)]
-    pub const INLINE_SESSIONS_SINCE: u16 = 7;
-
     /// Writes each session in the inline format from its next change on, and stores the versions of
-    /// presence. Older releases cannot read that, in a data directory or in a snapshot, so call it only from `INLINE_SESSIONS_SINCE`.
+    /// presence. Older releases cannot read that, in a data directory or in a snapshot, so call it only from
+    /// `since::INLINE_SESSIONS`.
     #[doc(hidden)]
     pub fn allow_inline_sessions(&mut self) {
         self.session_format = SessionFormat::Inline;

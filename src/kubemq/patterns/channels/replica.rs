@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use troupemq_cluster::blocking::blocking;
 use troupemq_cluster::{ChannelWatch, Cluster, PublishSequence};
-use troupemq_core::replica::channel::{
-    ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, DurableCommand, HolderId, MessageRead,
-};
-use troupemq_core::replica::{Outcome, ReadError, ShardId, State};
+use troupemq_core::replica::channel::{ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, HolderId, MessageRead};
+use troupemq_core::replica::{Outcome, ReadError, ShardId, State, since};
 
 use super::{ChannelError, Channels, Result};
 
@@ -20,7 +18,7 @@ impl Channels {
     /// The cluster, if it supports channels.
     pub(in crate::patterns) fn cluster(&self) -> Result<&Cluster> {
         let cluster = self.0.node.cluster().ok_or(ChannelError::Unavailable)?;
-        if cluster.cluster_version() >= ChannelCommand::SINCE {
+        if cluster.cluster_version() >= since::CHANNELS {
             Ok(cluster)
         } else if cluster.is_ready() {
             Err(ChannelError::NotUpgraded)
@@ -31,7 +29,7 @@ impl Channels {
 
     /// Whether the cluster stores the positions of groups and sessions.
     pub(in crate::patterns) fn keeps_positions(&self) -> bool {
-        self.0.node.cluster().is_some_and(|cluster| cluster.cluster_version() >= DurableCommand::SINCE)
+        self.0.node.cluster().is_some_and(|cluster| cluster.cluster_version() >= since::CHANNEL_POSITIONS)
     }
 
     pub(in crate::patterns) fn shard_of(&self, key: &ChannelKey) -> Result<ShardId> {

@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::ServerContext;
 use crate::cluster::{PeerMessage, random};
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 
 /// The most requests that a node serves at once.
 const SERVING_MAX: usize = 65_536;
@@ -133,7 +133,7 @@ impl ServerContext {
 
     fn send_call(&self, peer: NodeId, service: &'static str, ticket: u64, body: Bytes) -> Result<(), CallError> {
         let cluster = self.cluster().filter(|cluster| cluster.is_connected_to(peer)).ok_or(CallError::Unreachable)?;
-        if cluster.peer_protocol(peer) < PeerMessage::CALLS_SINCE {
+        if cluster.peer_protocol(peer) < since::CALLS {
             return Err(CallError::OldRelease);
         }
         let call = PeerMessage::Call { service: ByteString::from_static(service), ticket, body };

@@ -10,13 +10,11 @@ use bytestring::ByteString;
 use crate::mqtt::GroupId;
 use crate::queue::Dispatcher;
 use crate::replica::command::Assignment;
-use crate::replica::{Command, OutboxEvent, ShardId, State};
+use crate::replica::{Command, OutboxEvent, ShardId, State, since};
 use crate::routing::Member;
 
 use super::{MEMBER_WINDOW, RETRY, SharedSubscription};
 
-/// The cluster version that introduced `Command::AssignSharedFrom`.
-const ASSIGN_FROM_SINCE: u16 = 3;
 /// Outbox events that are searched for pending entries. An entry beyond them counts as arrived, so
 /// a member may get a few more than its window.
 const UNDER_WAY_MAX: usize = 1024;
@@ -107,7 +105,7 @@ fn is_for(event: &OutboxEvent, member: &ByteString) -> bool {
 /// The assignment command for this cluster version. Nodes before version 3 can decode neither the
 /// newer command nor its events.
 fn assign(group: GroupId, assignments: Vec<Assignment>, version: u16) -> Command {
-    if version < ASSIGN_FROM_SINCE {
+    if version < since::RETURNED_ASSIGNMENTS {
         Command::AssignShared { group, assignments }
     } else {
         Command::AssignSharedFrom { group, assignments }

@@ -15,14 +15,12 @@ use crate::actor::context::ServerContext;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
 use crate::replica::command::DeclareCommand;
-use crate::replica::{Command, NodeId, ShardId, State};
+use crate::replica::{Command, NodeId, ShardId, State, since};
 
 /// Retry interval until the declarations are stored.
 const SOON: Duration = Duration::from_millis(20);
 /// How long a starting node waits for the cluster version to support declarations.
 const OLD_RELEASE_WAIT: Duration = Duration::from_secs(3);
-/// The cluster version that introduced declarations.
-const DECLARE_SINCE: u16 = 3;
 /// Interval between checks of the declarations.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A node counts as removed after it is missing from the members in this many consecutive checks.
@@ -42,7 +40,7 @@ pub async fn run(node: Arc<ServerContext>) {
             let waits = since.get_or_insert_with(Instant::now).elapsed();
             // A node of an older release may stay for a long time, so serve clients meanwhile.
             if waits > OLD_RELEASE_WAIT
-                && cluster.cluster_version() < DECLARE_SINCE
+                && cluster.cluster_version() < since::DECLARED_GROUPS
                 && !node.has_declared.swap(true, Ordering::AcqRel)
             {
                 tracing::warn!("declared shared subscriptions take effect only after all nodes are upgraded");

@@ -13,7 +13,7 @@ use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::dispatch::MemberKey;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{Command, ConnectionRef, ShardId, State};
+use crate::replica::{ConnectionRef, ShardId, State, since};
 use crate::routing::Member;
 
 use super::assign::Moving;
@@ -40,7 +40,7 @@ impl SharedSubscription {
             let Some(member) = self.members.get(&handed.member) else { continue };
             // Only at QoS 1 can a member already have the message. An assigned QoS 2 message has
             // left this queue.
-            let nobody_has_it = version < Command::LEND_SHARED_SINCE
+            let nobody_has_it = version < since::SHARED_PREFETCH
                 || self.prefetch.is_known(handed.seq)
                 || message.qos.min(member.options.qos) != QoS::AtLeastOnce;
             if nobody_has_it && message.expires_at_ms().is_some() && message.is_expired(clock::wall_ms()) {

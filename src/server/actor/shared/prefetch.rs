@@ -10,7 +10,7 @@ use crate::actor::mailbox::clock;
 use crate::queue::prefetch::PREFETCH_MAX;
 use crate::queue::{ReserveRequest, SharedQueueView};
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, State};
+use crate::replica::{Command, State, since};
 
 use super::read_ahead::AHEAD_MAX;
 use super::reports::submit_steps;
@@ -38,7 +38,7 @@ impl SharedSubscription {
     /// needed.
     pub(super) fn reserve(&mut self, ctx: &mut Context<Self>) -> u64 {
         let Some(cluster) = self.node.cluster() else { return 0 };
-        if cluster.cluster_version() < Command::LEND_SHARED_SINCE {
+        if cluster.cluster_version() < since::SHARED_PREFETCH {
             return u64::MAX;
         }
         let Some(view) = self.view() else { return 0 };

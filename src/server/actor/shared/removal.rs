@@ -7,7 +7,7 @@ use actix::{AsyncContext, Context, WrapFuture};
 use futures_util::future::join_all;
 
 use crate::actor::mailbox::clock;
-use crate::replica::{Command, Extension, Position, ShardId, State};
+use crate::replica::{Command, Extension, Position, ShardId, State, since};
 use crate::telemetry::RateLimited;
 
 use super::{RETRY, SharedSubscription, barrier};
@@ -54,7 +54,7 @@ impl SharedSubscription {
         // A member that joins between two steps must not be offered the entries that are gone.
         self.restart();
         let Some(cluster) = self.node.cluster() else { return };
-        let is_heard = messages > 0 && self.node.routing.has_dollar_filters() && cluster.cluster_version() >= Extension::SINCE;
+        let is_heard = messages > 0 && self.node.routing.has_dollar_filters() && cluster.cluster_version() >= since::EXTENSIONS;
         let group = self.group.clone();
         let command = match is_heard.then(|| self.node.renderer.annotate_ended(&group, clock::wall_ms())).flatten() {
             Some(annotation) => Extension::EndGroup { group, next_seq, annotation }.into(),

@@ -7,7 +7,7 @@ use crate::actor::mailbox::messages::GroupItem;
 use crate::cluster::PeerMessage;
 use crate::mqtt::GroupId;
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, ConnectionRef, Extension};
+use crate::replica::{Command, ConnectionRef, Extension, since};
 use crate::signal::withheld;
 
 /// Reports entries that a local member has finished to the dispatcher, on any node.
@@ -45,7 +45,7 @@ pub(crate) fn withhold(node: &Arc<ServerContext>, group: GroupId, seq: u64, conn
 /// The command that drops entries which no member may read.
 pub(super) fn withholding(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) -> Command {
     let group = group.clone();
-    if node.cluster().is_some_and(|cluster| cluster.cluster_version() >= Extension::SINCE) {
+    if node.cluster().is_some_and(|cluster| cluster.cluster_version() >= since::EXTENSIONS) {
         return Extension::WithholdShared { group, seqs }.into();
     }
     Command::AcknowledgeShared { group, steps: seqs.into_iter().map(|seq| (seq, QueueStep::Dropped(withheld::REASON))).collect() }

@@ -1,0 +1,102 @@
+//! The version of the node protocol that introduced each feature.
+//!
+//! A command or a stored format needs that *cluster version*, because every member must be able to read it. A message between
+//! two nodes needs that version only from its receiver. Released values never change.
+
+/// Everything that has no later entry. Version 1 is not supported, because it cannot apply large payloads in parts.
+pub const BASELINE: u16 = 2;
+
+/// The `Control` messages from `About` to `Founded`, lease renewals, relaying and numbered peer connections.
+pub const EXTENDED_CONTROL: u16 = 3;
+/// `Command::ConnectWithin`.
+pub const CONNECT_WINDOWS: u16 = 3;
+/// `TakeOver::Lost`.
+pub const LOST_CONNECTIONS: u16 = 3;
+/// `Command::Declare`.
+pub const DECLARED_GROUPS: u16 = 3;
+/// `Command::AssignSharedFrom`, `Target::Member` and `Target::Returned`.
+pub const RETURNED_ASSIGNMENTS: u16 = 3;
+/// `Command::LendShared`.
+pub const SHARED_PREFETCH: u16 = 3;
+/// `PeerMessage::DispatchRefused`.
+pub const DISPATCH_REFUSALS: u16 = 3;
+
+/// `Command::Unheard`.
+pub const OUTBOX_BYPASS: u16 = 4;
+/// `PeerMessage::Load`.
+pub const LOAD_REPORTS: u16 = 4;
+
+/// `Control::LeaderIds`, `Addresses` and `BootstrapApproved`.
+pub const LEADER_IDS: u16 = 5;
+/// `PeerMessage::Numbered` and `ReadQueue`, with their responses.
+pub const NUMBERED_MESSAGES: u16 = 5;
+/// `PeerMessage::DiskAllowance`.
+pub const DISK_REPORTS: u16 = 5;
+/// Messages between nodes are in the time of the first shard.
+pub const LINK_TIME: u16 = 5;
+/// `Command::ClockSkew`.
+pub const CLOCK_SKEW: u16 = 5;
+/// `Command::SetLimits` and `ExpireUnheard`.
+pub const BYTE_LIMITS: u16 = 5;
+/// `Command::QueueRetained`.
+pub const RETAINED_CURSORS: u16 = 5;
+/// A shard stores a payload of any size once.
+pub const SHARED_PAYLOADS: u16 = 5;
+/// Large log entries are stored in segment files.
+pub const LARGE_ENTRY_FILES: u16 = 5;
+
+/// Durable consumers and live subscribers.
+pub const CONSUMERS: u16 = 6;
+/// KubeMQ's channels.
+pub const CHANNELS: u16 = 6;
+/// `Command::Discard`.
+pub const DISCARD: u16 = 6;
+/// `Command::Restore`.
+pub const RESTORE: u16 = 6;
+/// `PeerMessage::Call` and `Response`.
+pub const CALLS: u16 = 6;
+/// Shard leaders keep to the short lease.
+pub const SHORT_LEASES: u16 = 6;
+
+/// Serving leases from a majority. Peers exchange the messages from this protocol on, and rely on them from this cluster
+/// version on.
+pub const MAJORITY_LEASES: u16 = 7;
+/// Zones and `Control::NoMajority`.
+pub const ZONES: u16 = 7;
+/// `Control::AskShardTimes` and `ShardTimes`.
+pub const SHARD_TIMES: u16 = 7;
+/// A node reports every connect that it has applied to its origin.
+pub const CONNECT_REPORTS: u16 = 7;
+/// `PeerMessage::Publish` and `Numbered` travel with the persistent sessions that they were routed to.
+pub const ROUTED_SESSIONS: u16 = 7;
+/// A send window may exceed `IN_FLIGHT_MAX`. Older nodes would apply it as `IN_FLIGHT_MAX`.
+pub const LARGE_WINDOWS: u16 = 7;
+/// `AccessCommand`.
+pub const ACCESS_TABLE: u16 = 7;
+/// `Checkpoint`, and consumers that keep expired messages.
+pub const CHECKPOINTS: u16 = 7;
+/// `ConsumerCommand::with_drop_detail`.
+pub const DROP_DETAILS: u16 = 7;
+/// `DurableCommand`: stored positions in stores, and QoS 2 into channels.
+pub const CHANNEL_POSITIONS: u16 = 7;
+/// `ConnectionRef::OPERATOR`.
+pub const OPERATOR_SUBSCRIPTIONS: u16 = 7;
+/// Dispatchers keep a restored shared queue that waits for members.
+pub const RESTORED_GROUP_WAIT: u16 = 7;
+/// Session records in the inline format.
+pub const INLINE_SESSIONS: u16 = 7;
+/// Raft logs are stored in the write-ahead log.
+pub const WRITE_AHEAD_LOG: u16 = 7;
+
+/// `Extension`, owners of sessions, client ids of users, and the node's condition in `Command::Disconnect`.
+pub const EXTENSIONS: u16 = 8;
+/// `AccessCommand::CommitWhole`.
+pub const WHOLE_IMPORTS: u16 = 8;
+/// A node can ask for a copy of a damaged message.
+pub const REPAIR: u16 = 8;
+/// The `Control` messages from `Damaged` to `KnownData`.
+pub const REFILLS: u16 = 8;
+/// A snapshot begins with an offer, and a replica may drop its copy.
+pub const SNAPSHOT_OFFERS: u16 = 8;
+/// Frames between nodes have checksums.
+pub const FRAME_CHECKSUMS: u16 = 8;
