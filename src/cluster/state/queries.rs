@@ -13,7 +13,7 @@ use crate::protocol::ids::group_name;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::Payload;
 use crate::replica::meta::MetaCommand;
-use crate::replica::{Command, NodeId, Position, since};
+use crate::replica::{Command, NodeId, since};
 
 use super::{ClusterState, members};
 
@@ -43,7 +43,7 @@ pub async fn commit_no_op(node: &ClusterState, group: &Group) -> bool {
         propose_meta(node, Vec::new()).await;
         return false;
     };
-    let submitted = shard.submitter.submit(Command::TrimOutbox { through: Position::default() }, &group.view(), None);
+    let submitted = shard.submitter.submit(Command::no_op(), &group.view(), None);
     match submitted {
         Ok(outcome) => matches!(outcome.await, Ok(Ok(_))),
         Err(_) => false,

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::env::clock::{sleep_aligned, wall_ms};
 use crate::group::Group;
-use crate::replica::{Command, Position, since};
+use crate::replica::{Command, since};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -63,7 +63,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
 /// after it is submitted, so that stamp is at most one round trip old.
 async fn measure(shard: &Shard, group: &Group) -> Option<Duration> {
     let began = Instant::now();
-    submit(shard, group, Command::TrimOutbox { through: Position::default() }).await?;
+    submit(shard, group, Command::no_op()).await?;
     let state = shard.state.read();
     let round_trip = began.elapsed();
     shard.clock.limit(state.last_at_ms().saturating_add(u64::try_from(round_trip.as_millis()).ok()?));

@@ -189,6 +189,13 @@ pub struct PartCommand {
 }
 
 impl Command {
+    /// A command that changes nothing, at any cluster version. When it has its outcome, the local replica has applied
+    /// everything that was committed before it.
+    #[doc(hidden)]
+    pub fn no_op() -> Self {
+        Self::TrimOutbox { through: Position::default() }
+    }
+
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier.
     pub fn since(&self) -> u16 {

@@ -351,7 +351,7 @@ impl ServerContext {
     /// Resolves when the local replica has everything that the shard had committed. It waits for a leader without a limit.
     pub(crate) async fn catch_up(&self, shard: ShardId) {
         while let Some(cluster) = self.cluster()
-            && cluster.submit(shard, Command::TrimOutbox { through: Position::default() }).await.is_err()
+            && cluster.submit(shard, Command::no_op()).await.is_err()
         {
             tokio::time::sleep(CATCH_UP_PAUSE).await;
         }

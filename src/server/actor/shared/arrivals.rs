@@ -10,9 +10,7 @@ use crate::actor::mailbox::member_backlog::{Arrival, BacklogKey, Joined};
 use crate::actor::mailbox::messages::HubItem;
 use crate::actor::worker::fetch::{self, Fetched};
 use crate::mqtt::{Delivery, GroupId, Message, Source};
-use crate::replica::{ConnectionRef, QueueRead, State};
-
-use super::barrier;
+use crate::replica::{Command, ConnectionRef, QueueRead, State};
 
 /// Handles an entry for a local member.
 pub(crate) fn arrive(node: &Arc<ServerContext>, to: ConnectionRef, (group, seq): (GroupId, u64), arrival: Arrival) {
@@ -74,7 +72,7 @@ async fn read_stored(node: &ServerContext, group: &GroupId, seq: u64) -> Option<
             }
             None if has_caught_up => return None,
             None => {
-                has_caught_up = cluster.submit(shard, barrier()).await.is_ok();
+                has_caught_up = cluster.submit(shard, Command::no_op()).await.is_ok();
                 if has_caught_up {
                     continue;
                 }

@@ -36,7 +36,7 @@ use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
 use crate::actor::worker::fetch::Fetched;
 use crate::mqtt::{Delivery, GroupId};
 use crate::queue::{Dispatcher, PrefetchWindow};
-use crate::replica::{Command, Position, ShardId};
+use crate::replica::ShardId;
 use crate::routing::Member;
 
 pub use arrivals::take_stored;
@@ -79,11 +79,6 @@ pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
             node.groups.remove(&group);
         }
     }
-}
-
-/// A command that does nothing. It is applied on this node after everything that was committed before it.
-fn barrier() -> Command {
-    Command::TrimOutbox { through: Position::default() }
 }
 
 /// The dispatcher actor.

@@ -10,7 +10,7 @@ use crate::actor::mailbox::clock;
 use crate::replica::{Command, Extension, Position, ShardId, State, since};
 use crate::telemetry::RateLimited;
 
-use super::{RETRY, SharedSubscription, barrier};
+use super::{RETRY, SharedSubscription};
 
 /// The next step waits while the shard's outbox holds this much. So reports go at the pace of the outbox
 /// consumers, and never pause clients.
@@ -35,7 +35,7 @@ impl SharedSubscription {
         if is_busy && self.has_logged_removal {
             return self.retry_after(RETRY, ctx);
         }
-        let barriers: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit(ShardId(shard), barrier())).collect();
+        let barriers: Vec<_> = (0..cluster.shards()).map(|shard| cluster.submit(ShardId(shard), Command::no_op())).collect();
         self.removing = true;
         ctx.spawn(join_all(barriers).into_actor(self).map(move |reached, actor, ctx| {
             actor.removing = false;
