@@ -35,6 +35,10 @@ impl ShardId {
     }
 }
 
+/// The lowest bits of a connection number hold the index of its arbiter.
+const ARBITER_BITS: u32 = 8;
+const ARBITER_MASK: u64 = (1 << ARBITER_BITS) - 1;
+
 /// One network connection in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ConnectionRef {
@@ -49,11 +53,55 @@ impl ConnectionRef {
     /// the data format.
     #[doc(hidden)]
     pub const OPERATOR: Self = Self { node: u64::MAX, incarnation: u64::MAX, connection: u64::MAX };
+
+    /// A value for the field `connection`. It includes the index of the connection's arbiter, so a delivery finds the arbiter
+    /// without a lookup.
+    #[doc(hidden)]
+    #[inline]
+    pub fn number(counter: u64, arbiter: usize) -> u64 {
+        (counter << ARBITER_BITS) | (arbiter as u64 & ARBITER_MASK)
+    }
+
+    /// The arbiter's index in a result of `number`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn arbiter_of(number: u64) -> usize {
+        usize::try_from(number & ARBITER_MASK).unwrap_or(usize::MAX)
+    }
+
+    /// The index of the arbiter that runs the connection.
+    #[doc(hidden)]
+    #[inline]
+    pub fn arbiter(self) -> usize {
+        Self::arbiter_of(self.connection)
+    }
+
+    /// The tuple by which the released routing table and dispatcher identify a connection.
+    #[doc(hidden)]
+    #[inline]
+    pub fn key(self) -> (NodeId, Incarnation, u64) {
+        (self.node, self.incarnation, self.connection)
+    }
+
+    /// The inverse of `key`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn from_key((node, incarnation, connection): (NodeId, Incarnation, u64)) -> Self {
+        Self { node, incarnation, connection }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::ShardId;
+    use super::{ConnectionRef, ShardId};
+
+    #[test]
+    fn a_connection_number_includes_its_arbiter() {
+        let connection = ConnectionRef { node: 1, incarnation: 2, connection: ConnectionRef::number(3, 63) };
+        assert_eq!(connection.arbiter(), 63);
+        assert_eq!(connection.key(), (1, 2, 0x33F));
+        assert_eq!(ConnectionRef::from_key(connection.key()), connection);
+    }
 
     #[test]
     fn the_owner_of_a_key_never_changes() {

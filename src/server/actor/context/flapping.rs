@@ -80,7 +80,7 @@ impl FlappingDetector {
             detector.report(node, facts, &detection, ban);
         }
         // This also catches a client that was connecting while another connect triggered the ban.
-        if node.is_local((connection.node, connection.incarnation, connection.connection))
+        if node.is_local(connection.key())
             && let Some(reason) = self.ban_reason(&facts.client_id, facts.client_ip.as_deref())
             && let Some(hub) = node.hub_of(connection.connection)
         {

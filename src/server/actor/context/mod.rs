@@ -372,11 +372,10 @@ impl ServerContext {
         self.cluster().map_or_else(|| u16::try_from(self.outbox_consumers().len()).unwrap_or(u16::MAX), Cluster::shards)
     }
 
-    /// Allocates a connection reference. Its lowest 8 bits are the arbiter's index, so a delivery
-    /// finds the arbiter without a lookup.
+    /// Allocates the reference of a connection that runs on this arbiter.
     pub fn new_connection(&self, arbiter: usize) -> ConnectionRef {
         let counter = self.next_connection.fetch_add(1, Ordering::Relaxed);
-        self.connection_ref((counter << ARBITER_BITS) | (arbiter as u64 & ARBITER_MASK))
+        self.connection_ref(ConnectionRef::number(counter, arbiter))
     }
 
     /// The reference for a connection number of this node.
@@ -409,13 +408,14 @@ impl ServerContext {
 
     /// The hub of a connection of this node.
     pub fn hub_of(&self, connection: u64) -> Option<&HubMailbox> {
-        self.hubs().get(usize::try_from(connection & ARBITER_MASK).unwrap_or(usize::MAX))
+        self.hubs().get(ConnectionRef::arbiter_of(connection))
     }
 
     /// Whether a route's (node, incarnation, connection) belongs to this node's current
     /// incarnation.
     pub fn is_local(&self, connection: (u64, u64, u64)) -> bool {
-        self.cluster().is_some_and(|c| c.node() == connection.0 && c.incarnation() == connection.1)
+        let connection = ConnectionRef::from_key(connection);
+        self.cluster().is_some_and(|c| c.node() == connection.node && c.incarnation() == connection.incarnation)
     }
 
     pub(crate) fn arbiter_count(&self) -> usize {
@@ -436,5 +436,3 @@ impl ServerContext {
 }
 
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
-const ARBITER_BITS: u32 = 8;
-const ARBITER_MASK: u64 = 0xFF;

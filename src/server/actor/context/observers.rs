@@ -118,8 +118,8 @@ impl Observers {
             Event::Connected { facts, connection, at_ms, .. } => observer.connection_registered(facts, *connection, *at_ms),
             Event::Disconnected { client, connection } => observer.connection_released(client, *connection),
             Event::SessionRemoved { client, .. } => {
-                if let Some((node, incarnation, connection)) = routing.client(client).and_then(|route| route.state().connection) {
-                    observer.connection_released(client, ConnectionRef { node, incarnation, connection });
+                if let Some(key) = routing.client(client).and_then(|route| route.state().connection) {
+                    observer.connection_released(client, ConnectionRef::from_key(key));
                 }
             }
             _ => {}

@@ -14,7 +14,7 @@ use crate::replica::{Command, ConnectionRef, QueueRead, State};
 
 /// Handles an entry for a local member.
 pub(crate) fn arrive(node: &Arc<ServerContext>, to: ConnectionRef, (group, seq): (GroupId, u64), arrival: Arrival) {
-    if !node.is_local((to.node, to.incarnation, to.connection)) {
+    if !node.is_local(to.key()) {
         return; // an earlier incarnation, whose end the dispatcher sees in the routing table
     }
     let key = (to.connection, group);

@@ -9,6 +9,7 @@ use bytestring::ByteString;
 
 use crate::mqtt::GroupId;
 use crate::queue::Dispatcher;
+use crate::queue::dispatch::MemberKey;
 use crate::replica::command::Assignment;
 use crate::replica::{Command, OutboxEvent, ShardId, State, since};
 use crate::routing::Member;
@@ -31,7 +32,7 @@ pub(super) struct Moving {
 
 impl SharedSubscription {
     /// Whether a member's queued and moving entries fill its window.
-    pub(super) fn is_busy(&self, key: (u64, u64, u64), member: &Member) -> bool {
+    pub(super) fn is_busy(&self, key: MemberKey, member: &Member) -> bool {
         let client = &member.route.client;
         let queue = |state: &State| {
             let session = state.session(client)?;

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
 use crate::mqtt::{Delivery, Message, QoS, Source};
-use crate::queue::dispatch::MemberKey;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{ConnectionRef, ShardId, State, since};
@@ -69,9 +68,10 @@ impl SharedSubscription {
                 continue;
             }
             let delivery = self.delivery(handed.seq, message, member);
+            let connection = ConnectionRef::from_key(handed.member);
             if self.node.is_local(handed.member) {
-                local.push((handed.member.2, Box::new(delivery)));
-            } else if self.send(handed.member, member, delivery) {
+                local.push((connection.connection, Box::new(delivery)));
+            } else if self.send(connection, member, delivery) {
                 self.remote.insert(handed.seq, Instant::now());
             } else {
                 self.dispatcher.give_back(handed.seq);
@@ -103,9 +103,11 @@ impl SharedSubscription {
             }
             let handed = self.dispatcher.holder(seq).and_then(|key| Some((key, self.members.get(&key)?)));
             let is_sent = match (handed, self.entries.message(seq), self.entries.unloaded(seq)) {
-                (Some((key, member)), Some(message), _) => self.send(key, member, self.delivery(seq, message, member)),
+                (Some((key, member)), Some(message), _) => {
+                    self.send(ConnectionRef::from_key(key), member, self.delivery(seq, message, member))
+                }
                 (Some((key, member)), None, Some((qos, retain))) => self.send_stored(
-                    key,
+                    ConnectionRef::from_key(key),
                     member,
                     seq,
                     (qos.min(member.options.qos), retain && member.options.retain_as_published),
@@ -151,10 +153,10 @@ impl SharedSubscription {
     }
 
     /// Sends a delivery to a member on another node. Returns false if the link does not take it.
-    fn send(&self, key: MemberKey, member: &Member, delivery: Delivery) -> bool {
+    fn send(&self, connection: ConnectionRef, member: &Member, delivery: Delivery) -> bool {
         let Source::Share { group, seq } = delivery.source else { return false };
         if delivery.message.payload.len() > INLINE_BYTES_MAX {
-            return self.send_stored(key, member, seq, (delivery.qos, delivery.retain));
+            return self.send_stored(connection, member, seq, (delivery.qos, delivery.retain));
         }
         let Some(cluster) = self.node.cluster() else { return false };
         let dispatch = PeerMessage::Dispatch {
@@ -166,13 +168,13 @@ impl SharedSubscription {
             subscription_ids: delivery.subscription_ids,
             dup: delivery.dup,
             client: member.route.client.clone(),
-            connection: connection(key),
+            connection,
         };
-        cluster.send(key.0, dispatch)
+        cluster.send(connection.node, dispatch)
     }
 
     /// Like `send`, but the member's node reads the message from its own replica.
-    fn send_stored(&self, key: MemberKey, member: &Member, seq: u64, (qos, retain): (QoS, bool)) -> bool {
+    fn send_stored(&self, connection: ConnectionRef, member: &Member, seq: u64, (qos, retain): (QoS, bool)) -> bool {
         let dispatch = PeerMessage::DispatchStored {
             group: self.group.clone(),
             seq,
@@ -181,12 +183,8 @@ impl SharedSubscription {
             subscription_ids: member.identifier.into_iter().collect(),
             dup: false,
             client: member.route.client.clone(),
-            connection: connection(key),
+            connection,
         };
-        self.node.cluster().is_some_and(|cluster| cluster.send(key.0, dispatch))
+        self.node.cluster().is_some_and(|cluster| cluster.send(connection.node, dispatch))
     }
-}
-
-fn connection((node, incarnation, connection): MemberKey) -> ConnectionRef {
-    ConnectionRef { node, incarnation, connection }
 }

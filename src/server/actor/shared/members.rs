@@ -3,6 +3,7 @@
 use crate::actor::context::ServerContext;
 use crate::cluster::Cluster;
 use crate::mqtt::QoS;
+use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Session;
 use crate::replica::{ShardId, State};
 use crate::routing::Member;
@@ -33,7 +34,7 @@ impl SharedSubscription {
         let lone_max = self.node.resources().max_in_flight.map_or(limit / 3 * 2, u32::from);
         let share = lone_max.min(limit / u32::try_from(self.members.len().max(1)).unwrap_or(u32::MAX));
         self.window_max = self.windows.values().copied().fold(share, u32::min).max(MEMBER_WINDOW);
-        let window = |(key, member): (&(u64, u64, u64), &Member)| {
+        let window = |(key, member): (&MemberKey, &Member)| {
             let known = self.windows.get(key).filter(|_| member.options.qos != QoS::AtMostOnce);
             (*key, known.copied().unwrap_or(MEMBER_WINDOW).min(self.window_max))
         };

@@ -35,6 +35,7 @@ use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
 use crate::actor::worker::fetch::Fetched;
 use crate::mqtt::{Delivery, GroupId};
+use crate::queue::dispatch::MemberKey;
 use crate::queue::{Dispatcher, PrefetchWindow};
 use crate::replica::ShardId;
 use crate::routing::Member;
@@ -94,9 +95,9 @@ pub struct SharedSubscription {
     entries: Offered,
     /// Entries that were read from disk.
     fetched: Fetched,
-    members: AHashMap<(u64, u64, u64), Member>,
+    members: AHashMap<MemberKey, Member>,
     /// Each member's window for QoS 1 and 2.
-    windows: AHashMap<(u64, u64, u64), u32>,
+    windows: AHashMap<MemberKey, u32>,
     /// The most entries that any member gets.
     window_max: u32,
     prefetch: PrefetchWindow,

@@ -79,7 +79,7 @@ pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: Conne
 /// Passes a member's refusal to the local dispatcher.
 pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
     if let Some(mailbox) = node.groups.get(group) {
-        let member = (connection.node, connection.incarnation, connection.connection);
+        let member = connection.key();
         mailbox.post(GroupItem::Refused { seq, member });
     }
 }
