@@ -62,12 +62,12 @@ pub struct LeaseReply {
     pub lease_ms: u64,
     /// The suspects that hold no lease of the sender, each with the time since it last held one.
     pub unleased_ms: Vec<(NodeId, u64)>,
-    pub admission: Option<Admission>,
+    pub admission: Option<RoundAdmission>,
 }
 
 /// The sender's acknowledgements wait for the receiver during this round of the receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Admission {
+pub struct RoundAdmission {
     pub round: u64,
     /// Per shard, an index that covers everything that the sender acknowledged without the receiver.
     pub applied: Vec<u64>,

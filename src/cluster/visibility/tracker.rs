@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::fault_injection::{ServingFault, is_serving_fault};
 use crate::protocol::control::LeaderId;
-use crate::protocol::lease::{Admission, LeaseReply, LeaseRequest, Phase};
+use crate::protocol::lease::{LeaseReply, LeaseRequest, Phase, RoundAdmission};
 use crate::replica::{Incarnation, NodeId};
 
 use super::lag::Lag;
@@ -229,7 +229,7 @@ impl Tracker {
             if has_lease && may_admit && !is_lagging && !peer.is_admitted(round) {
                 peer.admit(round, local.now_ms);
             }
-            admission = peer.is_admitted(round).then(|| Admission { round, applied: Vec::new() });
+            admission = peer.is_admitted(round).then(|| RoundAdmission { round, applied: Vec::new() });
         }
         let grants = local.may_vote && request.voters >= local.voters.id && !refuses && !local.is_dead(from, request.incarnation);
         if grants {
@@ -256,7 +256,7 @@ impl Tracker {
         if reply.lease_ms > 0 {
             self.held.record(from, reply.sent_ms, reply.lease_ms);
         }
-        if let Some(Admission { round, applied }) = reply.admission {
+        if let Some(RoundAdmission { round, applied }) = reply.admission {
             self.admitted((from, reply.from), round, applied);
         }
         for (id, unleased_ms) in reply.unleased_ms.into_iter().filter(|_| reply.voters <= self.local.voters.id) {

@@ -419,7 +419,7 @@ fn the_lease_messages_keep_their_encoding() {
         awaited: vec![10],
         suspects: vec![9],
     };
-    let admission = Some(Admission { round: 9, applied: vec![10] });
+    let admission = Some(RoundAdmission { round: 9, applied: vec![10] });
     let reply = LeaseReply { to: 1, sent_ms: 2, from: 3, voters: (4, 5), lease_ms: 6, unleased_ms: vec![(7, 8)], admission };
     let encoded = [Progress::LeaseRequest(Box::new(request)), Progress::LeaseReply(Box::new(reply))]
         .map(|message| encode(&message).unwrap());

@@ -7,7 +7,7 @@ use troupemq_config::tls::ClientTls;
 use troupemq_config::{CustomSection, Rule, Section, View};
 use url::{Host, Url};
 
-use crate::remote_login::Limits;
+use crate::remote_login::LoginLimits;
 
 /// The server that a section names.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub struct HttpAuthSettings {
     /// `None` if the element is disabled.
     pub(super) target: Option<Target>,
     pub(super) authorization: Option<HeaderValue>,
-    pub(super) limits: Limits,
+    pub(super) limits: LoginLimits,
     pub(super) sends_client_id: bool,
     pub(super) sends_address: bool,
     /// A client whose answer has no permissions may do everything.
@@ -53,7 +53,7 @@ impl CustomSection for HttpAuthSettings {
         ];
         let intro = "A web service decides on each login, and returns the client's permissions. See \
                      [authentication.md](authentication.md#http-service).";
-        Section::new("security/authentication/http", "Authentication by HTTP", intro).rules(rules).rules(Limits::rules(32)).rules(request).rules(ClientTls::rules("tls")).examples(
+        Section::new("security/authentication/http", "Authentication by HTTP", intro).rules(rules).rules(LoginLimits::rules(32)).rules(request).rules(ClientTls::rules("tls")).examples(
             "<security>\n  <authentication>\n    <http><url>https://auth.example.com/mqtt</url></http>\n  </authentication>\n</security>",
             &[
                 "<security><authentication><http/></authentication></security>",
@@ -79,7 +79,7 @@ impl CustomSection for HttpAuthSettings {
         Self {
             target: is_enabled.then(|| target(&http.at("url"), &http.at("tls"), http.get("timeout-ms"), risk)).flatten(),
             authorization,
-            limits: Limits::read(http),
+            limits: LoginLimits::read(http),
             sends_client_id: http.flag("send-client-id"),
             sends_address: http.flag("send-address"),
             is_unrestricted_by_default: http.choice("without-permissions", WITHOUT_PERMISSIONS),

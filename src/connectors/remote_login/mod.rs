@@ -57,7 +57,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Encodes all that the decision depends on. `None` leaves the login to the next authenticator.
     fn request(&self, request: &Request, address: Option<&str>) -> Option<Vec<u8>>;
 
-    /// Returns the decision and the size of the answer, or why there is none. It applies `Limits::timeout`.
+    /// Returns the decision and the size of the answer, or why there is none. It applies `LoginLimits::timeout`.
     fn ask(&self, request: &Bytes) -> impl Future<Output = Result<(Decision, usize), String>> + Send;
 
     /// Whether a client whose grant names no permissions may do everything.
@@ -65,14 +65,14 @@ pub(crate) trait Backend: Send + Sync + 'static {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct LoginLimits {
     pub timeout: Duration,
     pub requests_max: usize,
     cache_ttl_ms: u64,
     cache_len_max: usize,
 }
 
-impl Limits {
+impl LoginLimits {
     pub(crate) fn rules(requests_max: i64) -> [Rule; 4] {
         [
             Rule::number("timeout-ms", 1..=25_000, "The time for an answer. A login waits at most as long again for its turn.")
@@ -174,7 +174,12 @@ impl<B> Drop for Waiter<B> {
 }
 
 impl<B: Backend> RemoteLogins<B> {
-    pub(crate) fn new(backend: B, limits: Limits, rbac: Option<FileRbac>, is_local: IsLocal) -> Result<Arc<Self>, StartError> {
+    pub(crate) fn new(
+        backend: B,
+        limits: LoginLimits,
+        rbac: Option<FileRbac>,
+        is_local: IsLocal,
+    ) -> Result<Arc<Self>, StartError> {
         let options = Opts::new(B::METRIC, format!("Logins that {} or its cache decided.", B::SYSTEM));
         let logins = IntCounterVec::new(options, &["result"]).map_err(|error| StartError(error.to_string()))?;
         let [cache_hits, ..] =

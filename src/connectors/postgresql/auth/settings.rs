@@ -6,7 +6,7 @@ use ring::pbkdf2;
 use troupemq_config::{CustomSection, Rule, Section, View};
 
 use crate::postgresql::server::{self, Server};
-use crate::remote_login::Limits;
+use crate::remote_login::LoginLimits;
 
 pub(super) const ITERATIONS_MAX: u32 = 10_000_000;
 
@@ -19,7 +19,7 @@ pub struct PostgresAuthSettings {
     pub(super) password_query: String,
     pub(super) permissions_query: Option<String>,
     pub(super) pbkdf2: Pbkdf2,
-    pub(super) limits: Limits,
+    pub(super) limits: LoginLimits,
 }
 
 /// The parameters of a PBKDF2 hash.
@@ -68,7 +68,7 @@ impl CustomSection for PostgresAuthSettings {
                      [postgresql.md](postgresql.md#logins-from-a-table).";
         Section::new("security/authentication/postgresql", "Authentication by PostgreSQL", intro)
             .rules(rules)
-            .rules(Limits::rules(8))
+            .rules(LoginLimits::rules(8))
             .rules(server::rules())
             .examples(EXAMPLE, &["<security><authentication><postgresql/></authentication></security>"])
     }
@@ -92,7 +92,7 @@ impl CustomSection for PostgresAuthSettings {
                 algorithm: *section.choice("pbkdf2-digest", DIGESTS),
                 iterations: NonZeroU32::new(section.get("pbkdf2-iterations")).unwrap_or(NonZeroU32::MIN),
             },
-            limits: Limits::read(section),
+            limits: LoginLimits::read(section),
         }
     }
 }

@@ -57,7 +57,7 @@ pub use expiry::ExpiryBatch;
 pub(super) use outbox::REPORTED_BYTES_MAX;
 
 /// What to do with a command of a batch.
-enum Admission {
+enum SequenceCheck {
     Apply,
     /// Applied before: a resend.
     Known,
@@ -86,23 +86,23 @@ impl State {
         let (node, incarnation) = (batch.node, batch.incarnation);
         for (seq, command) in (batch.first_seq..=u64::MAX).zip(batch.commands.iter()) {
             match self.admit(node, incarnation, seq) {
-                Admission::Apply => {
+                SequenceCheck::Apply => {
                     scope.origin = (node, incarnation, seq);
                     let outcome = self.apply_command(scope, command);
                     scope.out.answers.push(Answer { node, incarnation, seq, index: scope.index, outcome });
                 }
-                Admission::Known => {}
-                Admission::Refused => break,
+                SequenceCheck::Known => {}
+                SequenceCheck::Refused => break,
             }
         }
     }
 
     /// Decides whether to apply a command, and if so advances the submitter's sequence number. It
     /// runs per command, because a command may declare its own submitter dead.
-    fn admit(&mut self, node: NodeId, incarnation: Incarnation, seq: u64) -> Admission {
+    fn admit(&mut self, node: NodeId, incarnation: Incarnation, seq: u64) -> SequenceCheck {
         let progress = self.head.nodes.entry(node).or_default();
         if progress.is_dead(incarnation) || incarnation < progress.incarnation {
-            return Admission::Refused;
+            return SequenceCheck::Refused;
         }
         if incarnation > progress.incarnation {
             progress.incarnation = incarnation;
@@ -113,15 +113,15 @@ impl State {
         let progress = self.head.nodes.entry(node).or_default();
         if seq <= progress.last_seq {
             if is_injected(InjectedFault::ResendAppliedAgain) {
-                return Admission::Apply;
+                return SequenceCheck::Apply;
             }
-            return Admission::Known;
+            return SequenceCheck::Known;
         }
         if seq != progress.last_seq + 1 {
-            return Admission::Refused;
+            return SequenceCheck::Refused;
         }
         progress.last_seq = seq;
-        Admission::Apply
+        SequenceCheck::Apply
     }
 
     fn apply_command(&mut self, scope: &mut Scope, command: &Command) -> Outcome {

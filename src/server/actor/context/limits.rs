@@ -23,7 +23,7 @@ pub(crate) const OUTBOX_EVENTS_MAX: usize = 200_000;
 const FETCHES_MAX: usize = 4;
 
 /// A node's limits, and their use.
-pub(crate) struct Limits {
+pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
     pub(crate) windows: ReceiverWindows,
@@ -32,7 +32,7 @@ pub(crate) struct Limits {
     pub(crate) fetches: Arc<Semaphore>,
 }
 
-impl Limits {
+impl NodeLimits {
     pub(super) fn new(settings: &NodeSettings, resources: Resources) -> Self {
         Self {
             resources,
@@ -50,7 +50,7 @@ impl ServerContext {
     #[must_use]
     pub fn with_resources(mut self, resources: Resources) -> Self {
         self.signals.limit_bytes(resources.signals_bytes());
-        self.limits = Limits::new(&self.settings, resources);
+        self.limits = NodeLimits::new(&self.settings, resources);
         self
     }
 

@@ -58,7 +58,7 @@ use calls::Calls;
 use client_rules::ClientRules;
 use flapping::FlappingDetector;
 use held_connects::HeldConnects;
-use limits::Limits;
+use limits::NodeLimits;
 use live::LiveSubscribers;
 use observers::Observers;
 use packet_tap::PacketTap;
@@ -104,7 +104,7 @@ pub struct ServerContext {
     pub signals: SignalBus,
     pub renderer: Arc<dyn Renderer>,
     pub groups: Groups,
-    pub(crate) limits: Limits,
+    pub(crate) limits: NodeLimits,
     pub(crate) peer_streams: PeerStreams,
     /// The last outbox event of each shard that this node has passed to its own clients.
     pub(crate) outbox_handled: Mutex<BTreeMap<ShardId, Position>>,
@@ -167,7 +167,7 @@ impl ServerContext {
     pub fn new(settings: NodeSettings, metrics: Arc<Metrics>, renderer: Arc<dyn Renderer>) -> Self {
         let resources = Resources::default();
         Self {
-            limits: Limits::new(&settings, resources),
+            limits: NodeLimits::new(&settings, resources),
             signals: SignalBus::within(resources.signals_bytes(), Arc::clone(&metrics)),
             throttle: Throttle::new(settings.inbound_bytes_per_s),
             rate_limits: OnceLock::new(),
