@@ -1,4 +1,4 @@
-//! Aliases that keep released names compiling. New code must not use them.
+//! Aliases and methods that keep released names compiling. New code must not use them.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::mqtt::GroupId;
 use crate::queue::{Dispatcher, PrefetchWindow, ReserveRequest, SharedQueueView};
 use crate::replica::access::AccessCommand;
 use crate::replica::backup::Restore;
-use crate::replica::channel::{ChannelCommand, DurableCommand};
+use crate::replica::channel::{ChannelCommand, ChannelKey, DurableCommand, MessageRead};
 use crate::replica::consumer::{Checkpoint, ConsumerCommand};
 use crate::replica::retained_cursor::RetainedPage;
 use crate::replica::{Command, ConnectionRef, QueueRead, ShardId, State, StoredRecords, since};
@@ -157,6 +157,12 @@ impl State {
     #[inline]
     pub fn take_filling(&mut self) -> Option<ByteString> {
         self.take_nearly_full()
+    }
+
+    /// The waiting message of a queue that has this sequence.
+    pub fn read_waiting(&self, key: &ChannelKey, sequence: u64) -> Option<MessageRead> {
+        let (id, channel) = self.channels.find(key)?;
+        Some(self.read_entries(id, [channel.queue.waiting.get(&sequence)?]))
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod actor;
 pub mod congestion;
+mod consumer;
 pub(crate) mod retained;
 
 pub use crate::addon::record_rendered as record_made;

@@ -200,12 +200,6 @@ impl Reporter {
         self.left_out(LeftOut::Refused, 1, detail);
     }
 
-    /// The external system refused a message, and the connector has stored it elsewhere. `detail`
-    /// names the cause and the place.
-    pub fn set_aside(&self, detail: &str) {
-        self.left_out(LeftOut::DeadLetter, 1, detail);
-    }
-
     /// Counts and logs messages that are not passed on. `detail` names them and the cause. Each
     /// reason has its own rate limit, so that a frequent one does not hide a rare one.
     #[doc(hidden)]

@@ -87,12 +87,6 @@ impl State {
         Some(self.read_entries(id, entries.map(|(_, entry)| entry)))
     }
 
-    /// The waiting message of a queue that has this sequence.
-    pub fn read_waiting(&self, key: &ChannelKey, sequence: u64) -> Option<MessageRead> {
-        let (id, channel) = self.channels.find(key)?;
-        Some(self.read_entries(id, [channel.queue.waiting.get(&sequence)?]))
-    }
-
     /// The sequences that a lease holds. `None` if it has ended or has another owner.
     pub fn leased_sequences(&self, id: ChannelId, lease: HolderId, owner: u64) -> Option<impl Iterator<Item = u64>> {
         Some(self.channels.get(id)?.queue.lease_of(lease, owner).ok()?.entries.iter().map(|entry| entry.sequence))

@@ -63,7 +63,7 @@ pub struct State {
     pub(super) groups: Groups,
     pub(super) waits: Waits,
     pub(super) queues: Queues,
-    pub(super) channels: ChannelTable,
+    pub(crate) channels: ChannelTable,
     pub(super) access: AccessTable,
     pub(super) retained: RetainedStore,
     pub(super) outbox: Outbox,
