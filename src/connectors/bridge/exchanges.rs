@@ -154,6 +154,7 @@ impl Exchanges {
     }
 
     pub fn sent(&mut self, id: PacketId, position: Option<u64>) {
+        debug_assert!(IDS.contains(&id.get()), "a resumed session releases only the reserved identifiers");
         match self.open.iter_mut().find(|exchange| exchange.id == id) {
             Some(exchange) => exchange.stage = Stage::Resent,
             None => self.open.push(Exchange { id, position, stage: Stage::Sent }),

@@ -77,6 +77,7 @@ impl Pending {
             return None;
         }
         let (key, body) = self.waiting.pop()?;
+        debug_assert!(self.entries.get(&key).is_some_and(|entry| entry.ticket.is_some()), "a waiting request has a ticket");
         self.entries.get_mut(&key)?.ticket = None;
         self.concurrency.begin();
         Some((key, body))
@@ -84,6 +85,7 @@ impl Pending {
 
     /// Ends a request that was sent, and answers its logins.
     pub(super) fn finish(&mut self, key: &Key, outcome: Outcome, elapsed: Duration) {
+        debug_assert!(self.entries.get(key).is_some_and(|entry| entry.ticket.is_none()), "a sent request stays until it ends");
         self.concurrency.end(elapsed);
         if let Some(entry) = self.entries.remove(key) {
             _ = entry.answer.send(outcome);

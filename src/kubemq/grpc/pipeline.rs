@@ -38,6 +38,7 @@ pub(super) async fn run<S: Submit>(
             biased;
             Some((bytes, reply)) = pending.next() => {
                 pending_bytes -= bytes;
+                debug_assert!(!pending.is_empty() || pending_bytes == 0, "only pending requests can pause reading");
                 if let Some(reply) = reply {
                     _ = replies.send(Ok(reply)).await;
                 }

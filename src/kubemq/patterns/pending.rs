@@ -53,6 +53,7 @@ impl<T> PendingRequests<T> {
 
     pub(super) fn remove(&mut self, key: u128) -> Option<T> {
         let Entry { requester, counted } = self.entries.remove(&key)?;
+        debug_assert!(counted.iter().flatten().all(|name| self.counts.contains_key(name)), "a pending request is counted");
         for name in counted.into_iter().flatten() {
             match self.counts.get_mut(&name) {
                 Some(count) if *count > 1 => *count -= 1,

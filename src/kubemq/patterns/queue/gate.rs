@@ -94,7 +94,8 @@ impl<'a> Entrant<'a> {
 impl Drop for Entrant<'_> {
     fn drop(&mut self) {
         let mut gates = self.channels.gates().0.lock();
-        let Some((_, receivers)) = gates.get_mut(self.key) else { return };
+        let Some((gate, receivers)) = gates.get_mut(self.key) else { return };
+        debug_assert!(Arc::ptr_eq(gate, &self.gate), "the receivers of a queue share one gate");
         *receivers -= 1;
         if *receivers == 0 {
             gates.remove(self.key);
@@ -104,7 +105,8 @@ impl Drop for Entrant<'_> {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.gate.asked.fetch_sub(self.messages, Ordering::AcqRel);
+        let asked = self.gate.asked.fetch_sub(self.messages, Ordering::AcqRel);
+        debug_assert!(asked >= self.messages, "a turn subtracts only what it has added");
         self.gate.answered.notify_one();
     }
 }

@@ -65,6 +65,7 @@ impl Confirmation {
             self.began = Some(due.min(now));
             self.batches.pop_front();
         }
+        debug_assert!(!self.batches.is_empty() || self.bytes == 0, "only unconfirmed batches count as buffered");
         self.confirmed
     }
 }
