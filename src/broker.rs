@@ -1,4 +1,4 @@
-//! The composition root: starts all parts of a node in order and connects them.
+//! The composition root: `Broker` owns all parts of a node. `start` starts and connects them, and `stop` ends them.
 
 mod admin;
 mod authentication;
@@ -12,48 +12,31 @@ mod sample;
 mod services;
 mod session_stats;
 pub(crate) mod settings;
+mod start;
 mod stop;
 
-use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::{Arbiter, ArbiterHandle};
-use tokio::sync::oneshot;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use actix_rt::Arbiter;
+use tokio_util::sync::DropGuard;
 
+use self::start::Startup;
 use crate::actor::ServerContext;
-use crate::actor::auth::{credentials_reload, jwt_reload};
 use crate::actor::context::resources::Resources;
-use crate::actor::control::cluster_events::NodeHooks;
-use crate::actor::control::overload;
-use crate::actor::mailbox::clock;
-use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
-use crate::actor::publish::outbox_consumer::OutboxConsumer;
-use crate::actor::shared::declared;
-use crate::actor::worker::hub::{Hub, Local};
-use crate::addon::sections::{PresenceSettings, SparkplugSettings};
-use crate::addon::supervisor::{AddonRenderer, Supervisor};
-use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
-use crate::cluster::{Cluster, ClusterError, Hooks};
-use crate::config::settings::{HttpListenerKind, PersistenceMode, SHARDS};
+use crate::cluster::{Cluster, ClusterError};
 use crate::config::{Config, Settings};
 use crate::edge::rest::ApiServer;
 use crate::edge::{HttpError, HttpHandle};
-use crate::internal_client::InternalClient;
-use crate::listener::open_files::{FileBudget, TooFewFiles};
+use crate::listener::open_files::TooFewFiles;
 use crate::listener::{Bound, ListenerError};
-use crate::replica::ShardId;
-use crate::service::{ServiceContext, StartError};
-use crate::storage::{Mode, ShardCount, Storage, StorageError};
-use crate::telemetry::{Metrics, MetricsError};
+use crate::service::ServiceContext;
+use crate::storage::{Storage, StorageError};
+use crate::telemetry::MetricsError;
 
-/// An arbiter index must fit into the lowest byte of a connection number.
-const ARBITERS_MAX: usize = 64;
 const POLL: Duration = Duration::from_millis(20);
 
 /// Why the broker failed to start.
@@ -85,15 +68,6 @@ struct ServiceFailure(String);
 
 fn is_service_failure(error: &std::io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<ServiceFailure>() || inner.is::<restart::RestartNeeded>())
-}
-
-thread_local! {
-    /// State shared by the actors of this arbiter.
-    static LOCAL: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
-}
-
-fn local() -> Option<Rc<Local>> {
-    LOCAL.with_borrow(Clone::clone)
 }
 
 /// A running broker.
@@ -137,141 +111,20 @@ impl Broker {
 
     /// Like [`Self::start`], with the byte limits of `<resources>` instead of their defaults.
     pub async fn start_with(settings: &Settings, resources: Resources, data: &Path) -> Result<Self, BrokerError> {
-        Box::pin(Self::start_node(settings, resources, data, None, None)).await
+        Box::pin(Startup { settings, resources, data, config: None, file: None, console: None }.run()).await
     }
 
     /// Like [`Self::start`], with all sections and the services that they configure. `file` is
     /// where the configuration was read from.
     pub async fn start_configured(config: Arc<Config>, file: Option<&Path>, data: &Path) -> Result<Self, BrokerError> {
-        let resources = config.section().map_or_else(Resources::default, Resources::new);
-        Box::pin(Self::start_node(&config.loaded.settings, resources, data, Some((&config, file)), None)).await
+        Box::pin(Startup { file, ..Startup::configured(&config, data) }.run()).await
     }
 
     /// Like [`Self::start_configured`] without a file, and serves the REST API and the console on
     /// `console`. If that port is taken, they use a free one.
     #[doc(hidden)]
     pub async fn start_with_console(config: Arc<Config>, console: SocketAddr, data: &Path) -> Result<Self, BrokerError> {
-        let resources = config.section().map_or_else(Resources::default, Resources::new);
-        Box::pin(Self::start_node(&config.loaded.settings, resources, data, Some((&config, None)), Some(console))).await
-    }
-
-    async fn start_node(
-        settings: &Settings,
-        resources: Resources,
-        data: &Path,
-        config: Option<(&Arc<Config>, Option<&Path>)>,
-        console: Option<SocketAddr>,
-    ) -> Result<Self, BrokerError> {
-        let files = FileBudget::of_this_process(arbiter_count(), settings.http.len() + usize::from(console.is_some()))?;
-        let storage = Arc::new(open_storage(settings, data)?);
-        storage.set_disk_reserve(resources.disk_reserve_bytes);
-        warn_of_oversized(&resources, &storage);
-        let shards = storage.identity().shards;
-        let metrics = Arc::new(Metrics::new()?);
-        let events = settings::event_log(&settings.event_log, data, &metrics).map_err(BrokerError::Runtime)?;
-        let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
-        let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
-        let sections = config.map(|(config, _)| &**config);
-        let authentication = authentication::build(settings, sections, data, &metrics, &events).map_err(BrokerError::Runtime)?;
-        let node = ServerContext::new(settings::node_within(settings, &resources), Arc::clone(&metrics), renderer.clone());
-        let node = Arc::new(
-            node.with_resources(resources)
-                .with_auth_service(authentication.gate)
-                .with_events(events)
-                .with_presence(sections.and_then(Config::section).is_some_and(|it: &PresenceSettings| it.enabled))
-                .with_sparkplug(sections.and_then(Config::section).is_some_and(|it: &SparkplugSettings| it.enabled))
-                .with_flapping_detector(settings::guard(&settings.security)),
-        );
-
-        let arbiters: Vec<Arbiter> = (0..arbiter_count()).map(|_| Arbiter::new()).collect();
-        let handles: Vec<ArbiterHandle> = arbiters.iter().map(Arbiter::handle).collect();
-        node.connect_arbiters(handles.clone());
-        node.connect_hubs(start_hubs(&node, &handles).await?);
-        node.connect_outbox_consumers(start_takers(&node, &handles, shards).await?);
-        let client = InternalClient::new(Arc::clone(&node));
-        let for_addons = client.clone();
-        let supervisor = on_arbiter(&handles, 0, move || Supervisor::start_for(for_addons, renderer)).await?;
-        node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
-
-        let runtime = cluster_runtime()?;
-        let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
-        let zone = sections.and_then(Config::zone).map(str::to_owned);
-        let starting =
-            Cluster::start_in_zone(settings::cluster(settings, shards), zone, Arc::clone(&storage), Arc::clone(&hooks));
-        let cluster = runtime.spawn(starting).await?.map_err(|error| restart::after_failed_start(error, &storage))?;
-        node.connect_cluster(cluster.clone());
-        // Repeat the leadership events that fired before the cluster handle was connected.
-        for shard in (0..cluster.shards()).map(ShardId) {
-            hooks.leadership(shard, cluster.leads(shard));
-        }
-
-        let disk = disk::DiskMonitor::new(Arc::clone(&node), Arc::clone(&storage));
-        // The first sample precedes the first message. The task ends with the runtime.
-        disk.sample().await;
-        drop(runtime.spawn(Arc::clone(&disk).run()));
-        let health = Arc::new(health::NodeHealth::new(client.clone(), cluster.clone(), disk));
-        let sampler = Arc::new(sample::Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
-        let (left_sender, left) = tokio::sync::watch::channel(false);
-        watch_loops(&node, &handles, &runtime);
-        let (declaring, measured) = (Arc::clone(&node), Arc::clone(&node));
-        let mut broker = Self {
-            node,
-            cluster,
-            storage,
-            runtime,
-            arbiters,
-            listeners: Vec::new(),
-            http: Vec::new(),
-            api: None,
-            health: Arc::clone(&health),
-            shutdown: settings::shutdown(&settings.shutdown),
-            admin: None,
-            left,
-            declared: actix_rt::spawn(declared::run(declaring)),
-            overload: actix_rt::spawn(overload::run(measured)),
-            credentials: authentication.watch.map(|watch| actix_rt::spawn(credentials_reload::run(watch))),
-            keys: authentication.keys.map(|keys| actix_rt::spawn(jwt_reload::run(keys))),
-            services: None,
-            admin_service: None,
-            orphans: None,
-        };
-        let admin = admin::NodeAdmin::new(Arc::clone(&broker.node), broker.cluster.clone(), Arc::clone(&health), left_sender);
-        let admin = Arc::new(admin);
-        let parts = services::Parts {
-            admin: Arc::clone(&admin),
-            health: Arc::clone(&health),
-            sampler: Arc::clone(&sampler),
-            files,
-            console,
-        };
-        let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
-        if let Some((config, file)) = config {
-            let context = ServiceContext::new(client.clone(), Arc::clone(config), file.map(Path::to_owned), data.to_owned());
-            authentication.remotes.start(&context).map_err(failed)?;
-            broker.api = services::start(&context, &parts).await.map_err(failed)?;
-            broker.services = Some(context);
-        } else {
-            let stopping = CancellationToken::new();
-            services::start_admin(&client, (settings, None), data, &parts, stopping.clone()).map_err(failed)?;
-            broker.admin_service = Some(stopping.drop_guard());
-        }
-        broker.orphans = Some(actix_rt::spawn(client.finish_start()));
-        for http in settings.http.iter().filter(|http| config.is_none() || http.kind != HttpListenerKind::RestApi) {
-            let address = SocketAddr::new(http.bind_address, http.port);
-            let (element, surface) = settings::surface(http);
-            let (metrics, health) = (Arc::clone(&metrics), Arc::clone(&health));
-            let serving =
-                crate::edge::serve(address, element, surface, files.http_connections_max, metrics, sampler.clone(), health);
-            broker.http.push(serving.await?);
-        }
-        for listener in &settings.listeners {
-            let timeout_ms = settings.restrictions.no_connect_idle_timeout_ms;
-            let options = config.map(|(config, _)| config.listener_options(&listener.name)).unwrap_or_default();
-            broker.listeners.push(crate::listener::start_with(listener, options, &handles, local, timeout_ms, files)?);
-        }
-        health.set_listeners(broker.listeners.clone());
-        broker.admin = open_admin(&broker.runtime, data.to_owned(), admin).await?;
-        Ok(broker)
+        Box::pin(Startup { console: Some(console), ..Startup::configured(&config, data) }.run()).await
     }
 
     /// Resolves when the node is ready for clients.
@@ -321,58 +174,6 @@ impl Broker {
     }
 }
 
-/// Opens the admin socket. A failure is only logged, because the node can serve clients without it.
-async fn open_admin(
-    runtime: &ClusterRuntime,
-    data: PathBuf,
-    handler: Arc<admin::NodeAdmin>,
-) -> Result<Option<AdminHandle>, BrokerError> {
-    let opened = runtime.spawn(async move {
-        // With in-memory persistence, the directory may not exist yet.
-        std::fs::create_dir_all(&data)?;
-        crate::admin::serve(&data, handler)
-    });
-    Ok(match opened.await? {
-        Ok(handle) => Some(handle),
-        Err(error) => {
-            tracing::warn!(%error, "cannot open the admin socket in the data directory; `troupemq cluster` cannot reach this node");
-            None
-        }
-    })
-}
-
-/// Warns of `<resources>` values that do not fit this machine.
-fn warn_of_oversized(resources: &Resources, storage: &Storage) {
-    if let Some(warning) = crate::telemetry::memory_limit_bytes().and_then(|limit| resources.budget_warning(limit)) {
-        tracing::warn!("{warning}");
-    }
-    let volume_bytes = storage.disk_space().map(|space| space.volume.total_bytes);
-    if let Some((reserve_bytes, volume_bytes)) = resources.disk_reserve_bytes.zip(volume_bytes)
-        && reserve_bytes > volume_bytes / 2
-    {
-        tracing::warn!(
-            reserve_bytes,
-            volume_bytes,
-            "<resources><disk-reserve> is more than half of the data volume, so few messages can be stored; lower it"
-        );
-    }
-}
-
-fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageError> {
-    let mode = match settings.persistence {
-        PersistenceMode::File => Mode::File,
-        PersistenceMode::InMemory => Mode::InMemory,
-    };
-    let shards = settings.cluster.shards.map_or(ShardCount::StoredOr(SHARDS), ShardCount::Exactly);
-    let repairs =
-        crate::storage::repair::Repairs { purge_mark_of: crate::cluster::purge_mark_of, may_refill: settings.cluster.enabled };
-    Storage::open_repairing(data, mode, &settings.cluster.node_name, shards, clock::wall_ms(), repairs)
-}
-
-fn arbiter_count() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from).clamp(1, ARBITERS_MAX)
-}
-
 /// A separate runtime for consensus and storage, so that a busy client never delays a heartbeat.
 struct ClusterRuntime(Option<tokio::runtime::Runtime>);
 
@@ -400,64 +201,6 @@ impl Drop for ClusterRuntime {
             runtime.shutdown_background();
         }
     }
-}
-
-fn cluster_runtime() -> Result<ClusterRuntime, BrokerError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(arbiter_count().max(2))
-        .thread_name("cluster")
-        .enable_all()
-        .build()
-        .map_err(BrokerError::Runtime)?;
-    Ok(ClusterRuntime(Some(runtime)))
-}
-
-/// Measures event-loop lag on each arbiter, and on the cluster runtime as a whole.
-fn watch_loops(node: &ServerContext, arbiters: &[ArbiterHandle], runtime: &ClusterRuntime) {
-    for (number, arbiter) in arbiters.iter().enumerate() {
-        arbiter.spawn(node.load.lags.watch(&number.to_string(), &node.metrics));
-    }
-    drop(runtime.spawn(node.load.lags.watch("cluster", &node.metrics)));
-}
-
-async fn start_hubs(node: &Arc<ServerContext>, arbiters: &[ArbiterHandle]) -> Result<Vec<HubMailbox>, BrokerError> {
-    let mut hubs = Vec::new();
-    for index in 0..arbiters.len() {
-        let node = Arc::clone(node);
-        let start = move || {
-            let local = Local::new(node, index);
-            LOCAL.with_borrow_mut(|slot| *slot = Some(Rc::clone(&local)));
-            Hub::start(local)
-        };
-        hubs.push(on_arbiter(arbiters, index, start).await?);
-    }
-    Ok(hubs)
-}
-
-async fn start_takers(
-    node: &Arc<ServerContext>,
-    arbiters: &[ArbiterHandle],
-    shards: u16,
-) -> Result<Vec<ConsumerMailbox>, BrokerError> {
-    let mut takers = Vec::new();
-    for shard in 0..shards {
-        let node = Arc::clone(node);
-        let start = move || OutboxConsumer::start_for(node, ShardId(shard), shards);
-        takers.push(on_arbiter(arbiters, usize::from(shard), start).await?);
-    }
-    Ok(takers)
-}
-
-/// Runs a function on an arbiter and returns its result.
-async fn on_arbiter<T: Send + 'static>(
-    arbiters: &[ArbiterHandle],
-    number: usize,
-    make: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, BrokerError> {
-    let (sender, receiver) = oneshot::channel();
-    let arbiter = arbiters.get(number % arbiters.len().max(1)).ok_or(BrokerError::Stopped)?;
-    arbiter.spawn_fn(move || drop(sender.send(make())));
-    receiver.await.map_err(|_| BrokerError::Stopped)
 }
 
 /// Replaces an unspecified IP address with loopback, so that a local client can connect to it.

@@ -1,0 +1,348 @@
+//! Starts a node: its storage, actors, cluster, services and listeners, in this order.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_rt::{Arbiter, ArbiterHandle};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::admin::NodeAdmin;
+use super::authentication::{self, Authentication, Remotes};
+use super::disk::DiskMonitor;
+use super::health::NodeHealth;
+use super::sample::Sampler;
+use super::services::{self, Parts};
+use super::{Broker, BrokerError, ClusterRuntime, ServiceFailure, restart, settings};
+use crate::actor::ServerContext;
+use crate::actor::auth::{credentials_reload, jwt_reload};
+use crate::actor::context::resources::Resources;
+use crate::actor::control::cluster_events::NodeHooks;
+use crate::actor::control::overload;
+use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
+use crate::actor::publish::outbox_consumer::OutboxConsumer;
+use crate::actor::shared::declared;
+use crate::actor::worker::hub::{Hub, Local};
+use crate::addon::sections::{PresenceSettings, SparkplugSettings};
+use crate::addon::supervisor::{AddonRenderer, Supervisor};
+use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
+use crate::admin::AdminHandle;
+use crate::cluster::{Cluster, Hooks};
+use crate::config::settings::{HttpListenerKind, PersistenceMode, SHARDS};
+use crate::config::{Config, Settings};
+use crate::internal_client::InternalClient;
+use crate::listener::open_files::FileBudget;
+use crate::replica::ShardId;
+use crate::service::{ServiceContext, StartError};
+use crate::storage::{Mode, ShardCount, Storage, StorageError};
+use crate::telemetry::Metrics;
+
+/// An arbiter index must fit into the lowest byte of a connection number.
+const ARBITERS_MAX: usize = 64;
+/// The released target of this module's log events.
+const LOG_TARGET: &str = "troupemq::broker";
+
+thread_local! {
+    /// State shared by the actors of this arbiter.
+    static LOCAL: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
+}
+
+fn local() -> Option<Rc<Local>> {
+    LOCAL.with_borrow(Clone::clone)
+}
+
+/// The inputs of a node's start.
+pub(super) struct Startup<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) resources: Resources,
+    pub(super) data: &'a Path,
+    /// All sections. Without them, the node runs only the admin service.
+    pub(super) config: Option<&'a Arc<Config>>,
+    /// Where `config` was read from.
+    pub(super) file: Option<&'a Path>,
+    /// See `Parts::console`.
+    pub(super) console: Option<SocketAddr>,
+}
+
+impl<'a> Startup<'a> {
+    pub(super) fn configured(config: &'a Arc<Config>, data: &'a Path) -> Self {
+        let resources = config.section().map_or_else(Resources::default, Resources::new);
+        Self { settings: &config.loaded.settings, resources, data, config: Some(config), file: None, console: None }
+    }
+
+    pub(super) async fn run(self) -> Result<Broker, BrokerError> {
+        let http_listeners = self.settings.http.len() + usize::from(self.console.is_some());
+        let files = FileBudget::of_this_process(arbiter_count(), http_listeners)?;
+        let storage = Arc::new(open_storage(self.settings, self.data)?);
+        storage.set_disk_reserve(self.resources.disk_reserve_bytes);
+        warn_of_oversized(&self.resources, &storage);
+
+        let (node, renderer, authentication) = self.build_context()?;
+        let arbiters: Vec<Arbiter> = (0..arbiter_count()).map(|_| Arbiter::new()).collect();
+        let handles: Vec<ArbiterHandle> = arbiters.iter().map(Arbiter::handle).collect();
+        let client = start_actors(&node, &handles, renderer, storage.identity().shards).await?;
+
+        let runtime = cluster_runtime()?;
+        let cluster = self.start_cluster(&node, &storage, &runtime).await?;
+        let disk = start_disk_monitor(&node, &storage, &runtime).await;
+        let health = Arc::new(NodeHealth::new(client.clone(), cluster.clone(), disk));
+        let sampler = Arc::new(Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
+        let (left_sender, left) = tokio::sync::watch::channel(false);
+        watch_loops(&node, &handles, &runtime);
+        let mut broker = Broker {
+            declared: actix_rt::spawn(declared::run(Arc::clone(&node))),
+            overload: actix_rt::spawn(overload::run(Arc::clone(&node))),
+            credentials: authentication.watch.map(|watch| actix_rt::spawn(credentials_reload::run(watch))),
+            keys: authentication.keys.map(|keys| actix_rt::spawn(jwt_reload::run(keys))),
+            node,
+            cluster,
+            storage,
+            runtime,
+            arbiters,
+            health: Arc::clone(&health),
+            shutdown: settings::shutdown(&self.settings.shutdown),
+            left,
+            listeners: Vec::new(),
+            http: Vec::new(),
+            api: None,
+            admin: None,
+            services: None,
+            admin_service: None,
+            orphans: None,
+        };
+
+        let admin = NodeAdmin::new(Arc::clone(&broker.node), broker.cluster.clone(), Arc::clone(&health), left_sender);
+        let parts = Parts { admin: Arc::new(admin), health, sampler, files, console: self.console };
+        self.start_services(&mut broker, &client, &authentication.remotes, &parts).await?;
+        self.open_listeners(&mut broker, &handles, &parts).await?;
+        Ok(broker)
+    }
+
+    /// Builds the state that all actors share. The returned `Authentication` has given its service to that state.
+    fn build_context(&self) -> Result<(Arc<ServerContext>, Arc<AddonRenderer>, Authentication), BrokerError> {
+        let Self { settings, resources, data, .. } = *self;
+        let sections = self.config.map(Arc::as_ref);
+        let metrics = Arc::new(Metrics::new()?);
+        let events = settings::event_log(&settings.event_log, data, &metrics).map_err(BrokerError::Runtime)?;
+        let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
+        let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
+        let mut authentication =
+            authentication::build(settings, sections, data, &metrics, &events).map_err(BrokerError::Runtime)?;
+        let node = ServerContext::new(settings::node_within(settings, &resources), metrics, renderer.clone())
+            .with_resources(resources)
+            .with_auth_service(authentication.gate.take())
+            .with_events(events)
+            .with_presence(sections.and_then(Config::section).is_some_and(|it: &PresenceSettings| it.enabled))
+            .with_sparkplug(sections.and_then(Config::section).is_some_and(|it: &SparkplugSettings| it.enabled))
+            .with_flapping_detector(settings::guard(&settings.security));
+        Ok((Arc::new(node), renderer, authentication))
+    }
+
+    async fn start_cluster(
+        &self,
+        node: &Arc<ServerContext>,
+        storage: &Arc<Storage>,
+        runtime: &ClusterRuntime,
+    ) -> Result<Cluster, BrokerError> {
+        let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(node)));
+        let zone = self.config.and_then(|config| config.zone()).map(str::to_owned);
+        let settings = settings::cluster(self.settings, storage.identity().shards);
+        let starting = Cluster::start_in_zone(settings, zone, Arc::clone(storage), Arc::clone(&hooks));
+        let cluster = runtime.spawn(starting).await?.map_err(|error| restart::after_failed_start(error, storage))?;
+        node.connect_cluster(cluster.clone());
+        // Repeat the leadership events that fired before the cluster handle was connected.
+        for shard in (0..cluster.shards()).map(ShardId) {
+            hooks.leadership(shard, cluster.leads(shard));
+        }
+        Ok(cluster)
+    }
+
+    async fn start_services(
+        &self,
+        broker: &mut Broker,
+        client: &InternalClient,
+        remotes: &Remotes,
+        parts: &Parts,
+    ) -> Result<(), BrokerError> {
+        let failed = |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
+        if let Some(config) = self.config {
+            let file = self.file.map(Path::to_owned);
+            let context = ServiceContext::new(client.clone(), Arc::clone(config), file, self.data.to_owned());
+            remotes.start(&context).map_err(failed)?;
+            broker.api = services::start(&context, parts).await.map_err(failed)?;
+            broker.services = Some(context);
+        } else {
+            let stopping = CancellationToken::new();
+            services::start_admin(client, (self.settings, None), self.data, parts, stopping.clone()).map_err(failed)?;
+            broker.admin_service = Some(stopping.drop_guard());
+        }
+        broker.orphans = Some(actix_rt::spawn(client.finish_start()));
+        Ok(())
+    }
+
+    /// Opens the HTTP listeners that no service has opened, the MQTT listeners and the admin socket.
+    async fn open_listeners(&self, broker: &mut Broker, arbiters: &[ArbiterHandle], parts: &Parts) -> Result<(), BrokerError> {
+        let Parts { admin, health, sampler, files, .. } = parts;
+        for http in self.settings.http.iter().filter(|http| self.config.is_none() || http.kind != HttpListenerKind::RestApi) {
+            let address = SocketAddr::new(http.bind_address, http.port);
+            let (element, surface) = settings::surface(http);
+            let metrics = Arc::clone(&broker.node.metrics);
+            let health = Arc::clone(health);
+            let serving =
+                crate::edge::serve(address, element, surface, files.http_connections_max, metrics, sampler.clone(), health);
+            broker.http.push(serving.await?);
+        }
+        let timeout_ms = self.settings.restrictions.no_connect_idle_timeout_ms;
+        for listener in &self.settings.listeners {
+            let options = self.config.map(|config| config.listener_options(&listener.name)).unwrap_or_default();
+            broker.listeners.push(crate::listener::start_with(listener, options, arbiters, local, timeout_ms, *files)?);
+        }
+        health.set_listeners(broker.listeners.clone());
+        broker.admin = open_admin(&broker.runtime, self.data.to_owned(), Arc::clone(admin)).await?;
+        Ok(())
+    }
+}
+
+/// Starts the hubs, the outbox consumers and the add-on supervisor. They must run before the shards apply entries.
+async fn start_actors(
+    node: &Arc<ServerContext>,
+    arbiters: &[ArbiterHandle],
+    renderer: Arc<AddonRenderer>,
+    shards: u16,
+) -> Result<InternalClient, BrokerError> {
+    node.connect_arbiters(arbiters.to_vec());
+    node.connect_hubs(start_hubs(node, arbiters).await?);
+    node.connect_outbox_consumers(start_outbox_consumers(node, arbiters, shards).await?);
+    let client = InternalClient::new(Arc::clone(node));
+    let for_addons = client.clone();
+    let supervisor = on_arbiter(arbiters, 0, move || Supervisor::start_for(for_addons, renderer)).await?;
+    node.signals.connect(Box::<SupervisorMailbox>::new(supervisor));
+    Ok(client)
+}
+
+async fn start_disk_monitor(node: &Arc<ServerContext>, storage: &Arc<Storage>, runtime: &ClusterRuntime) -> Arc<DiskMonitor> {
+    let disk = DiskMonitor::new(Arc::clone(node), Arc::clone(storage));
+    // The first sample precedes the first message. The task ends with the runtime.
+    disk.sample().await;
+    drop(runtime.spawn(Arc::clone(&disk).run()));
+    disk
+}
+
+/// Opens the admin socket. A failure is only logged, because the node can serve clients without it.
+async fn open_admin(
+    runtime: &ClusterRuntime,
+    data: PathBuf,
+    handler: Arc<NodeAdmin>,
+) -> Result<Option<AdminHandle>, BrokerError> {
+    let opened = runtime.spawn(async move {
+        // With in-memory persistence, the directory may not exist yet.
+        std::fs::create_dir_all(&data)?;
+        crate::admin::serve(&data, handler)
+    });
+    Ok(match opened.await? {
+        Ok(handle) => Some(handle),
+        Err(error) => {
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                "cannot open the admin socket in the data directory; `troupemq cluster` cannot reach this node"
+            );
+            None
+        }
+    })
+}
+
+/// Warns of `<resources>` values that do not fit this machine.
+fn warn_of_oversized(resources: &Resources, storage: &Storage) {
+    if let Some(warning) = crate::telemetry::memory_limit_bytes().and_then(|limit| resources.budget_warning(limit)) {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
+    let volume_bytes = storage.disk_space().map(|space| space.volume.total_bytes);
+    if let Some((reserve_bytes, volume_bytes)) = resources.disk_reserve_bytes.zip(volume_bytes)
+        && reserve_bytes > volume_bytes / 2
+    {
+        tracing::warn!(
+            target: LOG_TARGET,
+            reserve_bytes,
+            volume_bytes,
+            "<resources><disk-reserve> is more than half of the data volume, so few messages can be stored; lower it"
+        );
+    }
+}
+
+fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageError> {
+    let mode = match settings.persistence {
+        PersistenceMode::File => Mode::File,
+        PersistenceMode::InMemory => Mode::InMemory,
+    };
+    let shards = settings.cluster.shards.map_or(ShardCount::StoredOr(SHARDS), ShardCount::Exactly);
+    let repairs =
+        crate::storage::repair::Repairs { purge_mark_of: crate::cluster::purge_mark_of, may_refill: settings.cluster.enabled };
+    Storage::open_repairing(data, mode, &settings.cluster.node_name, shards, clock::wall_ms(), repairs)
+}
+
+fn arbiter_count() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).clamp(1, ARBITERS_MAX)
+}
+
+fn cluster_runtime() -> Result<ClusterRuntime, BrokerError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(arbiter_count().max(2))
+        .thread_name("cluster")
+        .enable_all()
+        .build()
+        .map_err(BrokerError::Runtime)?;
+    Ok(ClusterRuntime(Some(runtime)))
+}
+
+/// Measures event-loop lag on each arbiter, and on the cluster runtime as a whole.
+fn watch_loops(node: &ServerContext, arbiters: &[ArbiterHandle], runtime: &ClusterRuntime) {
+    for (number, arbiter) in arbiters.iter().enumerate() {
+        arbiter.spawn(node.load.lags.watch(&number.to_string(), &node.metrics));
+    }
+    drop(runtime.spawn(node.load.lags.watch("cluster", &node.metrics)));
+}
+
+async fn start_hubs(node: &Arc<ServerContext>, arbiters: &[ArbiterHandle]) -> Result<Vec<HubMailbox>, BrokerError> {
+    let mut hubs = Vec::new();
+    for index in 0..arbiters.len() {
+        let node = Arc::clone(node);
+        let start = move || {
+            let local = Local::new(node, index);
+            LOCAL.with_borrow_mut(|slot| *slot = Some(Rc::clone(&local)));
+            Hub::start(local)
+        };
+        hubs.push(on_arbiter(arbiters, index, start).await?);
+    }
+    Ok(hubs)
+}
+
+async fn start_outbox_consumers(
+    node: &Arc<ServerContext>,
+    arbiters: &[ArbiterHandle],
+    shards: u16,
+) -> Result<Vec<ConsumerMailbox>, BrokerError> {
+    let mut consumers = Vec::new();
+    for shard in 0..shards {
+        let node = Arc::clone(node);
+        let start = move || OutboxConsumer::start_for(node, ShardId(shard), shards);
+        consumers.push(on_arbiter(arbiters, usize::from(shard), start).await?);
+    }
+    Ok(consumers)
+}
+
+/// Runs a function on an arbiter and returns its result.
+async fn on_arbiter<T: Send + 'static>(
+    arbiters: &[ArbiterHandle],
+    number: usize,
+    make: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, BrokerError> {
+    let (sender, receiver) = oneshot::channel();
+    let arbiter = arbiters.get(number % arbiters.len().max(1)).ok_or(BrokerError::Stopped)?;
+    arbiter.spawn_fn(move || drop(sender.send(make())));
+    receiver.await.map_err(|_| BrokerError::Stopped)
+}
