@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{ShardId, State, consumer};
+use crate::replica::{ShardId, State, consumer, since};
 use crate::routing::Matches;
 
 /// Until garbage is collected, a message is in the journal and in a table of both the log and the
@@ -26,8 +26,6 @@ use crate::routing::Matches;
 const WRITES: u64 = 4;
 /// Disk space for one queue entry, without its payload.
 const ENTRY_BYTES: u64 = 256;
-/// The first cluster version that stores a payload of any size once per shard.
-const SHARED_PAYLOADS_VERSION: u16 = 5;
 
 /// How a message is published.
 #[derive(Clone, Copy, Default)]
@@ -224,7 +222,7 @@ fn reserve(
     // Deleting a retained message frees space, so it may use the disk reserve.
     let is_stored = if is_retained { !message.payload.is_empty() } else { queues > 0 };
     if queues > 0 || via_outbox || is_stored {
-        let is_shared = cluster.cluster_version() >= SHARED_PAYLOADS_VERSION || message.payload.len() > INLINE_BYTES_MAX;
+        let is_shared = cluster.cluster_version() >= since::SHARED_PAYLOADS || message.payload.len() > INLINE_BYTES_MAX;
         let in_queues = if is_shared { queues.min(u64::from(cluster.shards())) } else { queues };
         let copies = in_queues + u64::from(is_retained) + u64::from(via_outbox);
         let bytes = (message.size_bytes() as u64).saturating_mul(WRITES * copies).saturating_add(ENTRY_BYTES * (queues + 1));

@@ -21,11 +21,11 @@ use crate::cluster::{Cluster, PeerMessage, StreamPosition, SubmitError, random};
 use crate::mqtt::{Message, QoS, ReasonCode, SubscriptionIds};
 use crate::replica::event::Outcome;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{Command, Incarnation, NodeId, ShardId};
+use crate::replica::{Command, Incarnation, NodeId, ShardId, since};
 use crate::routing::{ClientRoute, Matches};
 use crate::signal::{DropReason, Receiver};
 
-use super::{delivery, is_stored_for, routed_sessions, send_to_node};
+use super::{connection_of, delivery, is_stored_for, routed_sessions, send_to_node};
 
 /// Limit on the unacknowledged messages for one peer. Their bytes are limited to a quarter of the
 /// memory budget. Receiver windows normally slow publishers long before either is reached.
@@ -53,7 +53,7 @@ pub(super) fn send(
     message: &Arc<Message>,
     matches: &Matches,
 ) -> Option<Acknowledged> {
-    let is_numbered = message.qos != QoS::AtMostOnce && cluster.peer_protocol(peer) >= PeerMessage::NUMBERED_SINCE;
+    let is_numbered = message.qos != QoS::AtMostOnce && cluster.peer_protocol(peer) >= since::NUMBERED_MESSAGES;
     if is_numbered
         && let (receivers, incarnation) = receivers_on(peer, message, matches)
         && receivers.iter().any(|(_, qos)| *qos != QoS::AtMostOnce)
@@ -75,11 +75,11 @@ pub(super) fn send(
 fn receivers_on(peer: NodeId, message: &Message, matches: &Matches) -> (Receivers, Incarnation) {
     let (mut receivers, mut newest) = (Receivers::new(), 0);
     for found in &matches.clients {
-        if let Some((_, incarnation, _)) = found.route.state().connection.filter(|connection| connection.0 == peer)
+        if let Some(connection) = connection_of(found.route.state()).filter(|connection| connection.node == peer)
             && !is_stored_for(message, found)
         {
             receivers.push((Arc::clone(&found.route), message.qos.min(found.qos)));
-            newest = newest.max(incarnation);
+            newest = newest.max(connection.incarnation);
         }
     }
     (receivers, newest)
@@ -233,8 +233,8 @@ fn disconnect_receivers(node: &ServerContext, cluster: &Cluster, peer: NodeId, s
     let receivers = stream.messages.items().flat_map(|forwarded| &forwarded.receivers);
     let owed = receivers.filter(|(_, qos)| *qos != QoS::AtMostOnce);
     let mut clients: BTreeMap<_, _> = owed.map(|(route, _)| (&route.client, ShardId(route.shard))).collect();
-    let connection = |client: &str| node.routing.client(client)?.state().connection;
-    clients.retain(|client, _| connection(client).is_some_and(|connection| connection.0 == peer));
+    let connection = |client: &str| connection_of(node.routing.client(client)?.state());
+    clients.retain(|client, _| connection(client).is_some_and(|connection| connection.node == peer));
     for (client, shard) in &clients {
         // A refused command is submitted again at the next tick.
         let kick = Command::Kick { client: (*client).clone(), reason_code: ReasonCode::ServerBusy.byte(), will: true };

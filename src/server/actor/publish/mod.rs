@@ -41,7 +41,7 @@ use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target, consumer};
-use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
+use crate::routing::{ClientMatch, GroupMatch, Matches, Member, RouteState};
 use crate::signal::{DropReason, Receiver};
 
 use admission::{Admission, Refusal, Request, Reservations, admit};
@@ -120,10 +120,10 @@ pub(crate) fn post_directly(node: &ServerContext, message: &Arc<Message>, matche
     if let Some(only) = reserved.overflowing.only_client(matches)
         && reserved.retained.is_none()
         && !topic_name::is_reserved(&message.topic)
-        && let Some(connection) = unstored_connection(message, only).filter(|connection| node.is_local(*connection))
-        && let Some(hub) = node.hub_of(connection.2)
+        && let Some(connection) = unstored_connection(message, only).filter(|connection| node.is_local(connection.key()))
+        && let Some(hub) = node.hub_of(connection.connection)
     {
-        let targets = LocalTargets::from_buf([local_target(message, only, connection.2)]);
+        let targets = LocalTargets::from_buf([local_target(message, only, connection.connection)]);
         hub.post(HubItem::Publish { message: Arc::clone(message), targets });
         if !reserved.overflowing.is_empty() {
             reserved.overflowing.report(node, message, matches, &[]);
@@ -227,13 +227,13 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
         return false; // as in HiveMQ, QoS 0 for offline members is neither queued nor counted
     }
     let Some(member) = readable::next_reader(node, found, &members, message) else { return false };
-    let Some(connection) = member.route.state().connection else { return false };
+    let Some(connection) = connection_of(member.route.state()) else { return false };
     let retain = message.retain && member.options.retain_as_published;
     let subscription_ids: SubscriptionIds = member.identifier.into_iter().collect();
-    if node.is_local(connection) {
+    if node.is_local(connection.key()) {
         let source = Source::Member { group: found.group.clone() };
         let given = delivery(message, QoS::AtMostOnce, retain, subscription_ids);
-        enqueue_local(node, connection.2, Delivery { source, ..given });
+        enqueue_local(node, connection.connection, Delivery { source, ..given });
     } else {
         let shared = PeerMessage::DeliverShared {
             message: Arc::clone(message),
@@ -243,7 +243,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
             retain,
             subscription_ids,
         };
-        if !node.cluster().is_some_and(|cluster| send_to_node(node, cluster, connection.0, shared, Vec::new())) {
+        if !node.cluster().is_some_and(|cluster| send_to_node(node, cluster, connection.node, shared, Vec::new())) {
             let shared_subscription = found.group.full();
             let receiver = Receiver::SharedSubscriptionMember { shared_subscription, client: member.route.client.clone() };
             let lost = delivery(message, QoS::AtMostOnce, retain, SubscriptionIds::new());
@@ -292,10 +292,14 @@ fn is_stored_if_persistent(message: &Message, found: &ClientMatch) -> bool {
     message.qos.min(found.qos) != QoS::AtMostOnce || consumer::is_internal(&found.route.client)
 }
 
+fn connection_of(state: RouteState) -> Option<ConnectionRef> {
+    state.connection.map(ConnectionRef::from_key)
+}
+
 /// The client's connection, if it has one and the message does not go to its replicated queue.
-fn unstored_connection(message: &Message, found: &ClientMatch) -> Option<(u64, u64, u64)> {
+fn unstored_connection(message: &Message, found: &ClientMatch) -> Option<ConnectionRef> {
     let state = found.route.state();
-    state.connection.filter(|_| !(state.persistent && is_stored_if_persistent(message, found)))
+    connection_of(state).filter(|_| !(state.persistent && is_stored_if_persistent(message, found)))
 }
 
 fn local_target(message: &Message, found: &ClientMatch, connection: u64) -> LocalTarget {
@@ -323,15 +327,15 @@ impl Plan {
             self.add_target(ShardId(found.route.shard), target);
             return true;
         }
-        let Some(connection) = found.route.state().connection else { return false };
-        if !node.is_local(connection) {
-            if !self.nodes.contains(&connection.0) {
-                self.nodes.push(connection.0);
+        let Some(connection) = connection_of(found.route.state()) else { return false };
+        if !node.is_local(connection.key()) {
+            if !self.nodes.contains(&connection.node) {
+                self.nodes.push(connection.node);
             }
             return true;
         }
-        let target = local_target(message, found, connection.2);
-        let arbiter = usize::try_from(connection.2 & 0xFF).unwrap_or(0);
+        let target = local_target(message, found, connection.connection);
+        let arbiter = connection.arbiter();
         match self.local.iter_mut().find(|(a, _)| *a == arbiter) {
             Some((_, targets)) => targets.push(target),
             None => self.local.push((arbiter, smallvec![target])),
@@ -385,7 +389,7 @@ pub(crate) fn code_of(matches: &Matches) -> ReasonCode {
 mod tests {
     use super::*;
     use crate::actor::fixture::message;
-    use crate::routing::{ClientRoute, RouteState};
+    use crate::routing::ClientRoute;
 
     #[test]
     fn a_message_for_a_replicated_queue_never_goes_directly_to_the_connection() {
@@ -397,7 +401,7 @@ mod tests {
                 let published = Message { qos: QoS::ExactlyOnce, ..Message::clone(&message(1)) };
                 let is_stored = persistent && qos == QoS::AtLeastOnce;
                 assert_eq!(is_stored_for(&published, &found), is_stored);
-                assert_eq!(unstored_connection(&published, &found), (!is_stored).then_some((1, 2, 3)));
+                assert_eq!(unstored_connection(&published, &found), (!is_stored).then_some(ConnectionRef::from_key((1, 2, 3))));
             }
         }
     }

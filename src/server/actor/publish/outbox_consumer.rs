@@ -29,7 +29,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
-use crate::replica::{Command, OutboxEvent, Position, ShardId, Target};
+use crate::replica::{Command, OutboxEvent, Position, ShardId, Target, since};
 use crate::routing::GroupMatch;
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
@@ -262,7 +262,7 @@ impl OutboxConsumer {
         scanned.bytes = seen.bytes;
         let (mut bytes, mut names) = (0, 0);
         // Older nodes would store a copy of the payload for each report.
-        let is_shared = cluster.cluster_version() >= Command::BYTE_LIMITS_SINCE;
+        let is_shared = cluster.cluster_version() >= since::SHARED_PAYLOADS;
         let first = events.first().and_then(|(_, event)| reported_payload(event)).filter(|_| is_shared);
         for (at, (position, event)) in events.iter().enumerate() {
             let repeated = reported_payload(event).filter(|payload| at > 0 && first.is_some_and(|first| is_same(first, payload)));

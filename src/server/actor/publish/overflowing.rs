@@ -46,7 +46,8 @@ impl Overflowing {
 
     /// Reports the drops. A peer that gets the message for another client offers it to all of its clients.
     pub(super) fn report(&self, node: &ServerContext, message: &Arc<Message>, matches: &Matches, peers: &[NodeId]) {
-        let is_forwarded = |found| peers.iter().any(|peer| unstored_connection(message, found).is_some_and(|at| at.0 == *peer));
+        let is_forwarded =
+            |found| peers.iter().any(|peer| unstored_connection(message, found).is_some_and(|at| at.node == *peer));
         let missed = |index: &usize| match matches.clients.get(*index) {
             Some(found) if is_forwarded(found) => None,
             Some(found) => Some((Receiver::Client(found.route.client.clone()), message.qos.min(found.qos))),

@@ -17,10 +17,10 @@ use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Held, Queue, QueueHead};
-use crate::replica::{Command, NodeId, OutboxEvent, Position, ShardId, State, consumer};
+use crate::replica::{Command, ConnectionRef, NodeId, OutboxEvent, Position, ShardId, State, consumer, since};
 use crate::routing::{ClientRoute, GroupMatch, Matches, RouteState};
 
-use super::forward;
+use super::{connection_of, forward};
 
 /// How long a reading waits for a peer's answer, or for a shard to consume the outboxes, before it fails.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -102,12 +102,12 @@ pub(super) async fn read(node: &ServerContext, receiver: &Watched, catch_up: boo
         return Probed::Failed;
     }
     let connection = match receiver {
-        Watched::Client(route) if shard.is_none() => route.state().connection,
+        Watched::Client(route) if shard.is_none() => connection_of(route.state()),
         _ => return Probed::Reading(stored(node, receiver).unwrap_or_default()),
     };
     match connection {
-        Some(connection) if node.is_local(connection) => Probed::Reading(in_memory(node, connection.2).await),
-        Some((peer, _, connection)) if cluster.peer_protocol(peer) >= PeerMessage::NUMBERED_SINCE => {
+        Some(connection) if node.is_local(connection.key()) => Probed::Reading(in_memory(node, connection.connection).await),
+        Some(ConnectionRef { node: peer, connection, .. }) if cluster.peer_protocol(peer) >= since::NUMBERED_MESSAGES => {
             on_peer(node, cluster, peer, connection).await.map_or(Probed::Failed, Probed::Reading)
         }
         _ => Probed::Gone,
@@ -119,7 +119,7 @@ pub(super) async fn read(node: &ServerContext, receiver: &Watched, catch_up: boo
 async fn reach_queue(node: &ServerContext, cluster: &Cluster, receiver: &Watched, via_outbox: bool) -> bool {
     let (shard, all) = (receiver.shard(node), || (0..cluster.shards()).map(ShardId));
     // A no-op that is applied after this node's earlier commands.
-    let barrier = |shard| cluster.submit(shard, Command::TrimOutbox { through: Position::default() });
+    let barrier = |shard| cluster.submit(shard, Command::no_op());
     if try_join_all(all().filter(|other| via_outbox || shard == Some(*other)).map(barrier)).await.is_err() {
         return false;
     }

@@ -9,12 +9,12 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 
 use crate::actor::context::ServerContext;
-use crate::cluster::{PeerMessage, node_id};
+use crate::cluster::node_id;
 use crate::mqtt::Message;
-use crate::replica::NodeId;
+use crate::replica::{NodeId, since};
 use crate::routing::ClientRoute;
 
-use super::{deliver_local_if, is_stored_for};
+use super::{connection_of, deliver_local_if, is_stored_for};
 
 /// Identifies a session in a few bytes. It is part of the node protocol.
 fn hash(route: &ClientRoute) -> u64 {
@@ -25,7 +25,7 @@ fn hash(route: &ClientRoute) -> u64 {
 pub(super) fn on<'a>(peer: NodeId, routes: impl Iterator<Item = &'a Arc<ClientRoute>>) -> Vec<u64> {
     let is_on_peer = |route: &&Arc<ClientRoute>| {
         let state = route.state();
-        state.persistent && state.connection.is_some_and(|(node, _, _)| node == peer)
+        state.persistent && connection_of(state).is_some_and(|connection| connection.node == peer)
     };
     let mut sessions: Vec<u64> = routes.filter(is_on_peer).map(|route| hash(route)).collect();
     sessions.sort_unstable();
@@ -34,8 +34,7 @@ pub(super) fn on<'a>(peer: NodeId, routes: impl Iterator<Item = &'a Arc<ClientRo
 
 /// Delivers a peer's message to the local clean sessions, and to the persistent ones that it names.
 pub(crate) fn deliver(node: &ServerContext, peer: NodeId, message: &Arc<Message>, sessions: &[u64]) {
-    let names_none =
-        LazyCell::new(|| node.cluster().is_none_or(|cluster| cluster.peer_protocol(peer) < PeerMessage::SESSIONS_SINCE));
+    let names_none = LazyCell::new(|| node.cluster().is_none_or(|cluster| cluster.peer_protocol(peer) < since::ROUTED_SESSIONS));
     deliver_local_if(node, message, |found| {
         let state = found.route.state();
         if !state.persistent {
