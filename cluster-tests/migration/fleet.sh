@@ -41,6 +41,10 @@ issue() {
 
 root ca
 issue ca good device
+# The same content with another signature.
+openssl x509 -in good.crt -CA ca.crt -CAkey ca.key -set_serial 7 -preserve_dates -out first.crt
+openssl x509 -in good.crt -CA ca.crt -CAkey ca.key -set_serial 7 -preserve_dates -out again.crt
+cp good.key again.key
 issue ca revoked device
 issue ca old authority -startdate 20200101000000Z -enddate 20210101000000Z
 by ca -gencrl -crlexts complete -crl_lastupdate 20240101000000Z -out before.crl
@@ -52,6 +56,7 @@ by ca -gencrl -crlexts complete -crl_lastupdate 20250101000000Z -out current.crl
 by ca -gencrl -crlexts complete -crl_lastupdate 20200101000000Z -crl_nextupdate 20200201000000Z -out stale.crl
 by ca -gencrl -out version-1.crl
 cat before.crl current.crl > appended.crl
+by ca -gencrl -crlexts complete -md sha512 | cat before.crl - > then-sha512.crl
 cat ca.crt current.crl > with-list.crt
 
 # A second CA with the same name and another key.

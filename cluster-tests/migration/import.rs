@@ -335,7 +335,7 @@ fn a_difference_is_named_only_for_a_file_that_has_it() {
         ("acl_file inner", "", ":3: acl_file: a message that is refused on delivery"),
         (tls, "", ":3: certfile: clients need TLS 1.3"),
         (required.as_str(), optional.as_str(), ":3: require_certificate: a client certificate with a P-521 key"),
-        (required.as_str(), optional.as_str(), ":3: require_certificate: each certificate in cafile"),
+        (required.as_str(), optional.as_str(), ":3: require_certificate: a revocation list in cafile"),
         ("protocol websockets", "protocol mqtt", ":3: protocol: a packet above 64 KiB"),
         ("persistence true", "persistence false", ":3: persistence: the sessions and retained messages"),
         ("", "max_inflight_bytes 9", "max_inflight_bytes (default)"),

@@ -255,4 +255,12 @@ pub(super) const REVOCATION: &[Row] = &[
         config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/closed-factory.crl",
         checks: &[differs(Admitted(&["built", "good"]), "built good", "good", "revoked intermediate CA")],
     },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/then-sha512.crl",
+        checks: &[same(Admitted(&["good", "revoked"]), "good")],
+    },
+    Row {
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/factory.crt",
+        checks: &[same(Admitted(&["built"]), "")],
+    },
 ];

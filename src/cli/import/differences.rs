@@ -109,7 +109,7 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
         &[POSITIVE],
         "a client certificate with a P-521 key, an RSA key below 2,048 bits or a SHA-1 signature is refused",
     ),
-    ("require_certificate", &[POSITIVE], "each certificate in cafile or capath is trusted, also without the CA that issued it"),
+    ("require_certificate", &[POSITIVE], "a revocation list in cafile is used, also without crlfile"),
     ("retain_available", &[ZERO], REFUSED_WILL),
     ("retained_persistence", &[POSITIVE], STORED_STATE),
     ("sys_interval", &[Absent, POSITIVE], "$SYS topics have QoS 0, and some are not published; see docs/sys-topics.md"),

@@ -202,6 +202,7 @@ fn tls(head: &Line, options: &mut Options, output: &mut Output) -> Option<(Xml, 
             output.error(head, "require_certificate needs cafile or capath; add one");
         }
         tls.set_some("truststore/path", truststore(&authorities, "", output));
+        tls.set("truststore/require-valid-root", true);
         if let Some(line) = options.take(&["crlfile"]) {
             revocation_lists(&line, &authorities, &mut tls, output);
         }

@@ -25,6 +25,8 @@ pub struct ListenerOptions {
     pub proxies_authenticate: bool,
     /// Whether a client certificate is rejected unless its issuer has a revocation list that is valid now.
     pub requires_current_crl: bool,
+    /// Whether a client's chain must end at a self-signed certificate of the trust store that is valid now.
+    pub requires_valid_root: bool,
     /// Empty allows all origins.
     allowed_origins: Vec<String>,
 }
@@ -142,7 +144,7 @@ fn bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-pub(super) fn rules() -> [Rule; 7] {
+pub(super) fn rules() -> [Rule; 8] {
     [
         Rule::flag("*/ipv6-only", false, "A listener on `::` then accepts no IPv4, so that an IPv4 listener can have the same port.").each(ALL),
         Rule::choice(
@@ -182,6 +184,13 @@ pub(super) fn rules() -> [Rule; 7] {
              use, with a warning.",
         )
         .each(WITH_TLS),
+        Rule::flag(
+            "*/tls/truststore/require-valid-root",
+            false,
+            "TLS only: a client's chain must end at a self-signed certificate in the trust store that has not expired, as in Mosquitto. \
+             Otherwise each certificate in the store is trusted.",
+        )
+        .each(WITH_TLS),
         Rule::text(
             "*/allowed-origins/origin",
             "WebSocket only: an origin whose web pages may connect. Clients that send no `Origin` header may always connect.",
@@ -211,6 +220,8 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         print(&listener.at("tls/max-record-size"));
     }
     if WITH_TLS.contains(&kind) {
+        options.requires_valid_root = listener.flag("tls/truststore/require-valid-root");
+        print(&listener.at("tls/truststore/require-valid-root"));
         let required = listener.at("tls/truststore/require-current-crl");
         options.requires_current_crl = listener.flag("tls/truststore/require-current-crl");
         print(&required);

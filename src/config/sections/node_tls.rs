@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use tokio_rustls::rustls::pki_types::UnixTime;
 
 use super::cluster::TRANSPORTS;
-use super::tls::{announce_expiry, block, common_rules, element, open, report};
+use super::tls::{announce, block, common_rules, open, report};
 use crate::schema::{Rule, Section, View};
 use crate::settings::{ClientAuthentication, ClusterSettings, TlsSettings};
-use crate::tls::{Fault, Material, TlsBlock, names, node_config};
+use crate::tls::{Fault, Material, names, node_config};
 
 /// Mutual TLS between nodes.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,7 +90,7 @@ pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsS
             Ok(material) => {
                 check_certificate(&tls.at("keystore/path"), &settings, &cluster.node_name, &material);
                 if cluster.enabled {
-                    announce_expiry(TlsBlock::Server(settings.files.clone()), &material.expiries(), |part| element(tls, part));
+                    announce(tls, &settings.files, &material);
                 }
             }
             Err(error) => report(tls, &error),

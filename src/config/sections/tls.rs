@@ -163,7 +163,7 @@ pub(super) fn server_block(tls: &View<'_>, client_authentication: ClientAuthenti
     if tls.report().errors() == before {
         match open(&settings).and_then(|material| tls::server_config(&settings, &material, &Resumption::none()).map(|_| material))
         {
-            Ok(material) => announce_expiry(TlsBlock::Server(settings.clone()), &material.expiries(), |part| element(tls, part)),
+            Ok(material) => announce(tls, &settings, &material),
             Err(error) => report(tls, &error),
         }
     }
@@ -218,6 +218,14 @@ pub(super) fn open(settings: &TlsSettings) -> Result<Material, TlsError> {
     Files::read(settings)?.parse(settings)
 }
 
+/// Reports the warnings about a server's files.
+pub(super) fn announce(tls: &View<'_>, settings: &TlsSettings, material: &Material) {
+    for warning in material.warnings() {
+        element(tls, warning.part).warning(redacted(tls, warning));
+    }
+    announce_expiry(TlsBlock::Server(settings.clone()), &material.expiries(), |part| element(tls, part));
+}
+
 /// Warns of each file of the block that has expired or will soon, and has a running node watch the files.
 pub(super) fn announce_expiry<'a>(block: TlsBlock, expiries: &[Expiry], element: impl Fn(Part) -> View<'a>) {
     let now_s = expiry::seconds(UnixTime::now());
@@ -246,10 +254,13 @@ pub(super) fn element<'a>(tls: &View<'a>, part: Part) -> View<'a> {
 
 /// Reports an error at the element that caused it.
 pub(super) fn report(tls: &View<'_>, error: &TlsError) {
-    let view = element(tls, error.part);
+    element(tls, error.part).error(redacted(tls, error));
+}
+
+fn redacted(tls: &View<'_>, error: &TlsError) -> String {
     let paths = ["keystore/path", "keystore/private-key-path", "truststore/path"].map(|path| tls.at(path));
     let paths = paths.into_iter().chain(tls.at("truststore").all("crl"));
-    view.error(paths.fold(error.to_string(), |message, path| path.redact_path(&message)));
+    paths.fold(error.to_string(), |message, path| path.redact_path(&message))
 }
 
 pub(super) fn store(store: &View<'_>) -> Option<StoreSettings> {

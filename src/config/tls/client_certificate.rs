@@ -1,11 +1,19 @@
-//! Finds a client's own certificate in a file that may also have the certificates of its CAs.
+//! Finds a client's own certificate in a file that may also have the certificates of its CAs, and the other
+//! forms by which a revocation must recognize it.
 
+use der::asn1::{AnyRef, UintRef};
+use der::{Decode, Encode, Tag};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
+use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::legacy::parse;
 use super::store;
+
+/// The orders of the supported curves (FIPS 186-4 D.1.2), in hexadecimal.
+const P256_ORDER: &[u8] = b"ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551";
+const P384_ORDER: &[u8] = b"ffffffffffffffffffffffffffffffffffffffffffffffffc7634d81f4372ddf581a0db248b0a77aecec196accc52973";
 
 /// The certificate at the lower end of a chain.
 #[derive(Debug)]
@@ -14,6 +22,7 @@ pub struct ClientCertificate {
     pub der: CertificateDer<'static>,
     /// Such as `CN=car-7`. It may contain control characters.
     pub subject: String,
+    pub common_name: Option<String>,
     pub is_ca: bool,
 }
 
@@ -38,8 +47,30 @@ impl ClientCertificate {
             [client] => *client,
             _ => return Err(format!("has the certificates of {} clients; use a file with one", clients.len())),
         };
-        Ok(Self { der: found.as_raw().to_vec().into(), subject: found.subject().to_string(), is_ca: is_ca(found) })
+        let common_name = found.subject().iter_common_name().next().and_then(|name| name.as_str().ok()).map(str::to_owned);
+        Ok(Self { der: found.as_raw().to_vec().into(), subject: found.subject().to_string(), common_name, is_ca: is_ca(found) })
     }
+}
+
+/// Returns the part of a certificate that its CA has signed: the TBSCertificate of RFC 5280 4.1.
+pub fn signed_content(der: &[u8]) -> Option<Vec<u8>> {
+    Vec::<AnyRef<'_>>::from_der(der).ok()?.first()?.to_der().ok()
+}
+
+/// Returns the certificate with the ECDSA signature (r, -s) in place of (r, s). Both are valid, and computing one
+/// from the other needs no key. `None` for other algorithms.
+pub fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
+    let [content, algorithm, signature] = <[AnyRef<'_>; 3]>::try_from(Vec::<AnyRef<'_>>::from_der(der).ok()?).ok()?;
+    // A BIT STRING begins with the number of unused bits.
+    let numbers = Vec::<UintRef<'_>>::from_der(signature.value().strip_prefix(&[0])?).ok()?;
+    let [r, s] = <[UintRef<'_>; 2]>::try_from(numbers).ok()?;
+    // A certificate does not name its issuer's curve, but r is a random number below the curve's order.
+    let order = BigUint::parse_bytes(if r.as_bytes().len() <= 32 { P256_ORDER } else { P384_ORDER }, 16)?;
+    let s = Some(BigUint::from_bytes_be(s.as_bytes())).filter(|s| *s < order)?;
+    let negated = (order - s).to_bytes_be();
+    let mut signature = Vec::from([r, UintRef::new(&negated).ok()?]).to_der().ok()?;
+    signature.insert(0, 0);
+    Vec::from([content, algorithm, AnyRef::new(Tag::BitString, &signature).ok()?]).to_der().ok()
 }
 
 /// Version 1 has no mark for a CA. As in OpenSSL, a self-issued certificate counts as one.

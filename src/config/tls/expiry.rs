@@ -32,6 +32,7 @@ pub struct Expiry {
     name: String,
     /// `ends_s` for a message.
     date: String,
+    is_list: bool,
 }
 
 impl Expiry {
@@ -39,7 +40,18 @@ impl Expiry {
         let (ends_s, at) = (ends.timestamp(), ends.to_datetime());
         let notice_s = (ends_s.saturating_sub(starts.timestamp()) / NOTICE_PARTS).clamp(0, NOTICE_S);
         let date = format!("{}-{:02}-{:02} {:02}:{:02} UTC", at.year(), u8::from(at.month()), at.day(), at.hour(), at.minute());
-        Self { part, ends_s, warns_s: ends_s - notice_s, name: name.to_string().chars().take(NAME_LEN_MAX).collect(), date }
+        Self {
+            part,
+            ends_s,
+            warns_s: ends_s - notice_s,
+            name: name.to_string().chars().take(NAME_LEN_MAX).collect(),
+            date,
+            is_list: false,
+        }
+    }
+
+    pub(super) fn of_list(part: Part, issuer: &X509Name<'_>, starts: ASN1Time, ends: ASN1Time) -> Self {
+        Self { is_list: true, ..Self::new(part, issuer, starts, ends) }
     }
 
     /// Returns the one of `all` that ends first among those that cause a warning at `now_s`.
@@ -50,7 +62,7 @@ impl Expiry {
     /// Says what expires when, and what to do.
     pub fn describe(&self, now_s: i64) -> String {
         let (what, remedy) = match self.part {
-            Part::Crl(_) => ("the revocation list of", "replace it with a newer one"),
+            _ if self.is_list => ("the revocation list of", "replace it with a newer one"),
             Part::Truststore => ("the trusted certificate", "replace or remove it"),
             _ => ("the certificate", "renew it"),
         };

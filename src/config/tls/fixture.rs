@@ -25,16 +25,19 @@ pub struct Identity {
 
 impl Ca {
     pub fn new(name: &str) -> Self {
-        let key = KeyPair::generate().unwrap();
-        let params = ca_params(name);
-        let certificate = params.self_signed(&key).unwrap();
-        Self { issuer: Issuer::new(params, key), certificate }
+        Self::with(name, None, |_| {})
     }
 
     pub fn intermediate(&self, name: &str) -> Self {
+        Self::with(name, Some(self), |_| {})
+    }
+
+    pub(super) fn with(name: &str, parent: Option<&Self>, change: impl FnOnce(&mut CertificateParams)) -> Self {
         let key = KeyPair::generate().unwrap();
-        let params = ca_params(name);
-        let certificate = params.signed_by(&key, &self.issuer).unwrap();
+        let mut params = ca_params(name);
+        change(&mut params);
+        let certificate =
+            parent.map_or_else(|| params.self_signed(&key), |parent| params.signed_by(&key, &parent.issuer)).unwrap();
         Self { issuer: Issuer::new(params, key), certificate }
     }
 
@@ -80,6 +83,10 @@ impl Ca {
     }
 
     pub fn revocation_list(&self, serials: &[u64]) -> String {
+        self.revocation_list_of(2024, serials)
+    }
+
+    pub(super) fn revocation_list_of(&self, year: i32, serials: &[u64]) -> String {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: date_time_ymd(2024, 1, 1),
@@ -87,7 +94,7 @@ impl Ca {
             invalidity_date: None,
         };
         let params = CertificateRevocationListParams {
-            this_update: date_time_ymd(2024, 1, 2),
+            this_update: date_time_ymd(year, 1, 2),
             next_update: date_time_ymd(4000, 1, 1),
             crl_number: SerialNumber::from(1),
             issuing_distribution_point: None,

@@ -6,7 +6,7 @@
 //! webpki decides first, and its verdict stands for every other certificate.
 
 use der::asn1::AnyRef;
-use der::{Decode, Encode};
+use der::{Decode, Encode, Tag, Tagged};
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::crypto::{
@@ -16,9 +16,10 @@ use tokio_rustls::rustls::pki_types::{
     CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
 };
 use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error};
-use x509_parser::extensions::ParsedExtension;
+use x509_parser::extensions::{ExtendedKeyUsage, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
+use super::expiry::seconds;
 use super::revocation::RevocationLists;
 
 /// Intermediate certificates that are considered, which bounds the signature checks of a handshake.
@@ -31,6 +32,15 @@ pub(super) enum Usage {
     Server,
 }
 
+impl Usage {
+    fn is_in(self, allowed: &ExtendedKeyUsage<'_>) -> bool {
+        match self {
+            Self::Client => allowed.client_auth,
+            Self::Server => allowed.server_auth,
+        }
+    }
+}
+
 /// A trust store with its revocation lists.
 #[derive(Debug)]
 pub(super) struct LegacyVerifier {
@@ -38,12 +48,14 @@ pub(super) struct LegacyVerifier {
     anchors: Vec<(Vec<u8>, CertificateDer<'static>)>,
     crls: RevocationLists,
     algorithms: WebPkiSupportedAlgorithms,
+    /// Whether a trust anchor must itself be a CA that is valid now.
+    pub(super) checks_anchors: bool,
 }
 
 impl LegacyVerifier {
     pub(super) fn new(anchors: &[CertificateDer<'static>], crls: RevocationLists, algorithms: WebPkiSupportedAlgorithms) -> Self {
         let anchors = anchors.iter().filter_map(|der| Some((parse(der)?.subject().as_raw().to_vec(), der.clone()))).collect();
-        Self { anchors, crls, algorithms }
+        Self { anchors, crls, algorithms, checks_anchors: false }
     }
 
     /// Reviews a certificate that webpki has rejected with `rejection`.
@@ -65,16 +77,43 @@ impl LegacyVerifier {
         if listed && self.crls.any_names(&leaf) {
             return Err(CertificateError::Revoked.into());
         }
-        if listed && !self.crls.must_be_current {
-            return Ok(());
+        match self.chain(leaf, intermediates, now, usage).and_then(|chain| self.check_chain(&chain, now, usage)) {
+            Err(error) if !listed || self.crls.must_be_current || error == CertificateError::Revoked => Err(error.into()),
+            _ => Ok(()),
         }
-        Ok(self.crls.check(&self.chain(leaf, intermediates, now, usage)?, now)?)
+    }
+
+    /// Checks the revocations and the trust anchor of a verified chain, which begins with the peer's certificate.
+    pub(super) fn check_chain(&self, chain: &[X509Certificate<'_>], now: UnixTime, usage: Usage) -> Result<(), CertificateError> {
+        let [peer, between @ .., anchor] = chain else { return Err(CertificateError::UnknownIssuer) };
+        if self.checks_anchors && peer.as_raw() != anchor.as_raw() {
+            check_root(anchor, between.len(), now, usage)?;
+        }
+        if !self.crls.is_empty() && self.is_anchor_revoked(anchor, now, INTERMEDIATES_MAX) {
+            return Err(CertificateError::Revoked);
+        }
+        self.crls.check(chain, now)
+    }
+
+    /// Whether a CA in the trust store has revoked `anchor`, or one of up to `levels` CAs above it.
+    fn is_anchor_revoked(&self, anchor: &X509Certificate<'_>, now: UnixTime, levels: usize) -> bool {
+        if levels == 0 || is_root(anchor) {
+            return false;
+        }
+        let der = anchor.as_raw();
+        let named = self.anchors.iter().filter(|(subject, _)| subject == anchor.issuer().as_raw());
+        named
+            .filter_map(|(_, issuer)| parse(issuer))
+            .filter(|issuer| may_have_key(issuer, issuer_key_id(anchor)))
+            .filter(|issuer| !can_verify(der, Some(issuer)) || is_signed_by(der, issuer))
+            .any(|issuer| self.crls.revokes_ca(anchor, &issuer, now) || self.is_anchor_revoked(&issuer, now, levels - 1))
     }
 
     /// Returns the certificate that webpki has made a trust anchor from. An anchor's fields lack their DER headers.
-    pub(super) fn certificate_of(&self, anchor: &TrustAnchor<'_>) -> Option<X509Certificate<'_>> {
+    pub(super) fn certificate_of(&self, anchor: &TrustAnchor<'_>, now: UnixTime) -> Option<X509Certificate<'_>> {
         let named = self.anchors.iter().filter(|(subject, _)| subject.ends_with(&anchor.subject));
-        named.filter_map(|(_, der)| parse(der)).find(|found| found.public_key().raw.ends_with(&anchor.subject_public_key_info))
+        let named = named.filter_map(|(_, der)| parse(der));
+        prefer_valid(named.filter(|found| found.public_key().raw.ends_with(&anchor.subject_public_key_info)), now)
     }
 
     /// Whether the trust store contains exactly this certificate.
@@ -131,7 +170,7 @@ impl LegacyVerifier {
                     && is_signed_by(certificate.as_raw(), issuer)
             };
             let named = self.anchors.iter().filter(|(subject, _)| subject == certificate.issuer().as_raw());
-            if let Some(anchor) = named.filter_map(|(_, der)| parse(der)).find(issued) {
+            if let Some(anchor) = prefer_valid(named.filter_map(|(_, der)| parse(der)).filter(issued), now) {
                 chain.extend([certificate, anchor]);
                 return Ok(chain);
             }
@@ -144,10 +183,62 @@ impl LegacyVerifier {
     }
 }
 
+/// A trust store may have a renewed CA certificate next to the expired one.
+fn prefer_valid<'a>(copies: impl Iterator<Item = X509Certificate<'a>>, now: UnixTime) -> Option<X509Certificate<'a>> {
+    copies.min_by_key(|copy| check_dates(copy, now).is_err())
+}
+
+/// Whether a certificate names itself as its issuer. As in OpenSSL, its signature does not matter.
+pub(super) fn is_root(certificate: &X509Certificate<'_>) -> bool {
+    certificate.issuer().as_raw() == certificate.subject().as_raw() && may_have_key(certificate, issuer_key_id(certificate))
+}
+
+/// Applies OpenSSL's rules to a root CA with `below` intermediates under it.
+fn check_root(root: &X509Certificate<'_>, below: usize, now: UnixTime, usage: Usage) -> Result<(), CertificateError> {
+    check_dates(root, now)?;
+    let is_ca = match root.basic_constraints() {
+        Ok(None) => root.version() == X509Version::V1 || matches!(root.key_usage(), Ok(Some(it)) if it.value.key_cert_sign()),
+        _ => may_issue(root, u32::try_from(below).unwrap_or(u32::MAX)),
+    };
+    let fits = root.extended_key_usage().is_ok_and(|allowed| allowed.is_none_or(|it| usage.is_in(it.value)));
+    if is_ca && fits { Ok(()) } else { Err(CertificateError::UnknownIssuer) }
+}
+
+fn issuer_key_id<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
+    certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(key) => key.key_identifier.as_ref().map(|id| id.0),
+        _ => None,
+    })
+}
+
+/// False only if the CA has another key identifier.
+pub(super) fn may_have_key(ca: &X509Certificate<'_>, key_id: Option<&[u8]>) -> bool {
+    ca.extensions().iter().all(|extension| match (extension.parsed_extension(), key_id) {
+        (ParsedExtension::SubjectKeyIdentifier(own), Some(key_id)) => own.0 == key_id,
+        _ => true,
+    })
+}
+
+/// Whether the signature algorithm of a certificate or revocation list is supported with the key of `issuer`,
+/// or with any key if that is `None`.
+pub(super) fn can_verify(der: &[u8], issuer: Option<&X509Certificate<'_>>) -> bool {
+    let has = |der: &[u8], at: usize, algorithm: &[u8]| {
+        Vec::<AnyRef<'_>>::from_der(der).is_ok_and(|fields| fields.get(at).is_some_and(|field| field.value() == algorithm))
+    };
+    default_provider().signature_verification_algorithms.all.iter().any(|known| {
+        has(der, 1, known.signature_alg_id().as_ref())
+            && issuer.is_none_or(|issuer| has(issuer.public_key().raw, 0, known.public_key_alg_id().as_ref()))
+    })
+}
+
 /// Verifies the signature of a certificate or revocation list.
 pub(super) fn is_signed_by(der: &[u8], issuer: &X509Certificate<'_>) -> bool {
     let Ok(fields) = Vec::<AnyRef<'_>>::from_der(der) else { return false };
     let [content, algorithm, signature] = fields.as_slice() else { return false };
+    // The tags are not signed, and others would give a revoked certificate a new fingerprint.
+    if algorithm.tag() != Tag::Sequence || signature.tag() != Tag::BitString {
+        return false;
+    }
     let (Ok(content), [0, signature @ ..]) = (content.to_der(), signature.value()) else { return false };
     let all = default_provider().signature_verification_algorithms.all;
     let candidates = all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm.value());
@@ -163,23 +254,25 @@ fn version_1_key(der: &[u8]) -> Option<Vec<u8>> {
     parse(der).filter(|certificate| certificate.version() == X509Version::V1).map(|found| found.public_key().raw.to_vec())
 }
 
-/// Checks the validity period, the extended key usage, and that no critical extension is ignored.
-fn check_own_fields(certificate: &X509Certificate<'_>, now: UnixTime, usage: Usage) -> Result<(), CertificateError> {
-    let (validity, now) = (certificate.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+fn check_dates(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
+    let validity = certificate.validity();
+    let now = seconds(now);
     if now < validity.not_before.timestamp() {
         return Err(CertificateError::NotValidYet);
     }
     if now > validity.not_after.timestamp() {
         return Err(CertificateError::Expired);
     }
+    Ok(())
+}
+
+/// Checks the validity period, the extended key usage, and that no critical extension is ignored.
+fn check_own_fields(certificate: &X509Certificate<'_>, now: UnixTime, usage: Usage) -> Result<(), CertificateError> {
+    check_dates(certificate, now)?;
     for extension in certificate.extensions() {
         match extension.parsed_extension() {
             ParsedExtension::ExtendedKeyUsage(allowed) => {
-                let fits = match usage {
-                    Usage::Client => allowed.client_auth,
-                    Usage::Server => allowed.server_auth,
-                };
-                if !fits && !allowed.any {
+                if !usage.is_in(allowed) && !allowed.any {
                     return Err(CertificateError::InvalidPurpose);
                 }
             }

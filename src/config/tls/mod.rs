@@ -16,6 +16,8 @@ mod node;
 #[doc(hidden)]
 pub mod pem;
 mod revocation;
+#[cfg(test)]
+mod revocation_test;
 mod server;
 mod store;
 pub mod suites;
@@ -24,13 +26,15 @@ mod verify;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use xxhash_rust::xxh3::Xxh3;
 
 pub use client::{ClientMaterial, ClientTls};
 #[doc(hidden)]
-pub use client_certificate::ClientCertificate;
+pub use client_certificate::{ClientCertificate, signed_content, with_negated_signature};
 #[doc(hidden)]
 pub use expiry::{Expiry, TlsBlock};
 pub use node::{Fault, NodeConfig};
@@ -121,6 +125,28 @@ impl Files {
 /// rustls rejects the combination of certificates, keys and revocation lists.
 pub fn server_config(settings: &TlsSettings, material: &Material, resumption: &Resumption) -> Result<ServerConfig, TlsError> {
     server::build(settings, material, resumption)
+}
+
+/// Returns the verifier that [`server_config`] uses, or `None` if no client certificate is requested.
+///
+/// # Errors
+/// As for [`server_config`].
+#[doc(hidden)]
+pub fn client_verifier(settings: &TlsSettings, material: &Material) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
+    server::verifier(settings, material, server::provider(settings).0)
+}
+
+/// Builds a server configuration without session resumption, so that `verifier` sees every connection.
+///
+/// # Errors
+/// As for [`server_config`].
+#[doc(hidden)]
+pub fn server_config_with_verifier(
+    settings: &TlsSettings,
+    material: &Material,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, TlsError> {
+    server::build_with(settings, material, &Resumption::none(), Some(verifier))
 }
 
 /// Reads the stores and builds a server configuration without ALPN. Performs blocking I/O.

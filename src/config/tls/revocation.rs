@@ -2,6 +2,8 @@
 //!
 //! A list belongs to the CA whose key signed it, and only that CA's newest list counts. webpki takes the
 //! first list with the issuer's name instead, so it is not given any.
+//!
+//! A list with an unsupported signature algorithm or a future date revokes certificates, but replaces no other list.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,12 +16,14 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use super::Part;
 use super::expiry::{Expiry, seconds};
-use super::legacy::is_signed_by;
+use super::legacy::{can_verify, is_signed_by, may_have_key};
 
 /// All lists of a `<tls>` block.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RevocationLists {
     lists: Arc<[RevocationList]>,
+    /// Whether a peer is rejected unless its issuer has a list. Those inside the trust store do not cause that.
+    must_exist: bool,
     /// Whether a peer is rejected unless its issuer has a list that is valid now.
     pub(super) must_be_current: bool,
 }
@@ -27,6 +31,7 @@ pub(super) struct RevocationLists {
 #[derive(Debug)]
 pub(super) struct RevocationList {
     der: CertificateRevocationListDer<'static>,
+    part: Part,
     issuer: Vec<u8>,
     issuer_key_id: Option<Vec<u8>>,
     /// The key that has verified the signature, which saves hashing the list in each handshake.
@@ -50,7 +55,8 @@ struct Scope {
 
 impl RevocationLists {
     pub(super) fn new(lists: Vec<RevocationList>) -> Self {
-        Self { lists: lists.into(), must_be_current: false }
+        let must_exist = lists.iter().any(|list| list.part != Part::Truststore);
+        Self { lists: lists.into(), must_exist, must_be_current: false }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -66,12 +72,11 @@ impl RevocationLists {
         for (depth, (certificate, issuer)) in chain.iter().zip(chain.iter().skip(1)).enumerate() {
             let (is_peer, is_by_anchor) = (depth == 0, depth + 2 == chain.len());
             let may_sign = is_by_anchor || issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.crl_sign()));
-            let applies = |list: &&RevocationList| may_sign && list.is_of(issuer) && list.scope.covers(certificate, is_peer);
-            let lists: Vec<_> = self.lists.iter().filter(applies).collect();
-            if lists.iter().any(|list| list.names(certificate) && !lists.iter().any(|other| other.replaces(list))) {
+            if may_sign && self.revokes(certificate, issuer, is_peer, now) {
                 return Err(CertificateError::Revoked);
             }
-            if is_peer && lists.is_empty() {
+            let lists: Vec<_> = self.covering(certificate, is_peer).filter(|list| may_sign && list.is_of(issuer)).collect();
+            if is_peer && self.must_exist && lists.is_empty() {
                 return Err(CertificateError::UnknownRevocationStatus);
             }
             if is_peer && self.must_be_current && !lists.iter().any(|list| list.is_current(seconds(now))) {
@@ -79,6 +84,36 @@ impl RevocationLists {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn revokes_ca(&self, ca: &X509Certificate<'_>, issuer: &X509Certificate<'_>, now: UnixTime) -> bool {
+        self.revokes(ca, issuer, false, now)
+    }
+
+    fn revokes(&self, certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>, is_peer: bool, now: UnixTime) -> bool {
+        self.covering(certificate, is_peer)
+            .filter(|list| list.names(certificate) && (list.is_of(issuer) || list.may_be_of(issuer)))
+            .any(|list| !self.lists.iter().any(|other| other.replaces(list, seconds(now)) && other.is_of(issuer)))
+    }
+
+    fn covering(&self, certificate: &X509Certificate<'_>, is_peer: bool) -> impl Iterator<Item = &RevocationList> {
+        self.lists.iter().filter(move |list| list.scope.covers(certificate, is_peer))
+    }
+
+    /// Finds the lists that these CAs have signed. Returns warnings about the others, each of which completes a
+    /// sentence about a file.
+    pub(super) fn match_signers(&self, anchors: &[X509Certificate<'_>]) -> Vec<(Part, &'static str)> {
+        let others: Vec<_> = self.lists.iter().filter(|list| !anchors.iter().any(|anchor| list.is_of(anchor))).collect();
+        let mut warnings: Vec<_> = others
+            .iter()
+            .filter(|list| !can_verify(&list.der, None) || anchors.iter().any(|anchor| list.may_be_of(anchor)))
+            .map(|list| (list.part, UNVERIFIABLE))
+            .collect();
+        warnings.dedup();
+        if warnings.is_empty() && self.must_exist && others.len() == self.lists.len() {
+            warnings.push((Part::Crl(0), UNTRUSTED));
+        }
+        warnings
     }
 
     /// Whether any list with the issuer's name has the certificate. For a certificate whose issuer's key is unknown.
@@ -94,7 +129,11 @@ impl RevocationLists {
             None => list.issuer_key_id.clone(),
         };
         let keyed: Vec<_> = self.lists.iter().map(|list| (list, (&list.issuer, key_of(list)))).collect();
-        let newest = keyed.iter().filter(|(list, ca)| !keyed.iter().any(|(other, its)| its == ca && other.replaces(list)));
+        let now_s = seconds(UnixTime::now());
+        let newest = keyed.iter().filter(|(list, ca)| {
+            let at_s = list.expiry.as_ref().map_or(now_s, |expiry| expiry.ends_s.max(now_s));
+            !keyed.iter().any(|(other, its)| its == ca && other.replaces(list, at_s))
+        });
         newest.filter_map(|(list, _)| list.expiry.clone()).collect()
     }
 }
@@ -126,9 +165,9 @@ impl RevocationList {
         }
         serials.sort_unstable();
         let issued = (list.last_update().timestamp(), list.crl_number().cloned());
-        let expiry = list.next_update().map(|next| Expiry::new(part, list.issuer(), list.last_update(), next));
+        let expiry = list.next_update().map(|next| Expiry::of_list(part, list.issuer(), list.last_update(), next));
         let issuer = list.issuer().as_raw().to_vec();
-        Ok(Self { der, issuer, issuer_key_id, signer: OnceLock::new(), scope, issued, expiry, serials })
+        Ok(Self { der, part, issuer, issuer_key_id, signer: OnceLock::new(), scope, issued, expiry, serials })
     }
 
     fn is_of(&self, ca: &X509Certificate<'_>) -> bool {
@@ -141,17 +180,25 @@ impl RevocationList {
         is_signed
     }
 
+    /// Whether the list names the CA as its issuer, but has a signature algorithm that is not supported with its key.
+    fn may_be_of(&self, ca: &X509Certificate<'_>) -> bool {
+        self.issuer == ca.subject().as_raw()
+            && self.signer.get().is_none()
+            && may_have_key(ca, self.issuer_key_id.as_deref())
+            && !can_verify(&self.der, Some(ca))
+    }
+
     fn names(&self, certificate: &X509Certificate<'_>) -> bool {
         self.serials.binary_search_by(|serial| serial.as_slice().cmp(certificate.raw_serial())).is_ok()
     }
 
     /// For two lists of one CA. If their order is unknown, both count.
-    fn replaces(&self, other: &Self) -> bool {
+    fn replaces(&self, other: &Self, at_s: i64) -> bool {
         let is_newer = match (&self.issued, &other.issued) {
             ((_, Some(_)), (_, Some(_))) => self.issued > other.issued,
             ((own_s, _), (other_s, _)) => own_s > other_s,
         };
-        is_newer && self.scope == other.scope
+        is_newer && self.issued.0 <= at_s && self.scope == other.scope
     }
 
     fn is_current(&self, now_s: i64) -> bool {
@@ -159,6 +206,10 @@ impl RevocationList {
     }
 }
 
+const UNVERIFIABLE: &str = "has a list with an unsupported signature algorithm; the certificates in it are refused, but it does \
+                            not count as the list that its CA needs; sign it with SHA-256";
+const UNTRUSTED: &str = "has no list of a CA in the trust store, so the certificates that those CAs issued directly are refused; \
+                         add their lists, or add the intermediate CA that signed this one to the trust store";
 const PARTIAL: &str = "has a delta list, an indirect list or one for only some reasons; use the CA's own complete list";
 
 fn check_ignorable(extension: &X509Extension<'_>) -> Result<(), &'static str> {

@@ -21,7 +21,6 @@ use tokio_rustls::rustls::{
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::legacy::{self, LegacyVerifier, Usage};
-use super::revocation::RevocationLists;
 use super::{Material, Part, TlsError, suites};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
@@ -58,6 +57,8 @@ impl Default for Resumption {
 
 pub(super) fn build(settings: &TlsSettings, material: &Material, resumption: &Resumption) -> Result<ServerConfig, TlsError> {
     let (provider, _) = provider(settings);
+    // A resumed session is not verified, and the list may have expired since its first handshake.
+    let resumption = if material.crls.must_be_current { &Resumption::none() } else { resumption };
     build_with(settings, material, resumption, verifier(settings, material, provider)?)
 }
 
@@ -118,30 +119,41 @@ pub(super) fn verifier(
     if mode == ClientAuthentication::None {
         return Ok(None);
     }
-    let (roots, algorithms) = (roots(settings, material)?, provider.signature_verification_algorithms);
-    let mut webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
+    let algorithms = provider.signature_verification_algorithms;
+    let mut webpki = WebPkiClientVerifier::builder_with_provider(roots(settings, material)?, provider);
     if mode == ClientAuthentication::Optional {
         webpki = webpki.allow_unauthenticated();
     }
     let webpki = webpki.build().map_err(|error| TlsError::new(Part::Truststore, &truststore.path, error))?;
-    let legacy = LegacyVerifier::new(&material.anchors, material.crls.clone(), algorithms);
-    Ok(Some(Arc::new(ClientVerifier { webpki, roots, algorithms, crls: material.crls.clone(), legacy })))
+    let is_anchor =
+        |der: &CertificateDer<'_>| !material.requires_valid_root || legacy::parse(der).is_some_and(|it| legacy::is_root(&it));
+    let (anchors, mut intermediates): (Vec<_>, Vec<_>) = material.anchors.iter().cloned().partition(is_anchor);
+    intermediates.retain(|der| legacy::parse(der).is_some_and(|it| it.is_ca()));
+    let mut legacy = LegacyVerifier::new(&anchors, material.crls.clone(), algorithms);
+    legacy.checks_anchors = material.requires_valid_root;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(anchors);
+    let checks_chain = material.requires_valid_root || !material.crls.is_empty();
+    Ok(Some(Arc::new(ClientVerifier { webpki, roots, intermediates, algorithms, checks_chain, legacy })))
 }
 
 /// Verifies client certificates with webpki and the revocation lists, and reviews those that are rejected.
 #[derive(Debug)]
 struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
-    roots: Arc<RootCertStore>,
+    roots: RootCertStore,
+    /// The CAs of the trust store that are not trust anchors. They complete a client's chain.
+    intermediates: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
-    crls: RevocationLists,
+    /// Whether `LegacyVerifier::check_chain` has anything to check.
+    checks_chain: bool,
     legacy: LegacyVerifier,
 }
 
 impl ClientVerifier {
-    /// Looks for a valid chain that the revocation lists allow. rustls does not reveal the chain that it has
+    /// Looks for a valid chain that passes `check_chain`. rustls does not reveal the chain that it has
     /// verified, so this calls webpki itself.
-    fn verify_with_lists(
+    fn verify_chain(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -151,12 +163,15 @@ impl ClientVerifier {
         let check = |path: &VerifiedPath<'_>| {
             let between: Vec<_> = path.intermediate_certificates().map(webpki::Cert::der).collect();
             let sent = [legacy::parse(end_entity)].into_iter().chain(between.iter().map(|der| legacy::parse(der)));
-            let chain: Option<Vec<_>> = sent.chain([self.legacy.certificate_of(path.anchor())]).collect();
-            chain.ok_or(CertificateError::BadEncoding).and_then(|chain| self.crls.check(&chain, now)).map_err(|error| {
-                // A revocation outweighs what another chain lacks.
-                refusal.set(refusal.take().filter(|earlier| *earlier == CertificateError::Revoked).or(Some(error)));
-                webpki::Error::CertRevoked
-            })
+            let chain: Option<Vec<_>> = sent.chain([self.legacy.certificate_of(path.anchor(), now)]).collect();
+            chain
+                .ok_or(CertificateError::BadEncoding)
+                .and_then(|chain| self.legacy.check_chain(&chain, now, Usage::Client))
+                .map_err(|error| {
+                    // A revocation outweighs what another chain lacks.
+                    refusal.set(refusal.take().filter(|earlier| *earlier == CertificateError::Revoked).or(Some(error)));
+                    webpki::Error::CertRevoked
+                })
         };
         let is_valid = EndEntityCert::try_from(end_entity).is_ok_and(|certificate| {
             let (algorithms, usage) = (self.algorithms.all, KeyUsage::client_auth());
@@ -192,10 +207,12 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let verified = if self.crls.is_empty() {
-            self.webpki.verify_client_cert(end_entity, intermediates, now)
+        let known = self.intermediates.iter().map(|der| CertificateDer::from(der.as_ref()));
+        let intermediates: &[_] = &intermediates.iter().map(|der| der.as_ref().into()).chain(known).collect::<Vec<_>>();
+        let verified = if self.checks_chain {
+            self.verify_chain(end_entity, intermediates, now)
         } else {
-            self.verify_with_lists(end_entity, intermediates, now)
+            self.webpki.verify_client_cert(end_entity, intermediates, now)
         };
         verified.or_else(|rejection| {
             self.legacy.review(rejection, end_entity, intermediates, now, Usage::Client).map(|()| ClientCertVerified::assertion())

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::revocation::{RevocationList, RevocationLists};
-use super::{Expiry, Files, Part, TlsError, ec_key, expiry, jks};
+use super::{Expiry, Files, Part, TlsError, ec_key, expiry, jks, legacy};
 use crate::settings::{ClientAuthentication, StoreSettings, TlsSettings};
 use crate::text;
 
@@ -20,6 +20,7 @@ use crate::text;
 const CHAIN_LEN_MAX: usize = 10;
 /// The tag of a DER sequence, with which every PKCS12 file begins.
 const DER_SEQUENCE: u8 = 0x30;
+const UNUSABLE_LIST: &str = "has an invalid or partial revocation list, which is ignored; use the CA's own complete list";
 const ENCRYPTED_PEM: &[&[u8]] = &[b"-----BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
 /// The parsed contents of a `<tls>` block's files.
@@ -28,6 +29,8 @@ pub struct Material {
     /// The trust anchors for client certificates.
     pub(super) anchors: Vec<CertificateDer<'static>>,
     pub(super) crls: RevocationLists,
+    pub(super) requires_valid_root: bool,
+    warnings: Vec<TlsError>,
 }
 
 impl Material {
@@ -37,6 +40,20 @@ impl Material {
     pub fn requiring_current_crl(mut self, is_required: bool) -> Self {
         self.crls.must_be_current = is_required;
         self
+    }
+
+    /// Sets whether a client's chain must end at a self-signed certificate of the trust store that is valid now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requiring_valid_root(mut self, is_required: bool) -> Self {
+        self.requires_valid_root = is_required;
+        self
+    }
+
+    /// The problems that do not prevent the use of the files.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> &[TlsError] {
+        &self.warnings
     }
 
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
@@ -70,7 +87,24 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
             crls.push(RevocationList::parse(der, Part::Crl(n)).map_err(|message| TlsError::new(Part::Crl(n), path, message))?);
         }
     }
-    Ok(Material { identity, anchors, crls: RevocationLists::new(crls) })
+    let mut warnings = Vec::new();
+    let used = truststore.filter(|_| settings.client_authentication != ClientAuthentication::None);
+    let text = used.and_then(|(bytes, _)| pem(bytes)).unwrap_or_default();
+    // Invalid PEM was reported with the certificates.
+    for der in CertificateRevocationListDer::pem_slice_iter(&text).map_while(Result::ok) {
+        match RevocationList::parse(der, Part::Truststore) {
+            Ok(list) => crls.push(list),
+            Err(_) => warnings.push((Part::Truststore, UNUSABLE_LIST)),
+        }
+    }
+    let crls = RevocationLists::new(crls);
+    warnings.extend(crls.match_signers(&anchors.iter().filter_map(|der| legacy::parse(der)).collect::<Vec<_>>()));
+    let with_path = |(part, message)| {
+        let path = if let Part::Crl(n) = part { settings.crls.get(n)? } else { &settings.truststore.as_ref()?.path };
+        Some(TlsError::new(part, path, message))
+    };
+    let warnings = warnings.into_iter().filter_map(with_path).collect();
+    Ok(Material { identity, anchors, crls, requires_valid_root: false, warnings })
 }
 
 /// Parses a key store. `key` is the content and path of a separate PEM file with the private key.

@@ -160,7 +160,7 @@ fn start_tls(
 ) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let name = settings.name.clone();
-    let (reloader, mut config) = Reloader::start_with(Arc::clone(tls), options.requires_current_crl)
+    let (reloader, mut config) = Reloader::start_with(Arc::clone(tls), options.clone())
         .map_err(|source| ListenerError::Tls { name: name.clone(), source })?;
     config.max_fragment_size = options.tls_record_size_max.map(|size| size + TLS_HEADER_LEN);
     let current = Arc::new(tls::Acceptor::new(config, limit(tls.handshake_timeout_ms)));

@@ -7,8 +7,8 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
 use super::Acceptor;
-use crate::config::settings::{ClientAuthentication, TlsSettings};
-use crate::config::tls::{self, Files, Resumption, TlsError};
+use crate::config::settings::{ClientAuthentication, ListenerOptions, TlsSettings};
+use crate::config::tls::{self, Files, Material, Resumption, TlsError};
 
 /// The interval between checks, as in HiveMQ.
 pub const PERIOD: Duration = Duration::from_secs(10);
@@ -16,7 +16,8 @@ pub const PERIOD: Duration = Duration::from_secs(10);
 /// Tracks the files of a `tls` block.
 pub struct Reloader {
     settings: Arc<TlsSettings>,
-    requires_current_crl: bool,
+    options: ListenerOptions,
+    material: Material,
     resumption: Resumption,
     /// The last fingerprint of their content, or the last read error.
     seen: Result<u128, TlsError>,
@@ -28,15 +29,22 @@ impl Reloader {
     /// # Errors
     /// The files are unreadable or invalid.
     pub fn start(settings: Arc<TlsSettings>) -> Result<(Self, ServerConfig), TlsError> {
-        Self::start_with(settings, false)
+        Self::start_with(settings, ListenerOptions::default())
     }
 
-    /// Like [`Self::start`], with the listener's `require-current-crl`.
-    pub(crate) fn start_with(settings: Arc<TlsSettings>, requires_current_crl: bool) -> Result<(Self, ServerConfig), TlsError> {
+    /// Like [`Self::start`], with the listener's options for its trust store.
+    pub(crate) fn start_with(settings: Arc<TlsSettings>, options: ListenerOptions) -> Result<(Self, ServerConfig), TlsError> {
         let files = Files::read(&settings)?;
-        let mut reloader = Self { settings, requires_current_crl, resumption: Resumption::new(), seen: Ok(files.fingerprint()) };
-        let config = reloader.build(&files)?;
-        Ok((reloader, config))
+        let material = parse(&files, &settings, &options)?;
+        let resumption = Resumption::new();
+        let config = tls::server_config(&settings, &material, &resumption)?;
+        Ok((Self { settings, options, material, resumption, seen: Ok(files.fingerprint()) }, config))
+    }
+
+    /// The contents of the files that were loaded last.
+    #[doc(hidden)]
+    pub fn material(&self) -> &Material {
+        &self.material
     }
 
     /// Returns `None` if nothing changed since the last call, so each change is reported once.
@@ -52,7 +60,7 @@ impl Reloader {
     }
 
     fn build(&mut self, files: &Files) -> Result<ServerConfig, TlsError> {
-        let material = files.parse(&self.settings)?.requiring_current_crl(self.requires_current_crl);
+        let material = parse(files, &self.settings, &self.options)?;
         // A resumed session presents no certificate. Discard old tickets, so that a client whose
         // certificate was just revoked cannot resume.
         let resumption = match self.settings.client_authentication {
@@ -60,9 +68,20 @@ impl Reloader {
             ClientAuthentication::Optional | ClientAuthentication::Required => Resumption::new(),
         };
         let config = tls::server_config(&self.settings, &material, &resumption)?;
+        for warning in material.warnings() {
+            tracing::warn!("{warning}");
+        }
+        self.material = material;
         self.resumption = resumption;
         Ok(config)
     }
+}
+
+fn parse(files: &Files, settings: &TlsSettings, options: &ListenerOptions) -> Result<Material, TlsError> {
+    Ok(files
+        .parse(settings)?
+        .requiring_current_crl(options.requires_current_crl)
+        .requiring_valid_root(options.requires_valid_root))
 }
 
 /// Checks every `period` until the listener stops. An unusable file is logged once, and the
