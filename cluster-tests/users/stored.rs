@@ -101,6 +101,31 @@ async fn a_restore_names_the_users_that_it_brings_back_or_leaves_them_out() {
 }
 
 #[tokio::test]
+async fn a_restore_publishes_no_will_of_a_user_that_it_leaves_out() {
+    let _permit = acquire(Weight::Node);
+    let (old, api) = node(|_| {});
+    put_role(&api, "all", &["#"]).await;
+    let mut clients = Vec::new();
+    for name in ["deleted", "kept"] {
+        put_user(&api, name, "all").await;
+        clients.push(Client::connect(old.mqtt(), &login(name).persistent().will("will", name, 0)).await);
+    }
+    let file = backups::download(&old, &backups::create(&old));
+    drop(clients);
+    let (new, api) = node(|_| {});
+    put_role(&api, "all", &["#"]).await;
+    put_user(&api, "kept", "all").await;
+    let mut watcher = Client::connect(new.mqtt(), &login("kept").named("watcher")).await;
+    watcher.subscribe("will", AtLeastOnce).await;
+    let backup = backups::upload(&new, &file);
+    let arguments = ["backup", "restore", backups::id_of(&backup), "--without-access", "--url", api.base.as_str()];
+    let output = Command::new(program()).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(watcher.text().await, "kept");
+    watcher.nothing().await;
+}
+
+#[tokio::test]
 async fn the_directory_and_the_backup_of_the_first_format_are_served() {
     let _permit = acquire(Weight::Node);
     let (empty, _) = node(|_| {});

@@ -157,7 +157,7 @@ impl Callers {
         let principal = match known {
             Some(principal) => principal,
             None => {
-                let certificate = credentials.certificate.as_deref().map(certificate::fingerprint);
+                let certificate = credentials.certificate.as_deref().map(certificate::digests);
                 let request = credentials.into_request(service, Arc::clone(&self.listener), now.wall_ms);
                 let principal = service.verify(request, address, certificate).await?;
                 let until_mono_ms = now.mono_ms + REMEMBERED_MS;

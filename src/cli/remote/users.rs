@@ -15,7 +15,7 @@ use super::api::{Api, CommonArgs, LONG, page_size, parse, read_secret, segment};
 use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
-use crate::config::tls::ClientCertificate;
+use crate::config::tls::{ClientCertificate, signed_content};
 use crate::edge::rest::model::Timestamp;
 
 const USERS: &str = "access/users";
@@ -373,8 +373,8 @@ struct Revoked {
 }
 
 impl Certificate {
-    /// Returns the API's path, and the subject if a file was given.
-    fn find(&self) -> Result<(String, Option<String>), Error> {
+    /// Returns the API's path, and the certificate if a file was given.
+    fn find(&self) -> Result<(String, Option<ClientCertificate>), Error> {
         let file = Path::new(&self.given);
         if !file.exists() && !self.given.contains(['/', '.']) {
             return Ok((format!("{REVOKED}/{}", segment(&self.given)?), None));
@@ -389,7 +389,7 @@ impl Certificate {
                 file.display()
             )));
         }
-        Ok((format!("{REVOKED}/{sha256}"), Some(subject)))
+        Ok((format!("{REVOKED}/{sha256}"), Some(found)))
     }
 }
 
@@ -402,9 +402,12 @@ pub(super) fn certificate(arguments: &CertificateArgs) -> Result<(), Error> {
             output::print_list(json, &found, ["SHA-256", "REVOKED", "BY", "NOTE"], row, "no revoked certificates")
         }
         CertificateCommand::Revoke { certificate, note } => {
-            let (path, subject) = certificate.find()?;
-            let answer = api.json(api.request(Method::PUT, &path).query(&[("note", note)]))?;
-            let subject = subject.map(|subject| format!(" ({subject})")).unwrap_or_default();
+            let (path, found) = certificate.find()?;
+            let content = found.as_ref().and_then(|it| signed_content(&it.der)).map(|content| fingerprint(&content));
+            let common_name = found.as_ref().and_then(|it| it.common_name.as_deref());
+            let query = [("note", note.as_deref()), ("contentSha256", content.as_deref()), ("commonName", common_name)];
+            let answer = api.json(api.request(Method::PUT, &path).query(&query))?;
+            let subject = found.map(|it| format!(" ({})", visible(&it.subject))).unwrap_or_default();
             output::print(json, &answer, || Ok(format!("revoked {}{subject}", parse::<Revoked>(&answer)?.sha256)))
         }
         CertificateCommand::Accept(certificate) => {

@@ -2,6 +2,8 @@
 //!
 //! Like a position in a store, each is an `Item::AwaitsRetained` of a client id that no client can have.
 
+use std::collections::HashSet;
+
 use bytestring::ByteString;
 use troupemq_core::replica::State;
 use troupemq_core::replica::access::{self, AccessCommand};
@@ -41,6 +43,8 @@ pub(super) struct AccessImport {
     bytes: usize,
     /// The items are read, and not restored.
     is_left_out: bool,
+    /// The users among those items.
+    pub(super) left_out_users: HashSet<String>,
 }
 
 impl AccessImport {
@@ -53,7 +57,11 @@ impl AccessImport {
         let Item::AwaitsRetained { client, filter } = item else { return Ok(false) };
         let malformed = BackupError::NotABackup("a user or a ban cannot be decoded");
         match &**client {
-            access::BACKUP_CLIENT | BAN_CLIENT if self.is_left_out => return Ok(true),
+            access::BACKUP_CLIENT | BAN_CLIENT if self.is_left_out => {
+                let user = filter.strip_prefix(USER).and_then(|record| record.split_once('\0'));
+                self.left_out_users.extend(user.map(|(name, _)| name.to_owned()));
+                return Ok(true);
+            }
             access::BACKUP_CLIENT => {
                 self.records.push(filter.split_once('\0').map(|(key, text)| (key.into(), text.into())).ok_or(malformed)?)
             }
@@ -68,8 +76,10 @@ impl AccessImport {
     }
 
     pub(super) async fn flush(&mut self, job: &Job) -> Result<(), BackupError> {
-        let empty = Self::new(!self.is_left_out);
-        let Self { records, bans, bytes, .. } = std::mem::replace(self, empty);
+        if self.is_left_out {
+            return Ok(());
+        }
+        let Self { records, bans, bytes, .. } = std::mem::take(self);
         if !records.is_empty() {
             restore_records(job, &records, bytes).await?;
         }

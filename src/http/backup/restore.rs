@@ -28,6 +28,7 @@ use super::model::{BackupPhase, ItemKind, LeftOutReason};
 use super::positions::{self, Stores};
 use super::queued::Queued;
 use super::report::Verdict;
+use crate::admin::users::is_will_allowed;
 
 /// Limits of one command. A larger message gets a command of its own.
 const COMMAND_STEPS_MAX: usize = 512;
@@ -58,6 +59,7 @@ pub(super) async fn run(job: &Job, source: &impl Source, is_repeated: bool, with
         created: HashSet::new(),
         expiry_ms: HashMap::new(),
         expired: HashSet::new(),
+        users: HashMap::new(),
         queue: None,
         channels: ChannelImport::default(),
         access: AccessImport::new(with_access),
@@ -87,6 +89,8 @@ struct Restorer<'a, S> {
     expiry_ms: HashMap<ByteString, u64>,
     /// The clients whose sessions had expired before the restore. A new session gets none of their items.
     expired: HashSet<ByteString>,
+    /// The user of each session in the backup. A Will without a persistent session has no known user.
+    users: HashMap<ByteString, Arc<str>>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
     access: AccessImport,
@@ -233,6 +237,7 @@ impl<S: Source> Restorer<'_, S> {
         let (client, interval_s, now_ms) = (&session.facts.client_id, session.session_expiry_interval_s, wall_ms());
         let expires_at_ms =
             session.expires_at_ms.or_else(|| (interval_s != u32::MAX).then_some(now_ms + u64::from(interval_s) * 1000));
+        self.users.extend(session.facts.username.clone().map(|user| (client.clone(), user)));
         self.expiry_ms.extend(expires_at_ms.map(|at_ms| (client.clone(), at_ms)));
         let expires_in_ms = expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms));
         if expires_in_ms == Some(0) {
@@ -408,11 +413,16 @@ impl<S: Source> Restorer<'_, S> {
             let is_restored = session.connection.is_none() && session.facts.listener_port.is_none();
             (has_will(session, &will), is_restored)
         };
+        let is_allowed = self
+            .users
+            .get(&client)
+            .is_none_or(|user| is_will_allowed(&self.job.node, &client, user, &will.message, &self.access.left_out_users));
         let is_published = self.is_repeated && !self.created.contains(&client);
         Ok(match self.read(&client, |state| state.session(&client).map(compare))? {
             Some((true, _)) => Plan::Decided(Verdict::Skipped),
             Some((false, true)) | None if is_published => Plan::Decided(Verdict::Skipped),
             Some(_) if !self.created.contains(&client) => Plan::Decided(SUPERSEDED),
+            _ if !is_allowed => Plan::Decided(SUPERSEDED),
             Some(_) | None => {
                 let due_in_ms =
                     due_at_ms.map_or(u64::from(will.delay_interval_s) * 1000, |at_ms| at_ms.saturating_sub(wall_ms()));

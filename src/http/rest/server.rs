@@ -67,6 +67,7 @@ impl ApiServer {
         modules.extend(routes::modules());
         let monitoring = Data::new(http::App { metrics: Arc::clone(&admin.node().metrics), sampled, health });
         let document = Data::new(Document::of(&modules));
+        let users = admin.node().auth_service().and_then(|service| service.built_in()).cloned();
         let app = move || {
             let guarding = Arc::clone(&access);
             App::new()
@@ -100,8 +101,8 @@ impl ApiServer {
                 None => server.bind(address).map_err(failed("rest-api/listeners/http"))?,
                 Some(tls) => {
                     let timeout = Some(Duration::from_millis(tls.handshake_timeout_ms)).filter(|timeout| !timeout.is_zero());
-                    let config =
-                        tls::server_config(tls, stop.clone()).map_err(|error| format!("<rest-api/listeners/https>: {error}"))?;
+                    let config = tls::server_config(tls, users.clone(), stop.clone())
+                        .map_err(|error| format!("<rest-api/listeners/https>: {error}"))?;
                     let server = server.tls_handshake_timeout(timeout.unwrap_or(HANDSHAKE_TIMEOUT));
                     server.bind_rustls_0_23(address, config).map_err(failed("rest-api/listeners/https"))?
                 }

@@ -23,8 +23,9 @@ pub(super) fn tls(session: &ServerConnection) -> TlsDetails {
     }
 }
 
+/// The `digests` of the client's certificate.
 pub(super) fn certificate_sha256(session: &ServerConnection) -> Option<Arc<str>> {
-    session.peer_certificates()?.first().map(|leaf| crate::auth::certificate::fingerprint(leaf))
+    session.peer_certificates()?.first().map(|leaf| crate::auth::certificate::digests(leaf))
 }
 
 fn certificate(der: &[u8]) -> Option<CertificateDetails> {

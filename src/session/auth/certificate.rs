@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
 
+use super::built_in::{REVOKED_CERTIFICATE, REVOKED_CONTENT};
 use super::file_rbac::{FileRbac, check_names};
 use super::{Answer, Authenticator, CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::config::settings::CertificateName;
+use crate::config::tls::{signed_content, with_negated_signature};
 use crate::mqtt::ReasonCode;
 
 /// The SHA-256 of a certificate in DER, as 64 lowercase hexadecimal digits.
@@ -19,6 +21,27 @@ pub fn fingerprint(der: &[u8]) -> Arc<str> {
         digits
     });
     digits.into()
+}
+
+/// The hashes under which a certificate may be revoked, separated by spaces: its [`fingerprint`], that of its signed
+/// content, and that of its second form if it has an ECDSA signature.
+#[doc(hidden)]
+pub fn digests(der: &[u8]) -> Arc<str> {
+    let others = [signed_content(der), with_negated_signature(der)];
+    let forms = [der].into_iter().chain(others.iter().map_while(Option::as_deref));
+    forms.map(fingerprint).collect::<Vec<_>>().join(" ").into()
+}
+
+/// The certificate's own fingerprint among its [`digests`].
+#[doc(hidden)]
+pub fn fingerprint_in(digests: &str) -> &str {
+    digests.split(' ').next().unwrap_or_default()
+}
+
+/// The prefix and name of each access record that would revoke a certificate with these [`digests`].
+#[doc(hidden)]
+pub fn revocation_keys(digests: &str) -> impl Iterator<Item = (&'static str, &str)> {
+    [REVOKED_CERTIFICATE, REVOKED_CONTENT, REVOKED_CERTIFICATE].into_iter().zip(digests.split(' '))
 }
 
 /// Accepts clients with a certificate. It passes on a client that has none, uses an Authentication
@@ -69,5 +92,22 @@ impl Authenticator for ClientCertificate {
 
     fn serves(&self, _: &str) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::tls::fixture::Ca;
+
+    #[test]
+    fn a_revocation_by_fingerprint_covers_both_forms_of_a_signature() {
+        let first = Ca::new("ca").client(Some("car"), &[], 1).certificate.der().to_vec();
+        let revoked = fingerprint(&first);
+        for form in [with_negated_signature(&first).unwrap(), first] {
+            let digests = digests(&form);
+            assert!(revocation_keys(&digests).any(|key| key == (REVOKED_CERTIFICATE, &*revoked)));
+            assert_eq!(fingerprint_in(&digests), &*fingerprint(&form));
+        }
     }
 }

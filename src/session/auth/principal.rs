@@ -28,7 +28,7 @@ pub struct Principal {
     imposes_client_id: bool,
     /// The record of the built-in user whose password the client has proved.
     user_record: Option<Arc<str>>,
-    /// The fingerprint of the client's certificate, on a node that checks for revocations.
+    /// The `certificate::digests` of the client's certificate, on a node that checks for revocations.
     certificate: Option<Arc<str>>,
 }
 

@@ -141,7 +141,11 @@ impl Admin {
             is_silent,
             queued: inspection::queue(&self.node, connection.connection, 0, false).await.len,
             permissions: permissions::view(Some(&view.principal)),
-            certificate_sha256: view.certificate_sha256.as_deref().map(str::to_owned),
+            certificate_sha256: view
+                .certificate_sha256
+                .as_deref()
+                .map(troupemq_session::auth::certificate::fingerprint_in)
+                .map(str::to_owned),
         })
     }
 

@@ -1,6 +1,7 @@
 //! Revoked client certificates.
 
-use troupemq_session::auth::built_in::REVOKED_CERTIFICATE;
+use troupemq_core::replica::access::SHARD;
+use troupemq_session::auth::built_in::{REVOKED_CERTIFICATE, REVOKED_CONTENT};
 
 use crate::admin::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
@@ -37,12 +38,15 @@ impl Admin {
     pub(crate) async fn revoke_certificate(
         &self,
         sha256: &str,
+        content_sha256: Option<&str>,
         note: Option<String>,
         operator: &str,
     ) -> Result<RevokedCertificate, ApiError> {
         if note.as_ref().is_some_and(|note| note.chars().count() > NOTE_CHARS_MAX) {
             return Err(ApiError::invalid_query("note", "it is longer than 200 characters"));
         }
+        let content = content_sha256.map(normalized).transpose();
+        let content = content.map_err(|_| ApiError::invalid_query("contentSha256", "expected 64 hexadecimal digits"))?;
         let entry = RevokedCertificate {
             sha256: normalized(sha256)?,
             revoked_at: Timestamp::now(),
@@ -52,11 +56,27 @@ impl Admin {
         let text = serde_json::to_string(&entry).map_err(ApiError::internal)?;
         self.catch_up_access().await?;
         let keep = |present: Option<&str>| Ok(Some(present.unwrap_or(&text).to_owned()));
-        Ok(view(&entry.sha256, &self.change_access_record(REVOKED_CERTIFICATE, &entry.sha256, keep).await?.unwrap_or_default()))
+        let stored = self.change_access_record(REVOKED_CERTIFICATE, &entry.sha256, keep).await?;
+        if let Some(content) = content {
+            self.change_access_record(REVOKED_CONTENT, &content, |present| Ok(Some(present.unwrap_or(&entry.sha256).to_owned())))
+                .await?;
+        }
+        Ok(view(&entry.sha256, &stored.unwrap_or_default()))
     }
 
     pub(crate) async fn accept_certificate(&self, sha256: &str) -> Result<(), ApiError> {
-        self.remove_access_record(REVOKED_CERTIFICATE, &normalized(sha256)?).await
+        let sha256 = normalized(sha256)?;
+        self.catch_up_access().await?;
+        let contents: Vec<String> = self.read(SHARD, |state| {
+            let all =
+                state.access().after(REVOKED_CONTENT).map_while(|(key, text)| Some((key.strip_prefix(REVOKED_CONTENT)?, text)));
+            all.filter(|(_, text)| ***text == *sha256).map(|(name, _)| name.to_owned()).collect()
+        })?;
+        // The listed record is removed last, so that a failed request can be repeated.
+        for content in contents {
+            self.change_access_record(REVOKED_CONTENT, &content, |_| Ok(None)).await?;
+        }
+        self.remove_access_record(REVOKED_CERTIFICATE, &sha256).await
     }
 }
 

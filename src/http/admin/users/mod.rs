@@ -15,6 +15,7 @@ use troupemq_session::auth::built_in::BuiltInUsers;
 
 pub(crate) use import::{FILE_BYTES_MAX, ImportOptions};
 pub(super) use offline::Passes;
+pub(crate) use offline::is_will_allowed;
 pub(super) use roles::permission_view;
 
 use super::scan::{CHUNK_MAX, Chunk, Scan};

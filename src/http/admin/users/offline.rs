@@ -14,7 +14,10 @@ use tokio::sync::watch;
 use troupemq_core::replica::session::Session;
 use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State};
 use troupemq_core::signal::ConnectionFacts;
+use troupemq_mqtt::Message;
+use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::context::withdrawn;
+use troupemq_session::auth::Request;
 use troupemq_session::kubemq;
 
 use crate::admin::Admin;
@@ -31,8 +34,16 @@ const CONCURRENT_MAX: usize = 64;
 pub(in crate::admin) struct Passes {
     wanted: watch::Sender<u64>,
     done: watch::Sender<u64>,
-    /// The users that were deleted since the last pass began. Other unknown names may belong to another authenticator.
-    deleted: Mutex<HashSet<String>>,
+    removed: Mutex<Removed>,
+}
+
+/// The logins that were removed since the last pass began.
+#[derive(Default)]
+struct Removed {
+    /// Other unknown names may belong to another authenticator.
+    users: HashSet<String>,
+    /// Those of revoked certificates. A session does not store its certificate's fingerprint.
+    common_names: HashSet<String>,
 }
 
 impl Admin {
@@ -47,7 +58,12 @@ impl Admin {
     }
 
     pub(super) async fn check_sessions_of_deleted(&self, user: &str) {
-        self.passes.deleted.lock().insert(user.to_owned());
+        self.passes.removed.lock().users.insert(user.to_owned());
+        self.check_offline_sessions().await;
+    }
+
+    pub(crate) async fn check_sessions_of_revoked(&self, common_name: String) {
+        self.passes.removed.lock().common_names.insert(common_name);
         self.check_offline_sessions().await;
     }
 
@@ -63,14 +79,14 @@ impl Admin {
     }
 
     async fn withdraw_all(&self) -> Result<(), ApiError> {
-        let deleted = std::mem::take(&mut *self.passes.deleted.lock());
-        let deleted = &deleted;
+        let removed = std::mem::take(&mut *self.passes.removed.lock());
+        let removed = &removed;
         self.catch_up_access().await?;
         self.catch_up(self.shards()).await?;
         let mut scan = Scan::new(self, str::cmp, None, |state: &State, after: Option<&str>| sessions(state, after, select));
         while let Some(found) = scan.next().await? {
             let withdraw = |(_, facts): (_, Arc<ConnectionFacts>)| async move {
-                self.cancel_forbidden_will(&facts, deleted).await?;
+                self.cancel_forbidden_will(&facts, removed).await?;
                 self.withdraw(facts).await
             };
             stream::iter(found).map(Ok).try_for_each_concurrent(CONCURRENT_MAX, withdraw).await?;
@@ -78,17 +94,13 @@ impl Admin {
         Ok(())
     }
 
-    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, deleted: &HashSet<String>) -> Result<(), ApiError> {
-        let (users, client, shard) = (self.built_in()?, &facts.client_id, self.node.shard_of(&facts.client_id));
+    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, removed: &Removed) -> Result<(), ApiError> {
+        let client = &facts.client_id;
+        let shard = self.node.shard_of(client);
         let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
-        let (Some(will), Some(user)) = (will, facts.username.as_deref()) else { return Ok(()) };
-        let is_allowed = match users.user(user) {
-            None => !deleted.contains(user),
-            // A disabled user has no principal.
-            Some(_) => self
-                .stored_principal(client, Some(user))
-                .is_some_and(|it| users.has_tokens || it.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain)),
-        };
+        let Some(will) = will else { return Ok(()) };
+        let is_allowed = facts.tls.common_name().is_none_or(|name| !removed.common_names.contains(name))
+            && facts.username.as_deref().is_none_or(|user| is_will_allowed(&self.node, client, user, &will, &removed.users));
         if !is_allowed && self.cluster.cluster_version() >= Extension::SINCE {
             let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
             self.cluster.submit(shard, cancel.into()).await?;
@@ -119,7 +131,28 @@ impl Admin {
     }
 }
 
+/// Whether the built-in users still allow a Will. An unknown user is refused only if it is in `former_users`.
+pub(crate) fn is_will_allowed(
+    node: &ServerContext,
+    client: &str,
+    user: &str,
+    will: &Message,
+    former_users: &HashSet<String>,
+) -> bool {
+    let Some((rbac, users)) = node.auth_service().and_then(|service| service.rbac().zip(service.built_in())) else { return true };
+    if users.user(user).is_none() {
+        return !former_users.contains(user);
+    }
+    // A disabled user has no principal.
+    let Some(principal) = rbac.principal(&user.into(), &Request { client_id: client.into(), ..Request::default() }) else {
+        return false;
+    };
+    users.has_tokens
+        || (users.revocation(&principal).is_none()
+            && principal.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain))
+}
+
 fn select(session: &Session) -> Option<Arc<ConnectionFacts>> {
-    let is_wanted = session.connection.is_none() && session.facts.username.is_some();
+    let is_wanted = session.connection.is_none() && (session.facts.username.is_some() || session.will.is_some());
     is_wanted.then(|| Arc::clone(&session.facts))
 }

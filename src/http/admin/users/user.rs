@@ -97,11 +97,13 @@ impl Change {
         if self.secret.is_none() && !has_password { Err("the password is missing".to_owned()) } else { Ok(()) }
     }
 
-    /// Whether a user loses a role, is disabled, or is enabled again, with roles that may have changed meanwhile.
+    /// Whether a user loses a role, gets other client ids, is disabled, or is enabled again, with roles that may have
+    /// changed meanwhile.
     fn may_narrow(&self, present: &str) -> bool {
         let present = UserRecord::decode(present);
         let is_lost = |id: &&str| self.roles.as_ref().is_some_and(|roles| !roles.iter().any(|kept| kept == id));
-        present.roles.iter().any(is_lost) || self.is_enabled == Some(!present.is_enabled)
+        let is_rebound = self.client_ids.as_ref().is_some_and(|ids| ids.iter().ne(present.client_ids.iter()));
+        present.roles.iter().any(is_lost) || is_rebound || self.is_enabled == Some(!present.is_enabled)
     }
 
     /// The text of the user's record. `hashes` are those of `secret`.

@@ -45,7 +45,12 @@ struct Search {
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-struct Note {
+#[serde(rename_all = "camelCase")]
+struct Revocation {
+    /// The SHA-256 of the certificate without its signature (`tbsCertificate`). It is then refused with any signature.
+    content_sha256: Option<String>,
+    /// The certificate's common name. The delayed Wills of offline clients whose certificates had it are cancelled.
+    common_name: Option<String>,
     /// For other operators, at most 200 characters.
     note: Option<String>,
 }
@@ -160,7 +165,7 @@ async fn list_revoked_certificates(
 /// The connections that presented it are closed, and new ones are refused.
 #[utoipa::path(
     tag = "Users",
-    params(Note),
+    params(Revocation),
     responses((status = 200, description = "It is revoked on all serving nodes.", body = RevokedCertificate))
 )]
 #[put("/api/v1/access/revoked-certificates/{sha256}")]
@@ -168,9 +173,14 @@ async fn revoke_certificate(
     admin: Data<Admin>,
     caller: Caller,
     sha256: Path<String>,
-    query: Params<Note>,
+    query: Params<Revocation>,
 ) -> Answer<RevokedCertificate> {
-    admin.revoke_certificate(&sha256, query.0.note, &caller.name).await.map(Json)
+    let Revocation { content_sha256, common_name, note } = query.0;
+    let revoked = admin.revoke_certificate(&sha256, content_sha256.as_deref(), note, &caller.name).await?;
+    if let Some(common_name) = common_name {
+        admin.check_sessions_of_revoked(common_name).await;
+    }
+    Ok(Json(revoked))
 }
 
 /// Remove a revocation

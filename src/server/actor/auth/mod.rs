@@ -120,7 +120,7 @@ struct Subject {
     has_token: bool,
     /// Set when a SCRAM exchange has named the user.
     mechanism: Option<Mechanism>,
-    /// The fingerprint of the certificate.
+    /// The `certificate::digests` of the certificate.
     certificate: Option<Arc<str>>,
 }
 
@@ -398,7 +398,7 @@ impl AuthService {
 }
 
 impl Login {
-    /// Sets the fingerprint of the client's certificate, which may be revoked.
+    /// Sets the digests of the client's certificate, which may be revoked.
     pub(crate) fn with_certificate(mut self, sha256: Option<Arc<str>>) -> Self {
         self.subject.certificate = sha256;
         self

@@ -6,12 +6,13 @@ use ahash::{AHashMap, RandomState};
 
 use crate::actor::mailbox::messages::ClientMailbox;
 use crate::auth::Principal;
-use crate::auth::built_in::{REVOKED_CERTIFICATE, USER};
+use crate::auth::built_in::{REVOKED_CERTIFICATE, REVOKED_CONTENT, USER};
+use crate::auth::certificate::revocation_keys;
 
 #[derive(Default)]
 pub(super) struct Watchers {
     /// With the hashes of the access records that concern the connection alone.
-    connections: AHashMap<u64, (ClientMailbox, [Option<u64>; 2])>,
+    connections: AHashMap<u64, (ClientMailbox, Box<[u64]>)>,
     /// (hash, connection), so that a change of one user does not wake all connections.
     by_record: BTreeSet<(u64, u64)>,
     keys: RandomState,
@@ -20,15 +21,15 @@ pub(super) struct Watchers {
 impl Watchers {
     /// `principal` is given if the node has an access table.
     pub(super) fn insert(&mut self, connection: u64, mailbox: ClientMailbox, principal: Option<&Principal>) {
-        let user = principal.and_then(Principal::user_name).map(|name| self.keys.hash_one((USER, &**name)));
-        let certificate =
-            principal.and_then(Principal::certificate).map(|sha256| self.keys.hash_one((REVOKED_CERTIFICATE, sha256)));
-        self.by_record.extend([user, certificate].into_iter().flatten().map(|hash| (hash, connection)));
-        self.connections.insert(connection, (mailbox, [user, certificate]));
+        let user = principal.and_then(Principal::user_name).map(|name| (USER, &**name));
+        let certificate = principal.and_then(Principal::certificate).into_iter().flat_map(revocation_keys);
+        let hashes: Box<[u64]> = certificate.chain(user).map(|key| self.keys.hash_one(key)).collect();
+        self.by_record.extend(hashes.iter().map(|hash| (*hash, connection)));
+        self.connections.insert(connection, (mailbox, hashes));
     }
 
     pub(super) fn remove(&mut self, connection: u64) {
-        for hash in self.connections.remove(&connection).into_iter().flat_map(|(_, hashes)| hashes).flatten() {
+        for hash in self.connections.remove(&connection).into_iter().flat_map(|(_, hashes)| hashes) {
             self.by_record.remove(&(hash, connection));
         }
     }
@@ -40,7 +41,9 @@ impl Watchers {
     /// The connections that a change of these access records may concern.
     pub(super) fn of_records(&self, keys: &[std::sync::Arc<str>]) -> Vec<ClientMailbox> {
         let hash = |key: &str| {
-            [USER, REVOKED_CERTIFICATE].into_iter().find_map(|kind| Some(self.keys.hash_one((kind, key.strip_prefix(kind)?))))
+            [USER, REVOKED_CERTIFICATE, REVOKED_CONTENT]
+                .into_iter()
+                .find_map(|kind| Some(self.keys.hash_one((kind, key.strip_prefix(kind)?))))
         };
         // Any connection may have a role.
         let Some(hashes) = keys.iter().map(|key| hash(key)).collect::<Option<Vec<u64>>>() else { return self.all() };

@@ -19,6 +19,7 @@ pub use authenticator::BuiltInAuthenticator;
 pub use records::{UserRecord, decode_permissions, encode_permissions, is_client_id_pattern};
 
 use super::Principal;
+use super::certificate::revocation_keys;
 use crate::config::rbac::Role;
 
 /// Its text is a [`UserRecord`].
@@ -27,6 +28,9 @@ pub const USER: &str = "user/";
 pub const ROLE: &str = "role/";
 /// The name is a certificate's `fingerprint`. Only the presence of the record matters here.
 pub const REVOKED_CERTIFICATE: &str = "certificate/";
+/// The name is the SHA-256 of a revoked certificate's signed content. The text is the certificate's fingerprint.
+#[doc(hidden)]
+pub const REVOKED_CONTENT: &str = "certificate-content/";
 
 /// The cache of decoded roles is emptied at this size, so that it does not keep deleted ones.
 const DECODED_ROLES_MAX: usize = 65_536;
@@ -81,9 +85,15 @@ impl BuiltInUsers {
         user.is_enabled.then(|| user.roles.iter().filter_map(|id| self.role(id)).collect())
     }
 
+    /// Takes the result of `certificate::digests`.
+    #[doc(hidden)]
+    pub fn is_certificate_revoked(&self, digests: &str) -> bool {
+        revocation_keys(digests).any(|(kind, name)| self.records.get(&format!("{kind}{name}")).is_some())
+    }
+
     /// Why the certificate, the password or the client id that a client logged in with is not valid now.
     pub fn revocation(&self, principal: &Principal) -> Option<&'static str> {
-        if principal.certificate().is_some_and(|sha256| self.records.get(&[REVOKED_CERTIFICATE, sha256].concat()).is_some()) {
+        if principal.certificate().is_some_and(|digests| self.is_certificate_revoked(digests)) {
             return Some("the client certificate is revoked");
         }
         let name = principal.user_name().filter(|_| principal.follows_user())?;
