@@ -42,9 +42,12 @@ issue() {
 root ca
 issue ca good device
 # The same content with another signature.
-openssl x509 -in good.crt -CA ca.crt -CAkey ca.key -set_serial 7 -preserve_dates -out first.crt
-openssl x509 -in good.crt -CA ca.crt -CAkey ca.key -set_serial 7 -preserve_dates -out again.crt
-cp good.key again.key
+echo authorityKeyIdentifier=keyid > device.ext
+request -x509 -days 30 -subj /CN=again -keyout again.key -out self-signed.crt
+for copy in first again; do
+    openssl x509 -in self-signed.crt -CA ca.crt -CAkey ca.key -set_serial 7 -preserve_dates -clrext \
+        -extfile device.ext -out "$copy.crt"
+done
 issue ca revoked device
 issue ca old authority -startdate 20200101000000Z -enddate 20210101000000Z
 by ca -gencrl -crlexts complete -crl_lastupdate 20240101000000Z -out before.crl
