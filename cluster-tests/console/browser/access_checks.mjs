@@ -1,4 +1,4 @@
-// Adds the first device to a node with built-in users, and finds out why it gets no messages.
+// Adds the first device to a node with built-in users, and finds out why it gets no messages. Then changes and restores a user.
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
@@ -69,7 +69,41 @@ async function diagnose() {
   await inspect("certificates");
 }
 
+async function bindClientIds() {
+  const row = main.getByRole("row", { name: "bus-1" });
+  const connectAs = async (clientId) => (await mqtt.connectAsync(brokers[0], { protocolVersion: 5, clientId, username: "bus-1", password: "new", reconnectPeriod: 0 })).endAsync();
+  await open("Users");
+  await submit("Change", { "Client ids": "gateway\n\n${{username}}-*\n" }, row);
+  await sees("${{username}}-*", row);
+  await inspect("client-ids");
+  await submit("Change", { "New password": "new" }, row);
+  await connectAs("bus-1-door");
+  await assert.rejects(connectAs("other"), /Connection refused/);
+  await submit("Change", { "Client ids": "" }, row);
+  await connectAs("other");
+}
+
+async function restoreDeletedUser() {
+  await open("Backups");
+  await confirm("Create backup");
+  await button("Restore").waitFor();
+  await open("Users");
+  await confirm("Delete", main.getByRole("row", { name: "bus-1" }));
+  await open("Backups");
+  await button("Restore").click();
+  await dialog.getByLabel("Leave out users").check();
+  await inspect("dialog-restore");
+  await button("Restore", dialog).click();
+  await sees("Restore completed");
+  assert.doesNotMatch(await main.innerText(), /bus-1/);
+  await confirm("Restore");
+  await sees("Added 1 user that the cluster did not have, or had deleted: bus-1");
+  await inspect("restored-users");
+}
+
 await run(async () => {
   await firstDevice();
   await diagnose();
+  await bindClientIds();
+  await restoreDeletedUser();
 });

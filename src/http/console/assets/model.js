@@ -89,7 +89,7 @@
 /**
  * @typedef {{id: string, createdAt: string, state: string, node: string, bytes?: number, failReason?: string,
  *   progress?: {phase: string, percent: number}, contents?: Contents, restored?: Contents, skipped?: Contents,
- *   leftOut?: LeftOut[]}} Backup
+ *   leftOut?: LeftOut[], restoredUsers?: {count: number, names: string[]}}} Backup
  */
 /**
  * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,
@@ -107,7 +107,7 @@
  */
 /** @typedef {{node: string, level: string}} LogLevel */
 /** @typedef {{id: string, createdAt: string, bytes: number, node: string}} Archive */
-/** @typedef {{name: string, roles: string[], enabled: boolean, mechanisms: string[]}} User */
+/** @typedef {{name: string, roles: string[], enabled: boolean, mechanisms: string[], clientIds?: string[]}} User */
 /** @typedef {Record<"topic" | "activity" | "qos" | "retain" | "sharedSubscription" | "sharedGroup", string>} Permission */
 /** @typedef {{id: string, permissions: Permission[]}} Role */
 /** @typedef {{sha256: string, revokedAt: string, revokedBy: string, note?: string}} RevokedCertificate */

@@ -4,7 +4,7 @@ import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, badge, card, code, dim, download, field, heading, live, missing, size, time } from "../widgets.js";
+import { action, badge, card, code, dim, download, field, heading, href, live, missing, size, time } from "../widgets.js";
 
 /** @import { Backup, Contents, LeftOut, List } from "../model.js" */
 
@@ -34,8 +34,12 @@ export default function backups(context) {
     const restore = action(context, {
       label: "Restore",
       title: `Restore ${id}?`,
-      body: () => h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. Users that were deleted since come back. The Wills of clients that were connected are published. Clients may get messages again that they received after the backup."),
-      run: () => api.send("POST", path).then(() => `Restoring ${id}.`),
+      body: () => [
+        h("p", {}, "Its contents are merged into the running cluster. Nothing is removed. The Wills of clients that were connected are published. Clients may get messages again that they received after the backup."),
+        h("p", {}, "Users that were deleted since the backup can log in again, unless you leave them out."),
+        field("Leave out users, roles, revoked certificates and bans", "withoutAccess", { type: "checkbox" }),
+      ],
+      run: (_, data) => api.send("POST", path, { query: { access: data.has("withoutAccess") ? "false" : null } }).then(() => `Restoring ${id}.`),
       then,
     });
     const remove = action(context, {
@@ -70,7 +74,7 @@ function state({ state, progress, leftOut }) {
 }
 
 /** @param {Backup} backup */
-function describe({ failReason, contents, restored, skipped, leftOut = [] }) {
+function describe({ node, failReason, contents, restored, restoredUsers, skipped, leftOut = [] }) {
   const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels, channelMessages, accessItems }) =>
     `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained` +
     (channels + channelMessages > 0 ? `, ${format.count(channels, "channel")}, ${format.count(channelMessages, "channel message")}` : "") +
@@ -79,9 +83,19 @@ function describe({ failReason, contents, restored, skipped, leftOut = [] }) {
     contents ? list(contents) : !failReason && dim("–"),
     restored && h("div", {}, dim(`Restored: ${list(restored)}`)),
     skipped && h("div", {}, dim(`Already present or expired: ${list(skipped)}`)),
+    restoredUsers && describeUsers(restoredUsers, node),
     failReason && h("div", {}, failReason),
     leftOut.map(describeLeftOut),
   ];
+}
+
+/**
+ * @param {{count: number, names: string[]}} users
+ * @param {string} node
+ */
+function describeUsers({ count, names }, node) {
+  const links = names.map((name, index) => [index > 0 && ", ", h("a", { href: href("users", { search: name }) }, code(name))]);
+  return h("div", {}, `Added ${format.count(count, "user")} that the cluster did not have, or had deleted: `, links, count > names.length && `. The log of ${node} names the others.`);
 }
 
 /** @param {LeftOut} group */

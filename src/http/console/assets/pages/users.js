@@ -32,6 +32,7 @@ export default function users(context) {
         ["User name", (user) => h("a", { href: href("clients", { username: user.name }), title: "Its clients" }, code(user.name))],
         ["State", (user) => (user.enabled ? badge("good", "Enabled") : badge("warn", "Disabled"))],
         ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–"))],
+        ["Client ids", (user) => (user.clientIds ? user.clientIds.map((id) => h("div", {}, code(id))) : dim("Any"))],
         ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ") || "Certificate or token"],
         context.operator && ["Actions", (user) => [editAction(context, user, ids, then), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
       ], none, { name: "users", path: "access/users", query: { search } }),
@@ -72,6 +73,7 @@ function importNotice(last) {
  */
 function editAction(context, user, ids, then) {
   const offered = [...new Set([...ids, ...(user?.roles ?? [])])];
+  const shownIds = (user?.clientIds ?? []).join("\n");
   const box = (/** @type {string} */ id) => field(format.visible(id), "role", { type: "checkbox", value: id, checked: user ? user.roles.includes(id) : ids.length === 1 });
   return action(context, {
     label: user ? "Change" : "Add user",
@@ -81,11 +83,16 @@ function editAction(context, user, ids, then) {
       !user && field("User name", "name", { required: true }),
       field(user ? "New password (optional; closes its connections)" : "Password", "password", { type: "password", autocomplete: "new-password" }),
       h("fieldset", {}, h("legend", {}, "Roles"), offered.map(box), offered.length === 0 && dim("There are none yet. Without a role, a user can connect, but not publish or subscribe.")),
+      h("label", {}, "Client ids (optional; one per line)", h("textarea", { name: "clientIds", rows: 3, autocapitalize: "none", spellcheck: "false" }, shownIds)),
+      h("p", {}, dim("With an empty list, the user may use any client id. ", code("${{username}}"), " stands for its name, and a final ", code("*"), " for any text.")),
     ],
-    run: async ({ name = user?.name ?? "", password }, data) => {
+    run: async ({ name = user?.name ?? "", password, clientIds: typedIds }, data) => {
       const path = api.path`access/users/${name}`;
       if (!user && (await api.find(path))) throw new Error("This user exists. Change it in the list.");
-      await api.send("PUT", path, { body: { password: password || undefined, roles: data.getAll("role") } });
+      const lines = typedIds.split(/\r?\n/);
+      // An unchanged list is not sent, so that it cannot undo another operator's change.
+      const clientIds = lines.join("\n") === shownIds ? undefined : lines.filter((line) => line.trim());
+      await api.send("PUT", path, { body: { password: password || undefined, roles: data.getAll("role"), clientIds } });
       return `${user ? "Changed" : "Added"} ${name}.`;
     },
     then,
