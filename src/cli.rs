@@ -3,7 +3,9 @@
 pub mod bench;
 pub mod cluster;
 pub mod health;
+mod help;
 pub mod import;
+mod init;
 pub mod mongodb;
 pub mod node;
 pub mod program;
@@ -169,6 +171,8 @@ const EXAMPLES: &str = "\
 Examples:
   troupemq start
       Start a single local node with its data in ./data
+  troupemq init secure --host mqtt.example.com
+      Write a configuration with TLS and logins
   troupemq start --config config/cluster/node1.xml --data data-cluster/node1
       Start the first of three nodes
   troupemq config check config.xml

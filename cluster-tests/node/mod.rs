@@ -12,6 +12,7 @@ mod event_log;
 mod extremes;
 mod health;
 mod hostile;
+mod init;
 mod jwt;
 mod keep_alive;
 mod large;

@@ -11,6 +11,7 @@ use clap_complete::Shell;
 
 use super::bench::PatternCommand;
 use super::import::{self, ImportArgs};
+use super::init::{self, InitArgs};
 use super::storage::{self, RecoverArgs};
 use super::{Cli, Command, write_line};
 
@@ -48,6 +49,8 @@ pub enum AddedCommand {
     /// `storage recover --delete`, an option that the released `RecoverArgs` lacks.
     #[command(skip)]
     RecoverAndDelete(RecoverArgs),
+    /// Write a first configuration, and print the next commands
+    Init(InitArgs),
 }
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -61,7 +64,8 @@ pub fn definition() -> clap::Command {
     let import = ImportArgs::augment_args(clap::Command::new("import"));
     let base = Cli::command().mut_subcommand("bench", PatternCommand::augment_subcommands);
     let base = storage::add_delete_option(super::remote::add_url_options(base));
-    AddedCommand::augment_subcommands(base.mut_subcommand("config", |config| config.subcommand(import)))
+    let base = base.mut_subcommand("config", |config| config.subcommand(import));
+    super::help::group_commands(AddedCommand::augment_subcommands(base))
 }
 
 /// Parses the process's arguments. Prints and exits after `--help`, `--version` or an error.
@@ -89,6 +93,7 @@ impl AddedCommand {
     pub fn run(self) -> ExitCode {
         match self {
             Self::Completions { shell } => print_completions(shell),
+            Self::Init(arguments) => init::run(&arguments),
             Self::Lab(args) => troupemq_lab::run(&args),
             Self::Mongodb(command) => command.run(),
             Self::ConfigImport(arguments) => import::run(&arguments),

@@ -1,0 +1,170 @@
+//! `troupemq init`: writes a first configuration, and prints the commands that lead to a first message.
+
+mod certificates;
+mod files;
+mod steps;
+mod xml;
+
+use std::io;
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use rand::distr::{Alphanumeric, SampleString};
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use super::{EXIT_CONFIG, ITERATIONS, SALT_LEN, write_line};
+use crate::auth::password;
+use crate::config;
+use files::NewFile;
+
+const SECRET_VARIABLE: &str = "TROUPEMQ_CLUSTER_SECRET";
+const SECRET_LEN: usize = 43;
+const SECRET_LEN_MIN: usize = 16;
+const PASSWORD_LEN: usize = 22;
+/// Fewer nodes tolerate no failure.
+const NODES_MIN: usize = 3;
+
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES)]
+pub struct InitArgs {
+    /// Folder for the new files; no file in it is overwritten
+    #[arg(long, global = true, value_name = "DIR", default_value = "conf")]
+    output: PathBuf,
+
+    #[command(subcommand)]
+    form: Option<Form>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Form {
+    /// One node with logins, for clients on this machine (the default)
+    Local,
+    /// One node for other machines, with TLS, logins and a first operator
+    Secure {
+        /// DNS name or IP address that clients connect to; repeat it for several
+        #[arg(long = "host", value_name = "NAME", required = true, value_parser = host)]
+        hosts: Vec<String>,
+    },
+    /// One node of a cluster, with logins
+    ///
+    /// Run it on the first node first. That generates the cluster secret, and prints the command for
+    /// each other node, which takes the secret from TROUPEMQ_CLUSTER_SECRET.
+    Cluster {
+        /// IP addresses of all nodes, at least three, separated by commas and in the same order on each node
+        #[arg(long, value_name = "ADDRESSES", required = true, value_delimiter = ',')]
+        nodes: Vec<IpAddr>,
+        /// IP address of this node
+        #[arg(long, value_name = "ADDRESS")]
+        address: IpAddr,
+    },
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  troupemq init
+  troupemq init secure --host mqtt.example.com
+  troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --address 10.0.0.1
+
+Exit status: 0 success, 1 a file exists or cannot be written, 2 usage error.";
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("{0}")]
+    Usage(String),
+    #[error("{} exists, so nothing was written; choose another folder with --output", .0.display())]
+    Exists(PathBuf),
+    #[error("cannot write {}: {source}; choose another folder with --output", path.display())]
+    Write { path: PathBuf, source: io::Error },
+    #[error("cannot create the certificates: {0}")]
+    Certificates(#[from] rcgen::Error),
+}
+
+/// The files of one form, and the instructions to print.
+struct Setup {
+    files: Vec<NewFile>,
+    steps: String,
+}
+
+pub(super) fn run(arguments: &InitArgs) -> ExitCode {
+    match init(arguments) {
+        Ok(text) => {
+            write_line(&mut io::stdout(), text);
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            write_line(&mut io::stderr(), format_args!("troupemq: {error}"));
+            if matches!(error, Error::Usage(_)) { ExitCode::from(EXIT_CONFIG) } else { ExitCode::FAILURE }
+        }
+    }
+}
+
+fn init(InitArgs { output, form }: &InitArgs) -> Result<String, Error> {
+    let Setup { files, steps } = match form {
+        None | Some(Form::Local) => {
+            Setup { files: vec![NewFile::public(files::CONFIG, xml::local())], steps: steps::local(output) }
+        }
+        Some(Form::Secure { hosts }) => secure(output, hosts)?,
+        Some(Form::Cluster { nodes, address }) => cluster(output, nodes, *address)?,
+    };
+    files::write_all(output, &files)?;
+    let names: Vec<&str> = files.iter().map(|file| file.name).collect();
+    Ok(format!("Wrote {} to {}.\n\n{steps}", names.join(", "), output.display()))
+}
+
+fn secure(folder: &Path, hosts: &[String]) -> Result<Setup, Error> {
+    let password = random_text(PASSWORD_LEN);
+    let iterations = NonZeroU32::new(ITERATIONS).unwrap_or(NonZeroU32::MIN);
+    let hash = password::hash(password.as_bytes(), &random_text(SALT_LEN), iterations);
+    let mut files = vec![NewFile::private(files::CONFIG, xml::secure(&hash)), NewFile::private(files::PASSWORD, password + "\n")];
+    files.extend(certificates::generate(hosts)?);
+    Ok(Setup { files, steps: steps::secure(folder, hosts) })
+}
+
+fn cluster(folder: &Path, nodes: &[IpAddr], address: IpAddr) -> Result<Setup, Error> {
+    let index = node_index(nodes, address).map_err(Error::Usage)?;
+    let secret = cluster_secret(index).map_err(Error::Usage)?;
+    let config = NewFile::private(files::CONFIG, xml::cluster(nodes, address, index + 1, &secret));
+    let others = if index == 0 { steps::other_nodes(folder, nodes, &secret) } else { String::new() };
+    Ok(Setup { files: vec![config], steps: others + &steps::cluster(folder, address) })
+}
+
+/// Checks the list of nodes, and returns this node's position in it.
+fn node_index(nodes: &[IpAddr], address: IpAddr) -> Result<usize, String> {
+    if nodes.len() < NODES_MIN {
+        return Err(format!("a cluster needs {NODES_MIN} nodes to tolerate a failure; list them all in --nodes"));
+    }
+    for (index, node) in nodes.iter().enumerate() {
+        if node.is_unspecified() || node.is_multicast() {
+            return Err(format!("{node} in --nodes is not a machine's address; use the one that the other nodes connect to"));
+        }
+        if nodes[..index].contains(node) {
+            return Err(format!("{node} is twice in --nodes; give each node its own machine"));
+        }
+    }
+    nodes.iter().position(|node| *node == address).ok_or_else(|| format!("{address} is not in --nodes; list this node too"))
+}
+
+/// Only the first node generates a secret, because nodes with different secrets refuse each other.
+fn cluster_secret(index: usize) -> Result<String, String> {
+    // These characters need no escape in XML or in a shell, and cannot form a placeholder.
+    let is_plain = |secret: &str| secret.chars().all(|it| it.is_ascii_alphanumeric() || "+/=_-".contains(it));
+    match config::process_env(SECRET_VARIABLE).filter(|secret| !secret.is_empty()) {
+        Some(secret) if secret.len() >= SECRET_LEN_MIN && is_plain(&secret) => Ok(secret),
+        Some(_) => Err(format!("{SECRET_VARIABLE} is invalid; use at least {SECRET_LEN_MIN} letters, digits or signs of +/=_-")),
+        None if index == 0 => Ok(random_text(SECRET_LEN)),
+        None => {
+            Err(format!("{SECRET_VARIABLE} is not set; begin on the first of --nodes, which prints the command for this node"))
+        }
+    }
+}
+
+fn host(text: &str) -> Result<String, &'static str> {
+    ServerName::try_from(text).map(|_| text.to_owned()).map_err(|_| "expected a DNS name or an IP address, without a port")
+}
+
+fn random_text(len: usize) -> String {
+    Alphanumeric.sample_string(&mut rand::rng(), len)
+}

@@ -1,0 +1,93 @@
+//! The instructions that each form prints. Every indented line is a shell command that works as it is.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use super::files::{CA_CERTIFICATE, CA_KEY, CONFIG, PASSWORD};
+use super::{PASSWORD_LEN, SECRET_VARIABLE, random_text};
+
+const LOCAL_CONSOLE: &str = "The web console is at http://127.0.0.1:8888/console/.";
+
+pub(super) fn local(folder: &Path) -> String {
+    let config = quoted(&folder.join(CONFIG));
+    let device = first_device("-h 127.0.0.1 -p 1883");
+    format!(
+        "\
+Start the node:
+  troupemq start --config {config}
+
+In another terminal, add a device and publish with its login:
+{device}
+
+{LOCAL_CONSOLE}"
+    )
+}
+
+pub(super) fn secure(folder: &Path, hosts: &[String]) -> String {
+    let [config, password, ca, ca_key] = [CONFIG, PASSWORD, CA_CERTIFICATE, CA_KEY].map(|name| quoted(&folder.join(name)));
+    let device = first_device(&format!("-h localhost -p 8883 --cafile {ca}"));
+    let host = hosts.first().map_or("localhost", String::as_str);
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    format!(
+        "\
+Start the node:
+  troupemq start --config {config}
+
+In another terminal, log in as the operator:
+  export TROUPEMQ_URL=https://localhost:8443 TROUPEMQ_CA_FILE={ca}
+  export TROUPEMQ_USER=admin TROUPEMQ_PASSWORD=\"$(cat {password})\"
+
+Then add a device and publish with its login:
+{device}
+
+Devices connect to {host}:8883, and need a copy of {ca}.
+The web console is at https://{host}:8443/console/. Log in as admin.
+The node reads neither {password} nor {ca_key}, so move them to a safe place afterwards."
+    )
+}
+
+/// The commands that configure all nodes but the first.
+pub(super) fn other_nodes(folder: &Path, nodes: &[IpAddr], secret: &str) -> String {
+    let list = nodes.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(",");
+    let command = format!("{SECRET_VARIABLE}={secret} troupemq init cluster --output {} --nodes {list}", quoted(folder));
+    let steps: Vec<String> =
+        nodes.iter().skip(1).map(|node| format!("On {node}, run:\n  {command} --address {node}\n\n")).collect();
+    steps.concat()
+}
+
+pub(super) fn cluster(folder: &Path, address: IpAddr) -> String {
+    let config = quoted(&folder.join(CONFIG));
+    let device = first_device(&format!("-h {address} -p 1883"));
+    format!(
+        "\
+Open port 7000 between the nodes, and start each. They wait for each other:
+  TROUPEMQ_BOOTSTRAP=all troupemq start --config {config}
+
+In another terminal on one node, check the cluster, add a device and publish with its login:
+  troupemq cluster status
+{device}
+
+For later starts, set TROUPEMQ_BOOTSTRAP=manual, so that nodes that lost their data create no empty cluster.
+Neither the clients nor the nodes use TLS yet.
+{LOCAL_CONSOLE}"
+    )
+}
+
+/// The password is random, because a fixed example would become a known login on real brokers.
+fn first_device(connection: &str) -> String {
+    let password = random_text(PASSWORD_LEN);
+    let role = "troupemq role set device --topic 'devices/${{username}}/#'";
+    format!(
+        "  {role}
+  echo {password} | troupemq user add device-1 --role device
+  mosquitto_pub {connection} -u device-1 -P {password} -q 1 -r -t devices/device-1/state -m on
+  troupemq retained list"
+    )
+}
+
+/// Formats a path as one word of a shell command.
+fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));
+    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,130 @@
+//! The `config.xml` of each form. No inserted value has a character that XML must escape.
+
+use std::net::IpAddr;
+
+use super::files::{SERVER_CERTIFICATE, SERVER_KEY};
+
+pub(super) fn local() -> String {
+    let listeners = "
+    <!-- For clients on this machine. `troupemq init secure` writes a file for other machines. -->
+    <listeners>
+        <tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>
+    </listeners>";
+    document(&[listeners, SECURITY, LOCAL_API, &health("127.0.0.1"), ADD_ONS])
+}
+
+pub(super) fn secure(password_hash: &str) -> String {
+    let tls = format!(
+        "<tls><keystore><path>{SERVER_CERTIFICATE}</path><private-key-path>{SERVER_KEY}</private-key-path></keystore></tls>"
+    );
+    let listeners = format!(
+        "
+    <!-- MQTT over TLS. To use your own certificate, replace the two files. -->
+    <listeners>
+        <tls-tcp-listener>
+            <port>8883</port>
+            <bind-address>0.0.0.0</bind-address>
+            {tls}
+        </tls-tcp-listener>
+    </listeners>"
+    );
+    let api = format!(
+        "
+    <!-- The web console, and the API that commands such as `troupemq user` call. -->
+    <rest-api>
+        <enabled>true</enabled>
+        <listeners>
+            <https>
+                <port>8443</port>
+                <bind-address>0.0.0.0</bind-address>
+                {tls}
+            </https>
+        </listeners>
+        <auth>
+            <users>
+                <user>
+                    <name>admin</name>
+                    <role>operator</role>
+                    <!-- For another password, insert the output of `troupemq password hash`. -->
+                    <password-hash>{password_hash}</password-hash>
+                </user>
+            </users>
+        </auth>
+    </rest-api>"
+    );
+    document(&[&listeners, SECURITY, &api, &health("127.0.0.1"), ADD_ONS])
+}
+
+pub(super) fn cluster(nodes: &[IpAddr], address: IpAddr, number: usize, secret: &str) -> String {
+    let any = if address.is_ipv4() { "0.0.0.0" } else { "::" };
+    let listeners = format!(
+        "
+    <!-- Not encrypted. Add TLS before clients connect over a network that you do not trust. -->
+    <listeners>
+        <tcp-listener><port>1883</port><bind-address>{any}</bind-address></tcp-listener>
+    </listeners>"
+    );
+    let nodes: Vec<String> = nodes.iter().map(|node| format!("<node><host>{node}</host><port>7000</port></node>")).collect();
+    let nodes = nodes.join("\n                ");
+    let cluster = format!(
+        "
+    <cluster>
+        <enabled>true</enabled>
+        <!-- The name must never change. -->
+        <node-name>node{number}</node-name>
+        <!-- The same on all nodes. Whoever knows it can join the cluster. -->
+        <secret>{secret}</secret>
+        <transport>
+            <tcp><bind-address>{address}</bind-address><bind-port>7000</bind-port></tcp>
+        </transport>
+        <discovery>
+            <static>
+                {nodes}
+            </static>
+        </discovery>
+    </cluster>"
+    );
+    document(&[&listeners, &cluster, SECURITY, LOCAL_API, &health(any), ADD_ONS])
+}
+
+/// Each section begins with a line break.
+fn document(sections: &[&str]) -> String {
+    format!("{HEADER}\n<hivemq>{}\n</hivemq>\n", sections.join("\n"))
+}
+
+fn health(address: &str) -> String {
+    format!(
+        "
+    <!-- Health checks and metrics. They need no login. -->
+    <http><port>8080</port><bind-address>{address}</bind-address></http>"
+    )
+}
+
+const HEADER: &str = r#"<?xml version="1.0" encoding="UTF-8"?>
+<!-- `troupemq config check` checks this file, and `troupemq config reference` lists all elements. -->"#;
+
+const SECURITY: &str = "
+    <security>
+        <!-- Every client must log in. Add users in the console, or with `troupemq user add`. -->
+        <authentication><built-in/></authentication>
+        <!-- No user can take over the session of another. -->
+        <session-ownership><enabled>true</enabled></session-ownership>
+    </security>";
+
+const LOCAL_API: &str = "
+    <!-- The web console, and the API that commands such as `troupemq user` call.
+         Every user of this machine can use them without a login. -->
+    <rest-api>
+        <enabled>true</enabled>
+        <listeners>
+            <http><port>8888</port><bind-address>127.0.0.1</bind-address></http>
+        </listeners>
+    </rest-api>";
+
+const ADD_ONS: &str = "
+    <!-- Topics that report the messages that a subscriber misses, and the clients that are online. -->
+    <mqtt-addons>
+        <dropped-messages-topic><enabled>true</enabled></dropped-messages-topic>
+        <expired-messages-topic><enabled>true</enabled></expired-messages-topic>
+        <presence-topic><enabled>true</enabled></presence-topic>
+    </mqtt-addons>";
