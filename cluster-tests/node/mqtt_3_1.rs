@@ -92,6 +92,23 @@ async fn requests_may_carry_dup_and_are_answered() {
     }
 }
 
+#[tokio::test]
+async fn flags_without_effect_and_a_padded_length_are_accepted() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let mut client = Client::raw(node.mqtt(), ProtocolVersion::V3_1).await.expect("a connection");
+    let table: [(&str, &[u8], &[u8]); 4] = [
+        ("Will Retain without a Will", &connect(0x22, "c"), &[0x20, 2, 0, 0]),
+        ("SUBSCRIBE without flags", b"\x80\x06\x00\x01\x00\x01t\x00", &[0x90, 3, 0, 1, 0]),
+        ("DUP at QoS 0", b"\x38\x04\x00\x01tx", b"\x30\x04\x00\x01tx"),
+        ("a length in two bytes", b"\x30\x84\x00\x00\x01tx", b"\x30\x04\x00\x01tx"),
+    ];
+    for (name, request, answer) in table {
+        client.send_bytes(request).await.expect(name);
+        assert_eq!(client.read_bytes(SOON).await.expect(name), answer, "{name}");
+    }
+}
+
 /// The SUBACK of 3.1 has no failure code, so a forbidden request closes the connection.
 #[tokio::test]
 async fn a_restricted_feature_closes_the_connection_without_a_response() {

@@ -32,7 +32,7 @@ pub fn connect_version(packet: &[u8]) -> Option<ProtocolVersion> {
 /// Reads a CONNECT of any supported version.
 pub(super) fn read(reader: &mut Reader) -> Result<Packet, DecodeError> {
     let (protocol, level) = read_version(reader)?;
-    let flags = Flags::from_byte(reader.u8()?)?;
+    let flags = Flags::from_byte(reader.u8()?, protocol)?;
     // MQTT 5 allows a password alone; MQTT 3 does not [MQTT-3.1.2-22 of 3.1.1].
     if !protocol.is_v5() && flags.password && !flags.username {
         return Err(DecodeError::Malformed("password flag without user name flag"));
@@ -106,7 +106,7 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    fn from_byte(byte: u8) -> Result<Self, DecodeError> {
+    fn from_byte(byte: u8, version: ProtocolVersion) -> Result<Self, DecodeError> {
         let set = |bit: u8| byte & (1 << bit) != 0;
         // [MQTT-3.1.2-3]
         if set(0) {
@@ -115,8 +115,8 @@ impl Flags {
         // [MQTT-3.1.2-12]
         let qos = QoS::from_bits((byte >> 3) & 0b11).ok_or(DecodeError::Malformed("will QoS 3"))?;
         let will_retain = set(5);
-        // [MQTT-3.1.2-11] [MQTT-3.1.2-13]
-        if !set(2) && (qos != QoS::AtMostOnce || will_retain) {
+        // [MQTT-3.1.2-11] [MQTT-3.1.2-13] MQTT 3.1 ignores both without a Will.
+        if !set(2) && (qos != QoS::AtMostOnce || will_retain) && version != ProtocolVersion::V3_1 {
             return Err(DecodeError::Malformed("will QoS or will retain without will flag"));
         }
         Ok(Self { clean_start: set(1), will: set(2).then_some((qos, will_retain)), password: set(6), username: set(7) })

@@ -29,8 +29,9 @@ const DUP: u8 = 0b1000;
 pub(super) fn check_flags(packet_type: u8, flags: u8, version: Option<ProtocolVersion>) -> Result<(), DecodeError> {
     let valid = match packet_type {
         PUBLISH => true,
-        // MQTT 3.1 gave these packets QoS 1, and so a DUP flag (its section 2.1).
-        PUBREL | SUBSCRIBE | UNSUBSCRIBE if version == Some(ProtocolVersion::V3_1) => flags & !DUP == REQUEST_FLAGS,
+        // MQTT 3.1 gave these packets QoS 1, and so a DUP flag (its section 2.1). It does not tell a
+        // server to refuse them with QoS 0, which some old clients send.
+        PUBREL | SUBSCRIBE | UNSUBSCRIBE if version == Some(ProtocolVersion::V3_1) => flags & !(DUP | REQUEST_FLAGS) == 0,
         PUBREL | SUBSCRIBE | UNSUBSCRIBE => flags == REQUEST_FLAGS,
         _ => flags == 0,
     };
@@ -38,13 +39,16 @@ pub(super) fn check_flags(packet_type: u8, flags: u8, version: Option<ProtocolVe
 }
 
 /// DUP, QoS and RETAIN of a PUBLISH.
-pub(super) fn publish_flags(flags: u8) -> Result<(bool, QoS, bool), DecodeError> {
-    let dup = flags & DUP != 0;
+pub(super) fn publish_flags(flags: u8, version: ProtocolVersion) -> Result<(bool, QoS, bool), DecodeError> {
+    let mut dup = flags & DUP != 0;
     // [MQTT-3.3.1-4]
     let qos = QoS::from_bits((flags >> 1) & 0b11).ok_or(DecodeError::Malformed("QoS 3"))?;
-    // [MQTT-3.3.1-2]
     if dup && qos == QoS::AtMostOnce {
-        return Err(DecodeError::Malformed("DUP with QoS 0"));
+        // [MQTT-3.3.1-2] MQTT 3.1 has no such rule, so the flag is ignored there.
+        if version != ProtocolVersion::V3_1 {
+            return Err(DecodeError::Malformed("DUP with QoS 0"));
+        }
+        dup = false;
     }
     Ok((dup, qos, flags & 1 != 0))
 }

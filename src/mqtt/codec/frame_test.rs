@@ -31,15 +31,29 @@ fn remaining_lengths_are_read_at_their_boundaries() {
 }
 
 #[test]
-fn a_remaining_length_in_five_bytes_or_more_than_needed_is_refused() {
-    let table: [&[u8]; 6] = [
-        &[0x30, 0x80, 0x00],
-        &[0x30, 0x81, 0x80, 0x00],
-        &[0x30, 0xFF, 0xFF, 0xFF, 0x00],
-        &[0x30, 0xFF, 0xFF, 0xFF, 0xFF],
-        &[0x30, 0x80, 0x80, 0x80, 0x80, 0x01],
-        &[0x30, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80],
+fn only_mqtt_3_accepts_a_remaining_length_in_more_bytes_than_needed() {
+    let connects: [(ProtocolVersion, &[u8]); 3] = [
+        (ProtocolVersion::V3_1, b"\0\x06MQIsdp\x03\x02\0\0\0\x01c"),
+        (ProtocolVersion::V3_1_1, b"\0\x04MQTT\x04\x02\0\0\0\x01c"),
+        (ProtocolVersion::V5, b"\0\x04MQTT\x05\x02\0\0\0\0\x01c"),
     ];
+    for (version, connect) in connects {
+        for (first_byte, body, known) in [(0x10, connect, None), (0x30, b"\0\x01t\0", Some(version)), (0xC0, b"", Some(version))]
+        {
+            let packet = v3_test::read(&v3_test::packet(first_byte, body), known).unwrap();
+            let expected = if version.is_v5() { Err(DecodeError::RemainingLength) } else { Ok(packet) };
+            for padding in [&[0][..], &[0x80, 0], &[0x80, 0x80, 0]] {
+                let bytes = Bytes::from([&[first_byte, 0x80 | u8::try_from(body.len()).unwrap()], padding, body].concat());
+                assert_eq!(v3_test::read(&bytes, known), expected, "{bytes:x?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_remaining_length_in_five_bytes_is_refused() {
+    let table: [&[u8]; 3] =
+        [&[0x30, 0xFF, 0xFF, 0xFF, 0xFF], &[0x30, 0x80, 0x80, 0x80, 0x80, 0x01], &[0x30, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80]];
     for buffer in table {
         assert_eq!(frame(buffer, MAX_PACKET_SIZE), Err(DecodeError::RemainingLength), "{buffer:x?}");
     }

@@ -71,9 +71,8 @@ impl Frame {
 /// Reads a fixed header from the start of `buffer`: `None` until it is complete.
 ///
 /// # Errors
-/// `RemainingLength` for a fifth length byte [MQTT 5 section 1.5.5] and for a length in more bytes
-/// than needed [MQTT-1.5.5-1], `PacketTooLarge` where the whole packet would be above
-/// `max_packet_size`.
+/// `RemainingLength` for a fifth length byte [MQTT 5 section 1.5.5], `PacketTooLarge` where the
+/// whole packet would be above `max_packet_size`.
 pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, DecodeError> {
     let Some((&first_byte, length)) = buffer.split_first() else {
         return Ok(None);
@@ -83,9 +82,6 @@ pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, Dec
         remaining_len |= usize::from(byte & 0x7F) << (7 * index);
         if byte & 0x80 != 0 {
             continue;
-        }
-        if byte == 0 && index > 0 {
-            return Err(DecodeError::RemainingLength);
         }
         let frame = Frame { first_byte, header_len: index + 2, remaining_len };
         if frame.total_len() > max_packet_size {
@@ -101,10 +97,16 @@ pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, Dec
 /// is accepted.
 ///
 /// # Errors
-/// Any [`DecodeError`] except `RemainingLength` and `PacketTooLarge`, which `frame` returns.
+/// Any [`DecodeError`] except `PacketTooLarge`, which `frame` returns. `RemainingLength` is for a
+/// length in more bytes than needed, which only MQTT 3 allows.
 pub fn decode(frame: Frame, mut packet: Bytes, version: Option<ProtocolVersion>) -> Result<Packet, DecodeError> {
     if packet.len() != frame.total_len() {
         return Err(DecodeError::Malformed("packet is not as long as its fixed header says"));
+    }
+    // [MQTT-1.5.5-1]
+    let is_overlong = frame.header_len > 2 && packet.get(frame.header_len - 1) == Some(&0);
+    if is_overlong && version.or_else(|| connect_version(&packet)).is_none_or(ProtocolVersion::is_v5) {
+        return Err(DecodeError::RemainingLength);
     }
     let packet_type = frame.first_byte >> 4;
     let flags = frame.first_byte & 0x0F;

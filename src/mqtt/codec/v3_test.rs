@@ -182,7 +182,6 @@ fn packets_after_connect_are_checked() {
                 ("PUBLISH empty payload", "ok", 0x31, b"\0\x01t"),
                 ("PUBLISH QoS 1", "ok", 0x3A, b"\0\x01t\0\x01x"),
                 ("PUBLISH QoS 3", "malformed", 0x36, b"\0\x01t\0\x01x"),
-                ("PUBLISH DUP QoS 0", "malformed", 0x38, b"\0\x01tx"),
                 ("PUBLISH id 0", "protocol", 0x32, b"\0\x01t\0\0x"),
                 ("PUBLISH no id", "malformed", 0x34, b"\0\x01t\0"),
                 ("PUBLISH topic empty", "topic name", 0x30, b"\0\0x"),
@@ -199,10 +198,8 @@ fn packets_after_connect_are_checked() {
                 ("PUBREC", "ok", 0x50, b"\0\x01"),
                 ("PUBREC flags", "malformed", 0x52, b"\0\x01"),
                 ("PUBREL", "ok", 0x62, b"\0\x01"),
-                ("PUBREL flags", "malformed", 0x60, b"\0\x01"),
                 ("PUBCOMP", "ok", 0x70, b"\xFF\xFF"),
                 ("SUBSCRIBE", "ok", 0x82, b"\0\x01\0\x01a\x02\0\x01#\0"),
-                ("SUBSCRIBE flags", "malformed", 0x80, b"\0\x01\0\x01a\0"),
                 ("SUBSCRIBE flags 3", "malformed", 0x83, b"\0\x01\0\x01a\0"),
                 ("SUBSCRIBE id 0", "protocol", 0x82, b"\0\0\0\x01a\0"),
                 ("SUBSCRIBE without filter", "protocol", 0x82, b"\0\x01"),
@@ -214,7 +211,6 @@ fn packets_after_connect_are_checked() {
                 ("SUBACK code", "malformed", 0x90, b"\0\x01\x03"),
                 ("UNSUBSCRIBE", "ok", 0xA2, b"\0\x01\0\x01a"),
                 ("UNSUBSCRIBE without filter", "protocol", 0xA2, b"\0\x01"),
-                ("UNSUBSCRIBE flags", "malformed", 0xA0, b"\0\x01\0\x01a"),
                 ("UNSUBACK", "ok", 0xB0, b"\0\x01"),
                 ("PINGREQ", "ok", 0xC0, b""),
                 ("PINGREQ with a body", "malformed", 0xC0, b"\0"),
@@ -233,6 +229,10 @@ fn packets_after_connect_are_checked() {
         &[
             ("CONNACK present and refused", "protocol", 0x20, b"\x01\x05"),
             ("CONNACK flags", "malformed", 0x20, b"\x02\0"),
+            ("PUBLISH DUP QoS 0", "malformed", 0x38, b"\0\x01tx"),
+            ("PUBREL flags", "malformed", 0x60, b"\0\x01"),
+            ("SUBSCRIBE flags", "malformed", 0x80, b"\0\x01\0\x01a\0"),
+            ("UNSUBSCRIBE flags", "malformed", 0xA0, b"\0\x01\0\x01a"),
             ("PUBREL DUP", "malformed", 0x6A, b"\0\x01"),
             ("SUBSCRIBE DUP", "malformed", 0x8A, b"\0\x01\0\x01a\0"),
         ],
@@ -247,6 +247,19 @@ fn packets_after_connect_are_checked() {
             ("SUBSCRIBE DUP and more", "malformed", 0x8B, b"\0\x01\0\x01a\0"),
         ],
     );
+}
+
+#[test]
+fn mqtt_3_1_ignores_flags_that_have_no_effect() {
+    let table: [(u8, u8, &[u8]); 4] =
+        [(0x38, 0x30, b"\0\x01tx"), (0x60, 0x62, b"\0\x01"), (0x80, 0x82, b"\0\x01\0\x01a\0"), (0xA0, 0xA2, b"\0\x01\0\x01a")];
+    for (sent, regular, body) in table {
+        assert_eq!(read(&packet(sent, body), Some(V3_1)).unwrap(), read(&packet(regular, body), Some(V3_1)).unwrap());
+    }
+    let connect =
+        |flags: u8| read(&packet(0x10, &[b"\0\x06MQIsdp\x03", &[flags, 0, 60][..], b"\0\x01c"].concat()), None).unwrap();
+    assert_eq!(connect(0b10_0010), connect(0b10), "Will Retain without a Will");
+    assert_eq!(connect(0b00_1010), connect(0b10), "Will QoS without a Will");
 }
 
 #[test]

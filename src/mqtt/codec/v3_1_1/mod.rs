@@ -35,7 +35,7 @@ pub(super) fn has(packet: &Packet) -> bool {
 pub(super) fn read(packet_type: u8, flags: u8, version: ProtocolVersion, reader: &mut Reader) -> Result<Packet, DecodeError> {
     Ok(match packet_type {
         ty::CONNACK => Packet::Connack(Box::new(read_connack(version, reader)?)),
-        ty::PUBLISH => Packet::Publish(Box::new(read_publish(flags, reader)?)),
+        ty::PUBLISH => Packet::Publish(Box::new(read_publish(flags, version, reader)?)),
         ty::PUBACK => Packet::Puback(read_ack(reader)?),
         ty::PUBREC => Packet::Pubrec(read_ack(reader)?),
         ty::PUBREL => Packet::Pubrel(read_ack(reader)?),
@@ -111,8 +111,8 @@ fn write_connack<S: Sink>(connack: &Connack, version: ProtocolVersion, out: &mut
     out.u8(v3_return_code(connack.reason_code).unwrap_or(return_code::NOT_AUTHORIZED));
 }
 
-fn read_publish(flags: u8, reader: &mut Reader) -> Result<Publish, DecodeError> {
-    let (dup, qos, retain) = ty::publish_flags(flags)?;
+fn read_publish(flags: u8, version: ProtocolVersion, reader: &mut Reader) -> Result<Publish, DecodeError> {
+    let (dup, qos, retain) = ty::publish_flags(flags, version)?;
     let topic = reader.string()?;
     // [MQTT-3.3.2-2] [MQTT-4.7.3-1]
     if !topic_name::is_valid(&topic) {

@@ -5,10 +5,10 @@ use crate::codec::reader::Reader;
 use crate::codec::writer::{Counter, Sink};
 use crate::packet::{Publish, PublishProperties};
 use crate::property::id;
-use crate::{Delivery, QoS, ReasonCode, topic_name};
+use crate::{Delivery, ProtocolVersion, QoS, ReasonCode, topic_name};
 
 pub(super) fn read(flags: u8, reader: &mut Reader) -> Result<Publish, DecodeError> {
-    let (dup, qos, retain) = publish_flags(flags)?;
+    let (dup, qos, retain) = publish_flags(flags, ProtocolVersion::V5)?;
     let topic = reader.string()?;
     // [MQTT-3.3.2-2]
     if !topic.is_empty() && !topic_name::is_valid(&topic) {
