@@ -130,6 +130,31 @@ async fn a_web_socket_is_opened_only_for_an_allowed_origin_or_none() {
 }
 
 #[tokio::test]
+async fn an_idle_web_socket_gets_pings_whose_pongs_do_not_extend_the_keep_alive() {
+    let _permit = acquire(Weight::Node);
+    let port = reserve();
+    let listeners = format!(
+        "<websocket-listener><port>{port}</port><bind-address>127.0.0.1</bind-address><ping-interval>1</ping-interval>\
+         </websocket-listener>"
+    );
+    let _node = Node::ready(Config { listeners, ..Config::default() });
+    let mut wire = way("Websocket Listener", &Pki::new(), None).connect(([127, 0, 0, 1], port).into()).await.expect("upgraded");
+    // The Keep Alive is 3 s.
+    wire.write_all(&client_frame(0x82, b"\x10\x0D\0\x04MQTT\x04\x02\0\x03\0\x01c")).await.expect("sent");
+    let mut pings = 0;
+    let until_closed = async {
+        while let Ok((opcode, _)) = read_frame(&mut wire).await {
+            if opcode == 0x9 {
+                pings += 1;
+                _ = wire.write_all(&client_frame(0x8A, b"")).await;
+            }
+        }
+    };
+    tokio::time::timeout(SOON, until_closed).await.expect("the Keep Alive ends the connection");
+    assert!(pings >= 2, "{pings}");
+}
+
+#[tokio::test]
 async fn pings_are_answered_between_fragments_and_a_close_is_answered_with_its_status() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::str::FromStr;
+use std::time::Duration;
 
 use super::listeners::{ALL, WEBSOCKET, WITH_TLS};
 use crate::render::Summary;
@@ -25,6 +26,9 @@ pub struct ListenerOptions {
     pub proxies_authenticate: bool,
     /// Whether a client certificate is rejected unless its issuer has a revocation list that is valid now.
     pub requires_current_crl: bool,
+    /// The time between WebSocket pings. `None` sends none.
+    #[doc(hidden)]
+    pub ping_interval: Option<Duration>,
     /// Empty allows all origins.
     allowed_origins: Vec<String>,
 }
@@ -142,7 +146,7 @@ fn bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-pub(super) fn rules() -> [Rule; 7] {
+pub(super) fn rules() -> [Rule; 8] {
     [
         Rule::flag("*/ipv6-only", false, "A listener on `::` then accepts no IPv4, so that an IPv4 listener can have the same port.").each(ALL),
         Rule::choice(
@@ -190,6 +194,15 @@ pub(super) fn rules() -> [Rule; 7] {
         .repeated()
         .if_absent("all origins")
         .each(WEBSOCKET),
+        Rule::number(
+            "*/ping-interval",
+            0..=86_400,
+            "WebSocket only: the time between pings from the broker, which keep a proxy from closing an idle connection. 0 sends none. \
+             A client's pong does not count for its Keep Alive.",
+        )
+        .default(0)
+        .unit("s")
+        .each(WEBSOCKET),
     ]
 }
 
@@ -222,6 +235,8 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         let origins = listener.at("allowed-origins");
         options.allowed_origins = read_origins(&origins);
         origins.all("origin").iter().for_each(&mut print);
+        options.ping_interval = listener.optional("ping-interval").filter(|seconds| *seconds > 0).map(Duration::from_secs);
+        print(&listener.at("ping-interval"));
     }
     let proxies = listener.at("trusted-proxies");
     options.trusted_proxies = Network::read_trusted_proxies(listener);

@@ -128,7 +128,7 @@ impl Endpoint {
                 if client.is_some() {
                     accepted.set_peer(client);
                 }
-                Box::new(WebSocketTransport::new(socket))
+                Box::new(WebSocketTransport::new(socket).with_pings(options.ping_interval))
             }
         };
         Ok(Opened { transport: super::described::wrap(transport, details, sha256), accepted })

@@ -3,8 +3,10 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::frame::{self, Control, Decoder};
 use crate::actor::Transport;
@@ -26,6 +28,8 @@ pub(in crate::listener) struct WebSocketTransport<S> {
     written: usize,
     /// The reply to the latest ping. Older pings need none (RFC 6455 5.5.3).
     pong: Option<Vec<u8>>,
+    /// Boxed, because most connections have none.
+    ping_timer: Option<Box<Interval>>,
     /// The client sent a close frame or closed the stream.
     read_closed: bool,
     close_sent: bool,
@@ -39,8 +43,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketTransport<S> {
             out: Vec::new(),
             written: 0,
             pong: None,
+            ping_timer: None,
             read_closed: false,
             close_sent: false,
+        }
+    }
+
+    /// Sends a ping at this interval while the connection is read, so that a proxy does not close it as idle.
+    pub(in crate::listener) fn with_pings(mut self, interval: Option<Duration>) -> Self {
+        self.ping_timer = interval.map(|interval| {
+            let mut timer = interval_at(Instant::now() + interval, interval);
+            timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            Box::new(timer)
+        });
+        self
+    }
+
+    /// Sends a ping if one is due, and has the task woken for the next.
+    fn poll_ping(&mut self, cx: &mut Context<'_>) {
+        while self.ping_timer.as_mut().is_some_and(|timer| timer.poll_tick(cx).is_ready()) && !self.close_sent {
+            // Pings must not accumulate for a client that does not read.
+            if self.out.is_empty() {
+                frame::encode(frame::PING, &[], &mut self.out);
+            }
+            // The next write or ping sends any remainder, and a read or write reports any error.
+            if matches!(self.drain(cx), Poll::Ready(Ok(()))) {
+                let _ = Pin::new(&mut self.socket).poll_flush(cx);
+            }
         }
     }
 
@@ -82,6 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocketTransport<S> {
 
 impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTransport<S> {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.poll_ping(cx);
         for _ in 0..READS_MAX {
             if let Some(error) = self.decoder.failed() {
                 // Close only now, so that the data before the error could still be answered.

@@ -150,3 +150,19 @@ async fn a_flood_of_empty_frames_leaves_others_their_turn() {
     assert_eq!(actix_rt::time::timeout(Duration::from_secs(5), flood).await.unwrap().unwrap(), 0);
     assert_eq!(polls, 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn pings_follow_their_interval_and_do_not_accumulate() {
+    let interval = Some(Duration::from_secs(30));
+    // Columns: the interval, the bytes that the socket holds, the pings sent in 100 s, and the bytes that wait.
+    for (interval, capacity, pings, waiting) in [(None, 100, 0, 0), (interval, 100, 3, 0), (interval, 2, 1, 2)] {
+        let (transport, mut client) = pair(capacity);
+        let mut transport = transport.with_pings(interval);
+        tokio::time::timeout(Duration::from_secs(100), read(&mut transport)).await.unwrap_err();
+        assert_eq!(transport.out.len(), waiting);
+        drop(transport);
+        let mut sent = Vec::new();
+        client.read_to_end(&mut sent).await.unwrap();
+        assert_eq!(sent, [0x89, 0].repeat(pings));
+    }
+}
