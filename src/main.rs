@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use troupemq::broker::{Broker, reachable};
 use troupemq::cli::program::{self, Invocation};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
-use troupemq::config::{self, Config, Settings};
+use troupemq::config::{self, Config};
 use troupemq::edge::Surface;
 use troupemq::listener::open_files;
 use troupemq::service::ServiceContext;
@@ -96,7 +96,7 @@ async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
         tokio::select! {
             () = broker.ready(), if !ready => {
                 ready = true;
-                announce(&broker, &config.loaded.settings, began);
+                announce(&broker, &config, began);
             }
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
@@ -157,7 +157,7 @@ fn restart(reason: &str) -> ! {
 }
 
 #[expect(clippy::print_stdout, reason = "the start banner is for the terminal, not the log")]
-fn announce(broker: &Broker, settings: &Settings, began: Instant) {
+fn announce(broker: &Broker, config: &Config, began: Instant) {
     let status = broker.cluster().status();
     let ms = began.elapsed().as_millis();
     println!("TroupeMQ {} · node {} · started in {ms}ms", env!("CARGO_PKG_VERSION"), status.node_name);
@@ -177,8 +177,8 @@ fn announce(broker: &Broker, settings: &Settings, began: Instant) {
     }
     if let Some(listener) = broker.listeners().iter().find(|listener| listener.kind == "TCP Listener") {
         let address = reachable(listener.address);
-        let user = if settings.security.authentication.is_off() { "" } else { " -u NAME -P PASSWORD" };
-        let topic = if settings.addons.lifecycle.enabled { "$client-events/#" } else { "#" };
+        let user = if config.has_authenticator() { " -u NAME -P PASSWORD" } else { "" };
+        let topic = if config.loaded.settings.addons.lifecycle.enabled { "$client-events/#" } else { "#" };
         println!("Try: mosquitto_sub -h {} -p {}{user} -V 5 -t '{topic}' -v", address.ip(), address.port());
     }
 }

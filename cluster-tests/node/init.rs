@@ -104,6 +104,7 @@ fn the_local_form_leads_to_a_device_that_publishes() {
     let mut machine = Machine::init("troupemq init");
     let _node = machine.start("conf", 0);
     machine.publish_as_device();
+    machine.succeeds("grep '^Try: .* -u NAME' log");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::diagnostic::{ConfigErrors, Diagnostic, Level, Report};
 use crate::extension_file::ExtensionState;
 use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
-use crate::render::{self, Summary};
+use crate::render::{self, Effective, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
 use crate::sections::{listener_options, listeners};
 use crate::settings::{ListenerOptions, TopicGrammar};
@@ -76,16 +76,23 @@ impl Config {
 
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
-        let resources = self.section::<ResourceSettings>().copied().unwrap_or_default();
-        let mut text = resources.render_queue_settings(&render::render(&self.loaded.settings));
-        if let Some(zone) = &self.zone {
-            let name = render::line("node-name", &self.loaded.settings.cluster.node_name);
-            text = text.replace(&name, &format!("{name}{}", render::line("zone", zone)));
-        }
-        if !self.added_authenticators.is_empty() {
-            text = sections::authentication::render_with(&text, &self.added_authenticators);
-        }
+        let text = render::render_effective(&self.effective());
         self.extensions.iter().fold(text + &self.custom_summary, |text, extension| text + extension.summary())
+    }
+
+    /// Whether any authenticator is on, including those of custom sections.
+    #[doc(hidden)]
+    pub fn has_authenticator(&self) -> bool {
+        self.effective().has_authenticator()
+    }
+
+    fn effective(&self) -> Effective<'_> {
+        Effective {
+            settings: &self.loaded.settings,
+            resources: self.section().copied().unwrap_or_default(),
+            zone: self.zone(),
+            added_authenticators: &self.added_authenticators,
+        }
     }
 }
 

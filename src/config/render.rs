@@ -2,6 +2,7 @@
 
 use std::fmt::{Display, Write};
 
+use crate::ResourceSettings;
 use crate::schema::rule::Kind;
 use crate::schema::{Rule, Schema, Section, View, path};
 use crate::settings::Settings;
@@ -15,14 +16,38 @@ pub(crate) const MASK: &str = "***";
 /// does not know these names, so an upgrade with an unchanged file reports no difference.
 const CHANGED_DEFAULTS: &[(&str, &str)] = &[("mqtt/receive-maximum/server-receive-maximum", "mqtt/receive-maximum")];
 
+/// What the rules print from: [`Settings`], and the values that it cannot gain a field for.
+pub(crate) struct Effective<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) resources: ResourceSettings,
+    pub(crate) zone: Option<&'a str>,
+    pub(crate) added_authenticators: &'a [&'static str],
+}
+
+impl<'a> Effective<'a> {
+    /// Uses the defaults for the values that `settings` lacks.
+    fn of(settings: &'a Settings) -> Self {
+        Self { settings, resources: ResourceSettings::default(), zone: None, added_authenticators: &[] }
+    }
+
+    pub(crate) fn has_authenticator(&self) -> bool {
+        !self.settings.security.authentication.is_off() || !self.added_authenticators.is_empty()
+    }
+}
+
 /// Formats the settings, one per line, with the names of `config.xml`. Secrets appear as `***`.
 pub fn render(settings: &Settings) -> String {
+    render_effective(&Effective::of(settings))
+}
+
+pub(crate) fn render_effective(effective: &Effective<'_>) -> String {
+    let settings = effective.settings;
     let mut out = Summary::default();
     for section in Schema::builtin().sections() {
         if let Some(printer) = section.printer {
             printer(settings, &mut out);
         }
-        section.rules.iter().for_each(|rule| out.rule(section, rule, settings));
+        section.rules.iter().for_each(|rule| out.rule(section, rule, effective));
     }
     for group in &settings.declared_shared_subscriptions {
         out.heading("declared-shared-subscriptions");
@@ -37,9 +62,10 @@ pub fn render(settings: &Settings) -> String {
 /// Nodes of different releases compare these strings, so existing ones must never change. A name
 /// that only one node knows is ignored.
 pub fn must_agree(settings: &Settings) -> Vec<(String, String)> {
+    let effective = Effective::of(settings);
     let mut out = Summary::default();
     for section in Schema::builtin().sections().iter().filter(|section| section.cluster_wide) {
-        section.rules.iter().filter(|rule| !rule.per_node).for_each(|rule| out.rule(section, rule, settings));
+        section.rules.iter().filter(|rule| !rule.per_node).for_each(|rule| out.rule(section, rule, &effective));
     }
     for (name, _) in &mut out.pairs {
         if let Some((_, renamed)) = CHANGED_DEFAULTS.iter().find(|(printed, _)| printed == name) {
@@ -150,10 +176,10 @@ impl Summary {
         self.text
     }
 
-    fn rule(&mut self, section: &Section, rule: &Rule, settings: &Settings) {
+    fn rule(&mut self, section: &Section, rule: &Rule, effective: &Effective<'_>) {
         if let Some(printer) = &rule.printer {
             self.select(&path::join(section.base, &rule.path), rule.unit);
-            printer(settings, self);
+            printer(effective, self);
         }
     }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::value;
-use crate::render::Summary;
+use crate::render::{Effective, Summary};
 use crate::{Level, Settings};
 
 /// The definition of one element of `config.xml`.
@@ -34,7 +34,7 @@ pub struct Rule {
     pub(crate) per_node: bool,
 }
 
-type Printer = Arc<dyn Fn(&Settings, &mut Summary) + Send + Sync>;
+type Printer = Arc<dyn Fn(&Effective<'_>, &mut Summary) + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) enum Kind {
@@ -255,6 +255,11 @@ impl Rule {
 
     /// Prints any number of lines.
     pub(crate) fn prints_with(self, printer: impl Fn(&Settings, &mut Summary) + Send + Sync + 'static) -> Self {
+        self.prints_effective(move |effective, out| printer(effective.settings, out))
+    }
+
+    /// Like [`Self::prints_with`], for a value that [`Settings`] lacks. [`crate::must_agree`] sees only its default.
+    pub(crate) fn prints_effective(self, printer: impl Fn(&Effective<'_>, &mut Summary) + Send + Sync + 'static) -> Self {
         Self { printer: Some(Arc::new(printer)), ..self }
     }
 

@@ -10,7 +10,7 @@ use crate::diagnostic::{Diagnostic, Level};
 use crate::home::{DISABLED, EXTENSIONS};
 use crate::jwt::JwtSettings;
 use crate::rbac::{self, FOLDER, FileRbacSettings, PASSWORD_TYPES};
-use crate::render::{self, Summary, word};
+use crate::render::{Effective, Summary, word};
 use crate::schema::{Rule, Section, View, path};
 use crate::settings::{ClientAuthentication, ListenerSettings, Settings};
 
@@ -61,15 +61,10 @@ pub(super) fn section() -> Section {
             false,
             "Accepts clients that no authenticator accepts or refuses. Without an authenticator, that is every client.",
         )
-        .prints(|s| match (s.security.allow_anonymous, s.security.authentication.is_off()) {
-            (true, true) => "true (accepted on every address)",
-            (false, true) => "false (accepted on loopback only)",
-            (true, false) => "true (accepted where no authenticator decides)",
-            (false, false) => "false",
-        }),
+        .prints_effective(print_allow_anonymous),
         Rule::group("authentication", "The authenticators. For `jwt`, see [JWT](#jwt).")
             .per_node()
-            .prints_if(|s| s.security.authentication.is_off().then_some("none")),
+            .prints_effective(print_authenticators),
         Rule::group(
             "authentication/file-rbac",
             "HiveMQ's File RBAC extension, built in: users, passwords and permissions in files.",
@@ -160,11 +155,22 @@ pub(crate) fn added(root: &View<'_>) -> Vec<&'static str> {
     enabled.chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access")).collect()
 }
 
-/// Corrects the lines of `config check` that say that there is no authenticator.
-pub(crate) fn render_with(text: &str, added: &[&str]) -> String {
-    text.replace("true (accepted on every address)", "true (accepted where no authenticator decides)")
-        .replace("false (accepted on loopback only)", "false")
-        .replace(&render::line("authentication", "none"), &render::line("authentication", added.join(", ")))
+fn print_allow_anonymous(effective: &Effective<'_>, out: &mut Summary) {
+    out.value(match (effective.settings.security.allow_anonymous, effective.has_authenticator()) {
+        (true, false) => "true (accepted on every address)",
+        (false, false) => "false (accepted on loopback only)",
+        (true, true) => "true (accepted where no authenticator decides)",
+        (false, true) => "false",
+    });
+}
+
+/// Prints nothing if one of [`AuthenticationSettings`] is on, because its own lines follow.
+fn print_authenticators(effective: &Effective<'_>, out: &mut Summary) {
+    if !effective.has_authenticator() {
+        out.value("none");
+    } else if effective.settings.security.authentication.is_off() {
+        out.value(effective.added_authenticators.join(", "));
+    }
 }
 
 /// Returns the extension's folder if File RBAC is enabled.

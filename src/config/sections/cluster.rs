@@ -130,7 +130,8 @@ fn node_rules() -> Vec<Rule> {
              without a zone count as one zone. See [operations.md](operations.md#zones).",
         )
         .format(format!("up to {NAME_LEN_MAX} letters, digits, `.`, `_`, `-`"))
-        .if_absent(format!("`{}`, otherwise none", ZONE.name)),
+        .if_absent(format!("`{}`, otherwise none", ZONE.name))
+        .prints_effective(|e, out| e.zone.into_iter().for_each(|zone| out.value(zone))),
         Rule::number(
             "shards",
             1..=64,

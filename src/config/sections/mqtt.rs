@@ -67,7 +67,7 @@ pub(crate) const STRATEGY: &str = "queued-messages/strategy";
 pub(crate) const REJECT: &str = "reject";
 pub(crate) const BACKPRESSURE: &str = "queued-messages/backpressure";
 pub(crate) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
-pub(crate) const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
+const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
 pub(crate) const MEMBER_WAIT: &str = "shared-subscriptions/member-wait";
 pub(crate) const MEMBER_WAIT_DEFAULT_S: u32 = 60;
 pub(crate) const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] =
@@ -211,9 +211,9 @@ fn messaging_rules() -> Vec<Rule> {
         )
         .default(MEMBER_WAIT_DEFAULT_S)
         .unit("s")
-        // `Settings` lacks this value, so nodes cannot compare it, and `Config::render` fills it in.
+        // `Settings` lacks this value, so nodes cannot compare it.
         .per_node()
-        .prints(|_| MEMBER_WAIT_DEFAULT_S),
+        .prints_effective(|e, out| out.value(e.resources.member_wait_s)),
         Rule::number("quality-of-service/max-qos", 0..=2, "The highest QoS for messages and subscriptions.")
             .default(2)
             .clamped(|_| 2)
@@ -247,16 +247,18 @@ fn messaging_rules() -> Vec<Rule> {
              HiveMQ lacks, a full stored queue drops the new message and its publisher gets 0x97.",
         )
         .hivemq()
-        .prints(|s| word(DISCARD_OLDEST, &s.mqtt.discard_oldest)),
+        .prints_effective(|e, out| {
+            out.value(if e.resources.reject_when_full { REJECT } else { word(DISCARD_OLDEST, &e.settings.mqtt.discard_oldest) });
+        }),
         Rule::choice(
             BACKPRESSURE,
             BACKPRESSURE_MODES,
             "When publishers [wait for a full subscriber](queues.md#backpressure). `auto`: for at most 2 s if another \
              receiver has room. `always`: as long as it makes progress. `off`: never, as in HiveMQ and Mosquitto.",
         )
-        // `Settings` lacks this value and the next, so nodes cannot compare them, and `Config::render` fills them in.
+        // `Settings` lacks this value and the next, so nodes cannot compare them.
         .per_node()
-        .prints(|_| "auto"),
+        .prints_effective(|e, out| out.value(word(BACKPRESSURE_MODES, &e.resources.backpressure))),
         Rule::number(
             MAX_IN_FLIGHT,
             1..=U16_MAX,
@@ -265,7 +267,10 @@ fn messaging_rules() -> Vec<Rule> {
         )
         .if_absent(MAX_IN_FLIGHT_ABSENT)
         .per_node()
-        .prints(|_| MAX_IN_FLIGHT_ABSENT),
+        .prints_effective(|e, out| match e.resources.max_in_flight {
+            Some(max) => out.value(max),
+            None => out.value(MAX_IN_FLIGHT_ABSENT),
+        }),
     ]
 }
 

@@ -3,10 +3,8 @@
 //! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
 use super::mqtt::{
-    BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT, MEMBER_WAIT, MEMBER_WAIT_DEFAULT_S,
-    REJECT, STRATEGY,
+    BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, MAX_IN_FLIGHT, MEMBER_WAIT, MEMBER_WAIT_DEFAULT_S, REJECT, STRATEGY,
 };
-use crate::render::{line, word};
 use crate::schema::{CustomSection, Rule, Section, View};
 
 const KIB: u64 = 1024;
@@ -48,18 +46,6 @@ impl ResourceSettings {
             member_wait_s: mqtt.get(MEMBER_WAIT),
             ..self
         }
-    }
-
-    /// Replaces their defaults in the output of `config check`.
-    pub(crate) fn render_queue_settings(&self, text: &str) -> String {
-        let max_in_flight = self.max_in_flight.map_or_else(|| MAX_IN_FLIGHT_ABSENT.to_owned(), |max| max.to_string());
-        text.replace(&line(STRATEGY, "discard"), &line(STRATEGY, if self.reject_when_full { REJECT } else { "discard" }))
-            .replace(&line(BACKPRESSURE, "auto"), &line(BACKPRESSURE, word(BACKPRESSURE_MODES, &self.backpressure)))
-            .replace(&line(MAX_IN_FLIGHT, MAX_IN_FLIGHT_ABSENT), &line(MAX_IN_FLIGHT, max_in_flight))
-            .replace(
-                &line(MEMBER_WAIT, format!("{MEMBER_WAIT_DEFAULT_S} s")),
-                &line(MEMBER_WAIT, format!("{} s", self.member_wait_s)),
-            )
     }
 }
 
@@ -138,6 +124,7 @@ const MISTAKES: &[&str] = &["<resources><memory-budget>512</memory-budget></reso
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::render::line;
     use crate::{Config, ConfigErrors, Schema};
 
     fn load(inside: &str) -> Result<Config, ConfigErrors> {
