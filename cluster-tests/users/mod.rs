@@ -3,6 +3,7 @@
 mod changes;
 mod client_ids;
 mod diagnosis;
+mod file_wills;
 mod import;
 mod read_check;
 mod stored;

@@ -112,8 +112,7 @@ pub(super) fn build(
     }
     if let (Some(iterations), Some(replica), Some(rbac)) = (iterations, &replica, &rbac) {
         let is_password_optional = keys.is_some() || settings.client_certificate.is_some();
-        let mut users = BuiltInUsers::new(Arc::<AccessReplica>::clone(replica), iterations, is_password_optional);
-        users.has_tokens = keys.is_some();
+        let users = BuiltInUsers::new(Arc::<AccessReplica>::clone(replica), iterations, is_password_optional);
         let users = Arc::new(users);
         rbac.add_built_in(Arc::clone(&users));
         let (of_files, has_policy) = (rbac.clone(), policies.cover());
@@ -136,7 +135,7 @@ pub(super) fn build(
     let acls =
         policies.session_acls(&all.listeners, |name| has_others || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name)));
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
-    let gate = gate.with_remotes(remotes.in_order()).with_access_replica(replica);
+    let gate = gate.with_remotes(remotes.in_order()).with_access_replica(replica).with_tokens(keys.is_some());
     let gate = Arc::new(gate.with_session_acls(acls).with_password_files(policies.has_password_files()));
     policies.watch(Arc::downgrade(&gate))?;
     let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));

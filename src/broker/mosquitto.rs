@@ -108,9 +108,10 @@ impl Watched {
         match self.policy.policy().load() {
             Ok((files, warnings)) => {
                 warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+                let deleted = self.policy.users_missing_from(&files);
                 if self.policy.replace(files) {
                     if let Some(service) = service.upgrade() {
-                        service.notify_watchers();
+                        service.file_reloaded(deleted);
                     }
                     tracing::info!("reloaded the password and ACL files");
                 }

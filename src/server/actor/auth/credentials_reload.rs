@@ -93,9 +93,10 @@ impl CredentialsReloader {
 
     fn take(&mut self, credentials: Credentials, raw: Vec<u8>) {
         let users = credentials.users.len();
+        let deleted = self.rbac.users_missing_from(&credentials);
         self.rbac.replace(credentials);
         if let Some(service) = &self.service {
-            service.notify_watchers();
+            service.file_reloaded(deleted);
         }
         tracing::info!(users, "reloaded credentials");
         let replaced = self.in_force.replace(raw);

@@ -10,6 +10,7 @@ pub mod decoy_key;
 #[doc(hidden)]
 pub mod explain;
 pub mod jwt_reload;
+mod offline;
 mod pool;
 #[doc(hidden)]
 pub mod queue;
@@ -49,6 +50,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use built_in::AccessReplica;
+use offline::FileReloads;
 use pool::Pool;
 use queue::network;
 use remote::{RemoteAnswer, RemoteAuthenticator};
@@ -139,6 +141,8 @@ pub struct AuthService {
     rbac: Option<FileRbac>,
     session_acls: Option<SessionAcls>,
     has_password_files: bool,
+    has_tokens: bool,
+    file_reloads: FileReloads,
     /// The connections to notify after a reload of `rbac` or of a password file.
     watchers: Mutex<Watchers>,
     pub(crate) access_replica: Option<Arc<AccessReplica>>,
@@ -161,6 +165,8 @@ impl AuthService {
             rbac: None,
             session_acls: None,
             has_password_files: false,
+            has_tokens: false,
+            file_reloads: FileReloads::default(),
             watchers: Mutex::default(),
             access_replica: None,
             findings: Arc::default(),
@@ -174,6 +180,19 @@ impl AuthService {
     pub fn with_password_files(mut self, has_password_files: bool) -> Self {
         self.has_password_files = has_password_files;
         self
+    }
+
+    /// Sets whether clients can log in with tokens, which may carry their own permissions.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_tokens(mut self, has_tokens: bool) -> Self {
+        self.has_tokens = has_tokens;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn has_tokens(&self) -> bool {
+        self.has_tokens
     }
 
     /// Writes failures to this event log.

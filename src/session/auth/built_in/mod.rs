@@ -45,15 +45,13 @@ pub struct BuiltInUsers {
     pub iterations: NonZeroU32,
     /// Whether a user can log in without a password, with a certificate or a token.
     pub is_password_optional: bool,
-    /// Whether a session may bear the name of a user, but have the permissions of a token.
-    pub has_tokens: bool,
     records: Arc<dyn AccessRecords>,
     roles: RwLock<HashMap<String, DecodedRole>>,
 }
 
 impl BuiltInUsers {
     pub fn new(records: Arc<dyn AccessRecords>, iterations: NonZeroU32, is_password_optional: bool) -> Self {
-        Self { iterations, is_password_optional, has_tokens: false, records, roles: RwLock::default() }
+        Self { iterations, is_password_optional, records, roles: RwLock::default() }
     }
 
     /// The text of a user's record.

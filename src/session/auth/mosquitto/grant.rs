@@ -27,7 +27,7 @@ impl AclGrant {
     }
 
     pub fn may_write(&self, topic: &str) -> bool {
-        self.subject().decide(&self.policy, Access::Write, |_, filter| topic_filter::matches(filter, topic))
+        self.subject().may_write(&self.policy, topic)
     }
 
     pub fn may_read(&self, topic: &str) -> bool {
@@ -62,6 +62,10 @@ pub(super) struct Subject<'a> {
 impl Subject<'_> {
     pub(super) fn may_read(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
         self.decide(policy, Access::Read, |_, filter| topic_filter::matches(filter, topic))
+    }
+
+    pub(super) fn may_write(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
+        self.decide(policy, Access::Write, |_, filter| topic_filter::matches(filter, topic))
     }
 
     fn decide(&self, policy: &MosquittoPolicy, wanted: Access, applies: impl Fn(Access, &str) -> bool) -> bool {

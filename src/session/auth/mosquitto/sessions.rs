@@ -19,10 +19,20 @@ impl SessionAcls {
     /// Whether every listener that the client may have used forbids it to read the topic. A restored
     /// session has no port, and another node may have other ports. Then all listeners count.
     pub fn denies(&self, facts: &ConnectionFacts, topic: &str) -> bool {
+        self.none_allows(facts, |subject, policy| subject.may_read(policy, topic))
+    }
+
+    /// Like [`Self::denies`], for publishing to the topic.
+    #[doc(hidden)]
+    pub fn denies_write(&self, facts: &ConnectionFacts, topic: &str) -> bool {
+        self.none_allows(facts, |subject, policy| subject.may_write(policy, topic))
+    }
+
+    fn none_allows(&self, facts: &ConnectionFacts, allows: impl Fn(&Subject<'_>, &MosquittoPolicy) -> bool) -> bool {
         let subject =
             Subject { user_name: facts.username.as_deref().filter(|name| !name.is_empty()), client_id: &facts.client_id };
         let port = facts.listener_port.filter(|port| self.0.iter().any(|(own, _)| own == port));
         let mut candidates = self.0.iter().filter(|(own, _)| port.is_none_or(|port| port == *own));
-        candidates.all(|(_, policy)| policy.as_ref().is_some_and(|policy| !subject.may_read(policy, topic)))
+        candidates.all(|(_, policy)| policy.as_ref().is_some_and(|policy| !allows(&subject, policy)))
     }
 }
