@@ -1,6 +1,6 @@
 //! Removes the subscriptions of offline sessions that their users' roles no longer allow. They would otherwise
 //! fill a queue, and keep permitted messages out of it. It also cancels the delayed Wills that their users may no
-//! longer publish.
+//! longer publish, which includes the users of credential files.
 //!
 //! A connected client does this itself, and so does one that resumes its session. That also covers a pass that fails.
 
@@ -14,10 +14,7 @@ use tokio::sync::watch;
 use troupemq_core::replica::session::Session;
 use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State};
 use troupemq_core::signal::ConnectionFacts;
-use troupemq_mqtt::Message;
-use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::context::withdrawn;
-use troupemq_session::auth::Request;
 use troupemq_session::kubemq;
 
 use crate::admin::Admin;
@@ -69,6 +66,19 @@ impl Admin {
 
     /// Never returns.
     pub(in crate::admin) async fn run_offline_checks(&self) {
+        tokio::join!(self.follow_file_reloads(), self.run_passes());
+    }
+
+    async fn follow_file_reloads(&self) {
+        let Some(service) = self.node.auth_service() else { return };
+        loop {
+            let deleted = service.next_file_reload().await;
+            self.passes.removed.lock().users.extend(deleted);
+            self.check_offline_sessions().await;
+        }
+    }
+
+    async fn run_passes(&self) {
         let mut wanted = self.passes.wanted.subscribe();
         while let Ok(change) = wanted.wait_for(|wanted| *wanted > *self.passes.done.borrow()).await.map(|wanted| *wanted) {
             if let Err(error) = self.withdraw_all().await {
@@ -81,7 +91,9 @@ impl Admin {
     async fn withdraw_all(&self) -> Result<(), ApiError> {
         let removed = std::mem::take(&mut *self.passes.removed.lock());
         let removed = &removed;
-        self.catch_up_access().await?;
+        if self.built_in().is_ok() {
+            self.catch_up_access().await?;
+        }
         self.catch_up(self.shards()).await?;
         let mut scan = Scan::new(self, str::cmp, None, |state: &State, after: Option<&str>| sessions(state, after, select));
         while let Some(found) = scan.next().await? {
@@ -91,6 +103,7 @@ impl Admin {
             };
             stream::iter(found).map(Ok).try_for_each_concurrent(CONCURRENT_MAX, withdraw).await?;
         }
+        tracing::debug!("checked the offline sessions");
         Ok(())
     }
 
@@ -98,9 +111,9 @@ impl Admin {
         let client = &facts.client_id;
         let shard = self.node.shard_of(client);
         let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
-        let Some(will) = will else { return Ok(()) };
-        let is_allowed = facts.tls.common_name().is_none_or(|name| !removed.common_names.contains(name))
-            && facts.username.as_deref().is_none_or(|user| is_will_allowed(&self.node, client, user, &will, &removed.users));
+        let (Some(will), Some(service)) = (will, self.node.auth_service()) else { return Ok(()) };
+        let is_allowed = service.allows_delayed_will(facts, &will, &removed.users)
+            && facts.tls.common_name().is_none_or(|name| !removed.common_names.contains(name));
         if !is_allowed && self.cluster.cluster_version() >= Extension::SINCE {
             let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
             self.cluster.submit(shard, cancel.into()).await?;
@@ -109,9 +122,12 @@ impl Admin {
     }
 
     async fn withdraw(&self, facts: Arc<ConnectionFacts>) -> Result<(), ApiError> {
-        let (users, client, shard) = (self.built_in()?, facts.client_id.clone(), self.node.shard_of(&facts.client_id));
+        let Ok(users) = self.built_in() else { return Ok(()) };
+        let client = facts.client_id.clone();
+        let shard = self.node.shard_of(&client);
         // A session does not tell whether its permissions came from a token.
-        let user = facts.username.as_deref().filter(|name| !users.has_tokens && users.user(name).is_some());
+        let has_tokens = self.node.auth_service().is_some_and(|service| service.has_tokens());
+        let user = facts.username.as_deref().filter(|name| !has_tokens && users.user(name).is_some());
         // The session of a disabled user stays as it is.
         let Some(principal) = user.and_then(|user| self.stored_principal(&client, Some(user))) else { return Ok(()) };
         let filters = self.read(shard, |state| {
@@ -129,27 +145,6 @@ impl Admin {
         }
         Ok(())
     }
-}
-
-/// Whether the built-in users still allow a Will. An unknown user is refused only if it is in `former_users`.
-pub(crate) fn is_will_allowed(
-    node: &ServerContext,
-    client: &str,
-    user: &str,
-    will: &Message,
-    former_users: &HashSet<String>,
-) -> bool {
-    let Some((rbac, users)) = node.auth_service().and_then(|service| service.rbac().zip(service.built_in())) else { return true };
-    if users.user(user).is_none() {
-        return !former_users.contains(user);
-    }
-    // A disabled user has no principal.
-    let Some(principal) = rbac.principal(&user.into(), &Request { client_id: client.into(), ..Request::default() }) else {
-        return false;
-    };
-    users.has_tokens
-        || (users.revocation(&principal).is_none()
-            && principal.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain))
 }
 
 fn select(session: &Session) -> Option<Arc<ConnectionFacts>> {
