@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::str::FromStr;
+use std::time::Duration;
 
 use super::listeners::{ALL, WEBSOCKET, WITH_TLS};
 use crate::render::Summary;
@@ -25,6 +26,11 @@ pub struct ListenerOptions {
     pub proxies_authenticate: bool,
     /// Whether a client certificate is rejected unless its issuer has a revocation list that is valid now.
     pub requires_current_crl: bool,
+    /// Whether a client's chain must end at a self-signed certificate of the trust store that is valid now.
+    pub requires_valid_root: bool,
+    /// The time between WebSocket pings. `None` sends none.
+    #[doc(hidden)]
+    pub ping_interval: Option<Duration>,
     /// Empty allows all origins.
     allowed_origins: Vec<String>,
 }
@@ -142,7 +148,7 @@ fn bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-pub(super) fn rules() -> [Rule; 7] {
+pub(super) fn rules() -> [Rule; 9] {
     [
         Rule::flag("*/ipv6-only", false, "A listener on `::` then accepts no IPv4, so that an IPv4 listener can have the same port.").each(ALL),
         Rule::choice(
@@ -182,6 +188,13 @@ pub(super) fn rules() -> [Rule; 7] {
              use, with a warning.",
         )
         .each(WITH_TLS),
+        Rule::flag(
+            "*/tls/truststore/require-valid-root",
+            false,
+            "TLS only: a client's chain must end at a self-signed certificate in the trust store that has not expired, as in Mosquitto. \
+             Otherwise each certificate in the store is trusted.",
+        )
+        .each(WITH_TLS),
         Rule::text(
             "*/allowed-origins/origin",
             "WebSocket only: an origin whose web pages may connect. Clients that send no `Origin` header may always connect.",
@@ -189,6 +202,15 @@ pub(super) fn rules() -> [Rule; 7] {
         .format("an origin such as `https://app.example.com`, `loopback` for all pages on `localhost` or a loopback address, or `*`")
         .repeated()
         .if_absent("all origins")
+        .each(WEBSOCKET),
+        Rule::number(
+            "*/ping-interval",
+            0..=86_400,
+            "WebSocket only: the time between pings from the broker, which keep a proxy from closing an idle connection. 0 sends none. \
+             A client's pong does not count for its Keep Alive.",
+        )
+        .default(0)
+        .unit("s")
         .each(WEBSOCKET),
     ]
 }
@@ -211,6 +233,8 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         print(&listener.at("tls/max-record-size"));
     }
     if WITH_TLS.contains(&kind) {
+        options.requires_valid_root = listener.flag("tls/truststore/require-valid-root");
+        print(&listener.at("tls/truststore/require-valid-root"));
         let required = listener.at("tls/truststore/require-current-crl");
         options.requires_current_crl = listener.flag("tls/truststore/require-current-crl");
         print(&required);
@@ -222,6 +246,8 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         let origins = listener.at("allowed-origins");
         options.allowed_origins = read_origins(&origins);
         origins.all("origin").iter().for_each(&mut print);
+        options.ping_interval = listener.optional("ping-interval").filter(|seconds| *seconds > 0).map(Duration::from_secs);
+        print(&listener.at("ping-interval"));
     }
     let proxies = listener.at("trusted-proxies");
     options.trusted_proxies = Network::read_trusted_proxies(listener);

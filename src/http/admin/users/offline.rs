@@ -1,6 +1,6 @@
 //! Removes the subscriptions of offline sessions that their users' roles no longer allow. They would otherwise
 //! fill a queue, and keep permitted messages out of it. It also cancels the delayed Wills that their users may no
-//! longer publish.
+//! longer publish, which includes the users of credential files.
 //!
 //! A connected client does this itself, and so does one that resumes its session. That also covers a pass that fails.
 
@@ -31,8 +31,16 @@ const CONCURRENT_MAX: usize = 64;
 pub(in crate::admin) struct Passes {
     wanted: watch::Sender<u64>,
     done: watch::Sender<u64>,
-    /// The users that were deleted since the last pass began. Other unknown names may belong to another authenticator.
-    deleted: Mutex<HashSet<String>>,
+    removed: Mutex<Removed>,
+}
+
+/// The logins that were removed since the last pass began.
+#[derive(Default)]
+struct Removed {
+    /// Other unknown names may belong to another authenticator.
+    users: HashSet<String>,
+    /// Those of revoked certificates. A session does not store its certificate's fingerprint.
+    common_names: HashSet<String>,
 }
 
 impl Admin {
@@ -47,12 +55,30 @@ impl Admin {
     }
 
     pub(super) async fn check_sessions_of_deleted(&self, user: &str) {
-        self.passes.deleted.lock().insert(user.to_owned());
+        self.passes.removed.lock().users.insert(user.to_owned());
+        self.check_offline_sessions().await;
+    }
+
+    pub(crate) async fn check_sessions_of_revoked(&self, common_name: String) {
+        self.passes.removed.lock().common_names.insert(common_name);
         self.check_offline_sessions().await;
     }
 
     /// Never returns.
     pub(in crate::admin) async fn run_offline_checks(&self) {
+        tokio::join!(self.follow_file_reloads(), self.run_passes());
+    }
+
+    async fn follow_file_reloads(&self) {
+        let Some(service) = self.node.auth_service() else { return };
+        loop {
+            let deleted = service.next_file_reload().await;
+            self.passes.removed.lock().users.extend(deleted);
+            self.check_offline_sessions().await;
+        }
+    }
+
+    async fn run_passes(&self) {
         let mut wanted = self.passes.wanted.subscribe();
         while let Ok(change) = wanted.wait_for(|wanted| *wanted > *self.passes.done.borrow()).await.map(|wanted| *wanted) {
             if let Err(error) = self.withdraw_all().await {
@@ -63,32 +89,31 @@ impl Admin {
     }
 
     async fn withdraw_all(&self) -> Result<(), ApiError> {
-        let deleted = std::mem::take(&mut *self.passes.deleted.lock());
-        let deleted = &deleted;
-        self.catch_up_access().await?;
+        let removed = std::mem::take(&mut *self.passes.removed.lock());
+        let removed = &removed;
+        if self.built_in().is_ok() {
+            self.catch_up_access().await?;
+        }
         self.catch_up(self.shards()).await?;
         let mut scan = Scan::new(self, str::cmp, None, |state: &State, after: Option<&str>| sessions(state, after, select));
         while let Some(found) = scan.next().await? {
             let withdraw = |(_, facts): (_, Arc<ConnectionFacts>)| async move {
-                self.cancel_forbidden_will(&facts, deleted).await?;
+                self.cancel_forbidden_will(&facts, removed).await?;
                 self.withdraw(facts).await
             };
             stream::iter(found).map(Ok).try_for_each_concurrent(CONCURRENT_MAX, withdraw).await?;
         }
+        tracing::debug!("checked the offline sessions");
         Ok(())
     }
 
-    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, deleted: &HashSet<String>) -> Result<(), ApiError> {
-        let (users, client, shard) = (self.built_in()?, &facts.client_id, self.node.shard_of(&facts.client_id));
+    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, removed: &Removed) -> Result<(), ApiError> {
+        let client = &facts.client_id;
+        let shard = self.node.shard_of(client);
         let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
-        let (Some(will), Some(user)) = (will, facts.username.as_deref()) else { return Ok(()) };
-        let is_allowed = match users.user(user) {
-            None => !deleted.contains(user),
-            // A disabled user has no principal.
-            Some(_) => self
-                .stored_principal(client, Some(user))
-                .is_some_and(|it| users.has_tokens || it.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain)),
-        };
+        let (Some(will), Some(service)) = (will, self.node.auth_service()) else { return Ok(()) };
+        let is_allowed = service.allows_delayed_will(facts, &will, &removed.users)
+            && facts.tls.common_name().is_none_or(|name| !removed.common_names.contains(name));
         if !is_allowed && self.cluster.cluster_version() >= Extension::SINCE {
             let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
             self.cluster.submit(shard, cancel.into()).await?;
@@ -97,9 +122,12 @@ impl Admin {
     }
 
     async fn withdraw(&self, facts: Arc<ConnectionFacts>) -> Result<(), ApiError> {
-        let (users, client, shard) = (self.built_in()?, facts.client_id.clone(), self.node.shard_of(&facts.client_id));
+        let Ok(users) = self.built_in() else { return Ok(()) };
+        let client = facts.client_id.clone();
+        let shard = self.node.shard_of(&client);
         // A session does not tell whether its permissions came from a token.
-        let user = facts.username.as_deref().filter(|name| !users.has_tokens && users.user(name).is_some());
+        let has_tokens = self.node.auth_service().is_some_and(|service| service.has_tokens());
+        let user = facts.username.as_deref().filter(|name| !has_tokens && users.user(name).is_some());
         // The session of a disabled user stays as it is.
         let Some(principal) = user.and_then(|user| self.stored_principal(&client, Some(user))) else { return Ok(()) };
         let filters = self.read(shard, |state| {
@@ -120,6 +148,6 @@ impl Admin {
 }
 
 fn select(session: &Session) -> Option<Arc<ConnectionFacts>> {
-    let is_wanted = session.connection.is_none() && session.facts.username.is_some();
+    let is_wanted = session.connection.is_none() && (session.facts.username.is_some() || session.will.is_some());
     is_wanted.then(|| Arc::clone(&session.facts))
 }
