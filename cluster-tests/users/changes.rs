@@ -224,18 +224,6 @@ async fn a_revoked_certificate_is_disconnected_and_refused() {
     assert_eq!(api.texts("access/revoked-certificates", "sha256").await, [sha256.to_lowercase()]);
     assert_eq!(api.delete(&path).await.0, 204);
     assert_eq!(connack(stolen, &Options::v5("a")).await, Success);
-
-    put_role(&api, "all", &["#"]).await;
-    api.put("access/users/car", &json!({"roles": ["all"]})).await;
-    let mut watcher = Client::connect(other, &Options::v5("watcher")).await;
-    assert!(!watcher.subscribe("will", AtLeastOnce).await.is_error());
-    Client::connect(stolen, &Options::v5("a").persistent().will("will", "gone", 250)).await.reset();
-    let is_offline = async || (api.json("mqtt/clients/a").await["client"]["connected"] == false).then_some(());
-    wait::until_async("the client is offline", SOON, is_offline).await;
-    api.put(&format!("{path}?commonName=car"), &json!({})).await;
-    // Clean Start would publish the Will without its delay.
-    assert_eq!(connack(other, &Options::v5("a").clean_start(true)).await, Success);
-    watcher.nothing().await;
 }
 
 #[tokio::test]

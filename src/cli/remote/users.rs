@@ -404,8 +404,7 @@ pub(super) fn certificate(arguments: &CertificateArgs) -> Result<(), Error> {
         CertificateCommand::Revoke { certificate, note } => {
             let (path, found) = certificate.find()?;
             let content = found.as_ref().and_then(|it| signed_content(&it.der)).map(|content| fingerprint(&content));
-            let common_name = found.as_ref().and_then(|it| it.common_name.as_deref());
-            let query = [("note", note.as_deref()), ("contentSha256", content.as_deref()), ("commonName", common_name)];
+            let query = [("note", note.as_deref()), ("contentSha256", content.as_deref())];
             let answer = api.json(api.request(Method::PUT, &path).query(&query))?;
             let subject = found.map(|it| format!(" ({})", visible(&it.subject))).unwrap_or_default();
             output::print(json, &answer, || Ok(format!("revoked {}{subject}", parse::<Revoked>(&answer)?.sha256)))

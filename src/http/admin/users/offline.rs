@@ -31,16 +31,8 @@ const CONCURRENT_MAX: usize = 64;
 pub(in crate::admin) struct Passes {
     wanted: watch::Sender<u64>,
     done: watch::Sender<u64>,
-    removed: Mutex<Removed>,
-}
-
-/// The logins that were removed since the last pass began.
-#[derive(Default)]
-struct Removed {
-    /// Other unknown names may belong to another authenticator.
-    users: HashSet<String>,
-    /// Those of revoked certificates. A session does not store its certificate's fingerprint.
-    common_names: HashSet<String>,
+    /// The users that were deleted since the last pass began. Other unknown names may belong to another authenticator.
+    deleted: Mutex<HashSet<String>>,
 }
 
 impl Admin {
@@ -55,12 +47,7 @@ impl Admin {
     }
 
     pub(super) async fn check_sessions_of_deleted(&self, user: &str) {
-        self.passes.removed.lock().users.insert(user.to_owned());
-        self.check_offline_sessions().await;
-    }
-
-    pub(crate) async fn check_sessions_of_revoked(&self, common_name: String) {
-        self.passes.removed.lock().common_names.insert(common_name);
+        self.passes.deleted.lock().insert(user.to_owned());
         self.check_offline_sessions().await;
     }
 
@@ -73,7 +60,7 @@ impl Admin {
         let Some(service) = self.node.auth_service() else { return };
         loop {
             let deleted = service.next_file_reload().await;
-            self.passes.removed.lock().users.extend(deleted);
+            self.passes.deleted.lock().extend(deleted);
             self.check_offline_sessions().await;
         }
     }
@@ -89,8 +76,8 @@ impl Admin {
     }
 
     async fn withdraw_all(&self) -> Result<(), ApiError> {
-        let removed = std::mem::take(&mut *self.passes.removed.lock());
-        let removed = &removed;
+        let deleted = std::mem::take(&mut *self.passes.deleted.lock());
+        let deleted = &deleted;
         if self.built_in().is_ok() {
             self.catch_up_access().await?;
         }
@@ -98,7 +85,7 @@ impl Admin {
         let mut scan = Scan::new(self, str::cmp, None, |state: &State, after: Option<&str>| sessions(state, after, select));
         while let Some(found) = scan.next().await? {
             let withdraw = |(_, facts): (_, Arc<ConnectionFacts>)| async move {
-                self.cancel_forbidden_will(&facts, removed).await?;
+                self.cancel_forbidden_will(&facts, deleted).await?;
                 self.withdraw(facts).await
             };
             stream::iter(found).map(Ok).try_for_each_concurrent(CONCURRENT_MAX, withdraw).await?;
@@ -107,13 +94,12 @@ impl Admin {
         Ok(())
     }
 
-    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, removed: &Removed) -> Result<(), ApiError> {
+    async fn cancel_forbidden_will(&self, facts: &ConnectionFacts, deleted: &HashSet<String>) -> Result<(), ApiError> {
         let client = &facts.client_id;
         let shard = self.node.shard_of(client);
         let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
         let (Some(will), Some(service)) = (will, self.node.auth_service()) else { return Ok(()) };
-        let is_allowed = service.allows_delayed_will(facts, &will, &removed.users)
-            && facts.tls.common_name().is_none_or(|name| !removed.common_names.contains(name));
+        let is_allowed = service.allows_delayed_will(facts, &will, deleted);
         if !is_allowed && self.cluster.cluster_version() >= Extension::SINCE {
             let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
             self.cluster.submit(shard, cancel.into()).await?;
@@ -148,6 +134,6 @@ impl Admin {
 }
 
 fn select(session: &Session) -> Option<Arc<ConnectionFacts>> {
-    let is_wanted = session.connection.is_none() && (session.facts.username.is_some() || session.will.is_some());
+    let is_wanted = session.connection.is_none() && session.facts.username.is_some();
     is_wanted.then(|| Arc::clone(&session.facts))
 }

@@ -49,8 +49,6 @@ struct Search {
 struct Revocation {
     /// The SHA-256 of the certificate without its signature (`tbsCertificate`). It is then refused with any signature.
     content_sha256: Option<String>,
-    /// The certificate's common name. The delayed Wills of offline clients whose certificates had it are cancelled.
-    common_name: Option<String>,
     /// For other operators, at most 200 characters.
     note: Option<String>,
 }
@@ -175,12 +173,8 @@ async fn revoke_certificate(
     sha256: Path<String>,
     query: Params<Revocation>,
 ) -> Answer<RevokedCertificate> {
-    let Revocation { content_sha256, common_name, note } = query.0;
-    let revoked = admin.revoke_certificate(&sha256, content_sha256.as_deref(), note, &caller.name).await?;
-    if let Some(common_name) = common_name {
-        admin.check_sessions_of_revoked(common_name).await;
-    }
-    Ok(Json(revoked))
+    let Revocation { content_sha256, note } = query.0;
+    admin.revoke_certificate(&sha256, content_sha256.as_deref(), note, &caller.name).await.map(Json)
 }
 
 /// Remove a revocation
