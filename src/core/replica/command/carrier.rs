@@ -65,8 +65,8 @@ impl ConsumerCommand {
 
     /// See `Command::since`. Unlike `operation`, it does not copy the records of an `AccessCommand`.
     pub(crate) fn since(&self) -> u16 {
-        if self.access_verb().is_some() {
-            since::ACCESS_TABLE
+        if let Some(verb) = self.access_verb() {
+            if verb == "commit-whole" { since::WHOLE_IMPORTS } else { since::ACCESS_TABLE }
         } else if self.checkpoint().is_some() {
             since::CHECKPOINTS
         } else if self.name_and_drop_detail().is_some() {

@@ -35,6 +35,7 @@ fn the_encoding_of_an_access_command_never_changes() {
     let stage = carrier_of(AccessCommand::Stage { import: 7, records: vec![("k2".into(), "b".into())] });
     assert_eq!(encode(&stage), b"\x01\x0d\x00access/stage\x00\x02\x02k2\x01b\x00\x00\x07\x00");
     assert_eq!(stage.since(), 7);
+    assert_eq!(carrier_of(AccessCommand::CommitWhole { import: 7, records: 1 }).since(), 8);
 }
 
 #[test]
