@@ -18,7 +18,6 @@ mod effects;
 mod event_log;
 mod grammar;
 mod held;
-mod input;
 mod io;
 #[cfg(test)]
 mod io_test;
@@ -26,7 +25,7 @@ mod limits;
 mod login;
 mod output;
 mod publishes;
-mod rate_limit;
+mod read;
 mod read_check;
 mod reauthorize;
 mod retain_claim;

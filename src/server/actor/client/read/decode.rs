@@ -7,8 +7,8 @@ use actix::Context;
 use crate::mqtt::{Packet, PublishRefusal, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
-use super::state::Lifecycle;
-use super::{Client, TURN_PACKETS_MAX, WriteBuffer, effects};
+use crate::actor::client::state::Lifecycle;
+use crate::actor::client::{Client, TURN_PACKETS_MAX, WriteBuffer, effects};
 
 /// The first byte of the packet.
 const DISCONNECT: u8 = 0xE0;
@@ -17,7 +17,7 @@ static BUDGET_EXCEEDED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 impl Client {
     /// Handles the complete packets in `bytes` and buffers the rest.
-    pub(super) fn on_bytes(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn on_bytes(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
         self.local.node().metrics.transferred(bytes.len(), 0);
         self.machine.handle_bytes(self.now);
         // Checked after the read, because the thread may have been suspended since the last check. These
@@ -51,7 +51,7 @@ impl Client {
     }
 
     /// Buffers bytes of an incomplete packet, or disconnects if the node's read budget is used up.
-    pub(super) fn keep(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn keep(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
         let first_byte = self.partial.bytes().first().or(bytes.first()).copied();
         if self.partial.append(bytes, self.machine.max_packet_size_bytes()) {
             return;
@@ -69,7 +69,7 @@ impl Client {
     }
 
     /// Handles packets directly from the thread's read buffer. Returns the bytes consumed.
-    pub(super) fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
+    pub(in crate::actor::client) fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
         let mut used = 0;
         while self.takes_packets() {
             let rest = bytes.get(used..).unwrap_or_default();
@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// Handles the complete packets in the connection's own buffer.
-    pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn on_partial(&mut self, ctx: &mut Context<Self>) {
         while self.takes_packets() && !self.partial.is_empty() {
             match codec::frame(self.partial.bytes(), self.machine.max_packet_size_bytes()) {
                 Ok(Some(frame)) if self.partial.bytes().len() >= frame.total_len() => {
@@ -114,7 +114,7 @@ impl Client {
     }
 
     /// Whether a complete packet is buffered and can be handled now.
-    pub(super) fn has_packet_to_take(&self) -> bool {
+    pub(in crate::actor::client) fn has_packet_to_take(&self) -> bool {
         let kept = self.partial.bytes();
         let is_whole =
             || codec::frame(kept, codec::MAX_PACKET_SIZE).ok().flatten().is_some_and(|frame| kept.len() >= frame.total_len());
@@ -122,12 +122,12 @@ impl Client {
     }
 
     /// Whether buffered packets wait for the node to catch up. A CONNECT does not, so that it can be refused.
-    pub(super) fn awaits_lease(&self) -> bool {
+    pub(in crate::actor::client) fn awaits_lease(&self) -> bool {
         self.flags.awaits_lease && self.admission.is_accepted()
     }
 
     /// Whether another packet may be handled in this turn.
-    pub(super) fn takes_packets(&self) -> bool {
+    pub(in crate::actor::client) fn takes_packets(&self) -> bool {
         self.lifecycle == Lifecycle::Open
             && self.turn_packets < TURN_PACKETS_MAX
             && self.wants_input()
@@ -184,7 +184,12 @@ impl Client {
         self.run_pending_effects(ctx);
     }
 
-    pub(super) fn on_decode_error(&mut self, error: &codec::DecodeError, bytes: &[u8], ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn on_decode_error(
+        &mut self,
+        error: &codec::DecodeError,
+        bytes: &[u8],
+        ctx: &mut Context<Self>,
+    ) {
         tracing::debug!(peer = ?self.accepted.peer(), %error, "received an invalid packet");
         self.count_if_publish(bytes.first().copied(), error.reason_code().map_or(PublishRefusal::Malformed, PublishRefusal::of));
         let version = if self.machine.protocol().is_none() { codec::connect_version(bytes) } else { None };
@@ -201,7 +206,7 @@ impl Client {
     }
 
     /// The peer closed the connection, or the socket failed.
-    pub(super) fn on_closed(&mut self, ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn on_closed(&mut self, ctx: &mut Context<Self>) {
         if self.flags.peer_gone {
             return;
         }
@@ -218,7 +223,7 @@ impl Client {
 
     /// The transport framing is invalid, and the transport has already notified the peer. This
     /// counts as a disconnect by the broker.
-    pub(super) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
         if !self.lifecycle.is_closing() {
             self.machine.handle_decode_error(&codec::DecodeError::Carrier, None, self.now, &mut self.effects);
             self.run_effects(ctx);

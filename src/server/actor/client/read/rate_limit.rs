@@ -8,7 +8,7 @@ use crate::actor::flow::read_ahead::ReadAhead;
 use crate::mqtt::Packet;
 use crate::session::Effect;
 
-use super::Client;
+use crate::actor::client::Client;
 
 /// The size of a read under rate limits. Packets that were read but must wait count as incomplete, and a
 /// connection ends if the budget for those is used up.
@@ -16,7 +16,7 @@ const READ_BYTES: usize = 4096;
 
 impl Client {
     /// Whether the client must not be read, because it is ahead of its rates.
-    pub(super) fn is_over_rate(&self) -> bool {
+    pub(in crate::actor::client) fn is_over_rate(&self) -> bool {
         let Some((limits, extras)) = self.local.node().rate_limits.get().zip(self.extras.get()) else { return false };
         // A connection that is about to end is read at once, or its last messages would be lost.
         let is_ending = self.flags.write_failed || !extras.takeover_flushes.is_empty();
@@ -25,7 +25,7 @@ impl Client {
         limits.is_exceeded(extras.rate, self.now.mono_ms) && !is_ending && !has_closed
     }
 
-    pub(super) fn charge_rate(&mut self, packet: &Packet, size_bytes: usize) {
+    pub(in crate::actor::client) fn charge_rate(&mut self, packet: &Packet, size_bytes: usize) {
         if let Some(limits) = self.local.node().rate_limits.get()
             && matches!(packet, Packet::Publish(_))
             && !limits.exempts(self.principal.user_name().map(|name| &**name), &self.accepted.listener.name)
@@ -36,7 +36,7 @@ impl Client {
 
     /// Reads once from a client that is ahead of its rates, and answers its pings. Returns true if more input may
     /// be waiting. The end of the stream is handled once the input before it is.
-    pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> bool {
+    pub(in crate::actor::client) fn read_ahead(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> bool {
         if !self.is_over_rate() || !self.flags.writable || self.has_ended() || self.is_node_paused() {
             return false;
         }
@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// Reads the next input, beginning with what was read ahead.
-    pub(super) fn poll_input(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(in crate::actor::client) fn poll_input(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         if let Some(extras) = self.extras.existing()
             && let Some(ahead) = &mut extras.read_ahead
         {
@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Withdraws the machine's answer to a ping that `read_ahead` has answered.
-    pub(super) fn skip_answered_ping(&mut self) {
+    pub(in crate::actor::client) fn skip_answered_ping(&mut self) {
         if let Some(ahead) = self.extras.existing().and_then(|extras| extras.read_ahead.as_mut())
             && ahead.pings > 0
             && self.effects.pop_if(|effect| matches!(effect, Effect::Send(Packet::Pingresp))).is_some()
@@ -84,7 +84,7 @@ impl Client {
 
     /// Whether a connection whose write failed must be read again before it ends. Under rate limits,
     /// its socket may hold many messages. `has_read` says whether the last attempt got bytes.
-    pub(super) fn has_rate_backlog(&self, has_read: bool) -> bool {
+    pub(in crate::actor::client) fn has_rate_backlog(&self, has_read: bool) -> bool {
         self.local.node().rate_limits.get().is_some()
             && self.admission.is_accepted()
             && !self.flags.peer_gone
@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// Lowers the size of a read for a client that has rate limits.
-    pub(super) fn rate_read_bytes(&self, max: usize) -> usize {
+    pub(in crate::actor::client) fn rate_read_bytes(&self, max: usize) -> usize {
         let Some(limits) = self.local.node().rate_limits.get() else { return max };
         if self.flags.write_failed || limits.exempts(self.principal.user_name().map(|name| &**name), &self.accepted.listener.name)
         {
