@@ -23,7 +23,6 @@ mod io;
 mod io_test;
 mod limits;
 mod login;
-mod output;
 mod publishes;
 mod read;
 mod read_check;
@@ -36,7 +35,7 @@ mod state;
 mod subscriptions;
 pub mod takeover;
 pub(crate) mod will_order;
-mod write_buffer;
+mod write;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -72,6 +71,8 @@ use crate::session::{Effect, LazyBox, Machine, Now};
 use crate::signal::Initiator;
 
 use state::{Admission, Flags, Lifecycle};
+use write as output;
+use write::buffer as write_buffer;
 use write_buffer::WriteBuffer;
 
 #[doc(hidden)]

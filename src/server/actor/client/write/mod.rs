@@ -1,5 +1,7 @@
 //! Writes packets to the socket and tracks whether it is writable.
 
+pub(super) mod buffer;
+
 use std::task::{Context as TaskContext, Poll};
 
 use crate::actor::worker::queue::QueueItem;
