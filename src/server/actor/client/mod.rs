@@ -8,11 +8,10 @@
 //! packets, `effects` runs the machine's effects, `publishes` routes the client's messages, `deliver`
 //! passes messages to the machine, and `output` encodes packets.
 
-mod address_text;
 mod buffers;
+mod connect;
 mod deferred;
 mod deliver;
-pub mod deregister;
 mod diagnosis;
 mod effects;
 mod event_log;
@@ -22,7 +21,6 @@ mod io;
 #[cfg(test)]
 mod io_test;
 mod limits;
-mod login;
 mod publishes;
 mod read;
 mod read_check;
@@ -30,10 +28,8 @@ mod reauthorize;
 mod retain_claim;
 pub mod retained;
 mod shared_entries;
-mod startup;
 mod state;
 mod subscriptions;
-pub mod takeover;
 pub(crate) mod will_order;
 mod write;
 
@@ -70,6 +66,10 @@ use crate::replica::command::QueueStep;
 use crate::session::{Effect, LazyBox, Machine, Now};
 use crate::signal::Initiator;
 
+use connect::address_text;
+use connect::login;
+pub use connect::registering as deregister;
+pub use connect::takeover;
 use state::{Admission, Flags, Lifecycle};
 use write as output;
 use write::buffer as write_buffer;

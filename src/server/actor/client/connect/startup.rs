@@ -11,7 +11,7 @@ use actix_rt::time::{sleep, timeout};
 use crate::actor::context::ServerContext;
 use crate::session::{RefuseConnections, Registration};
 
-use super::Client;
+use crate::actor::client::Client;
 
 /// How long a CONNECT waits before it is refused with 0x88.
 const HOLD_MAX: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const HELD_PER_MS: usize = 50;
 
 impl Client {
     /// Registers the connection, after waiting for a starting node if the limits allow it.
-    pub(super) fn register_when_started(&mut self, registration: Registration) {
+    pub(in crate::actor::client) fn register_when_started(&mut self, registration: Registration) {
         let node = self.local.node();
         // A client that is redirected gets in sooner on the other server.
         let redirects =

@@ -16,7 +16,7 @@ use crate::session::{AuthInput, Effect, Stage};
 use crate::telemetry::event_log::{ClientInfo, Event};
 use crate::telemetry::native_metrics::LoginFailure;
 
-use super::Client;
+use crate::actor::client::Client;
 
 /// The principal of all clients on a node without authenticators.
 static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
@@ -24,12 +24,12 @@ static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
 const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
 const FOREIGN_SESSION: &str = "the client id has a session of another user";
 
-pub(super) fn unrestricted() -> Arc<Principal> {
+pub(in crate::actor::client) fn unrestricted() -> Arc<Principal> {
     Arc::clone(&UNRESTRICTED)
 }
 
 /// Details to log if the machine refuses a packet before authentication.
-pub(super) enum EarlyRefusal {
+pub(in crate::actor::client) enum EarlyRefusal {
     /// The client id and, if safe to log, the user name of a CONNECT whose will topic starts with
     /// `$`.
     ReservedWill(ByteString, Option<ByteString>),
@@ -39,7 +39,7 @@ pub(super) enum EarlyRefusal {
 
 impl Client {
     /// Authenticates the credentials that the machine collected.
-    pub(super) fn authenticate(&mut self, input: AuthInput) {
+    pub(in crate::actor::client) fn authenticate(&mut self, input: AuthInput) {
         // Do not hash a password for a client that the node would refuse anyway.
         if input.stage == Stage::Connect
             && let Some(code) = self.refuse_at_limit()
@@ -87,7 +87,7 @@ impl Client {
 
     /// Ends a waiting login if its client has closed the connection, so that it leaves its queue. The
     /// login continues if packets follow the CONNECT, because they must still be handled.
-    pub(super) fn end_abandoned_login(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
+    pub(in crate::actor::client) fn end_abandoned_login(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         let is_waiting = self.identity.is_none() && self.partial.is_empty() && !self.wants_input() && !self.has_ended();
         if !is_waiting || !self.login.as_mut().is_some_and(|login| login.is_past_grace(cx)) {
             return;
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// Refuses a client whose id has a session of another user.
-    pub(super) fn refuse_foreign_session(&mut self, identity: &Identity) {
+    pub(in crate::actor::client) fn refuse_foreign_session(&mut self, identity: &Identity) {
         let (facts, code) = (&identity.facts, ReasonCode::NotAuthorized);
         let user_name = facts.username.as_deref();
         self.machine.disconnect(code, FOREIGN_SESSION, false, self.now, &mut self.effects);
@@ -170,7 +170,7 @@ impl Client {
     }
 
     /// Collects the details needed to log a refusal that happens before authentication.
-    pub(super) fn refusal_details(&self, packet: &Packet) -> Option<EarlyRefusal> {
+    pub(in crate::actor::client) fn refusal_details(&self, packet: &Packet) -> Option<EarlyRefusal> {
         match packet {
             Packet::Connect(connect) if connect.will.as_ref().is_some_and(|will| topic_name::is_reserved(&will.topic)) => {
                 let gate = self.local.node().auth_service();
@@ -186,7 +186,7 @@ impl Client {
     }
 
     /// Counts and logs the refusal, if the machine refused the packet for this reason.
-    pub(super) fn record_early_refusal(&self, details: EarlyRefusal) {
+    pub(in crate::actor::client) fn record_early_refusal(&self, details: EarlyRefusal) {
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
         match (details, &self.identity, &self.login) {
             (EarlyRefusal::ReservedWill(client_id, user_name), ..) if self.refused_with(ReasonCode::TopicNameInvalid) => {
@@ -252,7 +252,7 @@ impl Client {
 
     /// Counts an authentication timeout, if the timer that fired closed the connection during
     /// login.
-    pub(super) fn count_login_timeout(&mut self) {
+    pub(in crate::actor::client) fn count_login_timeout(&mut self) {
         if self.has_ended()
             && let Some(login) = self.login.take()
         {

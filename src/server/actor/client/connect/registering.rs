@@ -28,7 +28,7 @@ pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connec
 }
 
 /// Like `propose`. The result awaits the first outcome, and starts a task if it has to retry.
-pub(super) fn submit(
+pub(in crate::actor::client) fn submit(
     node: Arc<ServerContext>,
     of: &Identity,
     command: Command,
