@@ -4,13 +4,13 @@
 use crate::actor::publish::sparkplug;
 use crate::replica::{Extension, ShardId};
 
-use super::Client;
-use super::publishes::PublishRequest;
+use crate::actor::client::Client;
+use crate::actor::client::publishes::PublishRequest;
 
 impl Client {
     /// Submits the claims that a message needs. Later commands of this node follow them. A QoS 2 message that
     /// travels through an outbox does not, so the client's messages then wait until the claim is applied.
-    pub(super) fn claim_for(&mut self, PublishRequest { message, receive, .. }: &PublishRequest) {
+    pub(in crate::actor::client) fn claim_for(&mut self, PublishRequest { message, receive, .. }: &PublishRequest) {
         let node = self.local.node();
         if sparkplug::has_certificate(node, message) {
             self.claim_once(sparkplug::certificate_shard(node, &message.topic));

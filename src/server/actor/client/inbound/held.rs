@@ -18,8 +18,8 @@ use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
 use crate::mqtt::QoS;
 
-use super::Client;
-use super::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
+use crate::actor::client::Client;
+use crate::actor::client::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
 
 /// The memory that a held message takes beyond its content. With it, no message is too small to count
 /// against the memory budget.
@@ -34,7 +34,7 @@ const REGROUP_MS: u64 = 250;
 
 /// The messages of a client that wait.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(in crate::actor::client) struct Held {
     backlogs: Vec<Backlog>,
     topics: AHashMap<ByteString, HeldTopic>,
     bytes: usize,
@@ -73,7 +73,7 @@ impl Held {
 
 impl Client {
     /// Routes a message, or holds it.
-    pub(super) fn offer(&mut self, request: PublishRequest) {
+    pub(in crate::actor::client) fn offer(&mut self, request: PublishRequest) {
         if self.holds_messages() {
             self.with_held(|client, held| client.offer_behind(held, request));
         } else if let Some(wait) = self.route(&request, Some((false, &[]))) {
@@ -124,7 +124,7 @@ impl Client {
     }
 
     /// Routes the held messages whose turn it is.
-    pub(super) fn poll_held(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
+    pub(in crate::actor::client) fn poll_held(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         // After a takeover, the messages would follow those of the next connection.
         while !self.has_ended()
             && let is_busy = self.is_busy_storing()
@@ -177,13 +177,13 @@ impl Client {
 
     /// Whether held messages must wait for the client's earlier requests. After a release, all backlogs at once
     /// would overload a shard.
-    pub(super) fn is_busy_storing(&self) -> bool {
+    pub(in crate::actor::client) fn is_busy_storing(&self) -> bool {
         self.deferred.len() >= REQUESTS_MAX || self.storing_bytes > ROUTED_BYTES_MAX
     }
 
     /// Routes all held messages without waiting, because the client's Will or its next connection
     /// must not overtake them.
-    pub(super) fn route_held(&mut self) {
+    pub(in crate::actor::client) fn route_held(&mut self) {
         if self.holds_messages() {
             self.with_held(|client, held| {
                 for (request, ..) in std::mem::take(held).backlogs.into_iter().flat_map(|backlog| backlog.messages) {
@@ -196,7 +196,7 @@ impl Client {
     /// Whether the session machine takes another packet. Held messages, and those that have passed them, do
     /// not count towards its limit on pending requests: the acknowledgements that make room may be
     /// behind them in the socket.
-    pub(super) fn wants_input(&self) -> bool {
+    pub(in crate::actor::client) fn wants_input(&self) -> bool {
         if self.extras.get().is_some_and(|extras| extras.counts_subscriptions) {
             return false;
         }
@@ -206,13 +206,13 @@ impl Client {
         !self.is_busy_storing() && self.machine.wants_input_besides(OWED_ACKS_MAX)
     }
 
-    pub(super) fn holds_messages(&self) -> bool {
+    pub(in crate::actor::client) fn holds_messages(&self) -> bool {
         self.extras.get().is_some_and(|extras| extras.held.is_some())
     }
 
     /// Whether reading must wait until held messages are routed. Half of the node's budget stays for the
     /// publishers that do not wait.
-    pub(super) fn holds_too_much(&self) -> bool {
+    pub(in crate::actor::client) fn holds_too_much(&self) -> bool {
         self.extras.get().and_then(|extras| extras.held.as_ref()).is_some_and(|held| {
             let budget = &self.local.node().memory().storing;
             held.bytes > STORING_BYTES_MAX || (held.bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)

@@ -20,28 +20,28 @@ use crate::replica::{Command, State};
 use crate::session::Ticket;
 use crate::signal::{DropReason, Receiver};
 
-use super::Client;
-use super::deferred::{Deferred, submit_run};
-use super::will_order::{EarlierWills, FirstBirth};
+use crate::actor::client::Client;
+use crate::actor::client::deferred::{Deferred, submit_run};
+use crate::actor::client::will_order::{EarlierWills, FirstBirth};
 
 /// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
-pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(in crate::actor::client) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A client with no more than this waiting is read even if the node's budget for such bytes is used up.
-pub(super) const STORING_BYTES_MIN: usize = 16 * 1024;
+pub(in crate::actor::client) const STORING_BYTES_MIN: usize = 16 * 1024;
 /// A larger message counts as this size. One message of any size therefore does not pause reading,
 /// so the client's pings are answered, but two large ones do.
-pub(super) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
+pub(in crate::actor::client) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
 
 /// The fields of an `Effect::Publish`.
 #[derive(Debug)]
-pub(super) struct PublishRequest {
-    pub(super) ticket: Ticket,
-    pub(super) message: Arc<Message>,
-    pub(super) receive: Option<PacketId>,
+pub(in crate::actor::client) struct PublishRequest {
+    pub(in crate::actor::client) ticket: Ticket,
+    pub(in crate::actor::client) message: Arc<Message>,
+    pub(in crate::actor::client) receive: Option<PacketId>,
 }
 
 /// A message that waits to be stored.
-pub(super) struct Storing {
+pub(in crate::actor::client) struct Storing {
     ticket: Ticket,
     /// Its share of `Client::storing_bytes`.
     bytes: usize,
@@ -50,7 +50,7 @@ pub(super) struct Storing {
 
 impl Client {
     /// Whether reading must wait for the client's earlier messages or Wills.
-    pub(super) fn is_store_backlogged(&self) -> bool {
+    pub(in crate::actor::client) fn is_store_backlogged(&self) -> bool {
         self.storing_bytes > STORING_BYTES_MAX
             || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
             || self.flags.awaits_will
@@ -60,7 +60,7 @@ impl Client {
 
     /// Disconnects if one of the client's messages was not stored, although its result may be
     /// waiting behind earlier requests. The client then sends the message again.
-    pub(super) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
         if self.is_sequence_broken() && !self.has_ended() {
             self.unavailable();
             self.run_effects(ctx);
@@ -71,11 +71,11 @@ impl Client {
         self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
     }
 
-    pub(super) fn count_refusal(&self, refusal: PublishRefusal) {
+    pub(in crate::actor::client) fn count_refusal(&self, refusal: PublishRefusal) {
         self.local.node().metrics.own.publish_refused(refusal);
     }
 
-    pub(super) fn publish(&mut self, request: PublishRequest) {
+    pub(in crate::actor::client) fn publish(&mut self, request: PublishRequest) {
         if self.sequence.is_none() {
             let sequence = self.sequence.insert(Arc::default());
             if let Some(waker) = &self.waker {
@@ -109,7 +109,7 @@ impl Client {
     }
 
     /// Holds back the client's messages until `waiting` resolves. They fail if it resolves to false.
-    pub(super) fn hold_publishes_until(&mut self, waiting: impl Future<Output = bool> + 'static) {
+    pub(in crate::actor::client) fn hold_publishes_until(&mut self, waiting: impl Future<Output = bool> + 'static) {
         self.flags.awaits_will = true;
         self.defer(waiting, |in_effect, client, ctx| {
             client.flags.awaits_will = false;
@@ -124,7 +124,11 @@ impl Client {
 
     /// Routes or refuses a message, or returns what it must wait for. It waits only with a `position`: whether
     /// it is the client's turn, and the receivers that its earlier messages wait for.
-    pub(super) fn route(&mut self, request: &PublishRequest, position: Option<(bool, &[ReceiverKey])>) -> Option<Wait> {
+    pub(in crate::actor::client) fn route(
+        &mut self,
+        request: &PublishRequest,
+        position: Option<(bool, &[ReceiverKey])>,
+    ) -> Option<Wait> {
         let (ticket, message) = (request.ticket, &request.message);
         let Some(sequence) = self.sequence.as_ref().filter(|sequence| !sequence.is_broken()) else {
             // This message would overtake an earlier one that the client must send again.
@@ -194,7 +198,11 @@ impl Client {
 
     /// Like `route`, for a message that was held or passes held ones. Each of these is a request of its own,
     /// because the number of requests limits them.
-    pub(super) fn route_alone(&mut self, request: &PublishRequest, position: Option<(bool, &[ReceiverKey])>) -> Option<Wait> {
+    pub(in crate::actor::client) fn route_alone(
+        &mut self,
+        request: &PublishRequest,
+        position: Option<(bool, &[ReceiverKey])>,
+    ) -> Option<Wait> {
         let wait = self.route(request, position);
         self.submit_run();
         wait
@@ -219,7 +227,12 @@ impl Client {
     }
 
     /// Handles the result of storing a message. The caller runs the effects of a success.
-    pub(super) fn stored(&mut self, storing: Storing, result: Result<ReasonCode, SubmitError>, ctx: &mut Context<Self>) {
+    pub(in crate::actor::client) fn stored(
+        &mut self,
+        storing: Storing,
+        result: Result<ReasonCode, SubmitError>,
+        ctx: &mut Context<Self>,
+    ) {
         self.storing_bytes -= storing.bytes;
         match result {
             // No acknowledgement can carry this code. The client's shard closes a connection that it has replaced.
@@ -240,7 +253,7 @@ impl Client {
         self.run_effects(ctx);
     }
 
-    pub(super) fn answer_publish(&mut self, ticket: Ticket, code: ReasonCode) {
+    pub(in crate::actor::client) fn answer_publish(&mut self, ticket: Ticket, code: ReasonCode) {
         if code.is_error() {
             self.count_refusal(PublishRefusal::of(code));
         }
@@ -253,7 +266,7 @@ impl Client {
         self.unavailable();
     }
 
-    pub(super) fn release(&mut self, ticket: Ticket, packet_id: PacketId) {
+    pub(in crate::actor::client) fn release(&mut self, ticket: Ticket, packet_id: PacketId) {
         let Some(identity) = &self.identity else { return };
         let command = Command::Release { client: identity.client().clone(), connection: self.connection, packet_id };
         let Some(cluster) = self.local.node().cluster() else { return };
@@ -271,7 +284,7 @@ impl Client {
     /// Whether an applied `Release` took effect. The shard ignores it after a takeover. A PUBCOMP
     /// would then let the client reuse the identifier, and the shard would discard that message as a
     /// resend.
-    pub(super) fn is_released(&self, packet_id: PacketId) -> bool {
+    pub(in crate::actor::client) fn is_released(&self, packet_id: PacketId) -> bool {
         let (node, Some(identity)) = (self.local.node(), &self.identity) else { return false };
         let is_gone = |state: &State| state.session(identity.client()).is_none_or(|s| !s.received.contains(&packet_id.get()));
         self.is_current() || node.cluster().and_then(|cluster| cluster.read(identity.shard, is_gone)) == Some(true)
