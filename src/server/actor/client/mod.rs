@@ -11,7 +11,6 @@
 mod buffers;
 mod connect;
 mod deferred;
-mod deliver;
 mod diagnosis;
 mod effects;
 mod event_log;
@@ -21,11 +20,10 @@ mod io;
 #[cfg(test)]
 mod io_test;
 mod limits;
+mod outbound;
 mod read;
-mod read_check;
 mod reauthorize;
 pub mod retained;
-mod shared_entries;
 mod state;
 mod subscriptions;
 mod write;
@@ -70,6 +68,7 @@ pub use connect::takeover;
 use inbound::held;
 use inbound::route as publishes;
 pub(crate) use inbound::will_order;
+use outbound::shared_entries;
 use state::{Admission, Flags, Lifecycle};
 use write as output;
 use write::buffer as write_buffer;

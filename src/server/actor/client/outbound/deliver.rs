@@ -12,7 +12,7 @@ use crate::signal::DropReason;
 use crate::signal::presence_topic::SYNC;
 use crate::signal::sparkplug::{Certificate, certificate_of};
 
-use super::Client;
+use crate::actor::client::Client;
 
 /// Node-wide limit on QoS 0 messages buffered on unwritable sockets, as in HiveMQ. Each socket's
 /// buffer is also limited to the QoS 0 byte limit of its queue.
@@ -22,7 +22,7 @@ const DELAYED_QOS0_MAX: usize = 1024;
 
 impl Client {
     /// Handles a delivery from the inbox. No effects are running then.
-    pub(super) fn deliver(&mut self, delivery: Delivery) {
+    pub(in crate::actor::client) fn deliver(&mut self, delivery: Delivery) {
         let Some(delivery) = self.readable(delivery) else { return };
         if self.is_prevented(&delivery) {
             self.not_delivered(&delivery, QueueStep::Dropped(DropReason::ExtensionPreventedOutbound));
@@ -47,7 +47,7 @@ impl Client {
         is_sent
     }
 
-    pub(super) fn send_or_delay(&mut self, delivery: Delivery) {
+    pub(in crate::actor::client) fn send_or_delay(&mut self, delivery: Delivery) {
         if delivery.qos != QoS::AtMostOnce {
             if !self.delayed.get().is_none_or(VecDeque::is_empty)
                 || !self.flags.writable
@@ -96,7 +96,7 @@ impl Client {
 
     /// Whether a `<prevented-messages>` rule blocks this delivery. A QoS 2 exchange that has begun
     /// is always completed [MQTT-4.3.3-7].
-    pub(super) fn is_prevented(&self, delivery: &Delivery) -> bool {
+    pub(in crate::actor::client) fn is_prevented(&self, delivery: &Delivery) -> bool {
         let prevented = &self.local.node().settings.prevented;
         let begun = delivery.dup && delivery.qos == QoS::ExactlyOnce;
         !prevented.outbound.is_empty()
@@ -131,7 +131,7 @@ impl Client {
     }
 
     /// Reserves space for a QoS 0 message on an unwritable socket.
-    pub(super) fn reserve_unflushed(&mut self) -> bool {
+    pub(in crate::actor::client) fn reserve_unflushed(&mut self) -> bool {
         if self.out.len() >= self.local.node().settings.queue.qos0_bytes_max {
             return false;
         }
@@ -145,12 +145,12 @@ impl Client {
         free
     }
 
-    pub(super) fn release_unflushed(&mut self) {
+    pub(in crate::actor::client) fn release_unflushed(&mut self) {
         self.local.node().stuffed.fetch_sub(std::mem::take(&mut self.unflushed_qos0) as usize, Ordering::Relaxed);
     }
 
     /// Sends deliveries that were waiting for send quota or a writable socket.
-    pub(super) fn deliver_delayed(&mut self) {
+    pub(in crate::actor::client) fn deliver_delayed(&mut self) {
         while self.flags.writable && self.subscribing == 0 {
             let quota = self.machine.send_quota();
             let may_go =
@@ -267,7 +267,7 @@ mod tests {
             assert_eq!(client.local.node().metrics.sent_count(OutgoingPacket::Publish), 1);
 
             let sent = (0..10_000).take_while(|_| client.send_directly(&small)).count();
-            assert_eq!(sent, (super::super::output::HIGH_WATER_BYTES - 18) / 16, "up to the high mark");
+            assert_eq!(sent, (crate::actor::client::output::HIGH_WATER_BYTES - 18) / 16, "up to the high mark");
         });
     }
 }

@@ -13,11 +13,11 @@ use crate::replica::command::QueueStep;
 use crate::replica::{Extension, State};
 use crate::signal::withheld;
 
-use super::Client;
+use crate::actor::client::Client;
 
 impl Client {
     /// Returns a delivery from a queue, unless the client may not read it.
-    pub(super) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+    pub(in crate::actor::client) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
         if self.principal.may_receive(&delivery.message.topic) {
             return Some(delivery);
         }
@@ -34,7 +34,7 @@ impl Client {
     }
 
     /// Like `readable`, for a delivery that has waited since that check.
-    pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+    pub(in crate::actor::client) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
         if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.principal.may_receive(it)) {
             return Some(delivery);
         }
@@ -49,7 +49,7 @@ impl Client {
     }
 
     /// Returns the unsent messages of the shared subscriptions that the client may no longer have.
-    pub(super) fn release_shared(&mut self) {
+    pub(in crate::actor::client) fn release_shared(&mut self) {
         for delivery in self.delayed.take() {
             match &delivery.source {
                 Source::Share { group, seq } if self.is_forbidden_share(&delivery) => self.return_to_group(group, *seq),
@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// Drops this turn's withheld entries of the replicated queue with one command. Returns false if that failed.
-    pub(super) fn submit_withheld(&mut self) -> bool {
+    pub(in crate::actor::client) fn submit_withheld(&mut self) -> bool {
         let Some(extras) = self.extras.existing().filter(|extras| !extras.withheld.is_empty()) else { return true };
         let seqs = std::mem::take(&mut extras.withheld);
         let (Some(identity), Some(cluster)) = (&self.identity, self.local.node().cluster()) else { return true };
@@ -106,7 +106,7 @@ impl Client {
 
     /// Disconnects the client if it has unsent QoS 2 messages from a shared subscription that it may no
     /// longer have. Only the end of the connection returns those messages to the group.
-    pub(super) fn disconnect_if_assigned(&mut self) -> bool {
+    pub(in crate::actor::client) fn disconnect_if_assigned(&mut self) -> bool {
         let Some(identity) = &self.identity else { return false };
         let is_forbidden = |group: &GroupId| {
             let filter = SubscriptionFilter { share: Some(group.share.clone()), filter: group.filter.clone() };
