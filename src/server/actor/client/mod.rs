@@ -19,13 +19,11 @@ mod inbound;
 mod io;
 #[cfg(test)]
 mod io_test;
-mod limits;
 mod outbound;
 mod read;
 mod reauthorize;
-pub mod retained;
 mod state;
-mod subscriptions;
+mod subscribe;
 mod write;
 
 use std::cell::RefCell;
@@ -70,6 +68,7 @@ use inbound::route as publishes;
 pub(crate) use inbound::will_order;
 use outbound::shared_entries;
 use state::{Admission, Flags, Lifecycle};
+pub use subscribe::retained;
 use write as output;
 use write::buffer as write_buffer;
 use write_buffer::WriteBuffer;

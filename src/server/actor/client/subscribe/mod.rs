@@ -1,5 +1,8 @@
 //! Stores a client's SUBSCRIBE and UNSUBSCRIBE in its shard, and answers them.
 
+pub(super) mod limit;
+pub mod retained;
+
 use actix::Context;
 use bytestring::ByteString;
 

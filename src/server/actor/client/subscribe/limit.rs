@@ -9,19 +9,19 @@ use crate::replica::command::SubscriptionRecord;
 use crate::session::{Registration, Subscription, Ticket};
 use crate::telemetry::RateLimited;
 
-use super::Client;
+use crate::actor::client::Client;
 
 const TOO_MANY_LEVELS: &str = "the topic has more levels than restrictions/per-client/max-topic-levels allows";
 
 static AT_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 impl Client {
-    pub(super) fn rules(&self) -> ClientRules {
+    pub(in crate::actor::client) fn rules(&self) -> ClientRules {
         self.local.node().client_rules.get().copied().unwrap_or_default()
     }
 
     /// Ends the connection, and returns true, if a topic or filter of the packet has too many levels.
-    pub(super) fn refuse_deep_topic(&mut self, packet: &Packet) -> bool {
+    pub(in crate::actor::client) fn refuse_deep_topic(&mut self, packet: &Packet) -> bool {
         let limits = self.rules().limits;
         let code = match packet {
             Packet::Publish(publish) if limits.has_too_many_levels(&publish.topic) => {
@@ -38,7 +38,7 @@ impl Client {
     }
 
     /// Like `refuse_deep_topic`, for the Will.
-    pub(super) fn refuse_deep_will(&mut self, registration: &Registration) -> bool {
+    pub(in crate::actor::client) fn refuse_deep_will(&mut self, registration: &Registration) -> bool {
         let is_deep = registration.will.as_ref().is_some_and(|will| self.rules().limits.has_too_many_levels(&will.message.topic));
         if is_deep {
             self.machine.disconnect(ReasonCode::TopicNameInvalid, TOO_MANY_LEVELS, false, self.now, &mut self.effects);
@@ -48,7 +48,7 @@ impl Client {
     }
 
     /// Stores the subscriptions, unless the session would then have too many.
-    pub(super) fn subscribe_within_limit(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
+    pub(in crate::actor::client) fn subscribe_within_limit(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
         // Each filter that is not stored yet counts at least this much in `storing_bytes`.
         let pending_at_most = self.storing_bytes / size_of::<SubscriptionRecord>();
         let (stored, _) = self.count_subscriptions(&[]);

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::Client;
+use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::worker::queue::QueueItem;
-pub(super) use crate::actor::worker::retained::Watch;
+pub(in crate::actor::client) use crate::actor::worker::retained::Watch;
 use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, is_nothing_retained, store};
 use crate::mqtt::packet::RetainHandling;
 use crate::mqtt::{QoS, ReasonCode};
@@ -17,7 +17,7 @@ pub use crate::compat::retained::{Queued, Replicated, Retained, enqueue, enqueue
 
 impl Client {
     /// Call this before a SUBSCRIBE is submitted, and pass the result to `subscribed`.
-    pub(super) fn watch_retained(&self, identity: &Identity) -> Watch {
+    pub(in crate::actor::client) fn watch_retained(&self, identity: &Identity) -> Watch {
         let next_seq = |state: &State| state.session(identity.client()).map(|session| session.queue_head.next_seq);
         let cluster = self.local.node().cluster().filter(|_| identity.persistent);
         let live_from_seq = cluster.and_then(|cluster| cluster.read(identity.shard, next_seq)).flatten().unwrap_or(u64::MAX);
@@ -26,7 +26,7 @@ impl Client {
 
     /// Sends SUBACK and the matching retained messages. For a persistent session, the first page and
     /// the cursors are stored before SUBACK, so a client that has its SUBACK gets all pages.
-    pub(super) fn subscribed(
+    pub(in crate::actor::client) fn subscribed(
         &mut self,
         (ticket, watch): (Ticket, Watch),
         subscriptions: &[Subscription],
@@ -108,7 +108,7 @@ pub(crate) fn wants_retained(subscription: &Subscription, existed: bool) -> bool
     }
 }
 
-pub(super) fn granted(qos: QoS) -> ReasonCode {
+pub(in crate::actor::client) fn granted(qos: QoS) -> ReasonCode {
     match qos {
         QoS::AtMostOnce => ReasonCode::Success,
         QoS::AtLeastOnce => ReasonCode::GrantedQoS1,
