@@ -13,7 +13,10 @@ const LISTS_MAX: usize = 2;
 const LIST_EFFECTS_MAX: usize = 64;
 const OUTPUT_BYTES_MAX: usize = 16 * 1024;
 
+pub(super) const READ_BUFFER_BYTES: usize = 64 * 1024;
+
 thread_local! {
+    pub(super) static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER_BYTES]);
     static LISTS: RefCell<Vec<Vec<Effect>>> = const { RefCell::new(Vec::new()) };
     static OUTPUT: RefCell<Option<BytesMut>> = const { RefCell::new(None) };
 }

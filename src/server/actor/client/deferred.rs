@@ -14,7 +14,7 @@ use crate::actor::publish::run::Run;
 use crate::session::LazyBox;
 
 use super::Client;
-use super::publishes::Storing;
+use super::inbound::Storing;
 
 /// A longer list is freed once it is empty, so that an idle connection keeps at most about 1 KiB.
 const KEPT_MAX: usize = 16;
@@ -125,7 +125,7 @@ impl Client {
                 Deferred::Reading(request) | Deferred::Other(request) => {
                     let Poll::Ready(go_on) = request.as_mut().poll(cx) else { break };
                     deferred.pop_front();
-                    if deferred.is_empty() && self.sequence.is_none() {
+                    if deferred.is_empty() && !self.inbound.has_published() {
                         // Many connections never make another request.
                         self.deferred.clear();
                     }

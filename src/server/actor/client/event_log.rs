@@ -8,6 +8,12 @@ use crate::telemetry::event_log::{ClientInfo, Event};
 
 use super::Client;
 
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    /// The Reason String of the client's DISCONNECT.
+    given_reason: Option<Box<str>>,
+}
+
 impl Client {
     /// Logs an accepted CONNECT.
     pub(super) fn record_connected(&self, clean_start: bool, session_expiry_s: u32) {
@@ -26,7 +32,7 @@ impl Client {
             Packet::Auth(auth) => self.record(|who| Event::Auth { who, received: true, code: auth.reason_code }),
             Packet::Disconnect(disconnect) if self.local.node().events.is_on() => {
                 if let Some(reason) = &disconnect.properties.reason_string {
-                    self.extras.get_mut().given_reason = Some((&**reason).into());
+                    self.extras.get_mut().event_log.given_reason = Some((&**reason).into());
                 }
             }
             _ => {}
@@ -34,7 +40,7 @@ impl Client {
     }
 
     pub(super) fn record_sent(&self, packet: &Packet) {
-        if self.local.node().tap.is_on() && !self.flags.peer_gone {
+        if self.local.node().tap.is_on() && !self.lifecycle.is_peer_gone() {
             self.trace(packet, false);
         }
         match packet {
@@ -64,22 +70,22 @@ impl Client {
     /// Logs the end of an accepted connection, once. It is called when the end is decided, not when
     /// the socket closes.
     pub(super) fn record_end(&mut self) {
-        if !self.admission.end() {
+        if !self.acceptance.end() {
             return;
         }
         if let Some(identity) = &self.identity {
-            let (initiator, code) = self.ended;
-            let is_shutdown = self.flags.node_stopping && initiator != Initiator::Client;
+            let (initiator, code) = self.lifecycle.ended();
+            let is_shutdown = self.lifecycle.is_node_stopping() && initiator != Initiator::Client;
             let (client, code) =
                 (&identity.facts.client_id, if is_shutdown { Some(ReasonCode::ServerShuttingDown) } else { code });
             self.local.node().observers.each(|observer| observer.connection_closed(client, self.connection, initiator, code));
         }
         let (listener, port) = (self.accepted.listener.kind, self.accepted.listener_port);
-        self.record(|who| match self.ended {
+        self.record(|who| match self.lifecycle.ended() {
             (Initiator::Client, _) => {
-                Event::Left { who, reason: self.extras.get().and_then(|extras| extras.given_reason.as_deref()) }
+                Event::Left { who, reason: self.extras.get().and_then(|extras| extras.event_log.given_reason.as_deref()) }
             }
-            _ if self.flags.node_stopping => Event::Closed { who, reason: ReasonCode::ServerShuttingDown.name() },
+            _ if self.lifecycle.is_node_stopping() => Event::Closed { who, reason: ReasonCode::ServerShuttingDown.name() },
             (Initiator::Server | Initiator::SessionTakenOver, Some(code)) => Event::Closed { who, reason: code.name() },
             (Initiator::Server | Initiator::SessionTakenOver | Initiator::Unspecified, _) => Event::Lost { who, listener, port },
         });
@@ -97,7 +103,7 @@ impl Client {
     }
 
     pub(super) fn info(&self) -> ClientInfo<'_> {
-        let (client_id, ip) = match (&self.identity, &self.login) {
+        let (client_id, ip) = match (&self.identity, self.connecting.login()) {
             (Some(identity), _) => (Some(&*identity.facts.client_id), identity.facts.client_ip.as_deref()),
             (None, Some(login)) => (Some(&**login.client_id()), login.ip()),
             (None, None) => (None, None),

@@ -1,16 +1,18 @@
 //! Tests that a client's turn never ends with work left and no wake-up scheduled.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use actix::Actor;
+use tokio::sync::oneshot;
 
 use crate::actor::fixture::local;
-use crate::actor::mailbox::transport::ListenerName;
+use crate::mqtt::Packet;
 
+use super::fixture::accepted;
 use super::*;
 
 /// A socket that yields no data and fails every write. It reports its first read.
@@ -35,11 +37,6 @@ impl Transport for Silent {
     }
 }
 
-fn accepted() -> Accepted {
-    let listener = Arc::new(ListenerName { name: "tcp".into(), kind: "TCP Listener" });
-    Accepted { peer_ip: None, peer_port: 0, local: None, listener_port: 1883, listener, secure: false, certificate: None }
-}
-
 /// A result can arrive late in a turn, after the read step: for example, that of a CONNECT on a
 /// stalled thread. The socket was not polled in that turn, so it will not wake the task.
 #[test]
@@ -48,13 +45,13 @@ fn a_client_that_may_be_read_again_at_the_end_of_its_turn_has_another() {
         let (told, read) = oneshot::channel();
         let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
         // Deferred requests are polled at the start and at the end of a turn.
-        client.storing_bytes = publishes::STORING_BYTES_MAX + 1;
+        client.inbound.add_storing(inbound::STORING_BYTES_MAX + 1);
         let mut polls = 0;
         let answer = poll_fn(move |_| {
             polls += 1;
             if polls < 2 { Poll::Pending } else { Poll::Ready(()) }
         });
-        client.defer(answer, |(), client, _| client.storing_bytes = 0);
+        client.defer(answer, |(), client, _| client.inbound.remove_storing(1));
         client.start();
         tokio::time::timeout(Duration::from_secs(10), read).await
     });

@@ -46,7 +46,7 @@ impl Client {
     /// Subscribes an accepted client to reloads of the credentials, and applies any that happened
     /// during its login.
     pub(super) fn follow_credentials(&mut self) {
-        if let Some(service) = self.local.node().auth_service().filter(|_| self.admission.is_accepted()) {
+        if let Some(service) = self.local.node().auth_service().filter(|_| self.acceptance.is_accepted()) {
             service.watch(self.connection.connection, Mailbox::new(Arc::clone(&self.inbox)), &self.principal);
             self.refresh_permissions();
         }
@@ -57,7 +57,7 @@ impl Client {
     /// connection can discard a Will.
     pub(super) fn refresh_permissions(&mut self) {
         let Some(service) = self.local.node().auth_service() else { return };
-        if !self.admission.is_accepted() || self.has_ended() {
+        if !self.acceptance.is_accepted() || self.has_ended() {
             return;
         }
         let reason = match service.refresh(&self.principal) {
@@ -73,7 +73,7 @@ impl Client {
         if let Some(identity) = &self.identity {
             self.note_finding(identity.client(), Kind::Revoked, reason, identity.facts.username.as_deref().unwrap_or_default());
         }
-        self.flags.will_revoked = true;
+        self.lifecycle.revoke_will();
         self.machine.disconnect(ReasonCode::NotAuthorized, reason, true, self.now, &mut self.effects);
     }
 

@@ -10,7 +10,7 @@ thread_local! {
     static NODE_IP: RefCell<Option<(IpAddr, Arc<str>)>> = const { RefCell::new(None) };
 }
 
-pub(in crate::actor::client) fn of_node(ip: IpAddr) -> Arc<str> {
+pub(super) fn of_node(ip: IpAddr) -> Arc<str> {
     NODE_IP.with_borrow_mut(|known| match known {
         Some((of, text)) if *of == ip => text.clone(),
         _ => known.insert((ip, of_client(ip))).1.clone(),
@@ -18,7 +18,7 @@ pub(in crate::actor::client) fn of_node(ip: IpAddr) -> Arc<str> {
 }
 
 /// `Display` of an IPv4 address would take a tenth of a connect's instructions.
-pub(in crate::actor::client) fn of_client(ip: IpAddr) -> Arc<str> {
+pub(super) fn of_client(ip: IpAddr) -> Arc<str> {
     let IpAddr::V4(ip) = ip.to_canonical() else { return ip.to_string().into() };
     let mut text = String::with_capacity(16);
     for octet in ip.octets() {

@@ -7,6 +7,7 @@ use actix::Context;
 use bytestring::ByteString;
 
 use crate::actor::auth::{Outcome, Reply, log_refusal};
+use crate::actor::client::Client;
 use crate::actor::findings::Kind;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::mailbox::transport::PeerCertificate;
@@ -15,8 +16,6 @@ use crate::mqtt::{Packet, ReasonCode, topic_name};
 use crate::session::{AuthInput, Effect, Stage};
 use crate::telemetry::event_log::{ClientInfo, Event};
 use crate::telemetry::native_metrics::LoginFailure;
-
-use crate::actor::client::Client;
 
 /// The principal of all clients on a node without authenticators.
 static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
@@ -61,7 +60,7 @@ impl Client {
             }
             return self.apply_verdict(verdict);
         };
-        let reply = match (input.stage, &mut self.login) {
+        let reply = match (input.stage, &mut self.connecting.login) {
             (Stage::Further, Some(login)) => login.further(input.data.as_ref()),
             (Stage::Further, None) => return self.apply_verdict(Verdict::Refuse(Refusal::CREDENTIALS)),
             (Stage::Connect | Stage::Again, _) => {
@@ -72,7 +71,7 @@ impl Client {
                     return self.apply_verdict(Verdict::Refuse(Refusal::BUSY));
                 };
                 let reply = login.begin(request);
-                self.login = Some(Box::new(login));
+                self.connecting.login = Some(Box::new(login));
                 reply
             }
         };
@@ -88,8 +87,8 @@ impl Client {
     /// Ends a waiting login if its client has closed the connection, so that it leaves its queue. The
     /// login continues if packets follow the CONNECT, because they must still be handled.
     pub(in crate::actor::client) fn end_abandoned_login(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
-        let is_waiting = self.identity.is_none() && self.partial.is_empty() && !self.wants_input() && !self.has_ended();
-        if !is_waiting || !self.login.as_mut().is_some_and(|login| login.is_past_grace(cx)) {
+        let is_waiting = self.identity.is_none() && self.reader.is_empty() && !self.wants_input() && !self.has_ended();
+        if !is_waiting || !self.connecting.login.as_mut().is_some_and(|login| login.is_past_grace(cx)) {
             return;
         }
         let mut bytes = [0; 512];
@@ -137,12 +136,12 @@ impl Client {
     }
 
     fn authenticated(&mut self, outcome: Outcome) {
-        let login = match (outcome.exchange, &mut self.login) {
+        let login = match (outcome.exchange, &mut self.connecting.login) {
             (Some(exchange), Some(login)) => {
                 login.keep(exchange);
                 None
             }
-            _ => self.login.take(),
+            _ => self.connecting.login.take(),
         };
         let accepted = matches!(outcome.verdict, Verdict::Accept { .. });
         self.apply_verdict(outcome.verdict);
@@ -161,7 +160,7 @@ impl Client {
     }
 
     /// Refuses a client whose id has a session of another user.
-    pub(in crate::actor::client) fn refuse_foreign_session(&mut self, identity: &Identity) {
+    pub(super) fn refuse_foreign_session(&mut self, identity: &Identity) {
         let (facts, code) = (&identity.facts, ReasonCode::NotAuthorized);
         let user_name = facts.username.as_deref();
         self.machine.disconnect(code, FOREIGN_SESSION, false, self.now, &mut self.effects);
@@ -188,7 +187,7 @@ impl Client {
     /// Counts and logs the refusal, if the machine refused the packet for this reason.
     pub(in crate::actor::client) fn record_early_refusal(&self, details: EarlyRefusal) {
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
-        match (details, &self.identity, &self.login) {
+        match (details, &self.identity, &self.connecting.login) {
             (EarlyRefusal::ReservedWill(client_id, user_name), ..) if self.refused_with(ReasonCode::TopicNameInvalid) => {
                 let reason = "will topic starts with '$'";
                 self.record_refusal(&client_id, address.as_deref(), user_name.as_deref(), LoginFailure::Will, reason);
@@ -196,7 +195,7 @@ impl Client {
             (EarlyRefusal::Method, Some(_), _) | (EarlyRefusal::Method, _, Some(_))
                 if self.refused_with(ReasonCode::BadAuthenticationMethod) =>
             {
-                let (client_id, user_name) = match (&self.identity, &self.login) {
+                let (client_id, user_name) = match (&self.identity, &self.connecting.login) {
                     (Some(identity), _) => (&identity.facts.client_id, identity.facts.username.as_deref()),
                     (None, Some(login)) => (login.client_id(), login.user_name().map(|name| &**name)),
                     (None, None) => return,
@@ -254,7 +253,7 @@ impl Client {
     /// login.
     pub(in crate::actor::client) fn count_login_timeout(&mut self) {
         if self.has_ended()
-            && let Some(login) = self.login.take()
+            && let Some(login) = self.connecting.login.take()
         {
             login.timed_out();
         }

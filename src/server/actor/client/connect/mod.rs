@@ -1,7 +1,88 @@
-//! Handles a CONNECT.
+//! Takes a CONNECT that the session machine has validated to its CONNACK, in these steps:
+//!
+//! 1. `login` handles `Effect::Authenticate`. It checks the connection limit, the bans and the credentials.
+//! 2. `startup` handles `Effect::Register`. It holds the CONNECT while the node starts.
+//! 3. `register` refuses the CONNECT for any other reason (`refuse_connect`), or builds its command.
+//! 4. `takeover` has the client's old connection read to its end, and submits the command.
+//! 5. `registering` awaits the outcome, and undoes the registration if the client has gone.
+//! 6. `register` passes the outcome to the machine, which sends CONNACK, and starts the deliveries.
 
-pub(super) mod address_text;
-pub(super) mod login;
-pub mod registering;
-pub(super) mod startup;
+mod address_text;
+mod login;
+mod register;
+pub(super) mod registering;
+mod startup;
 pub mod takeover;
+
+use crate::actor::auth::Login;
+use crate::replica::ConnectionRef;
+
+pub(super) use login::unrestricted;
+
+pub(super) const TOO_MANY_LEVELS: &str = "the topic has more levels than restrictions/per-client/max-topic-levels allows";
+
+#[derive(Default)]
+pub(super) struct Connecting {
+    /// The authentication in progress.
+    login: Option<Box<Login>>,
+}
+
+impl Connecting {
+    pub(super) fn login(&self) -> Option<&Login> {
+        self.login.as_deref()
+    }
+}
+
+/// Whether the connection counts in the metrics and in `event.log`.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Acceptance {
+    /// No CONNECT has been accepted.
+    #[default]
+    Pending,
+    /// The CONNECT was accepted.
+    Accepted,
+    /// The CONNECT was accepted, and the end of the connection has been logged.
+    Ended,
+}
+
+impl Acceptance {
+    fn accept(&mut self) {
+        if *self == Self::Pending {
+            *self = Self::Accepted;
+        }
+    }
+
+    /// Whether the CONNECT was accepted. This stays true after the connection ends.
+    pub(super) fn is_accepted(self) -> bool {
+        self != Self::Pending
+    }
+
+    /// Marks an accepted connection as ended. Returns true if the caller must log that.
+    pub(super) fn end(&mut self) -> bool {
+        let first = *self == Self::Accepted;
+        if first {
+            *self = Self::Ended;
+        }
+        first
+    }
+}
+
+/// The client id for a client that sent none. It is unique because the connection reference is.
+pub(super) fn assigned_client_id(connection: ConnectionRef) -> String {
+    format!("tmq_{:x}_{:x}_{:x}", connection.node & 0xFFFF_FFFF, connection.incarnation, connection.connection)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_is_logged_once_and_only_for_an_accepted_connection() {
+        let mut acceptance = Acceptance::Pending;
+        assert!(!acceptance.end() && !acceptance.is_accepted());
+        acceptance.accept();
+        assert!(acceptance.end());
+        acceptance.accept();
+        assert!(!acceptance.end() && acceptance.is_accepted());
+    }
+}

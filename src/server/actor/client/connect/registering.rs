@@ -1,14 +1,11 @@
-//! Deregisters connections from their shard, even after the client actor is gone. This covers
-//! disconnects, and registrations that no actor claimed.
+//! Awaits the outcome of a connect command, and undoes a registration that no actor claims.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
-use futures_util::future::{Either, OptionFuture};
-
+use crate::actor::client::close::deregister::propose;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::cluster::SubmitError;
@@ -17,51 +14,6 @@ use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectionRef};
 use crate::session::Registered;
 use crate::signal::Initiator;
-
-/// Retry interval while the shard is unavailable or overloaded.
-const RETRY: Duration = Duration::from_millis(200);
-
-/// Submits a disconnect, and retries until it is stored. It stops if the node's incarnation ends,
-/// because `NodeDown` then ends its connections.
-pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connection: ConnectionRef) {
-    actix_rt::spawn(submit(node, of, command, connection));
-}
-
-/// Like `propose`. The result awaits the first outcome, and starts a task if it has to retry.
-pub(in crate::actor::client) fn submit(
-    node: Arc<ServerContext>,
-    of: &Identity,
-    command: Command,
-    connection: ConnectionRef,
-) -> impl Future<Output = ()> + use<> {
-    let (shard, leaves_nothing) = (of.shard, of.leaves_nothing);
-    let submit = move |node: &ServerContext, command: &Command| {
-        let command = node.skip_unneeded_outbox(command.clone());
-        let cluster = node.cluster()?;
-        Some(if leaves_nothing && command.bypasses_outbox() {
-            Either::Left(cluster.submit_volatile(shard, command))
-        } else {
-            Either::Right(cluster.submit(shard, command))
-        })
-    };
-    let first = submit(&node, &command);
-    let has_failed = |outcome| matches!(outcome, Some(Err(SubmitError::Unavailable | SubmitError::Overloaded)));
-    async move {
-        if !has_failed(OptionFuture::from(first).await) {
-            return;
-        }
-        actix_rt::spawn(async move {
-            loop {
-                actix_rt::time::sleep(RETRY).await;
-                if node.cluster().is_none_or(|cluster| cluster.incarnation() != connection.incarnation)
-                    || !has_failed(OptionFuture::from(submit(&node, &command)).await)
-                {
-                    return;
-                }
-            }
-        });
-    }
-}
 
 /// A registration that the shard accepted. If it is dropped without `take`, the connection is
 /// deregistered.

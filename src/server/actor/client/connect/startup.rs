@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 
+use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
 use crate::session::{RefuseConnections, Registration};
-
-use crate::actor::client::Client;
 
 /// How long a CONNECT waits before it is refused with 0x88.
 const HOLD_MAX: Duration = Duration::from_secs(10);

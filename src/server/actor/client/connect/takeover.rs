@@ -44,7 +44,7 @@ enum Flush {
 
 /// Like `connect`, but fails when the node loses its quorum. The outcome may then stay unknown for
 /// long, and the client should try another node.
-pub(in crate::actor::client) async fn connect_unless_minority(
+pub(super) async fn connect_unless_minority(
     node: Arc<ServerContext>,
     shard: ShardId,
     command: Arc<ConnectCommand>,

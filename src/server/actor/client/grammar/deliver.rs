@@ -1,7 +1,6 @@
 //! Deliveries under KubeMQ's topic grammar: one copy for each matching filter, under the topic that
 //! the client expects.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -84,7 +83,7 @@ impl Client {
 
     /// Keeps the canonical topic of a copy that has another one and has just been delayed.
     fn keep_canonical_topic(&mut self, copy: Arc<Message>, canonical: &ByteString) {
-        let is_delayed = self.delayed.get().and_then(VecDeque::back).is_some_and(|last| Arc::ptr_eq(&last.message, &copy));
+        let is_delayed = self.outbound.last_delayed().is_some_and(|last| Arc::ptr_eq(&last.message, &copy));
         if is_delayed
             && copy.topic != *canonical
             && let Some(state) = self.grammar_state()
@@ -94,7 +93,7 @@ impl Client {
     }
 
     /// Call it for a delivery that has stopped waiting.
-    pub(in crate::actor::client) fn forget_canonical_topic(&mut self, copy: &Arc<Message>) {
+    fn forget_canonical_topic(&mut self, copy: &Arc<Message>) {
         if let Some(state) = self.grammar_state() {
             state.canonical_topics.remove(&Arc::as_ptr(copy).addr());
         }
@@ -103,7 +102,7 @@ impl Client {
     /// The topic by which permissions apply to a delayed delivery. `None` for a reply, which is always allowed, and for a
     /// message of a store or a queue, which `discard_if_overdue` removes with its subscription.
     pub(in crate::actor::client) fn topic_to_check<'a>(&'a self, delivery: &'a Delivery) -> Option<&'a str> {
-        let (message, state) = (&delivery.message, self.extras.get().and_then(|extras| extras.grammar.as_ref()));
+        let (message, state) = (&delivery.message, self.extras.get().and_then(|extras| extras.grammar.state.as_ref()));
         if let Some((_, canonical)) = state.and_then(|state| state.canonical_topics.get(&Arc::as_ptr(message).addr())) {
             return Some(canonical);
         }
@@ -157,26 +156,23 @@ impl Client {
         true
     }
 
-    fn may_send_now(&self, delivery: &Delivery) -> bool {
-        self.flags.writable
-            && self.subscribing == 0
-            && self.delayed.get().is_none_or(VecDeque::is_empty)
-            && (delivery.qos == QoS::AtMostOnce || self.machine.send_quota() > 0)
-    }
-
-    /// Unlike `send_or_delay`, it never drops a QoS 0 message.
-    fn send_in_order(&mut self, delivery: Delivery) {
-        if self.may_send_now(&delivery) {
-            // It fails only on a connection that has ended, which returns all its messages.
-            _ = self.machine.deliver(delivery, self.now, &mut self.effects);
-        } else {
-            self.delayed.get_mut().push_back(delivery);
+    /// Like `send_delayed`, under the grammar.
+    pub(in crate::actor::client) fn send_delayed_with_grammar(&mut self, delivery: Delivery) -> bool {
+        if self.discard_if_overdue(&delivery) {
+            return true;
         }
+        let copy = Arc::clone(&delivery.message);
+        let can_wait_again = matches!(delivery.source, Source::Queue { .. });
+        let is_done = self.send_delayed(delivery);
+        if is_done || !can_wait_again {
+            self.forget_canonical_topic(&copy);
+        }
+        is_done
     }
 
     /// Accounts for a delivery that has stopped waiting. Returns true if it must not be sent, because
     /// its subscription has ended or the message has gone back to its queue.
-    pub(in crate::actor::client) fn discard_if_overdue(&mut self, delivery: &Delivery) -> bool {
+    fn discard_if_overdue(&mut self, delivery: &Delivery) -> bool {
         let (Some(source), Some(state)) = (patterns::source_of(&delivery.source), self.grammar_state()) else { return false };
         if source.filter.is_empty() {
             state.untracked_bytes = state.untracked_bytes.saturating_sub(delivery.message.size_bytes());
@@ -211,9 +207,7 @@ impl Client {
 
     /// Reports the deliveries that ended in this turn, in one batch.
     pub(in crate::actor::client) fn report_to_patterns(&mut self) {
-        if self.has_grammar()
-            && let Some(state) = self.grammar_state()
-        {
+        if let Some(state) = self.grammar_state() {
             state.connection.end_turn(&state.finished);
             state.finished.clear();
         }

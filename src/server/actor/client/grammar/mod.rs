@@ -11,6 +11,7 @@ mod subscribe;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use actix::Context;
 use bytestring::ByteString;
 
 use crate::actor::mailbox::byte_budget::Charge;
@@ -19,13 +20,21 @@ use crate::actor::mailbox::patterns::{Finish, Note, Outlet, PatternClient, Patte
 use crate::auth::Principal;
 use crate::mqtt::{Message, Packet, PublishRefusal, QoS, ReasonCode, UserProperties};
 use crate::session::kubemq::{Destination, Pattern, Refusal, Subscriptions, WILL_PREFIX, channel};
-use crate::session::{Registration, Ticket};
+use crate::session::{Effect, Registration, Stage, Ticket};
 
 use super::Client;
-use super::publishes::{COUNTED_BYTES_MAX, PublishRequest};
+use super::inbound::{COUNTED_BYTES_MAX, PublishRequest};
+
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    /// Set while the client is connected.
+    state: Option<Box<GrammarState>>,
+    /// The client's id while it logs in, for the audit log.
+    logging_in: Option<Box<str>>,
+}
 
 /// The state of a connected client.
-pub(super) struct GrammarState {
+struct GrammarState {
     subscriptions: Subscriptions,
     connection: Box<dyn PatternConnection>,
     /// The permissions that the subscriptions were last checked against.
@@ -49,12 +58,38 @@ impl Client {
         self.machine.kubemq_grammar().is_some()
     }
 
+    /// Runs the effects that the grammar changes, and passes on the others.
+    pub(super) fn run_with_grammar(&mut self, effect: Effect, ctx: &mut Context<Self>) {
+        self.submit_run();
+        match &effect {
+            Effect::Send(connack @ Packet::Connack(_)) => self.audit_login(connack),
+            Effect::Authenticate(input) if input.stage == Stage::Connect => {
+                self.extras.get_mut().grammar.logging_in = Some((*input.client_id).into());
+            }
+            Effect::Close => self.close_grammar(),
+            _ => {}
+        }
+        match effect {
+            Effect::Publish { ticket, message, receive } => {
+                self.publish_with_grammar(PublishRequest { ticket, message, receive })
+            }
+            Effect::Subscribe { ticket, subscriptions } => self.subscribe_with_grammar(ticket, subscriptions),
+            Effect::Unsubscribe { ticket, filters } => self.unsubscribe_with_grammar(ticket, &filters),
+            other => self.run_plain(other, ctx),
+        }
+    }
+
+    /// The window of the session's stored queue. KubeMQ's own window is only for its channels.
+    pub(super) fn stored_window(&self, window: usize) -> usize {
+        if self.has_grammar() { window.min(self.local.node().settings.session.max_inflight.into()) } else { window }
+    }
+
     fn patterns(&self) -> Option<Arc<dyn Patterns>> {
         self.has_grammar().then(|| self.local.node().patterns.get()).flatten()
     }
 
     fn grammar_state(&mut self) -> Option<&mut GrammarState> {
-        self.extras.existing()?.grammar.as_deref_mut()
+        self.extras.existing()?.grammar.state.as_deref_mut()
     }
 
     fn note(&mut self, note: Note<'_>) {
@@ -95,23 +130,23 @@ impl Client {
             untracked_bytes: 0,
             canonical_topics: BTreeMap::new(),
         };
-        self.extras.get_mut().grammar = Some(Box::new(state));
+        self.extras.get_mut().grammar.state = Some(Box::new(state));
         if resumed {
             self.resume_subscriptions();
         }
     }
 
-    pub(super) fn close_grammar(&mut self) {
+    fn close_grammar(&mut self) {
         self.report_to_patterns();
         if let Some(extras) = self.extras.existing() {
-            extras.grammar = None;
+            extras.grammar.state = None;
         }
     }
 
     /// Audits a CONNACK that refuses the client's credentials.
-    pub(super) fn audit_login(&mut self, connack: &Packet) {
+    fn audit_login(&mut self, connack: &Packet) {
         use ReasonCode::{BadAuthenticationMethod, BadUserNameOrPassword, NotAuthorized};
-        if let Some(client_id) = self.extras.existing().and_then(|extras| extras.logging_in.take())
+        if let Some(client_id) = self.extras.existing().and_then(|extras| extras.grammar.logging_in.take())
             && let (Packet::Connack(connack), Some(patterns)) = (connack, self.patterns())
             && matches!(connack.reason_code, BadUserNameOrPassword | BadAuthenticationMethod | NotAuthorized)
         {
@@ -119,7 +154,7 @@ impl Client {
         }
     }
 
-    pub(super) fn publish_with_grammar(&mut self, PublishRequest { ticket, message, receive }: PublishRequest) {
+    fn publish_with_grammar(&mut self, PublishRequest { ticket, message, receive }: PublishRequest) {
         let (Some(grammar), Some(identity)) = (self.machine.kubemq_grammar(), &self.identity) else { return };
         let (pattern, topic) = match grammar.publish((&*message).into(), identity.client(), identity.facts.protocol) {
             Ok(Destination::Channel(pattern, topic)) if self.principal.may_publish(&topic, message.qos, false) => {
@@ -169,12 +204,12 @@ impl Client {
     /// Counts a message that waits for a shard, until the result is passed to `end_waiting`.
     fn count_waiting(&mut self, message: &Message) -> (usize, Option<Charge>) {
         let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
-        self.storing_bytes += bytes;
+        self.inbound.add_storing(bytes);
         (bytes, self.local.node().memory().storing.charge(message.payload.len()))
     }
 
     fn end_waiting(&mut self, (bytes, _charge): (usize, Option<Charge>)) {
-        self.storing_bytes -= bytes;
+        self.inbound.remove_storing(bytes);
     }
 
     fn refuse_publish(&mut self, ticket: Ticket, message: &Message, refusal: Refusal) {

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use futures_util::future::{OptionFuture, join, join_all};
 
 use crate::actor::client::Client;
-use crate::actor::client::retained::granted;
+use crate::actor::client::subscribe::retained::granted;
 use crate::actor::mailbox::patterns::Note;
 use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
@@ -16,7 +16,7 @@ use crate::session::kubemq::{Pattern, Refusal, Subscribed, Subscriptions, channe
 use crate::session::{Subscription, Ticket};
 
 impl Client {
-    pub(in crate::actor::client) fn subscribe_with_grammar(&mut self, ticket: Ticket, requests: Vec<Subscription>) {
+    pub(super) fn subscribe_with_grammar(&mut self, ticket: Ticket, requests: Vec<Subscription>) {
         let (mut codes, mut accepted, mut starts, mut records) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for request in &requests {
             let checked = self.check_filter(request);
@@ -42,9 +42,9 @@ impl Client {
             cluster.submit_everywhere(identity.shard, command)
         }));
         // Messages that wait in a queue must follow the SUBACK.
-        self.subscribing += 1;
+        self.outbound.begin_subscribing();
         self.defer(join(stored, join_all(starts)), move |(stored, started), client, ctx| {
-            client.subscribing -= 1;
+            client.outbound.end_subscribing();
             let refused = match stored {
                 None | Some(Ok(Outcome::Subscribed(_))) => None,
                 Some(Ok(Outcome::Refused(code))) if code != ReasonCode::SessionTakenOver => Some(code),
@@ -88,7 +88,7 @@ impl Client {
         Ok(subscribed)
     }
 
-    pub(in crate::actor::client) fn unsubscribe_with_grammar(&mut self, ticket: Ticket, filters: &[SubscriptionFilter]) {
+    pub(super) fn unsubscribe_with_grammar(&mut self, ticket: Ticket, filters: &[SubscriptionFilter]) {
         let (existed, command) = self.take_subscriptions(filters.iter().map(|filter| &filter.filter));
         let (Some(identity), Some(cluster)) = (&self.identity, self.local.node().cluster()) else { return };
         let stored = OptionFuture::from(command.map(|command| cluster.submit_everywhere(identity.shard, command)));
@@ -161,7 +161,7 @@ impl Client {
 
     /// Ends the subscriptions that the client has lost the permission for.
     pub(in crate::actor::client) fn recheck_grammar_permissions(&mut self) {
-        let Some(state) = self.extras.existing().and_then(|extras| extras.grammar.as_mut()) else { return };
+        let Some(state) = self.extras.existing().and_then(|extras| extras.grammar.state.as_mut()) else { return };
         if !Arc::ptr_eq(&state.principal, &self.principal) {
             state.principal = Arc::clone(&self.principal);
             self.remove_forbidden();

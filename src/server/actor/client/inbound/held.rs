@@ -14,12 +14,12 @@ use ahash::AHashMap;
 use bytestring::ByteString;
 use tokio::sync::oneshot;
 
+use crate::actor::client::Client;
 use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
 use crate::mqtt::QoS;
 
-use crate::actor::client::Client;
-use crate::actor::client::publishes::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
+use super::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
 
 /// The memory that a held message takes beyond its content. With it, no message is too small to count
 /// against the memory budget.
@@ -34,7 +34,7 @@ const REGROUP_MS: u64 = 250;
 
 /// The messages of a client that wait.
 #[derive(Debug, Default)]
-pub(in crate::actor::client) struct Held {
+pub(super) struct Held {
     backlogs: Vec<Backlog>,
     topics: AHashMap<ByteString, HeldTopic>,
     bytes: usize,
@@ -73,7 +73,7 @@ impl Held {
 
 impl Client {
     /// Routes a message, or holds it.
-    pub(in crate::actor::client) fn offer(&mut self, request: PublishRequest) {
+    pub(super) fn offer(&mut self, request: PublishRequest) {
         if self.holds_messages() {
             self.with_held(|client, held| client.offer_behind(held, request));
         } else if let Some(wait) = self.route(&request, Some((false, &[]))) {
@@ -84,10 +84,10 @@ impl Client {
     /// Lends out the held messages, and keeps the gauge of waiting publishers current.
     fn with_held(&mut self, change: impl FnOnce(&mut Self, &mut Held)) {
         let before = i64::from(self.holds_messages());
-        let mut held = self.extras.get_mut().held.take().unwrap_or_default();
+        let mut held = self.extras.get_mut().inbound.held.take().unwrap_or_default();
         change(self, &mut held);
         debug_assert_eq!(held.backlogs.is_empty(), held.topics.is_empty() && held.bytes == 0);
-        self.extras.get_mut().held = Some(held).filter(|held| !held.backlogs.is_empty());
+        self.extras.get_mut().inbound.held = Some(held).filter(|held| !held.backlogs.is_empty());
         self.local.node().metrics.hivemq.backpressure_active.add(i64::from(self.holds_messages()) - before);
     }
 
@@ -126,12 +126,14 @@ impl Client {
     /// Routes the held messages whose turn it is.
     pub(in crate::actor::client) fn poll_held(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         // After a takeover, the messages would follow those of the next connection.
-        while !self.has_ended()
+        while self.holds_messages()
+            && !self.has_ended()
+            && let is_flushing = self.has_takeover_flush()
             && let is_busy = self.is_busy_storing()
             && let Some(extras) = self.extras.existing()
-            && let Some(held) = extras.held.as_mut()
+            && let Some(held) = extras.inbound.held.as_mut()
         {
-            if extras.takeover_flushes.is_empty() {
+            if !is_flushing {
                 if is_busy {
                     return;
                 }
@@ -178,7 +180,7 @@ impl Client {
     /// Whether held messages must wait for the client's earlier requests. After a release, all backlogs at once
     /// would overload a shard.
     pub(in crate::actor::client) fn is_busy_storing(&self) -> bool {
-        self.deferred.len() >= REQUESTS_MAX || self.storing_bytes > ROUTED_BYTES_MAX
+        self.deferred.len() >= REQUESTS_MAX || self.inbound.storing_bytes > ROUTED_BYTES_MAX
     }
 
     /// Routes all held messages without waiting, because the client's Will or its next connection
@@ -197,7 +199,7 @@ impl Client {
     /// not count towards its limit on pending requests: the acknowledgements that make room may be
     /// behind them in the socket.
     pub(in crate::actor::client) fn wants_input(&self) -> bool {
-        if self.extras.get().is_some_and(|extras| extras.counts_subscriptions) {
+        if self.counts_subscriptions() {
             return false;
         }
         if !self.holds_messages() {
@@ -207,15 +209,22 @@ impl Client {
     }
 
     pub(in crate::actor::client) fn holds_messages(&self) -> bool {
-        self.extras.get().is_some_and(|extras| extras.held.is_some())
+        self.extras.get().is_some_and(|extras| extras.inbound.held.is_some())
     }
 
     /// Whether reading must wait until held messages are routed. Half of the node's budget stays for the
     /// publishers that do not wait.
     pub(in crate::actor::client) fn holds_too_much(&self) -> bool {
-        self.extras.get().and_then(|extras| extras.held.as_ref()).is_some_and(|held| {
+        self.extras.get().and_then(|extras| extras.inbound.held.as_ref()).is_some_and(|held| {
             let budget = &self.local.node().memory().storing;
-            held.bytes > STORING_BYTES_MAX || (held.bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)
+            held.bytes > STORING_BYTES_MAX
+                || (held.bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)
+                || self.is_busy_storing()
         })
+    }
+
+    #[cfg(test)]
+    pub(in crate::actor::client) fn set_held_bytes(&mut self, bytes: usize) {
+        self.extras.get_mut().inbound.held = Some(Box::new(Held { bytes, ..Held::default() }));
     }
 }

@@ -1,6 +1,142 @@
-//! Handles messages from the client.
+//! Handles the messages that the client publishes.
+//!
+//! A message may first wait for the client's earlier connections (`will_order`, `retain_claim`), and then for
+//! its receivers (`held`). `route` passes it on and answers the session machine.
 
-pub(super) mod held;
-pub(super) mod retain_claim;
-pub(super) mod route;
+mod held;
+mod retain_claim;
+mod route;
 pub(crate) mod will_order;
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use futures_util::future::OptionFuture;
+
+use crate::cluster::PublishSequence;
+use crate::mqtt::Message;
+use crate::mqtt::packet::PacketId;
+use crate::session::Ticket;
+
+use super::Client;
+pub(super) use route::Storing;
+use will_order::{EarlierWills, FirstBirth};
+
+/// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
+pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A client with no more than this waiting is read even if the node's budget for such bytes is used up.
+const STORING_BYTES_MIN: usize = 16 * 1024;
+/// A larger message counts as this size. One message of any size therefore does not pause reading,
+/// so the client's pings are answered, but two large ones do.
+pub(super) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
+
+#[derive(Default)]
+pub(super) struct Inbound {
+    /// Orders the client's publishes, and breaks if one is not stored. Created at the first PUBLISH.
+    sequence: Option<Arc<PublishSequence>>,
+    /// Bytes of the client's messages and filters that are not stored yet.
+    storing_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    /// Set while messages wait for the Will of an earlier connection.
+    behind_will: Option<Vec<PublishRequest>>,
+    /// Messages that wait until their receivers have room.
+    held: Option<Box<held::Held>>,
+}
+
+/// The fields of an `Effect::Publish`.
+#[derive(Debug)]
+pub(super) struct PublishRequest {
+    pub(super) ticket: Ticket,
+    pub(super) message: Arc<Message>,
+    pub(super) receive: Option<PacketId>,
+}
+
+impl Inbound {
+    /// Has the task woken if a message is not stored.
+    pub(super) fn register(&self, waker: &Waker) {
+        if let Some(sequence) = &self.sequence {
+            sequence.register(waker);
+        }
+    }
+
+    pub(super) fn has_published(&self) -> bool {
+        self.sequence.is_some()
+    }
+
+    pub(super) fn storing_bytes(&self) -> usize {
+        self.storing_bytes
+    }
+
+    pub(super) fn add_storing(&mut self, bytes: usize) {
+        self.storing_bytes += bytes;
+    }
+
+    pub(super) fn remove_storing(&mut self, bytes: usize) {
+        self.storing_bytes -= bytes;
+    }
+}
+
+impl Client {
+    pub(super) fn publish(&mut self, request: PublishRequest) {
+        if self.inbound.sequence.is_none() {
+            let sequence = self.inbound.sequence.insert(Arc::default());
+            if let Some(waker) = &self.waker {
+                sequence.register(waker);
+            }
+            self.await_earlier_wills(&request.message);
+        }
+        if !self.awaits_will() {
+            self.claim_for(&request);
+        }
+        if let Some(waiting) = self.extras.existing().and_then(|extras| extras.inbound.behind_will.as_mut()) {
+            waiting.push(request);
+        } else {
+            self.offer(request);
+        }
+    }
+
+    /// Holds back the client's messages if they could overtake the Will of an earlier connection.
+    fn await_earlier_wills(&mut self, first: &Message) {
+        let (node, Some(identity)) = (self.local.node(), &self.identity) else { return };
+        let (own, birth) = (EarlierWills::pending(node, identity.client()), FirstBirth::of(node, identity, first));
+        if own.is_none() && birth.is_none() {
+            return;
+        }
+        let (node, connection) = (Arc::clone(node), self.connection);
+        let waiting = async move {
+            OptionFuture::from(own.map(|own| own.wait(&node, connection))).await.unwrap_or(true)
+                && OptionFuture::from(birth.map(|birth| birth.wait(&node, connection))).await.unwrap_or(true)
+        };
+        self.hold_publishes_until(waiting);
+    }
+
+    /// Holds back the client's messages until `waiting` resolves. They fail if it resolves to false.
+    pub(super) fn hold_publishes_until(&mut self, waiting: impl Future<Output = bool> + 'static) {
+        self.extras.get_mut().inbound.behind_will.get_or_insert_default();
+        self.defer(waiting, |in_effect, client, ctx| {
+            // After the end of this connection, its messages would follow its own Will.
+            let may_route = in_effect && !client.has_ended();
+            for request in client.extras.get_mut().inbound.behind_will.take().unwrap_or_default() {
+                if may_route { client.publish(request) } else { client.not_stored() }
+            }
+            client.run_effects(ctx);
+        });
+    }
+
+    pub(super) fn awaits_will(&self) -> bool {
+        self.extras.get().is_some_and(|extras| extras.inbound.behind_will.is_some())
+    }
+
+    pub(super) fn stores_too_much(&self) -> bool {
+        self.inbound.storing_bytes > STORING_BYTES_MAX
+            || (self.inbound.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
+    }
+
+    /// Whether the client's earlier messages or Wills keep it from being read.
+    pub(super) fn is_store_backlogged(&self) -> bool {
+        self.stores_too_much() || self.awaits_will() || self.holds_too_much()
+    }
+}

@@ -1,16 +1,16 @@
 //! Claims the client id in a shard ahead of the connection's first retained message there. The shard then
 //! refuses the retained messages that an older connection left on another node.
 
+use crate::actor::client::Client;
 use crate::actor::publish::sparkplug;
 use crate::replica::{Extension, ShardId};
 
-use crate::actor::client::Client;
-use crate::actor::client::publishes::PublishRequest;
+use super::PublishRequest;
 
 impl Client {
     /// Submits the claims that a message needs. Later commands of this node follow them. A QoS 2 message that
     /// travels through an outbox does not, so the client's messages then wait until the claim is applied.
-    pub(in crate::actor::client) fn claim_for(&mut self, PublishRequest { message, receive, .. }: &PublishRequest) {
+    pub(super) fn claim_for(&mut self, PublishRequest { message, receive, .. }: &PublishRequest) {
         let node = self.local.node();
         if sparkplug::has_certificate(node, message) {
             self.claim_once(sparkplug::certificate_shard(node, &message.topic));
@@ -28,7 +28,7 @@ impl Client {
 
     fn claim_once(&self, shard: ShardId) {
         let has_claims = self.local.node().cluster().is_some_and(|cluster| cluster.cluster_version() >= Extension::SINCE);
-        if has_claims && self.sequence.as_ref().is_some_and(|sequence| sequence.is_first_claim(shard)) {
+        if has_claims && self.inbound.sequence.as_ref().is_some_and(|sequence| sequence.is_first_claim(shard)) {
             drop(self.claim(shard));
         }
     }
@@ -45,7 +45,7 @@ impl Client {
             return None;
         }
         let claim = Extension::ClaimRetained { client: client.clone(), version };
-        let submitted = cluster.submit_in_sequence(shard, claim.into(), self.sequence.as_ref());
+        let submitted = cluster.submit_in_sequence(shard, claim.into(), self.inbound.sequence.as_ref());
         Some(async move { submitted.await.is_ok() })
     }
 }

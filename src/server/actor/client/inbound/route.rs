@@ -1,11 +1,11 @@
 //! Routes the client's messages, answers the session machine, and counts refusals.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use actix::Context;
-use futures_util::future::OptionFuture;
 
+use crate::actor::client::Client;
+use crate::actor::client::deferred::{Deferred, submit_run};
 use crate::actor::flow::receiver_window::{ReceiverKey, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::clock;
@@ -15,49 +15,22 @@ use crate::actor::publish::run::{Joining, Run};
 use crate::actor::publish::{self, Published, Routing, retained_limits, sparkplug};
 use crate::cluster::SubmitError;
 use crate::mqtt::packet::PacketId;
-use crate::mqtt::{Message, PublishRefusal, ReasonCode, SubscriptionIds};
+use crate::mqtt::{PublishRefusal, ReasonCode, SubscriptionIds};
 use crate::replica::{Command, State};
 use crate::session::Ticket;
 use crate::signal::{DropReason, Receiver};
 
-use crate::actor::client::Client;
-use crate::actor::client::deferred::{Deferred, submit_run};
-use crate::actor::client::will_order::{EarlierWills, FirstBirth};
-
-/// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
-pub(in crate::actor::client) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// A client with no more than this waiting is read even if the node's budget for such bytes is used up.
-pub(in crate::actor::client) const STORING_BYTES_MIN: usize = 16 * 1024;
-/// A larger message counts as this size. One message of any size therefore does not pause reading,
-/// so the client's pings are answered, but two large ones do.
-pub(in crate::actor::client) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
-
-/// The fields of an `Effect::Publish`.
-#[derive(Debug)]
-pub(in crate::actor::client) struct PublishRequest {
-    pub(in crate::actor::client) ticket: Ticket,
-    pub(in crate::actor::client) message: Arc<Message>,
-    pub(in crate::actor::client) receive: Option<PacketId>,
-}
+use super::{COUNTED_BYTES_MAX, PublishRequest};
 
 /// A message that waits to be stored.
 pub(in crate::actor::client) struct Storing {
     ticket: Ticket,
-    /// Its share of `Client::storing_bytes`.
+    /// Its share of `Inbound::storing_bytes`.
     bytes: usize,
     _charge: Option<Charge>,
 }
 
 impl Client {
-    /// Whether reading must wait for the client's earlier messages or Wills.
-    pub(in crate::actor::client) fn is_store_backlogged(&self) -> bool {
-        self.storing_bytes > STORING_BYTES_MAX
-            || (self.storing_bytes > STORING_BYTES_MIN && self.local.node().memory().storing.is_exceeded())
-            || self.flags.awaits_will
-            || self.holds_too_much()
-            || (self.holds_messages() && self.is_busy_storing())
-    }
-
     /// Disconnects if one of the client's messages was not stored, although its result may be
     /// waiting behind earlier requests. The client then sends the message again.
     pub(in crate::actor::client) fn close_if_broken(&mut self, ctx: &mut Context<Self>) {
@@ -68,69 +41,18 @@ impl Client {
     }
 
     fn is_sequence_broken(&self) -> bool {
-        self.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
+        self.inbound.sequence.as_ref().is_some_and(|sequence| sequence.is_broken())
     }
 
     pub(in crate::actor::client) fn count_refusal(&self, refusal: PublishRefusal) {
         self.local.node().metrics.own.publish_refused(refusal);
     }
 
-    pub(in crate::actor::client) fn publish(&mut self, request: PublishRequest) {
-        if self.sequence.is_none() {
-            let sequence = self.sequence.insert(Arc::default());
-            if let Some(waker) = &self.waker {
-                sequence.register(waker);
-            }
-            self.await_earlier_wills(&request.message);
-        }
-        if !self.flags.awaits_will {
-            self.claim_for(&request);
-        }
-        if self.flags.awaits_will {
-            self.extras.get_mut().behind_will.push(request);
-        } else {
-            self.offer(request);
-        }
-    }
-
-    /// Holds back the client's messages if they could overtake the Will of an earlier connection.
-    fn await_earlier_wills(&mut self, first: &Message) {
-        let (node, Some(identity)) = (self.local.node(), &self.identity) else { return };
-        let (own, birth) = (EarlierWills::pending(node, identity.client()), FirstBirth::of(node, identity, first));
-        if own.is_none() && birth.is_none() {
-            return;
-        }
-        let (node, connection) = (Arc::clone(node), self.connection);
-        let waiting = async move {
-            OptionFuture::from(own.map(|own| own.wait(&node, connection))).await.unwrap_or(true)
-                && OptionFuture::from(birth.map(|birth| birth.wait(&node, connection))).await.unwrap_or(true)
-        };
-        self.hold_publishes_until(waiting);
-    }
-
-    /// Holds back the client's messages until `waiting` resolves. They fail if it resolves to false.
-    pub(in crate::actor::client) fn hold_publishes_until(&mut self, waiting: impl Future<Output = bool> + 'static) {
-        self.flags.awaits_will = true;
-        self.defer(waiting, |in_effect, client, ctx| {
-            client.flags.awaits_will = false;
-            // After the end of this connection, its messages would follow its own Will.
-            let may_route = in_effect && !client.has_ended();
-            for request in std::mem::take(&mut client.extras.get_mut().behind_will) {
-                if may_route { client.publish(request) } else { client.not_stored() }
-            }
-            client.run_effects(ctx);
-        });
-    }
-
     /// Routes or refuses a message, or returns what it must wait for. It waits only with a `position`: whether
     /// it is the client's turn, and the receivers that its earlier messages wait for.
-    pub(in crate::actor::client) fn route(
-        &mut self,
-        request: &PublishRequest,
-        position: Option<(bool, &[ReceiverKey])>,
-    ) -> Option<Wait> {
+    pub(super) fn route(&mut self, request: &PublishRequest, position: Option<(bool, &[ReceiverKey])>) -> Option<Wait> {
         let (ticket, message) = (request.ticket, &request.message);
-        let Some(sequence) = self.sequence.as_ref().filter(|sequence| !sequence.is_broken()) else {
+        let Some(sequence) = self.inbound.sequence.as_ref().filter(|sequence| !sequence.is_broken()) else {
             // This message would overtake an earlier one that the client must send again.
             self.not_stored();
             return None;
@@ -198,11 +120,7 @@ impl Client {
 
     /// Like `route`, for a message that was held or passes held ones. Each of these is a request of its own,
     /// because the number of requests limits them.
-    pub(in crate::actor::client) fn route_alone(
-        &mut self,
-        request: &PublishRequest,
-        position: Option<(bool, &[ReceiverKey])>,
-    ) -> Option<Wait> {
+    pub(super) fn route_alone(&mut self, request: &PublishRequest, position: Option<(bool, &[ReceiverKey])>) -> Option<Wait> {
         let wait = self.route(request, position);
         self.submit_run();
         wait
@@ -210,7 +128,7 @@ impl Client {
 
     fn begin_storing(&mut self, PublishRequest { ticket, message, .. }: &PublishRequest) -> Storing {
         let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
-        self.storing_bytes += bytes;
+        self.inbound.storing_bytes += bytes;
         Storing { ticket: *ticket, bytes, _charge: self.local.node().memory().storing.charge(message.payload.len()) }
     }
 
@@ -221,7 +139,7 @@ impl Client {
         {
             return run.push(joining, storing);
         }
-        let mut run = Box::new(Run::new(self.sequence.get_or_insert_default()));
+        let mut run = Box::new(Run::new(self.inbound.sequence.get_or_insert_default()));
         run.push(joining, storing);
         self.push_request(Deferred::Run(run));
     }
@@ -233,7 +151,7 @@ impl Client {
         result: Result<ReasonCode, SubmitError>,
         ctx: &mut Context<Self>,
     ) {
-        self.storing_bytes -= storing.bytes;
+        self.inbound.storing_bytes -= storing.bytes;
         match result {
             // No acknowledgement can carry this code. The client's shard closes a connection that it has replaced.
             Ok(ReasonCode::SessionTakenOver) if self.is_current() => {
@@ -261,7 +179,7 @@ impl Client {
     }
 
     /// Disconnects without an acknowledgement, so the client sends the message again.
-    fn not_stored(&mut self) {
+    pub(super) fn not_stored(&mut self) {
         self.count_refusal(PublishRefusal::NotStored);
         self.unavailable();
     }

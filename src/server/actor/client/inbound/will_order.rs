@@ -73,7 +73,7 @@ fn forget_old(node: &ServerContext) {
 }
 
 /// The conditions under which a client's earlier Wills have taken effect.
-pub(in crate::actor::client) struct EarlierWills {
+pub(super) struct EarlierWills {
     client: ByteString,
     source: ShardId,
     wills: Vec<RecentWill>,
@@ -85,7 +85,7 @@ pub(in crate::actor::client) struct EarlierWills {
 
 impl EarlierWills {
     /// Returns `None` if the client may publish at once.
-    pub(in crate::actor::client) fn pending(node: &ServerContext, client: &ByteString) -> Option<Self> {
+    pub(super) fn pending(node: &ServerContext, client: &ByteString) -> Option<Self> {
         forget_old(node);
         let (cluster, wills) = (node.cluster()?, node.wills.of(client));
         let source = node.shard_of(client);
@@ -128,7 +128,7 @@ impl EarlierWills {
     }
 
     /// Resolves to true when the Wills have taken effect, and to false if that takes too long.
-    pub(in crate::actor::client) async fn wait(mut self, node: &ServerContext, connection: ConnectionRef) -> bool {
+    pub(super) async fn wait(mut self, node: &ServerContext, connection: ConnectionRef) -> bool {
         let Some(cluster) = node.cluster() else { return false };
         let waited = async {
             if self.awaits_peers {
@@ -150,20 +150,20 @@ impl EarlierWills {
 }
 
 /// A connection that begins with a Sparkplug NBIRTH. The birth has QoS 0, so it does not pass through replicated queues.
-pub(in crate::actor::client) struct FirstBirth {
+pub(super) struct FirstBirth {
     death_topic: String,
     former: Option<FormerEdgeClient>,
 }
 
 impl FirstBirth {
-    pub(in crate::actor::client) fn of(node: &ServerContext, identity: &Identity, first: &Message) -> Option<Self> {
+    pub(super) fn of(node: &ServerContext, identity: &Identity, first: &Message) -> Option<Self> {
         let death_topic = death_topic(&first.topic)?;
         Some(Self { former: FormerEdgeClient::of(node, identity, (&first.topic, &death_topic)), death_topic })
     }
 
     /// Resolves to true when every node has each earlier NDEATH that a persistent session has queued. Call it after the client's
     /// own Wills have taken effect.
-    pub(in crate::actor::client) async fn wait(self, node: &ServerContext, connection: ConnectionRef) -> bool {
+    pub(super) async fn wait(self, node: &ServerContext, connection: ConnectionRef) -> bool {
         let Some(cluster) = node.cluster() else { return false };
         if let Some(former) = self.former
             && !former.end(node, connection).await

@@ -1,5 +1,68 @@
 //! Sends messages to the client.
+//!
+//! `read_check` applies the client's permissions, `deliver` sends, delays or drops a message, and `progress`
+//! reports the result to the queue that it came from.
 
-pub(super) mod deliver;
-pub(super) mod read_check;
-pub(super) mod shared_entries;
+mod deliver;
+mod progress;
+mod read_check;
+mod shared_entries;
+
+use std::collections::VecDeque;
+
+use crate::mqtt::Delivery;
+use crate::replica::command::QueueStep;
+use crate::session::LazyBox;
+
+#[derive(Default)]
+pub(super) struct Outbound {
+    /// Deliveries that cannot be sent yet, in order: for example, because shared subscriptions used
+    /// up the send quota.
+    delayed: LazyBox<VecDeque<Delivery>>,
+    /// The highest position of the replicated queue that was sent to the client.
+    sent_seq: u64,
+    /// Progress of replicated deliveries, collected during this turn.
+    steps: LazyBox<Vec<(u64, QueueStep)>>,
+    /// Finished QoS 1 and 2 deliveries that the queue actor does not know of yet.
+    completed: u32,
+    /// The connection's send quota when nothing is in flight.
+    window: u16,
+    /// SUBACKs that QoS 1 and 2 deliveries wait for. The limit on pending requests bounds them.
+    subscribing: u16,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    shared: shared_entries::SharedEntries,
+    /// The last entry of the replicated queue that was skipped as expired, until its removal is applied.
+    expired_seq: Option<u64>,
+    /// Entries of the replicated queue that the client may not read, collected during this turn.
+    withheld: Vec<u64>,
+}
+
+impl Outbound {
+    pub(super) fn window(&self) -> u16 {
+        self.window
+    }
+
+    pub(super) fn set_window(&mut self, window: u16) {
+        self.window = window;
+    }
+
+    pub(super) fn sent_seq(&self) -> u64 {
+        self.sent_seq
+    }
+
+    pub(super) fn last_delayed(&self) -> Option<&Delivery> {
+        self.delayed.get()?.back()
+    }
+
+    /// Delays deliveries until `end_subscribing`, because a subscription's stored messages must follow its SUBACK.
+    pub(super) fn begin_subscribing(&mut self) {
+        self.subscribing += 1;
+    }
+
+    pub(super) fn end_subscribing(&mut self) {
+        self.subscribing -= 1;
+    }
+}

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::actor::client::Client;
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter};
@@ -13,11 +14,9 @@ use crate::replica::command::QueueStep;
 use crate::replica::{Extension, State};
 use crate::signal::withheld;
 
-use crate::actor::client::Client;
-
 impl Client {
     /// Returns a delivery from a queue, unless the client may not read it.
-    pub(in crate::actor::client) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+    pub(super) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
         if self.principal.may_receive(&delivery.message.topic) {
             return Some(delivery);
         }
@@ -34,11 +33,10 @@ impl Client {
     }
 
     /// Like `readable`, for a delivery that has waited since that check.
-    pub(in crate::actor::client) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+    pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
         if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.principal.may_receive(it)) {
             return Some(delivery);
         }
-        self.forget_canonical_topic(&delivery.message);
         match &delivery.source {
             // A further copy of an event. Its last copy is reported.
             source if patterns::source_of(source).is_some() => {}
@@ -50,10 +48,10 @@ impl Client {
 
     /// Returns the unsent messages of the shared subscriptions that the client may no longer have.
     pub(in crate::actor::client) fn release_shared(&mut self) {
-        for delivery in self.delayed.take() {
+        for delivery in self.outbound.delayed.take() {
             match &delivery.source {
                 Source::Share { group, seq } if self.is_forbidden_share(&delivery) => self.return_to_group(group, *seq),
-                _ => self.delayed.get_mut().push_back(delivery),
+                _ => self.outbound.delayed.get_mut().push_back(delivery),
             }
         }
         self.disconnect_if_assigned();
@@ -66,7 +64,7 @@ impl Client {
     fn return_to_group(&mut self, group: &GroupId, seq: u64) {
         shared::refuse(self.local.node(), group, seq, self.connection);
         if let Some(extras) = self.extras.existing() {
-            extras.shared.release(group, seq);
+            extras.outbound.shared.release(group, seq);
         }
     }
 
@@ -76,16 +74,16 @@ impl Client {
         match &delivery.source {
             Source::Queue { .. } if self.disconnect_if_assigned() => {}
             Source::Queue { seq } => {
-                self.sent_seq = self.sent_seq.max(*seq);
+                self.outbound.sent_seq = self.outbound.sent_seq.max(*seq);
                 if self.local.node().cluster().is_some_and(|cluster| cluster.cluster_version() >= Extension::SINCE) {
-                    self.completed += u32::from(delivery.qos != QoS::AtMostOnce);
-                    self.extras.get_mut().withheld.push(*seq);
+                    self.outbound.completed += u32::from(delivery.qos != QoS::AtMostOnce);
+                    self.extras.get_mut().outbound.withheld.push(*seq);
                 } else {
                     self.not_delivered(&delivery, step);
                 }
             }
             Source::Share { group, seq } => {
-                self.extras.get_mut().shared.release(group, *seq);
+                self.extras.get_mut().outbound.shared.release(group, *seq);
                 shared::withhold(self.local.node(), group.clone(), *seq, self.connection);
             }
             Source::Local | Source::Member { .. } => {
@@ -96,9 +94,9 @@ impl Client {
     }
 
     /// Drops this turn's withheld entries of the replicated queue with one command. Returns false if that failed.
-    pub(in crate::actor::client) fn submit_withheld(&mut self) -> bool {
-        let Some(extras) = self.extras.existing().filter(|extras| !extras.withheld.is_empty()) else { return true };
-        let seqs = std::mem::take(&mut extras.withheld);
+    pub(super) fn submit_withheld(&mut self) -> bool {
+        let Some(extras) = self.extras.existing().filter(|extras| !extras.outbound.withheld.is_empty()) else { return true };
+        let seqs = std::mem::take(&mut extras.outbound.withheld);
         let (Some(identity), Some(cluster)) = (&self.identity, self.local.node().cluster()) else { return true };
         let withhold = Extension::Withhold { client: identity.client().clone(), connection: self.connection, seqs };
         cluster.submit_nowait(identity.shard, withhold.into()).is_ok()
@@ -106,13 +104,13 @@ impl Client {
 
     /// Disconnects the client if it has unsent QoS 2 messages from a shared subscription that it may no
     /// longer have. Only the end of the connection returns those messages to the group.
-    pub(in crate::actor::client) fn disconnect_if_assigned(&mut self) -> bool {
+    fn disconnect_if_assigned(&mut self) -> bool {
         let Some(identity) = &self.identity else { return false };
         let is_forbidden = |group: &GroupId| {
             let filter = SubscriptionFilter { share: Some(group.share.clone()), filter: group.filter.clone() };
             !self.principal.may_subscribe_filtered(&filter, QoS::ExactlyOnce)
         };
-        let unsent = |state: &State| state.assigned_after(identity.client(), self.sent_seq).cloned().collect::<Vec<_>>();
+        let unsent = |state: &State| state.assigned_after(identity.client(), self.outbound.sent_seq).cloned().collect::<Vec<_>>();
         // The permissions are checked outside the shard's lock.
         let groups = self.local.node().cluster().and_then(|cluster| cluster.read(identity.shard, unsent)).unwrap_or_default();
         let must_end = groups.iter().any(is_forbidden);

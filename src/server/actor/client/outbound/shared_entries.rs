@@ -9,7 +9,7 @@ const DONE_RESERVED_MAX: usize = 64;
 
 /// A client's entries, by group. A group is listed while it has entries.
 #[derive(Debug, Default)]
-pub(in crate::actor::client) struct SharedEntries(Vec<OfGroup>);
+pub(super) struct SharedEntries(Vec<OfGroup>);
 
 #[derive(Debug)]
 struct OfGroup {
@@ -22,14 +22,14 @@ struct OfGroup {
 
 /// Sorted sequence numbers. They nearly always arrive and finish in order, which touches only the ends.
 #[derive(Debug, Default)]
-pub(in crate::actor::client) struct Held(VecDeque<u64>);
+pub(super) struct Held(VecDeque<u64>);
 
 impl Held {
-    pub(in crate::actor::client) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(in crate::actor::client) fn contains(&self, seq: &u64) -> bool {
+    pub(super) fn contains(&self, seq: &u64) -> bool {
         self.find(*seq).is_ok()
     }
 
@@ -58,21 +58,21 @@ impl Held {
 
 impl SharedEntries {
     /// The unfinished entries of a group.
-    pub(in crate::actor::client) fn held(&self, group: &GroupId) -> &Held {
+    pub(super) fn held(&self, group: &GroupId) -> &Held {
         static NONE: Held = Held(VecDeque::new());
         self.0.iter().find(|of| is_same(&of.group, group)).map_or(&NONE, |of| &of.held)
     }
 
-    pub(in crate::actor::client) fn hold(&mut self, group: &GroupId, seq: u64) {
+    pub(super) fn hold(&mut self, group: &GroupId, seq: u64) {
         self.of(group).held.insert(seq);
     }
 
     /// Forgets an entry without reporting it as finished.
-    pub(in crate::actor::client) fn release(&mut self, group: &GroupId, seq: u64) {
+    pub(super) fn release(&mut self, group: &GroupId, seq: u64) {
         self.of(group).held.remove(seq);
     }
 
-    pub(in crate::actor::client) fn finish(&mut self, group: &GroupId, seq: u64) {
+    pub(super) fn finish(&mut self, group: &GroupId, seq: u64) {
         let of = self.of(group);
         if of.done.is_empty() {
             of.done.reserve_exact(of.held.len().min(DONE_RESERVED_MAX));
@@ -82,7 +82,7 @@ impl SharedEntries {
     }
 
     /// Passes each group's finished entries to `report`.
-    pub(in crate::actor::client) fn report(&mut self, mut report: impl FnMut(&GroupId, Vec<u64>)) {
+    pub(super) fn report(&mut self, mut report: impl FnMut(&GroupId, Vec<u64>)) {
         self.0.retain_mut(|of| {
             if !of.done.is_empty() {
                 report(&of.group, std::mem::take(&mut of.done));

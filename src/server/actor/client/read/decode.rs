@@ -1,14 +1,15 @@
-//! Decodes incoming bytes into packets for the session machine, and handles the end of the stream.
+//! Decodes incoming bytes into packets for the session machine.
 
 use std::time::Duration;
 
 use actix::Context;
 
+use crate::actor::client::Client;
+use crate::actor::client::connect::{TOO_MANY_LEVELS, assigned_client_id};
 use crate::mqtt::{Packet, PublishRefusal, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
-use crate::actor::client::state::Lifecycle;
-use crate::actor::client::{Client, TURN_PACKETS_MAX, WriteBuffer, effects};
+use super::Input;
 
 /// The first byte of the packet.
 const DISCONNECT: u8 = 0xE0;
@@ -22,14 +23,17 @@ impl Client {
         self.machine.handle_bytes(self.now);
         // Checked after the read, because the thread may have been suspended since the last check. These
         // bytes may then follow a SUBACK that did not wait for this node.
-        self.flags.awaits_lease = self.local.node().is_stale();
-        self.flags.defers_disconnect =
-            self.flags.may_defer_disconnect && self.partial.is_empty() && bytes.first() == Some(&DISCONNECT);
+        self.reader.awaits_lease = self.local.node().is_stale();
+        self.reader.defers_disconnect =
+            self.reader.may_defer_disconnect && self.reader.partial.is_empty() && bytes.first() == Some(&DISCONNECT);
         let mut rest = bytes;
-        while !self.partial.is_empty() && !rest.is_empty() && !self.has_ended() {
+        while !self.reader.partial.is_empty() && !rest.is_empty() && !self.has_ended() {
             // Copy only the bytes that complete the buffered packet.
-            let wanted =
-                if self.takes_packets() { self.partial.missing(self.machine.max_packet_size_bytes()) } else { usize::MAX };
+            let wanted = if self.may_take(Input::Packet) {
+                self.reader.partial.missing(self.machine.max_packet_size_bytes())
+            } else {
+                usize::MAX
+            };
             let (some, after) = rest.split_at(wanted.min(rest.len()));
             rest = after;
             self.keep(some, ctx);
@@ -39,11 +43,11 @@ impl Client {
         if !self.has_ended() {
             self.keep(rest.get(used..).unwrap_or_default(), ctx);
         }
-        if self.partial.is_empty() {
+        if self.reader.partial.is_empty() {
             return;
         }
-        if self.takes_packets() {
-            self.machine.handle_partial_packet(self.partial.missing(self.machine.max_packet_size_bytes()), self.now);
+        if self.may_take(Input::Packet) {
+            self.machine.handle_partial_packet(self.reader.partial.missing(self.machine.max_packet_size_bytes()), self.now);
         } else {
             // The kept bytes may be whole packets that the broker has not taken yet.
             self.machine.restart_keep_alive(self.now);
@@ -51,9 +55,9 @@ impl Client {
     }
 
     /// Buffers bytes of an incomplete packet, or disconnects if the node's read budget is used up.
-    pub(in crate::actor::client) fn keep(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
-        let first_byte = self.partial.bytes().first().or(bytes.first()).copied();
-        if self.partial.append(bytes, self.machine.max_packet_size_bytes()) {
+    fn keep(&mut self, bytes: &[u8], ctx: &mut Context<Self>) {
+        let first_byte = self.reader.partial.bytes().first().or(bytes.first()).copied();
+        if self.reader.partial.append(bytes, self.machine.max_packet_size_bytes()) {
             return;
         }
         self.count_if_publish(first_byte, PublishRefusal::IncompletePacketMemory);
@@ -62,16 +66,16 @@ impl Client {
             peer = ?self.accepted.peer(),
             "disconnecting a client: incomplete packets exceed restrictions/max-incomplete-packet-memory"
         );
-        self.partial.take_all();
+        self.reader.partial.take_all();
         let reason = "the node's memory limit for incomplete packets is reached";
         self.machine.disconnect(ReasonCode::QuotaExceeded, reason, true, self.now, &mut self.effects);
         self.run_effects(ctx);
     }
 
     /// Handles packets directly from the thread's read buffer. Returns the bytes consumed.
-    pub(in crate::actor::client) fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
+    fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
         let mut used = 0;
-        while self.takes_packets() {
+        while self.may_take(Input::Packet) {
             let rest = bytes.get(used..).unwrap_or_default();
             match codec::frame(rest, self.machine.max_packet_size_bytes()) {
                 Ok(Some(frame)) if rest.len() >= frame.total_len() => {
@@ -94,47 +98,31 @@ impl Client {
     }
 
     /// Handles the complete packets in the connection's own buffer.
-    pub(in crate::actor::client) fn on_partial(&mut self, ctx: &mut Context<Self>) {
-        while self.takes_packets() && !self.partial.is_empty() {
-            match codec::frame(self.partial.bytes(), self.machine.max_packet_size_bytes()) {
-                Ok(Some(frame)) if self.partial.bytes().len() >= frame.total_len() => {
-                    let packet = self.partial.take(frame.total_len());
+    pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
+        while self.may_take(Input::Packet) && !self.reader.partial.is_empty() {
+            match codec::frame(self.reader.partial.bytes(), self.machine.max_packet_size_bytes()) {
+                Ok(Some(frame)) if self.reader.partial.bytes().len() >= frame.total_len() => {
+                    let packet = self.reader.partial.take(frame.total_len());
                     self.on_packet(frame, packet, ctx);
                 }
                 Ok(_) => break,
                 Err(error) => {
-                    let bytes = self.partial.take_all();
+                    let bytes = self.reader.partial.take_all();
                     self.on_decode_error(&error, &bytes, ctx);
                     break;
                 }
             }
         }
         self.report_progress(ctx);
-        self.partial.free_if_empty();
+        self.reader.partial.free_if_empty();
     }
 
     /// Whether a complete packet is buffered and can be handled now.
-    pub(in crate::actor::client) fn has_packet_to_take(&self) -> bool {
-        let kept = self.partial.bytes();
+    pub(super) fn has_packet_to_take(&self) -> bool {
+        let kept = self.reader.partial.bytes();
         let is_whole =
             || codec::frame(kept, codec::MAX_PACKET_SIZE).ok().flatten().is_some_and(|frame| kept.len() >= frame.total_len());
-        !kept.is_empty() && !self.flags.peer_gone && self.takes_packets() && is_whole()
-    }
-
-    /// Whether buffered packets wait for the node to catch up. A CONNECT does not, so that it can be refused.
-    pub(in crate::actor::client) fn awaits_lease(&self) -> bool {
-        self.flags.awaits_lease && self.admission.is_accepted()
-    }
-
-    /// Whether another packet may be handled in this turn.
-    pub(in crate::actor::client) fn takes_packets(&self) -> bool {
-        self.lifecycle == Lifecycle::Open
-            && self.turn_packets < TURN_PACKETS_MAX
-            && self.wants_input()
-            && !self.flags.awaits_will
-            && !self.flags.defers_disconnect
-            && !self.awaits_lease()
-            && !self.is_spent()
+        !kept.is_empty() && !self.lifecycle.is_peer_gone() && self.may_take(Input::Packet) && is_whole()
     }
 
     fn on_packet(&mut self, frame: codec::Frame, packet: bytes::Bytes, ctx: &mut Context<Self>) {
@@ -152,7 +140,7 @@ impl Client {
     /// reports them after the last packet.
     fn on_decoded(&mut self, packet: Packet, size_bytes: usize, ctx: &mut Context<Self>) {
         debug_assert!(!self.awaits_lease(), "a packet that was read without a lease waits for the catch-up");
-        self.turn_packets += 1;
+        self.reader.turn_packets += 1;
         if !matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)) {
             // Commands keep packet order: a message may need the queue slot that an earlier
             // acknowledgement frees.
@@ -171,7 +159,7 @@ impl Client {
             Packet::Connect(connect) if self.machine.protocol().is_none() => Some(connect.client_id.clone()),
             _ => None,
         };
-        let assigned = || effects::assigned_client_id(self.connection);
+        let assigned = || assigned_client_id(self.connection);
         let is_bridged = self.local.node().bridged_topics.contains_topic_of(&packet);
         self.machine.handle_classified_packet(packet, is_bridged, &assigned, self.now, &mut self.effects);
         self.skip_answered_ping();
@@ -184,12 +172,7 @@ impl Client {
         self.run_pending_effects(ctx);
     }
 
-    pub(in crate::actor::client) fn on_decode_error(
-        &mut self,
-        error: &codec::DecodeError,
-        bytes: &[u8],
-        ctx: &mut Context<Self>,
-    ) {
+    fn on_decode_error(&mut self, error: &codec::DecodeError, bytes: &[u8], ctx: &mut Context<Self>) {
         tracing::debug!(peer = ?self.accepted.peer(), %error, "received an invalid packet");
         self.count_if_publish(bytes.first().copied(), error.reason_code().map_or(PublishRefusal::Malformed, PublishRefusal::of));
         let version = if self.machine.protocol().is_none() { codec::connect_version(bytes) } else { None };
@@ -200,33 +183,34 @@ impl Client {
     /// Counts the refusal of a packet that was not decoded, if its first byte is that of a PUBLISH.
     fn count_if_publish(&self, first_byte: Option<u8>, refusal: PublishRefusal) {
         const PUBLISH: u8 = 3;
-        if self.admission.is_accepted() && first_byte.is_some_and(|byte| byte >> 4 == PUBLISH) {
+        if self.acceptance.is_accepted() && first_byte.is_some_and(|byte| byte >> 4 == PUBLISH) {
             self.count_refusal(refusal);
-        }
-    }
-
-    /// The peer closed the connection, or the socket failed.
-    pub(in crate::actor::client) fn on_closed(&mut self, ctx: &mut Context<Self>) {
-        if self.flags.peer_gone {
-            return;
-        }
-        self.flags.peer_gone = true;
-        self.out = WriteBuffer::default();
-        // The machine handles the close after the client's earlier packets, and then emits
-        // `Effect::Close`.
-        if !self.lifecycle.is_closing() {
-            self.machine.handle_closed(self.now, &mut self.effects);
-            self.machine.close_now(&mut self.effects);
-            self.run_effects(ctx);
         }
     }
 
     /// The transport framing is invalid, and the transport has already notified the peer. This
     /// counts as a disconnect by the broker.
-    pub(in crate::actor::client) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
         if !self.lifecycle.is_closing() {
             self.machine.handle_decode_error(&codec::DecodeError::Carrier, None, self.now, &mut self.effects);
             self.run_effects(ctx);
         }
+    }
+
+    /// Ends the connection, and returns true, if a topic or filter of the packet has too many levels.
+    fn refuse_deep_topic(&mut self, packet: &Packet) -> bool {
+        let limits = self.rules().limits;
+        let code = match packet {
+            Packet::Publish(publish) if limits.has_too_many_levels(&publish.topic) => {
+                self.count_refusal(PublishRefusal::TopicInvalid);
+                ReasonCode::TopicNameInvalid
+            }
+            Packet::Subscribe(subscribe) if subscribe.filters.iter().any(|it| limits.has_too_many_levels(&it.filter)) => {
+                ReasonCode::TopicFilterInvalid
+            }
+            _ => return false,
+        };
+        self.machine.disconnect(code, TOO_MANY_LEVELS, true, self.now, &mut self.effects);
+        true
     }
 }

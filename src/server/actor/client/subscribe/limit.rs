@@ -1,64 +1,29 @@
-//! Enforces the limits on a client's topic levels and subscriptions.
+//! Enforces the limit on a client's subscriptions.
 
 use std::time::Duration;
 
-use crate::actor::context::client_rules::ClientRules;
-use crate::mqtt::{Packet, PublishRefusal, ReasonCode};
+use crate::actor::client::Client;
+use crate::mqtt::ReasonCode;
 use crate::replica::State;
 use crate::replica::command::SubscriptionRecord;
-use crate::session::{Registration, Subscription, Ticket};
+use crate::session::{Subscription, Ticket};
 use crate::telemetry::RateLimited;
-
-use crate::actor::client::Client;
-
-const TOO_MANY_LEVELS: &str = "the topic has more levels than restrictions/per-client/max-topic-levels allows";
 
 static AT_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 impl Client {
-    pub(in crate::actor::client) fn rules(&self) -> ClientRules {
-        self.local.node().client_rules.get().copied().unwrap_or_default()
-    }
-
-    /// Ends the connection, and returns true, if a topic or filter of the packet has too many levels.
-    pub(in crate::actor::client) fn refuse_deep_topic(&mut self, packet: &Packet) -> bool {
-        let limits = self.rules().limits;
-        let code = match packet {
-            Packet::Publish(publish) if limits.has_too_many_levels(&publish.topic) => {
-                self.count_refusal(PublishRefusal::TopicInvalid);
-                ReasonCode::TopicNameInvalid
-            }
-            Packet::Subscribe(subscribe) if subscribe.filters.iter().any(|it| limits.has_too_many_levels(&it.filter)) => {
-                ReasonCode::TopicFilterInvalid
-            }
-            _ => return false,
-        };
-        self.machine.disconnect(code, TOO_MANY_LEVELS, true, self.now, &mut self.effects);
-        true
-    }
-
-    /// Like `refuse_deep_topic`, for the Will.
-    pub(in crate::actor::client) fn refuse_deep_will(&mut self, registration: &Registration) -> bool {
-        let is_deep = registration.will.as_ref().is_some_and(|will| self.rules().limits.has_too_many_levels(&will.message.topic));
-        if is_deep {
-            self.machine.disconnect(ReasonCode::TopicNameInvalid, TOO_MANY_LEVELS, false, self.now, &mut self.effects);
-            self.note_if_refused(&registration.client_id);
-        }
-        is_deep
-    }
-
     /// Stores the subscriptions, unless the session would then have too many.
     pub(in crate::actor::client) fn subscribe_within_limit(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
         // Each filter that is not stored yet counts at least this much in `storing_bytes`.
-        let pending_at_most = self.storing_bytes / size_of::<SubscriptionRecord>();
+        let pending_at_most = self.inbound.storing_bytes() / size_of::<SubscriptionRecord>();
         let (stored, _) = self.count_subscriptions(&[]);
         if self.rules().limits.allows_subscriptions(stored + pending_at_most + subscriptions.len()) {
             return self.subscribe(ticket, subscriptions);
         }
         // No further packet is handled until then, so none overtakes this one.
-        self.extras.get_mut().counts_subscriptions = true;
+        self.extras.get_mut().subscribe.counts_subscriptions = true;
         self.defer(std::future::ready(subscriptions), move |subscriptions, client, ctx| {
-            client.extras.get_mut().counts_subscriptions = false;
+            client.extras.get_mut().subscribe.counts_subscriptions = false;
             let (stored, new) = client.count_subscriptions(&subscriptions);
             if new == 0 || client.rules().limits.allows_subscriptions(stored + new) {
                 return client.subscribe(ticket, subscriptions);
@@ -79,5 +44,9 @@ impl Client {
             Some((stored.len(), asked.iter().filter(|it| !stored.contains_key(&it.filter)).count()))
         };
         cluster.read(identity.shard, count).flatten().unwrap_or_default()
+    }
+
+    pub(in crate::actor::client) fn counts_subscriptions(&self) -> bool {
+        self.extras.get().is_some_and(|extras| extras.subscribe.counts_subscriptions)
     }
 }

@@ -1,6 +1,6 @@
 //! Stores a client's SUBSCRIBE and UNSUBSCRIBE in its shard, and answers them.
 
-pub(super) mod limit;
+mod limit;
 pub mod retained;
 
 use actix::Context;
@@ -16,7 +16,13 @@ use crate::session::{Subscription, Ticket};
 use crate::signal::presence_topic::is_presence;
 
 use super::Client;
-use super::retained::wants_retained;
+use retained::wants_retained;
+
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    /// A SUBSCRIBE waits for the earlier requests, so that the session's subscriptions can be counted.
+    counts_subscriptions: bool,
+}
 
 /// What a filter takes of its shard's limit on pending commands, which one client must not use up.
 fn pending_bytes(filter: &SubscriptionFilter) -> usize {
@@ -35,9 +41,9 @@ impl Client {
         let (shard, id, connection) = (identity.shard, identity.client().clone(), self.connection);
         let watch = self.watch_retained(&identity);
         let bytes: usize = subscriptions.iter().map(|subscription| pending_bytes(&subscription.filter)).sum();
-        self.storing_bytes += bytes;
+        self.inbound.add_storing(bytes);
         let answer = move |outcome: Result<Outcome, SubmitError>, client: &mut Self, ctx: &mut Context<Self>| {
-            client.storing_bytes -= bytes;
+            client.inbound.remove_storing(bytes);
             match outcome {
                 Ok(Outcome::Subscribed(existed)) => {
                     client.subscribed((ticket, watch), &subscriptions, &existed, &identity);
@@ -80,12 +86,12 @@ impl Client {
         let Some(identity) = &self.identity else { return };
         let Some(cluster) = self.local.node().cluster() else { return };
         let bytes: usize = filters.iter().map(pending_bytes).sum();
-        self.storing_bytes += bytes;
+        self.inbound.add_storing(bytes);
         let presence: Vec<ByteString> = filters.iter().filter(|it| self.is_presence(it)).map(|it| it.filter.clone()).collect();
         let command = Command::Unsubscribe { client: identity.client().clone(), connection: self.connection, filters };
         let submitted = cluster.submit_everywhere(identity.shard, command);
         self.defer(submitted, move |outcome, client, ctx| {
-            client.storing_bytes -= bytes;
+            client.inbound.remove_storing(bytes);
             match outcome {
                 Ok(Outcome::Unsubscribed(existed)) => {
                     for filter in presence {

@@ -6,8 +6,7 @@ use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::worker::queue::QueueItem;
-pub(in crate::actor::client) use crate::actor::worker::retained::Watch;
-use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, is_nothing_retained, store};
+use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, Watch, is_nothing_retained, store};
 use crate::mqtt::packet::RetainHandling;
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::{ConnectionRef, State};
@@ -17,7 +16,7 @@ pub use crate::compat::retained::{Queued, Replicated, Retained, enqueue, enqueue
 
 impl Client {
     /// Call this before a SUBSCRIBE is submitted, and pass the result to `subscribed`.
-    pub(in crate::actor::client) fn watch_retained(&self, identity: &Identity) -> Watch {
+    pub(super) fn watch_retained(&self, identity: &Identity) -> Watch {
         let next_seq = |state: &State| state.session(identity.client()).map(|session| session.queue_head.next_seq);
         let cluster = self.local.node().cluster().filter(|_| identity.persistent);
         let live_from_seq = cluster.and_then(|cluster| cluster.read(identity.shard, next_seq)).flatten().unwrap_or(u64::MAX);
@@ -26,7 +25,7 @@ impl Client {
 
     /// Sends SUBACK and the matching retained messages. For a persistent session, the first page and
     /// the cursors are stored before SUBACK, so a client that has its SUBACK gets all pages.
-    pub(in crate::actor::client) fn subscribed(
+    pub(super) fn subscribed(
         &mut self,
         (ticket, watch): (Ticket, Watch),
         subscriptions: &[Subscription],
@@ -54,11 +53,11 @@ impl Client {
         let Some(page) = page else {
             return self.machine.handle_subscribed(ticket, &codes, self.now, &mut self.effects);
         };
-        self.subscribing += 1;
+        self.outbound.begin_subscribing();
         let stored = store(Arc::clone(self.local.node()), identity.shard, page, false);
         let identity = identity.clone();
         self.defer_first(stored, move |is_stored, client, ctx| {
-            client.subscribing -= 1;
+            client.outbound.end_subscribing();
             if is_stored {
                 client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
                 if let Some(queue) = client.local.queue(connection) {

@@ -9,18 +9,17 @@ use std::io::IoSlice;
 use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use crate::actor::client::buffers;
 use crate::mqtt::{Packet, ProtocolVersion, codec};
 
-use crate::actor::client::buffers;
-
 /// Smaller payloads are cheaper to copy than to share.
-pub(in crate::actor::client) const SHARED_BYTES_MIN: usize = 4096;
+pub(super) const SHARED_BYTES_MIN: usize = 4096;
 /// Slices per write: as many as can accumulate before a socket counts as unwritable.
 const SLICES_MAX: usize = 32;
 
 /// Owns no memory while empty.
 #[derive(Debug, Default)]
-pub(in crate::actor::client) struct WriteBuffer {
+pub(super) struct WriteBuffer {
     /// The bytes before `last`. `None` if no shared payload is waiting.
     pieces: Option<Box<Pieces>>,
     last: BytesMut,
@@ -33,16 +32,16 @@ struct Pieces {
 }
 
 impl WriteBuffer {
-    pub(in crate::actor::client) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.pieces.as_ref().map_or(0, |pieces| pieces.bytes) + self.last.len()
     }
 
-    pub(in crate::actor::client) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Appends a packet. `may_share` returns whether the transport supports vectored writes.
-    pub(in crate::actor::client) fn push(&mut self, packet: &Packet, version: ProtocolVersion, may_share: impl FnOnce() -> bool) {
+    pub(super) fn push(&mut self, packet: &Packet, version: ProtocolVersion, may_share: impl FnOnce() -> bool) {
         if self.last.capacity() == 0 {
             self.last = buffers::output();
         }
@@ -59,7 +58,7 @@ impl WriteBuffer {
     }
 
     /// Lets `encode` append a packet, and returns the number of bytes that it appended.
-    pub(in crate::actor::client) fn push_with(&mut self, encode: impl FnOnce(&mut BytesMut)) -> usize {
+    pub(super) fn push_with(&mut self, encode: impl FnOnce(&mut BytesMut)) -> usize {
         if self.last.capacity() == 0 {
             self.last = buffers::output();
         }
@@ -72,18 +71,18 @@ impl WriteBuffer {
     }
 
     /// All bytes, if they are contiguous.
-    pub(in crate::actor::client) fn whole(&self) -> Option<&[u8]> {
+    pub(super) fn whole(&self) -> Option<&[u8]> {
         self.pieces.is_none().then_some(&self.last)
     }
 
     /// The first slices, in order.
-    pub(in crate::actor::client) fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
+    pub(super) fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
         let pieces = self.pieces.iter().flat_map(|pieces| &pieces.list).map(|piece| &**piece);
         pieces.chain([&*self.last]).take(SLICES_MAX).map(IoSlice::new).collect()
     }
 
     /// Removes `count` written bytes.
-    pub(in crate::actor::client) fn advance(&mut self, mut count: usize) {
+    pub(super) fn advance(&mut self, mut count: usize) {
         if let Some(pieces) = &mut self.pieces {
             pieces.bytes = pieces.bytes.saturating_sub(count);
             while let Some(written) = pieces.list.pop_front_if(|piece| piece.len() <= count) {

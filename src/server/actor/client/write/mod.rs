@@ -1,41 +1,113 @@
 //! Writes packets to the socket and tracks whether it is writable.
 
-pub(super) mod buffer;
+mod buffer;
 
+use std::sync::atomic::Ordering;
 use std::task::{Context as TaskContext, Poll};
+
+use actix::Context;
 
 use crate::actor::worker::queue::QueueItem;
 use crate::mqtt::{Delivery, Packet, ProtocolVersion};
 use crate::telemetry::OutgoingPacket;
 
 use super::Client;
-use super::write_buffer::SHARED_BYTES_MIN;
+use super::timer::REACTOR_DELAY;
+use buffer::{SHARED_BYTES_MIN, WriteBuffer};
 
 /// A socket is unwritable above the high mark of unsent bytes, and writable again below the low
 /// mark. The values are HiveMQ's.
 pub(super) const HIGH_WATER_BYTES: usize = 65_536;
 const LOW_WATER_BYTES: usize = 32_768;
 
+/// Node-wide limit on QoS 0 messages buffered on unwritable sockets, as in HiveMQ. Each socket's
+/// buffer is also limited to the QoS 0 byte limit of its queue.
+const UNFLUSHED_QOS0_MAX: usize = 1000;
+
+pub(super) struct Writer {
+    out: WriteBuffer,
+    /// QoS 0 messages buffered since the socket stopped being writable.
+    unflushed_qos0: u32,
+    /// The write buffer is within its water marks.
+    writable: bool,
+    /// A write to the socket failed.
+    failed: bool,
+    /// The timer that ends the connection after that failure has been set.
+    is_end_scheduled: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    /// Bytes other than messages that were buffered since the socket stopped being writable.
+    unread_response_bytes: usize,
+}
+
+impl Writer {
+    pub(super) fn new() -> Self {
+        Self { out: WriteBuffer::default(), unflushed_qos0: 0, writable: true, failed: false, is_end_scheduled: false }
+    }
+
+    pub(super) fn is_writable(&self) -> bool {
+        self.writable
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failed
+    }
+
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.out.len()
+    }
+
+    pub(super) fn discard(&mut self) {
+        self.out = WriteBuffer::default();
+    }
+}
+
 impl Client {
+    /// Writes the output of a turn. Returns true if the socket became writable, so there may be more to read and write.
+    pub(super) fn drive_write(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) -> bool {
+        let was_writable = self.writer.writable;
+        if !self.lifecycle.is_peer_gone() && !self.writer.is_end_scheduled && !self.flush(cx) {
+            self.writer.failed = true;
+            self.writer.is_end_scheduled = true;
+            Self::after(REACTOR_DELAY, ctx, Self::end_after_failed_write);
+        }
+        let became_writable = !was_writable && self.writer.writable;
+        if became_writable {
+            self.run_effects(ctx); // send the delayed deliveries
+        }
+        became_writable
+    }
+
+    /// Writes the buffered bytes. Returns false if the socket failed.
+    fn flush(&mut self, cx: &mut TaskContext<'_>) -> bool {
+        if self.writer.failed || !self.write_out(cx) {
+            return false;
+        }
+        self.written();
+        !matches!(self.transport.poll_flush(cx), Poll::Ready(Err(_)))
+    }
+
     /// Appends a packet to the write buffer.
     pub(super) fn write(&mut self, packet: &Packet) {
         let version = self.machine.protocol().unwrap_or(ProtocolVersion::V5);
         self.local.node().metrics.sent(packet);
         self.record_sent(packet);
-        if self.flags.peer_gone {
+        if self.lifecycle.is_peer_gone() {
             return;
         }
-        let before_bytes = self.out.len();
-        self.out.push(packet, version, || self.transport.is_write_vectored());
-        let size_bytes = self.out.len() - before_bytes;
+        let before_bytes = self.writer.out.len();
+        self.writer.out.push(packet, version, || self.transport.is_write_vectored());
+        let size_bytes = self.writer.out.len() - before_bytes;
         self.local.node().metrics.sent_bytes(matches!(packet, Packet::Publish(_)), size_bytes);
-        if !self.flags.writable && !matches!(packet, Packet::Publish(_)) {
-            self.extras.get_mut().unread_response_bytes += size_bytes;
+        if !self.writer.writable && !matches!(packet, Packet::Publish(_)) {
+            self.extras.get_mut().write.unread_response_bytes += size_bytes;
         }
-        if self.flags.writable && self.out.len() > HIGH_WATER_BYTES {
+        if self.writer.writable && self.writer.out.len() > HIGH_WATER_BYTES {
             // A long turn does not mean a slow reader, so try to write first.
             self.write_early();
-            if self.out.len() > HIGH_WATER_BYTES {
+            if self.writer.out.len() > HIGH_WATER_BYTES {
                 self.set_writable(false);
             }
         }
@@ -45,11 +117,11 @@ impl Client {
     /// go through `Machine::deliver` and `write`: it would overtake an effect or pass the high mark, or a
     /// trace recording needs its `Packet`. It must not be called while effects are running.
     pub(super) fn write_delivery(&mut self, delivery: &Delivery) -> bool {
-        if !self.effects.is_empty() || !self.flags.writable || self.flags.peer_gone || self.local.node().tap.is_on() {
+        if !self.effects.is_empty() || !self.writer.writable || self.lifecycle.is_peer_gone() || self.local.node().tap.is_on() {
             return false;
         }
-        let max_bytes = HIGH_WATER_BYTES.saturating_sub(self.out.len()).min(SHARED_BYTES_MIN);
-        let size_bytes = self.out.push_with(|out| _ = self.machine.encode_delivery(delivery, self.now, max_bytes, out));
+        let max_bytes = HIGH_WATER_BYTES.saturating_sub(self.writer.out.len()).min(SHARED_BYTES_MIN);
+        let size_bytes = self.writer.out.push_with(|out| _ = self.machine.encode_delivery(delivery, self.now, max_bytes, out));
         if size_bytes > 0 {
             let metrics = &self.local.node().metrics;
             metrics.sent_many(OutgoingPacket::Publish, 1);
@@ -61,32 +133,32 @@ impl Client {
     /// A client that does not read its responses is not read either. But deliveries alone can fill a socket for
     /// seconds, and their acknowledgements show that the client is not stalled.
     pub(super) fn takes_responses(&self) -> bool {
-        self.flags.writable
-            || (self.machine.send_quota() < self.window.into()
-                && self.extras.get().is_none_or(|extras| extras.unread_response_bytes < LOW_WATER_BYTES))
+        self.writer.writable
+            || (self.machine.send_quota() < self.outbound.window().into()
+                && self.extras.get().is_none_or(|extras| extras.write.unread_response_bytes < LOW_WATER_BYTES))
     }
 
     /// Writes without waiting for the end of the turn.
-    pub(super) fn write_early(&mut self) {
+    fn write_early(&mut self) {
         let Some(waker) = self.waker.clone() else { return };
         if !self.write_out(&mut TaskContext::from_waker(&waker)) {
-            self.flags.write_failed = true;
+            self.writer.failed = true;
         }
     }
 
     /// Writes as much as the socket accepts. Returns false if it failed.
-    pub(super) fn write_out(&mut self, cx: &mut TaskContext<'_>) -> bool {
-        while !self.out.is_empty() {
-            let written = match self.out.whole() {
+    fn write_out(&mut self, cx: &mut TaskContext<'_>) -> bool {
+        while !self.writer.out.is_empty() {
+            let written = match self.writer.out.whole() {
                 Some(bytes) => self.transport.poll_write(cx, bytes),
-                None => self.transport.poll_write_vectored(cx, &self.out.slices()),
+                None => self.transport.poll_write_vectored(cx, &self.writer.out.slices()),
             };
             match written {
                 Poll::Ready(Ok(0)) => return false,
                 Poll::Ready(Ok(count)) => {
                     self.local.node().metrics.transferred(0, count);
-                    self.out.advance(count);
-                    if !self.flags.writable {
+                    self.writer.out.advance(count);
+                    if !self.writer.writable {
                         // Reads are paused until the client catches up, and it is making progress.
                         self.machine.restart_keep_alive(self.now);
                     }
@@ -102,13 +174,13 @@ impl Client {
     }
 
     pub(super) fn set_writable(&mut self, writable: bool) {
-        self.flags.writable = writable;
+        self.writer.writable = writable;
         let gauge = &self.local.node().metrics.hivemq.not_writable_current;
         if writable {
             gauge.dec();
             self.release_unflushed();
             if let Some(extras) = self.extras.existing() {
-                extras.unread_response_bytes = 0;
+                extras.write.unread_response_bytes = 0;
             }
         } else {
             gauge.inc()
@@ -118,9 +190,35 @@ impl Client {
     }
 
     /// Marks the socket writable again if enough was written.
-    pub(super) fn written(&mut self) {
-        if !self.flags.writable && self.out.len() < LOW_WATER_BYTES {
+    fn written(&mut self) {
+        if !self.writer.writable && self.writer.out.len() < LOW_WATER_BYTES {
             self.set_writable(true);
         }
+    }
+
+    /// Reserves space for a QoS 0 message on an unwritable socket.
+    pub(super) fn reserve_unflushed(&mut self) -> bool {
+        if self.writer.out.len() >= self.local.node().settings.queue.qos0_bytes_max {
+            return false;
+        }
+        let unflushed = &self.local.node().stuffed;
+        let free = unflushed.fetch_add(1, Ordering::Relaxed) < UNFLUSHED_QOS0_MAX;
+        if free {
+            self.writer.unflushed_qos0 += 1;
+        } else {
+            unflushed.fetch_sub(1, Ordering::Relaxed);
+        }
+        free
+    }
+
+    fn release_unflushed(&mut self) {
+        self.local.node().stuffed.fetch_sub(std::mem::take(&mut self.writer.unflushed_qos0) as usize, Ordering::Relaxed);
+    }
+
+    pub(super) fn release_write_gauges(&mut self) {
+        if !self.writer.writable {
+            self.local.node().metrics.hivemq.not_writable_current.dec();
+        }
+        self.release_unflushed();
     }
 }

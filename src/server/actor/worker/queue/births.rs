@@ -4,7 +4,7 @@
 //! replicated queue. The subscriber would then take the edge node for offline. Later QoS 0 messages wait behind the birth,
 //! and so does a later death.
 //!
-//! The birth's node has waited until this node's replica has the earlier deaths (`client/will_order.rs`).
+//! The birth's node has waited until this node's replica has the earlier deaths (`client/inbound/will_order.rs`).
 
 use std::collections::VecDeque;
 

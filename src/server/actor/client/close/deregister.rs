@@ -1,0 +1,114 @@
+//! Deregisters a connection from its shard, even after the client actor is gone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{Either, OptionFuture};
+
+use crate::actor::client::Client;
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::messages::Identity;
+use crate::cluster::SubmitError;
+use crate::mqtt::ReasonCode;
+use crate::replica::{Command, ConnectionRef, Extension};
+use crate::session::End;
+use crate::signal::Initiator;
+
+/// Retry interval while the shard is unavailable or overloaded.
+const RETRY: Duration = Duration::from_millis(200);
+
+impl Client {
+    pub(in crate::actor::client) fn end(&mut self, end: End) {
+        self.lifecycle.ended = (end.initiator, end.reason_code);
+        self.propose_end(end);
+    }
+
+    /// Submits the disconnect of a connection whose actor panicked.
+    pub(super) fn fail(&self) {
+        self.propose_end(End {
+            initiator: Initiator::Unspecified,
+            reason_code: None,
+            will: true,
+            session_expiry_interval_s: None,
+        });
+    }
+
+    fn propose_end(&self, end: End) {
+        let Some(identity) = &self.identity else { return };
+        // As in HiveMQ, a stopping node reports its disconnects as UNSPECIFIED, without a reason
+        // code.
+        let (initiator, reason_code) = if self.lifecycle.node_stopping && end.initiator == Initiator::Server {
+            (Initiator::Unspecified, None)
+        } else {
+            (end.initiator, end.reason_code.map(ReasonCode::byte))
+        };
+        let command = Command::Disconnect {
+            client: identity.client().clone(),
+            connection: self.connection,
+            initiator,
+            reason_code: if initiator == Initiator::Unspecified {
+                self.node_condition().map(ReasonCode::byte)
+            } else {
+                reason_code
+            },
+            will: end.will && !self.lifecycle.will_revoked,
+            session_expiry_interval_s: end.session_expiry_interval_s,
+            sent_seq: self.outbound.sent_seq(),
+        };
+        let submitted = submit(Arc::clone(self.local.node()), identity, command, self.connection);
+        self.local.close_pacer.await_outcome(identity.shard, Box::pin(submitted));
+    }
+
+    /// Says that this node is stopping or lagging, so that the client's shared subscriptions wait for it.
+    fn node_condition(&self) -> Option<ReasonCode> {
+        let cluster = self.local.node().cluster()?;
+        let code = if self.lifecycle.node_stopping || cluster.is_draining_or_stopping() {
+            ReasonCode::ServerShuttingDown
+        } else {
+            cluster.is_stale().then_some(ReasonCode::ServerBusy)?
+        };
+        (cluster.cluster_version() >= Extension::SINCE).then_some(code)
+    }
+}
+
+/// Submits a disconnect, and retries until it is stored. It stops if the node's incarnation ends,
+/// because `NodeDown` then ends its connections.
+pub fn propose(node: Arc<ServerContext>, of: &Identity, command: Command, connection: ConnectionRef) {
+    actix_rt::spawn(submit(node, of, command, connection));
+}
+
+/// Like `propose`. The result awaits the first outcome, and starts a task if it has to retry.
+fn submit(
+    node: Arc<ServerContext>,
+    of: &Identity,
+    command: Command,
+    connection: ConnectionRef,
+) -> impl Future<Output = ()> + use<> {
+    let (shard, leaves_nothing) = (of.shard, of.leaves_nothing);
+    let submit = move |node: &ServerContext, command: &Command| {
+        let command = node.skip_unneeded_outbox(command.clone());
+        let cluster = node.cluster()?;
+        Some(if leaves_nothing && command.bypasses_outbox() {
+            Either::Left(cluster.submit_volatile(shard, command))
+        } else {
+            Either::Right(cluster.submit(shard, command))
+        })
+    };
+    let first = submit(&node, &command);
+    let has_failed = |outcome| matches!(outcome, Some(Err(SubmitError::Unavailable | SubmitError::Overloaded)));
+    async move {
+        if !has_failed(OptionFuture::from(first).await) {
+            return;
+        }
+        actix_rt::spawn(async move {
+            loop {
+                actix_rt::time::sleep(RETRY).await;
+                if node.cluster().is_none_or(|cluster| cluster.incarnation() != connection.incarnation)
+                    || !has_failed(OptionFuture::from(submit(&node, &command)).await)
+                {
+                    return;
+                }
+            }
+        });
+    }
+}

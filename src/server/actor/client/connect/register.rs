@@ -1,0 +1,219 @@
+//! Registers an authenticated connection with its shard, or refuses it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix::Context;
+
+use crate::actor::client::{Client, reauthorize};
+use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::{Grant, Identity};
+use crate::cluster::Cluster;
+use crate::mqtt::ReasonCode;
+use crate::replica::command::{TakeOver, WillRecord};
+use crate::replica::{ConnectCommand, Extension, State};
+use crate::session::{Registered, Registration};
+use crate::signal::{ConnectionFacts, TlsNames};
+use crate::telemetry::RateLimited;
+
+use super::registering::{Claim, NotRegistered, Registering};
+use super::{TOO_MANY_LEVELS, address_text, takeover};
+
+static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+impl Client {
+    pub(super) fn register(&mut self, mut registration: Registration) {
+        if self.refuse_connect(&mut registration) {
+            return;
+        }
+        let node = self.local.node();
+        let checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
+        if checks_owner && self.principal.user_name().is_none() {
+            // Nobody has verified the name in CONNECT, so it must not stand for the session's owner.
+            registration.username = None;
+        }
+        let identity = self.identity_of(&registration);
+        let window = registration.send_window;
+        let clean_start = registration.clean_start;
+        let expiry_s = registration.session_expiry_interval_s;
+        let mut command = self.connect_command(registration, &identity);
+        if checks_owner && let Some(cluster) = node.cluster() {
+            // Until all nodes can apply that check, the local replica decides.
+            let is_foreign = |state: &State| state.has_other_owner(&identity.facts, self.now.wall_ms);
+            if cluster.cluster_version() >= Extension::SINCE {
+                command.restrict_to_owner();
+            } else if cluster.read(identity.shard, is_foreign) == Some(true) {
+                return self.refuse_foreign_session(&identity);
+            }
+        }
+        let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
+        self.identity = Some(identity);
+        self.defer(outcome, move |outcome, client, ctx| {
+            if let Ok(claim) = &outcome {
+                client.open_grammar(clean_start, window, claim.session_present());
+            }
+            client.registered(outcome, ctx);
+            if client.acceptance.is_accepted() {
+                client.record_connected(clean_start, expiry_s);
+                if client.lifecycle.is_closing() {
+                    // A packet right after the CONNECT closed the connection.
+                    client.record_end();
+                }
+            }
+            client.follow_credentials();
+            client.run_effects(ctx);
+        });
+    }
+
+    /// Refuses the CONNECT, and returns true, if this node has a reason that does not depend on the stored session.
+    fn refuse_connect(&mut self, registration: &mut Registration) -> bool {
+        if self.refuse_deep_will(registration) {
+            return true;
+        }
+        let refusal = self
+            .refuse_at_limit()
+            .or_else(|| self.admit_with_grammar(registration).err())
+            .or_else(|| self.refuse_unless_serving());
+        if let Some(code) = refusal {
+            self.refuse_registration(&registration.client_id, code);
+        }
+        refusal.is_some()
+    }
+
+    /// Refuses the CONNECT, and returns true, if its Will's topic has too many levels.
+    fn refuse_deep_will(&mut self, registration: &Registration) -> bool {
+        let is_deep = registration.will.as_ref().is_some_and(|will| self.rules().limits.has_too_many_levels(&will.message.topic));
+        if is_deep {
+            self.machine.disconnect(ReasonCode::TopicNameInvalid, TOO_MANY_LEVELS, false, self.now, &mut self.effects);
+            self.note_if_refused(&registration.client_id);
+        }
+        is_deep
+    }
+
+    /// Enforces `restrictions/max-connections`: refuses with 0x97 above the limit, and warns from
+    /// 90 % of it.
+    pub(super) fn refuse_at_limit(&self) -> Option<ReasonCode> {
+        let node = self.local.node();
+        let (max, open) = (node.settings.max_connections?, node.connections.load(Ordering::Relaxed));
+        if open.saturating_mul(10) >= max.saturating_mul(9) {
+            crate::warn_limited!(NEAR_LIMIT, open, max, "connections are near or above restrictions/max-connections");
+        }
+        (open > max).then_some(ReasonCode::QuotaExceeded)
+    }
+
+    fn refuse_unless_serving(&self) -> Option<ReasonCode> {
+        let node = self.local.node();
+        // The node's incarnation may have changed since the connection was accepted.
+        let is_serving = |cluster: &Cluster| node.accepts_clients() && self.connection.incarnation == cluster.incarnation();
+        (!node.cluster().is_some_and(is_serving)).then_some(ReasonCode::ServerUnavailable)
+    }
+
+    fn refuse_registration(&mut self, client_id: &str, code: ReasonCode) {
+        self.machine.handle_registered(Err(code), self.now, &mut self.effects);
+        self.note_if_refused(client_id);
+    }
+
+    fn identity_of(&self, registration: &Registration) -> Identity {
+        let certificate = self.accepted.certificate.as_deref();
+        let facts = ConnectionFacts {
+            client_id: registration.client_id.clone(),
+            client_id_assigned: registration.client_id_assigned,
+            client_ip: self.accepted.peer_ip.map(address_text::of_client),
+            node_ip: self.accepted.local.map(address_text::of_node),
+            listener_port: Some(self.accepted.listener_port),
+            secure: self.accepted.secure,
+            protocol: registration.protocol,
+            username: registration.username.as_deref().map(Arc::from),
+            tls: certificate
+                .map(|c| TlsNames::new(c.common_name.clone(), c.subject_alternative_names.clone()))
+                .unwrap_or_default(),
+            connected_at_ms: clock::wall_ms(),
+        };
+        Identity {
+            shard: self.local.node().shard_of(&registration.client_id),
+            persistent: registration.session_expiry_interval_s > 0,
+            leaves_nothing: registration.session_expiry_interval_s == 0 && registration.will.is_none(),
+            facts: Arc::new(facts),
+        }
+    }
+
+    fn connect_command(&self, registration: Registration, identity: &Identity) -> ConnectCommand {
+        let node = self.local.node();
+        ConnectCommand {
+            connection: self.connection,
+            clean_start: registration.clean_start,
+            session_expiry_interval_s: registration.session_expiry_interval_s,
+            will: registration.will.map(|w| WillRecord { message: Arc::new(*w.message), delay_interval_s: w.delay_interval_s }),
+            facts: Arc::clone(&identity.facts),
+            user_properties: registration.user_properties,
+            queue_limit: node.settings.queue.max_queue_size,
+            discard_oldest: node.settings.queue.discard_oldest,
+            lifecycle: node.renderer.lifecycle_wanted(),
+            take_over: TakeOver::Any,
+        }
+    }
+
+    /// Submits the command. A resumed session then loses the subscriptions that the client may not have.
+    fn submit_connect(
+        &self,
+        command: ConnectCommand,
+        owner: Identity,
+        window: usize,
+    ) -> impl Future<Output = Result<Claim, NotRegistered>> + use<> {
+        let node = Arc::clone(self.local.node());
+        let connection = self.connection;
+        let principal = Arc::clone(&self.principal);
+        let submitted = takeover::connect_unless_minority(Arc::clone(&node), owner.shard, Arc::new(command), window);
+        let registered = Registering::new(Arc::clone(&node), owner.clone(), connection, submitted);
+        async move {
+            let claim = registered.await?;
+            if !claim.session_present() {
+                return Ok(claim);
+            }
+            let forbidden = reauthorize::forbidden_filters(&node, &owner, &principal);
+            if forbidden.is_empty() {
+                return Ok(claim);
+            }
+            // On failure the claim is dropped, which undoes the registration. Boxed, because this is
+            // rare and every CONNECT pays for the size of this future.
+            let withdrawn = Box::pin(reauthorize::withdraw(node, owner, connection, forbidden)).await;
+            withdrawn.map(|()| claim).map_err(|_| NotRegistered::Refused(ReasonCode::ServerBusy))
+        }
+    }
+
+    fn registered(&mut self, outcome: Result<Claim, NotRegistered>, ctx: &mut Context<Self>) {
+        if self.lifecycle.is_closing() {
+            return; // the peer has gone, and dropping the claim undoes the registration
+        }
+        let Some(identity) = self.identity.clone() else { return };
+        let connected = outcome.is_ok();
+        if !connected {
+            self.identity = None;
+        }
+        let outcome: Result<Registered, NotRegistered> = outcome.map(Claim::take);
+        let resumed = outcome.as_ref().is_ok_and(|registered| registered.session_present);
+        match outcome {
+            Ok(registered) => self.machine.handle_registered(Ok(registered), self.now, &mut self.effects),
+            Err(NotRegistered::Refused(ReasonCode::NotAuthorized)) => self.refuse_foreign_session(&identity),
+            Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
+            Err(NotRegistered::Unknown) => self.machine.registration_unknown(&mut self.effects),
+        }
+        // The effects may send messages of shared subscriptions that came early, which lowers the quota.
+        let window = u16::try_from(self.machine.send_quota()).unwrap_or(u16::MAX);
+        self.run_effects(ctx);
+        if connected {
+            self.outbound.set_window(window);
+            self.acceptance.accept();
+            self.local.node().metrics.connection_opened();
+            let grant = Grant {
+                facts: Arc::clone(&identity.facts),
+                connection: self.connection,
+                shard: identity.shard,
+                may_have_entries: identity.persistent || resumed,
+                window,
+            };
+            self.local.grant(self.connection.connection, grant, resumed);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+use crate::actor::client::connect::Acceptance;
+use crate::actor::client::fixture::{connect, connected};
+use crate::actor::client::inbound::STORING_BYTES_MAX;
+use crate::actor::flow::load::LEVEL_MAX;
+use crate::session::Machine;
+
+use super::*;
+
+const INPUTS: [Input; 4] = [Input::Packet, Input::Probe, Input::NextRead, Input::FirstRead];
+
+/// A reason, the first input that it blocks, and its cause.
+type Row = (ReadBlock, Input, fn(&mut Client));
+
+const ROWS: &[Row] = &[
+    (ReadBlock::Paused, Input::FirstRead, Client::pause_reads),
+    (ReadBlock::Overload, Input::FirstRead, |client| {
+        let budget = &client.local.node().memory().hub_inboxes;
+        budget.add(2 * budget.max());
+    }),
+    (ReadBlock::Rate, Input::Packet, |client| {
+        let credits = &client.local.node().load.credits;
+        credits.update(LEVEL_MAX, client.now.mono_ms);
+        (0..1024).for_each(|_| credits.spend(&mut client.extras.get_mut().read.spent, client.now.mono_ms));
+    }),
+    (ReadBlock::Lease, Input::Packet, |client| {
+        client.acceptance = Acceptance::Accepted;
+        client.reader.awaits_lease = true;
+    }),
+    (ReadBlock::Ending, Input::Packet, Client::begin_closing),
+    (ReadBlock::TurnLimit, Input::Packet, |client| client.reader.turn_packets = TURN_PACKETS_MAX),
+    (ReadBlock::MassDisconnect, Input::Packet, |client| client.reader.defers_disconnect = true),
+    (ReadBlock::Requests, Input::Packet, |client| {
+        client.machine = Machine::new(client.local.node().session_settings(), client.now);
+        client.machine.handle_packet(connect(), &String::new, client.now, &mut client.effects);
+    }),
+    (ReadBlock::EarlierWill, Input::Packet, |client| client.hold_publishes_until(std::future::pending())),
+    (ReadBlock::Storing, Input::Probe, |client| client.inbound.add_storing(STORING_BYTES_MAX + 1)),
+    (ReadBlock::Held, Input::Probe, |client| client.set_held_bytes(STORING_BYTES_MAX + 1)),
+    (ReadBlock::Unwritable, Input::NextRead, |client| client.set_writable(false)),
+];
+
+#[test]
+fn each_reason_blocks_its_input_and_the_later_ones() {
+    actix_rt::System::new().block_on(async {
+        for &(block, first, cause) in ROWS {
+            let mut client = connected();
+            assert_eq!(INPUTS.map(|input| client.read_block(input)), [None; 4]);
+            cause(&mut client);
+            assert_eq!(INPUTS.map(|input| client.read_block(input)), INPUTS.map(|input| (input >= first).then_some(block)));
+        }
+    });
+}
+
+#[test]
+fn no_later_reason_hides_a_reason_to_pause() {
+    actix_rt::System::new().block_on(async {
+        let (pauses, others) = ROWS.split_at(3);
+        for &(block, _, cause) in pauses {
+            let mut client = connected();
+            others.iter().for_each(|(.., other)| other(&mut client));
+            cause(&mut client);
+            assert_eq!(client.read_block(Input::FirstRead), Some(block));
+        }
+    });
+}
