@@ -49,6 +49,27 @@ fn actor_folders_import_only_from_lower_layers() {
 }
 
 #[test]
+fn client_actor_folders_import_only_from_lower_layers() {
+    let layers = [
+        "buffers timer",
+        "diagnosis event_log reauthorize",
+        "write",
+        "deferred inbound",
+        "outbound",
+        "subscribe",
+        "close",
+        "connect",
+        "read",
+        "grammar",
+        "effects inbox",
+        "io",
+        "mod",
+    ];
+    // Each part adds methods to `Client`.
+    check("server/actor/client", "crate::actor::client::", &layers, &["Client"]);
+}
+
+#[test]
 fn replica_folders_import_only_from_lower_layers() {
     check("core/replica", "crate::replica::", REPLICA, &[]);
 }
