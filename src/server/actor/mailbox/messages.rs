@@ -49,6 +49,12 @@ pub enum ClientItem {
     HandMore,
 }
 
+impl ClientItem {
+    /// Gives the actor a turn, in which it checks its permissions and serves the admin service. An early timeout has no
+    /// other effect.
+    pub(crate) const RECHECK: Self = Self::Timeout;
+}
+
 /// The identity of a registered connection.
 #[derive(Debug, Clone)]
 pub struct Identity {

@@ -179,7 +179,7 @@ impl Local {
 
     /// Changes a connection's presence subscriptions, and starts its queue actor if needed.
     pub(crate) fn change_presence(self: &Rc<Self>, connection: u64, change: impl FnOnce(&mut PresenceFeeds)) {
-        self.post(connection, QueueItem::Completed(0));
+        self.post(connection, QueueItem::WAKE);
         if let Some(queue) = self.queue(connection) {
             queue.change_presence(change);
         }
@@ -251,7 +251,7 @@ impl Local {
     /// Tells a queue actor whether its client actor holds deliveries that it cannot send yet.
     pub(crate) fn set_delaying(&self, connection: u64, is_delaying: bool) {
         if let Some(queue) = self.queue(connection).filter(|queue| queue.is_delaying.replace(is_delaying) != is_delaying) {
-            queue.post(QueueItem::Completed(0));
+            queue.post(QueueItem::WAKE);
         }
     }
 

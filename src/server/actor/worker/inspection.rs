@@ -85,7 +85,7 @@ pub async fn client(node: &ServerContext, connection: u64) -> Option<ClientView>
     let post = move |local: &Rc<Local>| {
         if let Some(mailbox) = local.mailbox(connection) {
             local.negotiated.borrow_mut().requests.push((connection, ClientRequest { reply }));
-            mailbox.post(ClientItem::Timeout);
+            mailbox.post(ClientItem::RECHECK);
         }
     };
     on_arbiter(node, connection, post).await;

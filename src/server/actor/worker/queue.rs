@@ -74,6 +74,11 @@ pub enum QueueItem {
     Stop,
 }
 
+impl QueueItem {
+    /// Gives the actor a turn, and changes nothing.
+    pub(crate) const WAKE: Self = Self::Completed(0);
+}
+
 /// Posts items to a queue actor from the same arbiter.
 pub(crate) struct QueueMailbox {
     mailbox: Mailbox<QueueItem>,
@@ -96,9 +101,9 @@ impl QueueMailbox {
     /// Changes the connection's presence subscriptions.
     pub(crate) fn change_presence(&self, change: impl FnOnce(&mut PresenceFeeds)) {
         let mailbox = self.mailbox.clone();
-        let new = || Box::new(PresenceFeeds::new(move || mailbox.post(QueueItem::Completed(0))));
+        let new = || Box::new(PresenceFeeds::new(move || mailbox.post(QueueItem::WAKE)));
         change(self.presence.borrow_mut().get_or_insert_with(new));
-        self.post(QueueItem::Completed(0));
+        self.post(QueueItem::WAKE);
     }
 }
 
