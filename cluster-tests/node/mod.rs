@@ -10,6 +10,7 @@ mod connack;
 mod dropped;
 mod event_log;
 mod extremes;
+mod first_window;
 mod health;
 mod hostile;
 mod init;

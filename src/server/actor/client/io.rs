@@ -105,6 +105,7 @@ impl Client {
         self.end_abandoned_login(ctx, cx);
         teardown.limit_owed_acks(self, ctx);
         let unblocks_flush = is_unfinished && self.machine.is_closed();
+        self.check_first_window();
         let unblocks_read = !could_read && self.may_take(Input::Probe);
         unblocks_held || unblocks_flush || unblocks_read
     }

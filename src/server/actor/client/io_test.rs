@@ -10,6 +10,7 @@ use actix::Actor;
 use tokio::sync::oneshot;
 
 use crate::actor::fixture::local;
+use crate::actor::worker::queue::QueueItem;
 use crate::mqtt::Packet;
 
 use super::fixture::accepted;
@@ -70,6 +71,22 @@ fn a_client_is_read_once_more_when_a_write_has_failed() {
         tokio::time::timeout(Duration::from_secs(10), read).await
     });
     assert_eq!(read, Ok(Ok(())));
+}
+
+/// The queue actor has no grant, so it sends nothing, as if its first message were damaged.
+#[test]
+fn a_client_is_read_although_its_first_window_never_comes() {
+    actix_rt::System::new().block_on(async {
+        let (told, read) = oneshot::channel();
+        let mut client = Client::new(&local(), Box::new(Silent(Some(told))), accepted());
+        client.defer(std::future::ready(()), |(), client, ctx| {
+            client.local.post(client.connection.connection, QueueItem::WAKE);
+            client.await_first_window(ctx);
+            assert!(!client.may_take(read::Input::Packet));
+        });
+        client.launch();
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), read).await, Ok(Ok(())));
+    });
 }
 
 /// A socket whose peer closes on demand. Dropping it increments a counter.

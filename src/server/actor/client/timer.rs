@@ -55,7 +55,7 @@ impl Client {
     }
 
     pub(super) fn on_timer(&mut self) {
-        if self.is_store_backlogged() {
+        if self.is_store_backlogged() || self.reader.awaits_first_window() {
             // The broker is not reading, so the silence does not count against Keep Alive.
             self.machine.restart_keep_alive(self.now);
         }

@@ -134,6 +134,10 @@ impl Fetched {
         }
     }
 
+    pub(crate) fn is_under_way(&self) -> bool {
+        self.under_way
+    }
+
     pub(crate) fn resume(&mut self) {
         self.under_way = false;
     }

@@ -85,6 +85,8 @@ pub(crate) struct QueueMailbox {
     pub(crate) fast_path: FastPath,
     /// The client actor holds deliveries that it cannot send yet.
     pub(super) is_delaying: Cell<bool>,
+    /// The client actor waits for the first window of the replicated queue.
+    pub(crate) owes_first_window: Cell<bool>,
     /// The retained messages left to send. The client actor adds subscriptions to it.
     pub(crate) retained: RefCell<Option<Box<RetainedFeed>>>,
     presence: RefCell<Option<Box<PresenceFeeds>>>,
@@ -174,6 +176,7 @@ impl Queue {
             mailbox: Mailbox::new(Arc::clone(&inbox)),
             fast_path: FastPath::default(),
             is_delaying: Cell::new(false),
+            owes_first_window: Cell::new(false),
             retained: RefCell::default(),
             presence: RefCell::default(),
             requests: RefCell::default(),
@@ -399,6 +402,15 @@ impl Queue {
             self.waiting.written(&self.local);
         }
         self.local.ledger.report(self.local.node().memory());
+        if self.own.owes_first_window.get() && !self.is_filling_window(window) {
+            self.own.owes_first_window.set(false);
+            self.client.post(ClientItem::RECHECK);
+        }
+    }
+
+    /// Whether more replicated entries will follow without an acknowledgement, in the next batch or from disk.
+    fn is_filling_window(&self, window: usize) -> bool {
+        self.may_have_entries && self.own.fast_path.in_flight() < window && (self.batch_pending || self.fetched.is_under_way())
     }
 
     fn deliver_entries(&mut self, capacity: usize, batch: &mut Batch, ctx: &mut Context<Self>) {

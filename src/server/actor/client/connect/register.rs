@@ -214,6 +214,9 @@ impl Client {
                 window,
             };
             self.local.grant(self.connection.connection, grant, resumed);
+            if resumed {
+                self.await_first_window(ctx);
+            }
         }
     }
 }

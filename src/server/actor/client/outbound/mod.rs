@@ -4,6 +4,7 @@
 //! reports the result to the queue that it came from.
 
 mod deliver;
+mod first_window;
 mod progress;
 mod read_check;
 mod shared_entries;

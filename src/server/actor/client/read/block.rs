@@ -34,6 +34,8 @@ pub(super) enum ReadBlock {
     TurnLimit,
     /// A DISCONNECT waits until the `ClosePacer` wakes the task.
     MassDisconnect,
+    /// A resumed session gets its first window first, unless it is being taken over. The queue actor or a timer wakes the task.
+    FirstWindow,
     /// The next packet needs the result of a pending request.
     Requests,
     /// A message waits for the Will of an earlier connection or for a claim, which is a pending request.
@@ -64,6 +66,8 @@ impl Client {
             ReadBlock::TurnLimit
         } else if self.reader.defers_disconnect {
             ReadBlock::MassDisconnect
+        } else if self.reader.awaits_first_window && !self.has_takeover_flush() {
+            ReadBlock::FirstWindow
         } else if !self.wants_input() {
             ReadBlock::Requests
         } else if self.awaits_will() {

@@ -29,6 +29,7 @@ const ROWS: &[Row] = &[
     (ReadBlock::Ending, Input::Packet, Client::begin_closing),
     (ReadBlock::TurnLimit, Input::Packet, |client| client.reader.turn_packets = TURN_PACKETS_MAX),
     (ReadBlock::MassDisconnect, Input::Packet, |client| client.reader.defers_disconnect = true),
+    (ReadBlock::FirstWindow, Input::Packet, |client| client.reader.set_awaits_first_window(true)),
     (ReadBlock::Requests, Input::Packet, |client| {
         client.machine = Machine::new(client.local.node().session_settings(), client.now);
         client.machine.handle_packet(connect(), &String::new, client.now, &mut client.effects);

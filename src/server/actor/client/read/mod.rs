@@ -55,6 +55,8 @@ pub(super) struct Reader {
     may_probe: bool,
     /// The buffered bytes were read without a serving lease, and wait until the node has caught up.
     awaits_lease: bool,
+    /// Packets wait until the first window of a resumed session is sent.
+    awaits_first_window: bool,
     /// During one read of a mass disconnect: a DISCONNECT may stay buffered for a later turn, and one does.
     may_defer_disconnect: bool,
     defers_disconnect: bool,
@@ -91,6 +93,7 @@ impl Reader {
             turn_packets: 0,
             may_probe: false,
             awaits_lease: false,
+            awaits_first_window: false,
             may_defer_disconnect: false,
             defers_disconnect: false,
             flush_timer: FlushTimer::Unset,
@@ -103,6 +106,14 @@ impl Reader {
 
     pub(super) fn discard(&mut self) {
         self.partial.take_all();
+    }
+
+    pub(super) fn awaits_first_window(&self) -> bool {
+        self.awaits_first_window
+    }
+
+    pub(super) fn set_awaits_first_window(&mut self, awaits: bool) {
+        self.awaits_first_window = awaits;
     }
 
     /// Allows one small read, if reads are paused.
@@ -235,6 +246,7 @@ impl Client {
     /// Ends the connection after a failed write. The peer may have sent DISCONNECT before it
     /// closed, which discards its will [MQTT-3.14.4-3], so the socket is read first.
     pub(super) fn end_after_failed_write(&mut self, ctx: &mut Context<Self>) {
+        self.reader.awaits_first_window = false;
         if !self.has_ended() && (self.awaits_will() || self.has_packet_to_take()) {
             return Self::after(TIMEOUT_DELAY, ctx, Self::end_after_failed_write);
         }

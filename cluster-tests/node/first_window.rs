@@ -1,0 +1,61 @@
+//! A resumed session gets its first window before the answer to any later packet.
+
+use troupemq_mqtt::QoS::AtLeastOnce;
+use troupemq_mqtt::{Packet, codec};
+
+use crate::harness::SOON;
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+
+async fn leave_session(node: &Node, options: &Options) {
+    let mut device = Client::connect(node.mqtt(), options).await;
+    device.subscribe("command", AtLeastOnce).await;
+    device.disconnect().await;
+}
+
+#[tokio::test]
+async fn a_device_that_sleeps_at_its_puback_gets_its_waiting_command() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let options = Options::v3("valve").persistent();
+    leave_session(&node, &options).await;
+    let mut office = Client::connect(node.mqtt(), &Options::v5("office")).await;
+    for wake in 0..40_u8 {
+        office.publish("command", &[wake], AtLeastOnce).await;
+        let mut valve = Client::connect(node.mqtt(), &options).await;
+        valve.publish("reading", b"1", AtLeastOnce).await;
+        assert_eq!(valve.session.inbox.back().map(|command| command.payload[0]), Some(wake));
+        valve.disconnect().await;
+    }
+}
+
+#[tokio::test]
+async fn a_ping_behind_the_connect_is_answered_after_a_whole_window_from_disk() {
+    const WINDOW: u16 = 20;
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    let options = Options::v5("valve").persistent().receive_maximum(WINDOW);
+    leave_session(&node, &options).await;
+    let mut office = Client::connect(node.mqtt(), &Options::v5("office")).await;
+    // The window takes more than one batch of the queue actor.
+    for number in 0..30 {
+        office.publish("command", &vec![number; 20_000], AtLeastOnce).await;
+    }
+    office.disconnect().await;
+    assert!(node.stop().success());
+    node.start();
+
+    let mut bytes = bytes::BytesMut::new();
+    for packet in [options.packet(), Packet::Pingreq] {
+        codec::encode(&packet, options.version(), &mut bytes);
+    }
+    let mut valve = Client::raw(node.mqtt(), options.version()).await.unwrap();
+    valve.send_bytes(&bytes).await.unwrap();
+    assert!(matches!(valve.next_packet(SOON).await, Ok(Packet::Connack(_))));
+    for number in 0..WINDOW {
+        assert!(matches!(valve.next_packet(SOON).await, Ok(Packet::Publish(_))), "message {number}");
+    }
+    assert!(matches!(valve.next_packet(SOON).await, Ok(Packet::Pingresp)));
+}
