@@ -26,6 +26,7 @@ mod mqtt_3_1;
 mod order;
 mod rates;
 mod restart;
+mod retained_first;
 mod retained_limits;
 mod start;
 mod stored;

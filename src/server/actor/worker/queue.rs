@@ -38,7 +38,7 @@ use super::memory_queue::{MemoryQueue, Receiving};
 use super::presence::PresenceFeeds;
 use super::retained::RetainedFeed;
 use births::Births;
-use retained::EntryStep;
+use retained::{EntryStep, LiveHold};
 
 /// Entries read from the replica at a time.
 const READ_MAX: usize = 64;
@@ -145,6 +145,8 @@ pub struct Queue {
     waiting: MemoryQueue,
     /// The size of the retained feed, as last counted in the node's memory.
     retained_bytes: usize,
+    /// Set while live messages wait for a pending SUBSCRIBE.
+    live_hold: Option<Box<LiveHold>>,
     /// The position in the replicated queue up to which entries were passed to the client actor.
     cursor: u64,
     /// Entries up to this position were sent on an earlier connection.
@@ -189,6 +191,7 @@ impl Queue {
             grant: None,
             waiting: MemoryQueue::default(),
             retained_bytes: 0,
+            live_hold: None,
             cursor: 0,
             sent_seq: 0,
             may_have_entries: false,
@@ -263,6 +266,7 @@ impl Queue {
             in_flight: self.own.fast_path.in_flight(),
             window: self.window(),
         };
+        self.hold_if_subscribing(&delivery.message);
         let dropped = raise_dropped(&self.local, self.grant.as_ref());
         if self.is_retained_feed_full() {
             return dropped(&delivery, DropReason::ClientMessageQueueFull);
@@ -303,7 +307,11 @@ impl Queue {
         if self.has_presence() {
             // An acknowledgement must wake the actor.
             self.own.fast_path.close();
-        } else if self.grant.is_some() && is_idle && !self.has_retained() {
+        } else if self.grant.is_some()
+            && is_idle
+            && !self.has_retained()
+            && !self.local.retained_watches.has_filters(self.connection)
+        {
             // As in HiveMQ, messages in flight count against the queue's limit.
             self.own.fast_path.open(self.window().min(self.local.node().settings.queue.max_queue_size as usize));
         }

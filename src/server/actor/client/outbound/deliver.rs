@@ -138,7 +138,7 @@ impl Client {
         let message = &delivery.message;
         let goes_first = |earlier: &Delivery| {
             earlier.qos == QoS::AtMostOnce
-                || (earlier.retain && earlier.message.topic == message.topic)
+                || (earlier.retain && (!self.writer.is_writable() || earlier.message.topic == message.topic))
                 || (message.topic == SYNC && is_presence_message(&earlier.message))
                 || [&earlier.message, message].map(|it| certificate_of(&it.topic))
                     == [Some(Certificate::NodeDeath), Some(Certificate::NodeBirth)]

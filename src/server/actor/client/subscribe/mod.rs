@@ -39,7 +39,7 @@ impl Client {
             .map(|s| SubscriptionRecord { filter: s.filter.clone(), options: s.options, identifier: s.identifier })
             .collect();
         let (shard, id, connection) = (identity.shard, identity.client().clone(), self.connection);
-        let watch = self.watch_retained(&identity);
+        let watch = self.watch_retained(&identity, &subscriptions);
         let bytes: usize = subscriptions.iter().map(|subscription| pending_bytes(&subscription.filter)).sum();
         self.inbound.add_storing(bytes);
         let answer = move |outcome: Result<Outcome, SubmitError>, client: &mut Self, ctx: &mut Context<Self>| {

@@ -16,11 +16,13 @@ pub use crate::compat::retained::{Queued, Replicated, Retained, enqueue, enqueue
 
 impl Client {
     /// Call this before a SUBSCRIBE is submitted, and pass the result to `subscribed`.
-    pub(super) fn watch_retained(&self, identity: &Identity) -> Watch {
+    pub(super) fn watch_retained(&self, identity: &Identity, subscriptions: &[Subscription]) -> Watch {
         let next_seq = |state: &State| state.session(identity.client()).map(|session| session.queue_head.next_seq);
         let cluster = self.local.node().cluster().filter(|_| identity.persistent);
         let live_from_seq = cluster.and_then(|cluster| cluster.read(identity.shard, next_seq)).flatten().unwrap_or(u64::MAX);
-        Watch::start(&self.local, self.connection.connection, live_from_seq)
+        let candidates = if is_nothing_retained(self.local.node()) { &[] } else { subscriptions };
+        let wanted = candidates.iter().filter(|new| new.filter.share.is_none() && wants_retained(new, false));
+        Watch::start(&self.local, self.connection.connection, live_from_seq, wanted.map(|new| new.filter.filter.clone()))
     }
 
     /// Sends SUBACK and the matching retained messages. For a persistent session, the first page and

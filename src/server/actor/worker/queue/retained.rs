@@ -8,6 +8,7 @@ use actix::{AsyncContext, Context, WrapFuture};
 use bytestring::ByteString;
 
 use super::{Batch, Queue};
+use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, Grant};
 use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, store};
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, SubscriptionFilter};
@@ -23,6 +24,15 @@ const STORED_RETAINED_MAX: u32 = 512;
 const FEED_BYTES_MIN: usize = 1024 * 1024;
 /// The time for the arbiter's other clients after a long search.
 const SEARCH_PAUSE: Duration = Duration::from_millis(10);
+/// Live messages wait about this long for a SUBSCRIBE, whose shard may have no leader.
+const LIVE_HOLD_MS: u64 = 2_000;
+
+/// A subscription takes effect before its retained messages are read. The live messages of that period wait.
+pub(super) struct LiveHold {
+    /// The arrival number of the first of them.
+    from: u64,
+    until_ms: u64,
+}
 
 /// How to go on with an entry of the replicated queue.
 pub(super) enum EntryStep {
@@ -64,10 +74,26 @@ impl Queue {
         self.retained_bytes > self.local.node().memory().limits.queue.max(FEED_BYTES_MIN)
     }
 
+    /// Call this before a live message is added to the in-memory queue.
+    pub(super) fn hold_if_subscribing(&mut self, live: &Message) {
+        if self.live_hold.is_none() && self.local.retained_watches.matches(self.connection, &live.topic) {
+            let until_ms = clock::now().mono_ms + LIVE_HOLD_MS;
+            self.live_hold = Some(Box::new(LiveHold { from: self.waiting.queue().next_number(), until_ms }));
+        }
+    }
+
+    /// The first arrival number that waits for a pending SUBSCRIBE.
+    fn held_from(&self) -> u64 {
+        let hold =
+            self.live_hold.as_ref().filter(|hold| clock::now().mono_ms < hold.until_ms && !self.waiting.is_filling(&self.local));
+        hold.map_or(u64::MAX, |hold| hold.from)
+    }
+
     /// Notes a live message that the in-memory queue has accepted.
     pub(super) fn on_live(&self, message: &Message) {
         if let Some(feed) = self.own.retained.borrow_mut().as_mut() {
             feed.on_live(message, &**self.local.node());
+            feed.place_updated(self.waiting.queue().next_number(), Some(message));
         }
     }
 
@@ -75,9 +101,12 @@ impl Queue {
     pub(super) fn sync_retained(&mut self) {
         let mut slot = self.own.retained.borrow_mut();
         if let Some(feed) = slot.as_mut() {
-            feed.live_from.get_or_insert(self.waiting.queue().next_number());
+            let next_number = self.waiting.queue().next_number();
+            feed.live_from.get_or_insert(self.live_hold.as_ref().map_or(next_number, |hold| hold.from));
+            feed.place_updated(next_number, None);
             self.may_have_entries = feed.may_have_entries(self.may_have_entries);
         }
+        self.live_hold.take_if(|_| !self.local.retained_watches.has_filters(self.connection));
         slot.take_if(|feed| feed.is_finished());
         let bytes = slot.as_ref().map_or(0, |feed| feed.size_bytes());
         if bytes != self.retained_bytes {
@@ -90,15 +119,21 @@ impl Queue {
     /// retained, and `live_quota` otherwise.
     pub(super) fn pop_with_retained(&mut self, quota: usize, live_quota: usize, now_ms: u64, ctx: &mut Context<Self>) -> Pop {
         let order = self.birth_order();
+        let held_from = self.held_from();
+        let may_go = |number: u64, live: &Delivery| number < held_from && order.allows(number, live);
         let mut slot = self.own.retained.borrow_mut();
-        let Some(feed) = slot.as_mut() else {
-            return self.waiting.pop(&self.local, live_quota, now_ms, |number, live| order.allows(number, live));
-        };
+        let Some(feed) = slot.as_mut() else { return self.waiting.pop(&self.local, live_quota, now_ms, may_go) };
         self.read_page(feed, ctx);
+        let first_numbers = [self.waiting.queue().first_qos0(), self.waiting.queue().first_counted()];
+        feed.release_updated(first_numbers.into_iter().flatten().min().unwrap_or(u64::MAX));
         let live_from = feed.live_from.unwrap_or(0);
-        let is_live_turn = feed.take_live_turn(self.waiting.is_filling(&self.local));
+        let is_filling = self.waiting.is_filling(&self.local);
+        let is_live_turn = feed.take_live_turn(is_filling);
+        let keeps_topic_order = |feed: &RetainedFeed, number: u64, live: &Delivery| {
+            !feed.holds_back(&live.message.topic) && !feed.follows_updated(number, &live.message.topic)
+        };
         let goes_first = |number: u64, live: &Delivery| {
-            order.allows(number, live) && (number < live_from || (is_live_turn && !feed.holds_back(&live.message.topic)))
+            may_go(number, live) && (number < live_from || (is_live_turn && keeps_topic_order(feed, number, live)))
         };
         let live = self.waiting.pop(&self.local, live_quota, now_ms, goes_first);
         if !matches!(live, Pop::Empty) {
@@ -108,9 +143,11 @@ impl Queue {
             self.waiting.handed_out(&self.local, &retained.message);
             return Pop::Deliver(Box::new(retained));
         }
-        self.waiting.pop(&self.local, live_quota, now_ms, |number, live| {
-            order.allows(number, live) && !feed.holds_back(&live.message.topic)
-        })
+        if feed.holds_back_all(is_filling) {
+            return Pop::Empty;
+        }
+        self.waiting
+            .pop(&self.local, live_quota, now_ms, |number, live| may_go(number, live) && keeps_topic_order(feed, number, live))
     }
 
     /// Reads the next page if it is due, and submits the part for the replicated queue.

@@ -42,6 +42,10 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
+    fn is_queued(&self, delivery: &Delivery) -> bool {
+        self.is_durable && delivery.qos != QoS::AtMostOnce
+    }
+
     fn delivery(&self, message: &Arc<Message>) -> Delivery {
         publish::delivery(message, message.qos.min(self.qos), true, self.identifier.into_iter().collect())
     }
@@ -113,6 +117,17 @@ impl Page {
     }
 }
 
+/// The message of a topic that was retained again during the SUBSCRIBE. Older values of the topic may wait as live
+/// messages, so it follows those.
+#[derive(Debug)]
+struct Updated {
+    delivery: Delivery,
+    /// The last of those live messages.
+    live: Arc<Message>,
+    /// It precedes this arrival number of the in-memory queue.
+    before: Option<u64>,
+}
+
 /// The unsent retained messages of one connection.
 #[derive(Debug)]
 pub(crate) struct RetainedFeed {
@@ -124,6 +139,8 @@ pub(crate) struct RetainedFeed {
     filters: AHashSet<ByteString>,
     /// Messages that are sent from memory.
     ready: VecDeque<Delivery>,
+    /// Messages that are not ready until some live ones are sent.
+    updated: Vec<Updated>,
     /// Messages that were submitted to the replicated queue and not handed out yet.
     stored: VecDeque<Delivery>,
     /// Topics whose message in the replicated queue must not be sent, because a live one came first.
@@ -148,6 +165,7 @@ impl RetainedFeed {
             scans: VecDeque::new(),
             filters: AHashSet::new(),
             ready: VecDeque::new(),
+            updated: Vec::new(),
             stored: VecDeque::new(),
             superseded: Vec::new(),
             hasher: random::hasher(),
@@ -162,17 +180,18 @@ impl RetainedFeed {
     }
 
     pub(crate) fn is_finished(&self) -> bool {
-        self.scans.is_empty()
-            && self.ready.is_empty()
-            && self.stored.is_empty()
-            && self.superseded.is_empty()
-            && self.storing == 0
+        !self.precedes_live() && self.updated.is_empty() && self.superseded.is_empty() && self.storing == 0
+    }
+
+    /// Whether a SUBACK or a message is left that live messages should follow.
+    fn precedes_live(&self) -> bool {
+        !self.scans.is_empty() || !self.ready.is_empty() || !self.stored.is_empty() || self.subacks > 0
     }
 
     /// Approximate bytes in memory.
     pub(crate) fn size_bytes(&self) -> usize {
         let skipped: usize = self.scans.iter().map(|scan| scan.skipped.len()).sum();
-        (self.scans.len() + self.ready.len() + self.stored.len()) * DELIVERY_BYTES + skipped * SKIPPED_BYTES
+        (self.scans.len() + self.ready.len() + self.updated.len() + self.stored.len()) * DELIVERY_BYTES + skipped * SKIPPED_BYTES
     }
 
     /// Starts a subscription, and adds its first messages to `page` if there is room. `seen` has the
@@ -187,7 +206,12 @@ impl RetainedFeed {
                 // A lagging node delivers a Will late, and its time comes from another clock.
                 let newest = if stored.received_at_ms > live.received_at_ms || source.is_will(live) { &stored } else { live };
                 if !newest.payload.is_empty() {
-                    self.add(&scan.wanted, newest, page);
+                    let delivery = scan.wanted.delivery(newest);
+                    if scan.wanted.is_queued(&delivery) || self.updated.len() >= PAGE_MESSAGES {
+                        self.add(&scan.wanted, newest, page);
+                    } else {
+                        self.updated.push(Updated { delivery, live: Arc::clone(live), before: None });
+                    }
                 }
             }
         }
@@ -261,7 +285,7 @@ impl RetainedFeed {
         let delivery = wanted.delivery(message);
         page.messages += 1;
         page.bytes += message.size_bytes();
-        if wanted.is_durable && delivery.qos != QoS::AtMostOnce {
+        if wanted.is_queued(&delivery) {
             let (message, qos, subscription_ids) = (Arc::clone(message), delivery.qos, delivery.subscription_ids.clone());
             page.entries.push(RetainedEntry { message, qos, subscription_ids });
             self.stored.push_back(delivery);
@@ -326,6 +350,32 @@ impl RetainedFeed {
         true
     }
 
+    /// Whether live messages wait although no retained message can be sent now.
+    pub(crate) fn holds_back_all(&self, is_filling: bool) -> bool {
+        !is_filling && self.live_turns.is_none() && self.precedes_live()
+    }
+
+    /// Whether the live message with this arrival number must wait for an updated message of its topic.
+    pub(crate) fn follows_updated(&self, number: u64, topic: &str) -> bool {
+        self.updated.iter().any(|updated| updated.before <= Some(number) && updated.delivery.message.topic == topic)
+    }
+
+    /// Places new updated messages at the end of the in-memory queue, and those that follow the message `just_queued`.
+    pub(crate) fn place_updated(&mut self, next_number: u64, just_queued: Option<&Message>) {
+        for updated in &mut self.updated {
+            if updated.before.is_none() || just_queued.is_some_and(|live| std::ptr::eq(live, &*updated.live)) {
+                updated.before = Some(next_number);
+            }
+        }
+    }
+
+    /// Makes the updated messages ready that precede the first waiting live message.
+    pub(crate) fn release_updated(&mut self, first_number: u64) {
+        for updated in self.updated.extract_if(.., |updated| updated.before <= Some(first_number)) {
+            self.ready.push_back(updated.delivery);
+        }
+    }
+
     /// Whether a live message in memory must wait for a retained message of its topic.
     pub(crate) fn holds_back(&self, topic: &str) -> bool {
         self.ready.len() > UNSENT_MAX || self.ready.iter().chain(&self.stored).any(|unsent| unsent.message.topic == topic)
@@ -356,6 +406,8 @@ impl RetainedFeed {
         }
         self.on_live(live, source);
         let mut ahead = take_topic(&mut self.ready, &live.topic);
+        let updated = self.updated.extract_if(.., |updated| updated.delivery.message.topic == live.topic);
+        ahead.extend(updated.map(|updated| updated.delivery));
         for behind in take_topic(&mut self.stored, &live.topic) {
             self.superseded.push(behind.message.topic.clone());
             ahead.extend(ahead_of(live, behind, true));

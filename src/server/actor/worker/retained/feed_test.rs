@@ -76,6 +76,7 @@ fn subscribed(store: &Store, wanted: Wanted, seen: &[Arc<Message>]) -> (Retained
 /// Everything that the feed still sends from memory, as (topic, arrival time).
 fn drain(feed: &mut RetainedFeed, store: &Store) -> Vec<(String, u64)> {
     let mut sent = Vec::new();
+    feed.release_updated(u64::MAX);
     while !feed.is_finished() {
         if feed.due().is_some() {
             feed.fill(&mut Page::default(), (QOS1, None), store);
@@ -154,7 +155,23 @@ fn a_message_that_came_during_the_subscribe_replaces_an_older_stored_one() {
     let store = Store::of(2, QOS1);
     let seen = [message("t/0", QOS1, 3, true), message("t/0", QOS1, 2, true), message("other", QOS1, 2, true)];
     let sent = drain(&mut subscribed(&store, wanted(QOS1, false), &seen).0, &store);
-    assert_eq!(sent, [("t/0".to_owned(), 3), ("t/1".to_owned(), 1)]);
+    assert_eq!(sent, [("t/1".to_owned(), 1), ("t/0".to_owned(), 3)]);
+}
+
+#[test]
+fn a_topic_that_was_updated_during_the_subscribe_keeps_its_place_among_the_live_messages() {
+    let seen = [message("t/0", QOS1, 3, true), message("t/0", QOS1, 2, true)];
+    let (mut feed, _) = subscribed(&Store::of(2, QOS1), wanted(QOS1, false), &seen);
+    feed.place_updated(1, None);
+    feed.place_updated(2, Some(&seen[0]));
+    assert!(feed.holds_back_all(false) && !feed.holds_back_all(true));
+    feed.release_updated(1);
+    assert_eq!(feed.pop(1).unwrap().message.topic, "t/1");
+    assert!(feed.pop(1).is_none() && !feed.holds_back_all(false) && !feed.is_finished());
+    assert_eq!([0, 1, 2].map(|number| feed.follows_updated(number, "t/0")), [false, false, true]);
+    feed.release_updated(2);
+    assert_eq!(feed.pop(1).unwrap().message.received_at_ms, 3);
+    assert!(feed.is_finished());
 }
 
 #[test]
