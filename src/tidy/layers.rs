@@ -6,7 +6,7 @@ use super::source::{self, Source};
 const ACTOR: &[&str] =
     &["mailbox", "flow findings", "auth", "context", "publish", "worker", "shared", "client", "control", "mod"];
 const REPLICA: &[&str] = &[
-    "ids message",
+    "ids message since",
     "meta",
     "records",
     "due presence",

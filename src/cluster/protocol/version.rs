@@ -6,8 +6,6 @@ use crate::replica::since;
 pub const VERSION_MIN: u16 = since::BASELINE;
 pub const VERSION_MAX: u16 = 8;
 
-pub const REPAIR_SINCE: u16 = since::REPAIR;
-
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;
 

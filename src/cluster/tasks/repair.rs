@@ -13,10 +13,9 @@ use bytes::Bytes;
 use crate::env::blocking::blocking;
 use crate::env::clock::sleep_aligned;
 use crate::group::Group;
-use crate::protocol::version::REPAIR_SINCE;
 use crate::raft::rpc::{MessageCopy, Request, Response};
-use crate::replica::NodeId;
 use crate::replica::repair::{Source, Wanted, channel_placeholder};
+use crate::replica::{NodeId, since};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 use crate::storage::StateStore;
@@ -125,7 +124,7 @@ impl Replica<'_> {
     async fn ask(&self, peer: NodeId, open: &mut Vec<Open>) -> std::io::Result<bool> {
         let mut next = 0;
         while next < open.len() {
-            let Some(transport) = self.node.transport.as_ref().filter(|peers| peers.version(peer) >= REPAIR_SINCE) else {
+            let Some(transport) = self.node.transport.as_ref().filter(|peers| peers.version(peer) >= since::REPAIR) else {
                 return Ok(false);
             };
             let wanted = open.iter().skip(next).take(WANTED_MAX).map(|open| open.wanted.clone()).collect();

@@ -22,7 +22,6 @@ pub struct ClientCertificate {
     pub der: CertificateDer<'static>,
     /// Such as `CN=car-7`. It may contain control characters.
     pub subject: String,
-    pub common_name: Option<String>,
     pub is_ca: bool,
 }
 
@@ -47,8 +46,7 @@ impl ClientCertificate {
             [client] => *client,
             _ => return Err(format!("has the certificates of {} clients; use a file with one", clients.len())),
         };
-        let common_name = found.subject().iter_common_name().next().and_then(|name| name.as_str().ok()).map(str::to_owned);
-        Ok(Self { der: found.as_raw().to_vec().into(), subject: found.subject().to_string(), common_name, is_ca: is_ca(found) })
+        Ok(Self { der: found.as_raw().to_vec().into(), subject: found.subject().to_string(), is_ca: is_ca(found) })
     }
 }
 

@@ -37,8 +37,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use troupemq_cluster::{Cluster, MemberStatus, PeerMessage};
-use troupemq_core::replica::{Command, NodeId, Position, ShardId, State};
+use troupemq_cluster::{Cluster, MemberStatus};
+use troupemq_core::replica::{Command, NodeId, ShardId, State, since};
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::internal_client::InternalClient;
 use troupemq_telemetry::event_log::{EventLogFiles, Files};
@@ -195,7 +195,7 @@ impl Admin {
     async fn catch_up(&self, shards: impl IntoIterator<Item = ShardId>) -> Result<(), ApiError> {
         self.check_current()?;
         if !self.cluster.peers().is_empty() {
-            let no_op = |shard| self.cluster.submit(shard, Command::TrimOutbox { through: Position::default() });
+            let no_op = |shard| self.cluster.submit(shard, Command::no_op());
             let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, join_all(shards.into_iter().map(no_op))).await;
         }
         Ok(())
@@ -203,8 +203,7 @@ impl Admin {
 
     /// Refuses a change that nodes of an older release would ignore.
     fn check_upgraded(&self) -> Result<(), ApiError> {
-        let is_old =
-            |member: &MemberStatus| member.version.as_ref().is_some_and(|(_, (_, newest))| *newest < PeerMessage::CALLS_SINCE);
+        let is_old = |member: &MemberStatus| member.version.as_ref().is_some_and(|(_, (_, newest))| *newest < since::CALLS);
         if self.cluster.members().iter().any(is_old) { Err(ApiError::not_active()) } else { Ok(()) }
     }
 

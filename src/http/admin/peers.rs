@@ -201,6 +201,6 @@ impl Admin {
 
     /// Whether a connection belongs to this process.
     pub(super) fn is_local(&self, connection: ConnectionRef) -> bool {
-        self.node.is_local((connection.node, connection.incarnation, connection.connection))
+        self.node.is_local(connection.key())
     }
 }

@@ -6,7 +6,7 @@
 use bytestring::ByteString;
 use troupemq_core::replica::command::QueueStep;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
-use troupemq_core::replica::{self, Command, ConnectionRef, Extension, QueueRead, ShardId, State};
+use troupemq_core::replica::{self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, since};
 use troupemq_mqtt::{GroupId, Message, QoS};
 use troupemq_server::actor::worker::inspection;
 
@@ -120,7 +120,7 @@ impl Admin {
     /// Removes the messages that are queued now, except those in flight. Returns their number.
     pub async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
         let (shard, connection) = self.locate(owner).await?;
-        if matches!(owner, QueueOwner::Client(_)) && self.cluster.cluster_version() < Command::DISCARD_SINCE {
+        if matches!(owner, QueueOwner::Client(_)) && self.cluster.cluster_version() < since::DISCARD {
             return Err(ApiError::not_active());
         }
         let end = self.read(shard, |state| owner.queue(state).map_or(0, |(_, head)| head.next_seq))?;
@@ -133,7 +133,7 @@ impl Admin {
             (after, removed) = (*last, removed + seqs.len());
             let command = match owner {
                 QueueOwner::Client(client) => Command::Discard { client: client.clone(), seqs },
-                QueueOwner::Group(group) if self.cluster.cluster_version() >= Extension::SINCE => {
+                QueueOwner::Group(group) if self.cluster.cluster_version() >= since::EXTENSIONS => {
                     Extension::Purge { owner: replica::QueueOwner::Group(group.clone()), seqs }.into()
                 }
                 QueueOwner::Group(group) => Command::AcknowledgeShared {

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use bytestring::ByteString;
 use troupemq_core::replica::command::SubscriptionRecord;
-use troupemq_core::replica::{Command, ConnectionRef, Outcome, State};
+use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, since};
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
 use troupemq_session::kubemq;
@@ -109,7 +109,7 @@ impl Admin {
 
     /// The connection and the user of a session whose subscriptions an operator may change.
     async fn session_to_change(&self, id: &str) -> Result<(Option<ConnectionRef>, Option<std::sync::Arc<str>>), ApiError> {
-        if self.cluster.cluster_version() < ConnectionRef::OPERATOR_SINCE {
+        if self.cluster.cluster_version() < since::OPERATOR_SUBSCRIPTIONS {
             return Err(ApiError::not_active());
         }
         self.read_session(id, |session| match session.subscriptions.keys().any(kubemq::is_marker) {

@@ -5,9 +5,9 @@
 use std::collections::HashSet;
 
 use bytestring::ByteString;
-use troupemq_core::replica::State;
 use troupemq_core::replica::access::{self, AccessCommand};
 use troupemq_core::replica::backup::Item;
+use troupemq_core::replica::{State, since};
 use troupemq_session::auth::built_in::{ROLE, USER};
 
 use super::error::BackupError;
@@ -97,7 +97,7 @@ async fn restore_records(job: &Job, records: &[(ByteString, ByteString)], bytes:
         records.iter().map(|(key, text)| state.access().get(key).is_some_and(|present| **present == **text)).collect()
     };
     let was_present = job.read(access::SHARD, compare)?;
-    let is_supported = job.cluster.cluster_version() >= AccessCommand::SINCE;
+    let is_supported = job.cluster.cluster_version() >= since::ACCESS_TABLE;
     if is_supported && was_present.contains(&false) {
         let _charge = job.charge_disks(bytes).await?;
         job.submit(access::SHARD, &AccessCommand::Insert(records.to_vec()).into(), true).await?;

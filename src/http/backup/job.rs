@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, SubmitError};
 use troupemq_core::replica::backup::Step;
-use troupemq_core::replica::{Command, Outcome, Position, ShardId, State};
+use troupemq_core::replica::{Command, Outcome, ShardId, State};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
 
@@ -110,7 +110,7 @@ impl Job {
 
     /// Waits until the local replicas hold everything that any node has acknowledged so far.
     pub(super) async fn catch_up(&self) -> Result<(), BackupError> {
-        let no_op = Command::TrimOutbox { through: Position::default() };
+        let no_op = Command::no_op();
         for shard in 0..self.cluster.shards() {
             self.submit(ShardId(shard), &no_op, false).await?;
         }

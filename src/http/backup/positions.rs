@@ -9,10 +9,8 @@ use std::hash::{BuildHasher, RandomState};
 use bytestring::ByteString;
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::backup::Item;
-use troupemq_core::replica::channel::{
-    BackupPosition, ChannelKey, ChannelOutcome, Content, DurableCommand, Pattern, Reader, Refusal,
-};
-use troupemq_core::replica::{Outcome, State};
+use troupemq_core::replica::channel::{BackupPosition, ChannelKey, ChannelOutcome, Content, Pattern, Reader, Refusal};
+use troupemq_core::replica::{Outcome, State, since};
 
 use super::error::BackupError;
 use super::job::Job;
@@ -98,7 +96,7 @@ impl Stores {
 }
 
 pub(super) async fn restore(job: &Job, position: BackupPosition) -> Result<Verdict, BackupError> {
-    if job.cluster.cluster_version() < DurableCommand::SINCE {
+    if job.cluster.cluster_version() < since::CHANNEL_POSITIONS {
         return Ok(Verdict::LeftOut(LeftOutReason::OldClusterVersion));
     }
     let (shard, command) = position.clone().command(job.cluster.shards());

@@ -15,7 +15,7 @@ use troupemq_core::replica::backup::{EntryItem, Held, Item, Owner, Part, Restore
 use troupemq_core::replica::channel::{BackupPosition, Reader};
 use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
 use troupemq_core::replica::session::{QueueEntry, Session};
-use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer};
+use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer, since};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{GroupId, Message, ReasonCode};
 use troupemq_session::kubemq;
@@ -384,7 +384,7 @@ impl<S: Source> Restorer<'_, S> {
     /// Older nodes remove a queue without members. An internal group consists of streams, and no list
     /// would show its queue.
     fn can_wait(&self, group: &GroupId) -> bool {
-        self.job.cluster.cluster_version() >= Restore::WAITING_SINCE && !consumer::is_internal(&group.share)
+        self.job.cluster.cluster_version() >= since::RESTORED_GROUP_WAIT && !consumer::is_internal(&group.share)
     }
 
     /// Whether the group's queue would otherwise end with a connection, or at once.

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use troupemq_cluster::Cluster;
 use troupemq_cluster::clock::wall_ms;
-use troupemq_core::replica::NodeId;
 use troupemq_core::replica::backup::Restore;
+use troupemq_core::replica::{NodeId, since};
 use troupemq_server::actor::context::calls::CallError;
 use troupemq_server::service::ServiceContext;
 
@@ -268,7 +268,7 @@ impl Backups {
     }
 
     async fn restore_here(self: &Arc<Self>, id: String, with_access: bool) -> Result<Backup, ApiError> {
-        if self.cluster()?.cluster_version() < Restore::SINCE {
+        if self.cluster()?.cluster_version() < since::RESTORE {
             return Err(ApiError::not_active());
         }
         let (claim, survey) = self.claim().await?;

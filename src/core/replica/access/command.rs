@@ -2,8 +2,6 @@
 
 use bytestring::ByteString;
 
-use crate::replica::since;
-
 /// A change of the access table. Submit it with `into()`. The outcome is `Done`, or `Stale` if it had no effect. Each can be
 /// repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,8 +39,4 @@ pub enum AccessCommand {
         import: u64,
         records: usize,
     },
-}
-
-impl AccessCommand {
-    pub const COMMIT_WHOLE_SINCE: u16 = since::WHOLE_IMPORTS;
 }

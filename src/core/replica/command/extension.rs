@@ -9,7 +9,6 @@ use crate::mqtt::GroupId;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
 use crate::replica::records::QueueOwner;
-use crate::replica::since;
 use crate::signal::namespace::Annotation;
 
 /// Submit it with `into()`. The outcome is `Done`. The order of variants and fields is part of the disk and
@@ -41,9 +40,4 @@ pub enum Extension {
     WithholdShared { group: GroupId, seqs: Vec<u64> },
     /// Discards a Will that waits for its delay, if it is from the connection that began at this time.
     CancelWill { client: ByteString, connected_at_ms: u64 },
-}
-
-impl Extension {
-    /// The cluster version that introduced the carrier, and all commands so far.
-    pub const SINCE: u16 = since::EXTENSIONS;
 }

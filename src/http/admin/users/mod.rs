@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
-use troupemq_core::replica::{Outcome, State};
+use troupemq_core::replica::{Outcome, State, since};
 use troupemq_session::auth::built_in::BuiltInUsers;
 
 pub(crate) use import::{FILE_BYTES_MAX, ImportOptions};
@@ -48,7 +48,7 @@ impl Admin {
     async fn catch_up_access(&self) -> Result<&Arc<BuiltInUsers>, ApiError> {
         let users = self.built_in()?;
         self.catch_up([SHARD]).await?;
-        if self.cluster.cluster_version() < AccessCommand::SINCE { Err(ApiError::not_active()) } else { Ok(users) }
+        if self.cluster.cluster_version() < since::ACCESS_TABLE { Err(ApiError::not_active()) } else { Ok(users) }
     }
 
     fn access_record(&self, kind: &str, name: &str) -> Result<Option<Arc<str>>, ApiError> {

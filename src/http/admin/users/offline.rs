@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use troupemq_core::replica::session::Session;
-use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State};
+use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State, since};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_server::actor::context::withdrawn;
 use troupemq_session::kubemq;
@@ -100,7 +100,7 @@ impl Admin {
         let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
         let (Some(will), Some(service)) = (will, self.node.auth_service()) else { return Ok(()) };
         let is_allowed = service.allows_delayed_will(facts, &will, deleted);
-        if !is_allowed && self.cluster.cluster_version() >= Extension::SINCE {
+        if !is_allowed && self.cluster.cluster_version() >= since::EXTENSIONS {
             let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
             self.cluster.submit(shard, cancel.into()).await?;
         }

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use troupemq_core::replica::Extension;
+use troupemq_core::replica::since;
 use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client_id_pattern};
 use troupemq_session::auth::password::PASSWORD_LEN_MAX;
 use troupemq_session::auth::scram::Mechanism;
@@ -180,7 +180,7 @@ impl Admin {
     /// A node of an earlier release would accept any client id.
     pub(super) fn check_binding_is_supported(&self, change: &Change) -> Result<(), ApiError> {
         let binds = change.client_ids.as_ref().is_some_and(|ids| !ids.is_empty());
-        if binds && self.cluster.cluster_version() < Extension::SINCE { Err(ApiError::not_active()) } else { Ok(()) }
+        if binds && self.cluster.cluster_version() < since::EXTENSIONS { Err(ApiError::not_active()) } else { Ok(()) }
     }
 
     pub(super) fn is_role(&self, id: &str) -> bool {

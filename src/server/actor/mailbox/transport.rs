@@ -31,7 +31,7 @@ pub trait Transport {
     fn take_details(&mut self) -> Option<Box<TransportDetails>> {
         None
     }
-    /// The SHA-256 of the certificate that the client has presented to the broker, in hexadecimal.
+    /// The `certificate::digests` of the certificate that the client has presented to the broker.
     #[doc(hidden)]
     fn certificate_sha256(&self) -> Option<std::sync::Arc<str>> {
         None

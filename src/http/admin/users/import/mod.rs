@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
 use tokio::sync::oneshot;
-use troupemq_core::replica::Outcome;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
+use troupemq_core::replica::{Outcome, since};
 use troupemq_server::actor::flow::disk_budget::Retention;
 use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER};
 
@@ -234,7 +234,7 @@ impl Admin {
                 self.stage(import, again).await?;
                 continue;
             }
-            let commit = if self.cluster.cluster_version() >= AccessCommand::COMMIT_WHOLE_SINCE {
+            let commit = if self.cluster.cluster_version() >= since::WHOLE_IMPORTS {
                 AccessCommand::CommitWhole { import, records: plan.users.len() + plan.roles.len() }
             } else {
                 AccessCommand::Commit { import }

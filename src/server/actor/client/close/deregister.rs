@@ -10,7 +10,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::cluster::SubmitError;
 use crate::mqtt::ReasonCode;
-use crate::replica::{Command, ConnectionRef, Extension};
+use crate::replica::{Command, ConnectionRef, since};
 use crate::session::End;
 use crate::signal::Initiator;
 
@@ -67,7 +67,7 @@ impl Client {
         } else {
             cluster.is_stale().then_some(ReasonCode::ServerBusy)?
         };
-        (cluster.cluster_version() >= Extension::SINCE).then_some(code)
+        (cluster.cluster_version() >= since::EXTENSIONS).then_some(code)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::cluster::Cluster;
 use crate::mqtt::ReasonCode;
 use crate::replica::command::{TakeOver, WillRecord};
-use crate::replica::{ConnectCommand, Extension, State};
+use crate::replica::{ConnectCommand, State, since};
 use crate::session::{Registered, Registration};
 use crate::signal::{ConnectionFacts, TlsNames};
 use crate::telemetry::RateLimited;
@@ -41,7 +41,7 @@ impl Client {
         if checks_owner && let Some(cluster) = node.cluster() {
             // Until all nodes can apply that check, the local replica decides.
             let is_foreign = |state: &State| state.has_other_owner(&identity.facts, self.now.wall_ms);
-            if cluster.cluster_version() >= Extension::SINCE {
+            if cluster.cluster_version() >= since::EXTENSIONS {
                 command.restrict_to_owner();
             } else if cluster.read(identity.shard, is_foreign) == Some(true) {
                 return self.refuse_foreign_session(&identity);

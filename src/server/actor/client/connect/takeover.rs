@@ -21,7 +21,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, SubmitError};
 use crate::replica::command::TakeOver;
-use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, NodeId, Outcome, ShardId};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, NodeId, Outcome, ShardId, since};
 
 /// How long a CONNECT waits for a flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ pub async fn connect(
 /// Waits until a local connection has handled its takeover, so that `event.log` shows its end
 /// before the new connect. Its `Close` was posted before the outcome arrived.
 async fn await_local_close(node: &ServerContext, connection: ConnectionRef) {
-    if node.is_local((connection.node, connection.incarnation, connection.connection)) {
+    if node.is_local(connection.key()) {
         let _ = timeout(FLUSH_TIMEOUT, read_out(node, connection.connection)).await;
     }
 }
@@ -145,7 +145,7 @@ async fn propose(
 /// command.
 async fn flush(node: &Arc<ServerContext>, shard: ShardId, client: &ByteString, connection: ConnectionRef) -> Flush {
     let Some(cluster) = node.cluster() else { return Flush::Done };
-    if node.is_local((connection.node, connection.incarnation, connection.connection)) {
+    if node.is_local(connection.key()) {
         // A node's commands apply in the order it submits them.
         let _ = timeout(FLUSH_TIMEOUT, read_out(node, connection.connection)).await;
         return Flush::Done;
@@ -209,12 +209,12 @@ pub fn for_peer(
     let node = Arc::clone(node);
     arbiter.spawn(async move {
         let Some(cluster) = node.cluster() else { return };
-        let is_local = node.is_local((connection.node, connection.incarnation, connection.connection));
+        let is_local = node.is_local(connection.key());
         if !is_local && cluster.node() == connection.node {
             return; // no response: the connection ended with this node's previous process
         }
         if is_local {
-            if cluster.is_stale() && cluster.cluster_version() >= Extension::SINCE {
+            if cluster.is_stale() && cluster.cluster_version() >= since::EXTENSIONS {
                 let _ = cluster.submit(shard, Extension::AwaitMember { client: client.clone() }.into()).await;
             }
             let _ = timeout(FLUSH_TIMEOUT, read_out(&node, connection.connection)).await;

@@ -10,7 +10,7 @@ use crate::actor::mailbox::patterns::Exchange;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::channel::{ChannelCommand, ChannelOutcome, DurableCommand, Refusal};
-use crate::replica::{Command, Outcome};
+use crate::replica::{Command, Outcome, since};
 use crate::session::Ticket;
 use crate::session::kubemq::Pattern;
 
@@ -18,7 +18,7 @@ impl Client {
     /// The exchange of a PUBLISH whose identifier must be stored, if the cluster can do that.
     pub(super) fn exchange(&self, receive: Option<PacketId>) -> Option<Exchange> {
         let (packet_id, identity) = (receive?, self.identity.as_ref()?);
-        let is_upgraded = self.local.node().cluster()?.cluster_version() >= DurableCommand::SINCE;
+        let is_upgraded = self.local.node().cluster()?.cluster_version() >= since::CHANNEL_POSITIONS;
         is_upgraded.then(|| Exchange { client: identity.client().clone(), connection: self.connection, packet_id })
     }
 

@@ -120,5 +120,5 @@ pub(in crate::actor::client) fn granted(qos: QoS) -> ReasonCode {
 /// Whether the connection owns its session, according to the local routing table.
 pub fn is_current(node: &ServerContext, connection: ConnectionRef, identity: &Identity) -> bool {
     let route = node.routing.client(identity.client()).and_then(|route| route.state().connection);
-    route == Some((connection.node, connection.incarnation, connection.connection))
+    route == Some(connection.key())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::actor::context::ServerContext;
 use crate::cluster::SubmitError;
 use crate::replica::retained_cursor::{RetainedEntry, RetainedPage};
-use crate::replica::{Command, Outcome, ShardId, Target};
+use crate::replica::{Command, Outcome, ShardId, Target, since};
 
 /// Retry delay when the shard is overloaded.
 const RETRY: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ pub(crate) async fn store(node: Arc<ServerContext>, shard: ShardId, page: Retain
 
 /// Older cluster versions cannot store a cursor, and take one command per message.
 fn commands(page: RetainedPage, cluster_version: u16) -> Vec<Command> {
-    if cluster_version >= RetainedPage::SINCE {
+    if cluster_version >= since::RETAINED_CURSORS {
         return vec![Command::QueueRetained(Box::new(page))];
     }
     let command = |RetainedEntry { message, qos, subscription_ids }| {
