@@ -9,6 +9,7 @@ use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::kubemq;
 
 async fn send_subscribe(client: &mut Client, filters: impl IntoIterator<Item = String>) -> PacketId {
     let options = SubscriptionOptions {
@@ -78,4 +79,16 @@ async fn a_session_gets_exactly_its_subscriptions_even_if_it_does_not_wait_for_s
     );
     client.unsubscribe("t/0").await;
     assert_eq!(client.subscribe("new", AtLeastOnce).await, GrantedQoS1);
+}
+
+#[tokio::test]
+async fn the_limit_on_subscriptions_holds_with_the_kubemq_grammar() {
+    let _permit = acquire(Weight::Node);
+    let more = "<restrictions><per-client><max-subscriptions>1</max-subscriptions></per-client></restrictions>".to_owned();
+    let mut config = Config { more, ..Config::default() };
+    kubemq::enable(&mut config, "", "");
+    let node = Node::ready(config);
+    let mut client = Client::connect(kubemq::grammar_address(&node), &Options::v5("c")).await;
+    assert!(!client.subscribe("events/a", AtLeastOnce).await.is_error());
+    assert_eq!(client.subscribe("events/b", AtLeastOnce).await, QuotaExceeded);
 }

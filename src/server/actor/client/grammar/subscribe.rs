@@ -81,7 +81,9 @@ impl Client {
             return Err(Refusal::NotAuthorized);
         }
         let max = self.patterns().map_or(usize::MAX, |patterns| patterns.subscriptions_max());
-        let is_full = |known: &Subscriptions| known.len() >= max && known.get(&subscribed.written).is_none();
+        let limits = self.rules().limits;
+        let has_room = |count: usize| count < max && limits.allows_subscriptions(count + 1);
+        let is_full = |known: &Subscriptions| !has_room(known.len()) && known.get(&subscribed.written).is_none();
         if self.grammar_state().is_some_and(|state| is_full(&state.subscriptions)) {
             return Err(Refusal::TooManySubscriptions);
         }
