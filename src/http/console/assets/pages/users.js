@@ -32,7 +32,7 @@ export default function users(context) {
         ["User name", (user) => h("a", { href: href("clients", { username: user.name }), title: "Its clients" }, code(user.name))],
         ["State", (user) => (user.enabled ? badge("good", "Enabled") : badge("warn", "Disabled"))],
         ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–"))],
-        ["Client ids", (user) => (user.clientIds ? user.clientIds.map((id) => h("div", {}, code(id))) : dim("Any"))],
+        ["Client ids", (user) => (user.clientIds ? code(user.clientIds.join(", ")) : dim("Any"))],
         ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ") || "Certificate or token"],
         context.operator && ["Actions", (user) => [editAction(context, user, ids, then), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
       ], none, { name: "users", path: "access/users", query: { search } }),
