@@ -44,7 +44,9 @@ fn only_mqtt_3_accepts_a_remaining_length_in_more_bytes_than_needed() {
             let expected = if version.is_v5() { Err(DecodeError::RemainingLength) } else { Ok(packet) };
             for padding in [&[0][..], &[0x80, 0], &[0x80, 0x80, 0]] {
                 let bytes = Bytes::from([&[first_byte, 0x80 | u8::try_from(body.len()).unwrap()], padding, body].concat());
-                assert_eq!(v3_test::read(&bytes, known), expected, "{bytes:x?}");
+                assert_eq!(frame(&bytes, MAX_PACKET_SIZE), Err(DecodeError::RemainingLength));
+                let padded = frame_of_any_version(&bytes, MAX_PACKET_SIZE).unwrap().unwrap();
+                assert_eq!(decode(padded, bytes.clone(), known), expected, "{bytes:x?}");
             }
         }
     }

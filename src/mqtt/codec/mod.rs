@@ -71,9 +71,21 @@ impl Frame {
 /// Reads a fixed header from the start of `buffer`: `None` until it is complete.
 ///
 /// # Errors
-/// `RemainingLength` for a fifth length byte [MQTT 5 section 1.5.5], `PacketTooLarge` where the
-/// whole packet would be above `max_packet_size`.
+/// `RemainingLength` for a fifth length byte [MQTT 5 section 1.5.5] and for a length in more bytes
+/// than needed [MQTT-1.5.5-1], `PacketTooLarge` where the whole packet would be above
+/// `max_packet_size`.
 pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, DecodeError> {
+    read_frame(buffer, max_packet_size, false)
+}
+
+/// Like [`frame`], but leaves a length in more bytes than needed to [`decode`], because MQTT 3 allows one.
+#[doc(hidden)]
+pub fn frame_of_any_version(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, DecodeError> {
+    read_frame(buffer, max_packet_size, true)
+}
+
+#[inline]
+fn read_frame(buffer: &[u8], max_packet_size: usize, allows_padding: bool) -> Result<Option<Frame>, DecodeError> {
     let Some((&first_byte, length)) = buffer.split_first() else {
         return Ok(None);
     };
@@ -82,6 +94,9 @@ pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, Dec
         remaining_len |= usize::from(byte & 0x7F) << (7 * index);
         if byte & 0x80 != 0 {
             continue;
+        }
+        if byte == 0 && index > 0 && !allows_padding {
+            return Err(DecodeError::RemainingLength);
         }
         let frame = Frame { first_byte, header_len: index + 2, remaining_len };
         if frame.total_len() > max_packet_size {

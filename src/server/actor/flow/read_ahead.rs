@@ -73,7 +73,7 @@ impl ReadAhead {
             bytes.advance(skipped);
             let Some(byte) = bytes.split_off_first() else { return };
             self.header.push(*byte);
-            self.body_bytes = match codec::frame(&self.header, codec::MAX_PACKET_SIZE) {
+            self.body_bytes = match codec::frame_of_any_version(&self.header, codec::MAX_PACKET_SIZE) {
                 Ok(None) => continue,
                 Ok(Some(frame)) => frame.total_len() - self.header.len(),
                 // The connection ends at this packet.

@@ -85,7 +85,7 @@ impl PartialPacket {
 
     /// Bytes needed before decoding can progress. At least 1.
     pub(crate) fn missing(&self, max_packet_size: usize) -> usize {
-        match codec::frame(self.bytes(), max_packet_size) {
+        match codec::frame_of_any_version(self.bytes(), max_packet_size) {
             Ok(Some(frame)) => frame.total_len().saturating_sub(self.bytes().len()).max(1),
             Ok(None) => HEADER_LEN_MAX.saturating_sub(self.bytes().len()).max(1),
             Err(_) => usize::MAX,
@@ -101,7 +101,7 @@ impl PartialPacket {
         let needed = buffer.bytes.len() + bytes.len();
         if needed > buffer.bytes.capacity() {
             // Double the buffer, up to the packet's length.
-            let claimed = match codec::frame(&buffer.bytes, max_packet_size) {
+            let claimed = match codec::frame_of_any_version(&buffer.bytes, max_packet_size) {
                 Ok(Some(frame)) => frame.total_len(),
                 Ok(None) | Err(_) => 0,
             };

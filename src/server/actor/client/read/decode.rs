@@ -77,7 +77,7 @@ impl Client {
         let mut used = 0;
         while self.may_take(Input::Packet) {
             let rest = bytes.get(used..).unwrap_or_default();
-            match codec::frame(rest, self.machine.max_packet_size_bytes()) {
+            match codec::frame_of_any_version(rest, self.machine.max_packet_size_bytes()) {
                 Ok(Some(frame)) if rest.len() >= frame.total_len() => {
                     let packet = rest.get(..frame.total_len()).unwrap_or_default();
                     used += frame.total_len();
@@ -100,7 +100,7 @@ impl Client {
     /// Handles the complete packets in the connection's own buffer.
     pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
         while self.may_take(Input::Packet) && !self.reader.partial.is_empty() {
-            match codec::frame(self.reader.partial.bytes(), self.machine.max_packet_size_bytes()) {
+            match codec::frame_of_any_version(self.reader.partial.bytes(), self.machine.max_packet_size_bytes()) {
                 Ok(Some(frame)) if self.reader.partial.bytes().len() >= frame.total_len() => {
                     let packet = self.reader.partial.take(frame.total_len());
                     self.on_packet(frame, packet, ctx);
@@ -120,8 +120,12 @@ impl Client {
     /// Whether a complete packet is buffered and can be handled now.
     pub(super) fn has_packet_to_take(&self) -> bool {
         let kept = self.reader.partial.bytes();
-        let is_whole =
-            || codec::frame(kept, codec::MAX_PACKET_SIZE).ok().flatten().is_some_and(|frame| kept.len() >= frame.total_len());
+        let is_whole = || {
+            codec::frame_of_any_version(kept, codec::MAX_PACKET_SIZE)
+                .ok()
+                .flatten()
+                .is_some_and(|frame| kept.len() >= frame.total_len())
+        };
         !kept.is_empty() && !self.lifecycle.is_peer_gone() && self.may_take(Input::Packet) && is_whole()
     }
 
