@@ -1,7 +1,7 @@
 //! Translates the targets of earlier releases in log filters.
 //!
 //! A log target is a module path, such as `troupemq_cluster::membership`. Filters may also use the
-//! paths of commit 5cd2421, such as `troupemq::cluster::membership`, and those of commit f9ac5ac6.
+//! paths of commit 5cd2421, such as `troupemq::cluster::membership`, and those of later releases.
 
 /// Paths below `troupemq::` at commit 5cd2421, and the targets that their log events have at commit f9ac5ac6.
 const MOVED: &[(&str, &str)] = &[
@@ -72,9 +72,21 @@ const MOVED_IN_STORAGE: &[(&str, &str)] = &[
     ("stats", "troupemq_storage::interface::stats"),
 ];
 
+/// Paths below `troupemq_server::actor::client::` at commit 94c5fd8c, and the targets that their log events have now.
+const MOVED_IN_CLIENT: &[(&str, &str)] = &[
+    ("deliver", "troupemq_server::actor::client::outbound::deliver"),
+    ("effects", "troupemq_server::actor::client::connect::register"),
+    ("input", "troupemq_server::actor::client::read::decode"),
+    ("io", "troupemq_server::actor::client::read"),
+    ("output", "troupemq_server::actor::client::write"),
+    ("takeover", "troupemq_server::actor::client::connect::takeover"),
+];
+
 /// Appends a directive for each current target of each directive that has an earlier one.
 pub(crate) fn translate(filter: &str) -> String {
-    translate_below(&translate_below(filter, "troupemq::", MOVED), "troupemq_storage::", MOVED_IN_STORAGE)
+    let filter = translate_below(filter, "troupemq::", MOVED);
+    let filter = translate_below(&filter, "troupemq_storage::", MOVED_IN_STORAGE);
+    translate_below(&filter, "troupemq_server::actor::client::", MOVED_IN_CLIENT)
 }
 
 fn translate_below(filter: &str, prefix: &str, moved: &[(&str, &str)]) -> String {
@@ -122,6 +134,8 @@ mod tests {
             ("info,troupemq::cluster::transport=debug", "troupemq_cluster::transport::link", true),
             ("info,troupemq::actor=debug", "troupemq_server::actor::worker::hub", true),
             ("info,troupemq::actor=debug", "troupemq_server::listener", false),
+            ("info,troupemq::actor::settle=debug", "troupemq_server::actor::client::connect::takeover", true),
+            ("info,troupemq_server::actor::client::output=debug", "troupemq_server::actor::client::write", true),
             ("info,troupemq::edge::http=debug", "troupemq_http::http", true),
             ("info,troupemq::broker=debug", "troupemq::broker::stop", true),
             ("info,troupemq_cluster=debug", bootstrap, true),
