@@ -307,7 +307,7 @@ impl AuthService {
     pub fn notify_watchers(&self) {
         self.notify_callers();
         let mailboxes = self.watchers.lock().all();
-        mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
+        mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::RECHECK));
     }
 
     /// Like `notify_watchers`, for the connections that a change of the access table may concern.
@@ -317,7 +317,7 @@ impl AuthService {
         }
         self.notify_callers();
         let mailboxes = self.watchers.lock().of_records(&changes.keys);
-        mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::Timeout));
+        mailboxes.iter().for_each(|mailbox| mailbox.post(ClientItem::RECHECK));
     }
 
     /// Why `refresh` has found that a client may not stay.
