@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use troupemq_cluster::Cluster;
 use troupemq_cluster::clock::wall_ms;
-use troupemq_core::replica::backup::Restore;
 use troupemq_core::replica::{NodeId, since};
 use troupemq_server::actor::context::calls::CallError;
 use troupemq_server::service::ServiceContext;
