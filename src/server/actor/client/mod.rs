@@ -63,8 +63,8 @@ pub use subscribe::retained;
 
 /// Deregisters connections from their shard, even after the client actor is gone.
 pub mod deregister {
-    pub use super::close::deregister::propose;
-    pub use super::connect::registering::{Claim, NotRegistered, Registering};
+    pub use crate::actor::client::close::deregister::propose;
+    pub use crate::actor::client::connect::registering::{Claim, NotRegistered, Registering};
 }
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
