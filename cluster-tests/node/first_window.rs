@@ -1,10 +1,10 @@
 //! A resumed session gets its first window before the answer to any later packet.
 
-use troupemq_mqtt::QoS::AtLeastOnce;
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 use troupemq_mqtt::{Packet, codec};
 
 use crate::harness::SOON;
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -58,4 +58,33 @@ async fn a_ping_behind_the_connect_is_answered_after_a_whole_window_from_disk() 
         assert!(matches!(valve.next_packet(SOON).await, Ok(Packet::Publish(_))), "message {number}");
     }
     assert!(matches!(valve.next_packet(SOON).await, Ok(Packet::Pingresp)));
+}
+
+#[tokio::test]
+async fn a_device_that_leaves_during_a_large_first_window_has_all_its_packets_read() {
+    /// More than one turn handles.
+    const READINGS: usize = 600;
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let options = Options::v3("valve").persistent();
+    leave_session(&node, &options).await;
+    let mut office = Client::connect(node.mqtt(), &Options::v5("office")).await;
+    office.subscribe("valve/#", AtMostOnce).await;
+    // The window exceeds the socket's buffers.
+    for number in 0..20 {
+        office.publish("command", &vec![number; 500_000], AtLeastOnce).await;
+    }
+    let mut bytes = bytes::BytesMut::new();
+    for _ in 0..READINGS {
+        codec::encode(&Packet::Publish(publish("valve/reading", b"1", AtMostOnce).into()), options.version(), &mut bytes);
+    }
+    // DISCONNECT
+    bytes.extend_from_slice(&[0xE0, 0]);
+    let mut valve = Client::connect(node.mqtt(), &options.will("valve/will", "gone", 0)).await;
+    valve.send_bytes(&bytes).await.unwrap();
+    valve.reset();
+    for _ in 0..READINGS {
+        assert_eq!(office.message().await.topic, "valve/reading");
+    }
+    office.nothing().await;
 }

@@ -102,6 +102,11 @@ impl Client {
     /// Stops reading, and disconnects once all packets read so far are answered. A publisher thus
     /// gets an acknowledgement for every message that the broker accepted.
     pub(super) fn leave(&mut self, ctx: &mut Context<Self>) {
+        if self.reader.awaits_first_window() {
+            // The packets that have waited for it are read first. One may be a DISCONNECT.
+            self.reader.set_awaits_first_window(false);
+            return Self::after(super::timer::TIMEOUT_DELAY, ctx, Self::leave);
+        }
         self.lifecycle.drain();
         // A CONNECT that is being registered takes effect and produces an event, so it is answered
         // like any other packet instead of refused.

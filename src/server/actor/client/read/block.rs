@@ -18,6 +18,9 @@ pub(in crate::actor::client) enum Input {
 }
 
 /// Why input waits. A blocked socket is not polled, so each reason says what wakes the task instead.
+///
+/// A new reason that can last must not count against Keep Alive (`on_timer`). Nor may it hide a DISCONNECT from a takeover
+/// (`drive_new_requests`), a drain (`leave`) or a failed write (`end_after_failed_write`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadBlock {
     /// Reads are paused until `ClientItem::Read` arrives.

@@ -254,7 +254,9 @@ impl Client {
             self.reader.turn_packets = 0;
             let cx = &mut TaskContext::from_waker(&waker);
             let reads = (0..READS_MAX).take_while(|_| self.probe(READ_BUFFER_BYTES, ctx, cx) > 0).count();
-            if self.has_rate_backlog(reads > 0) {
+            // The socket holds many packets if reads were blocked, for example by a rate limit or the first window.
+            let is_open = self.acceptance.is_accepted() && !self.lifecycle.is_peer_gone() && !self.has_ended();
+            if is_open && (reads > 0 || !self.wants_input()) {
                 return Self::after(TIMEOUT_DELAY, ctx, Self::end_after_failed_write);
             }
         }

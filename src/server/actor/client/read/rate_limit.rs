@@ -82,16 +82,6 @@ impl Client {
         }
     }
 
-    /// Whether a connection whose write failed must be read again before it ends. Under rate limits,
-    /// its socket may hold many messages. `has_read` says whether the last attempt got bytes.
-    pub(super) fn has_rate_backlog(&self, has_read: bool) -> bool {
-        self.local.node().rate_limits.get().is_some()
-            && self.acceptance.is_accepted()
-            && !self.lifecycle.is_peer_gone()
-            && !self.has_ended()
-            && (has_read || !self.wants_input())
-    }
-
     /// Lowers the size of a read for a client that has rate limits.
     pub(super) fn rate_read_bytes(&self, max: usize) -> usize {
         let Some(limits) = self.local.node().rate_limits.get() else { return max };
