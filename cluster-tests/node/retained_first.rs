@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use troupemq_mqtt::Packet;
 use troupemq_mqtt::QoS::{self, AtLeastOnce, AtMostOnce};
 use troupemq_mqtt::packet::Publish;
 
@@ -74,4 +75,19 @@ async fn a_message_to_itself_shows_a_client_the_end_of_the_retained_messages() {
         subscriber.start_publish(publish("home/end", b"end", AtMostOnce)).await.unwrap();
         assert_eq!(states_before_the_first_live_message(&mut subscriber).await, TOPICS, "{}", options.client_id());
     }
+}
+
+#[tokio::test]
+async fn a_client_that_acknowledges_no_retained_message_still_gets_live_messages() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let mut meter = Client::connect(node.mqtt(), &Options::v5("meter")).await;
+    for topic in ["home/1", "home/2"] {
+        meter.publish_retained(topic, b"state", AtLeastOnce).await;
+    }
+    let mut subscriber = Client::connect(node.mqtt(), &Options::v5("subscriber").receive_maximum(1)).await;
+    subscriber.subscribe("home/#", AtLeastOnce).await;
+    assert!(matches!(subscriber.next_packet(SOON).await, Ok(Packet::Publish(first)) if first.retain));
+    meter.start_publish(publish("home/live", b"1", AtMostOnce)).await.unwrap();
+    assert!(matches!(subscriber.next_packet(SOON).await, Ok(Packet::Publish(live)) if live.topic == "home/live"));
 }

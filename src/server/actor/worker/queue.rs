@@ -236,6 +236,7 @@ impl Queue {
             }
             QueueItem::Tick => {
                 self.ticking = false;
+                self.own.retained.borrow_mut().iter_mut().for_each(|feed| feed.tick());
                 self.expire();
                 self.waiting.tick(&self.local, self.connection, raise_dropped(&self.local, self.grant.as_ref()));
             }

@@ -26,6 +26,9 @@ const REFILL_MESSAGES: usize = PAGE_MESSAGES / 2;
 const UNSENT_MAX: usize = 4 * PAGE_MESSAGES;
 /// Once live messages no longer wait for all retained ones, they get this many turns for each.
 const LIVE_TURNS: u8 = 7;
+/// After this many ticks in which no retained message was sent, a live message waits only for that of its own topic. The
+/// client may need a live message before it acknowledges more.
+const IDLE_TICKS_MAX: u8 = 6;
 /// Approximate memory for an unsent delivery, whose message is in the retained store anyway, and
 /// for a topic that a cursor skips.
 const DELIVERY_BYTES: usize = 96;
@@ -157,6 +160,8 @@ pub(crate) struct RetainedFeed {
     live_from_seq: u64,
     /// The turns that live messages have left. `None` while they wait for all retained messages.
     live_turns: Option<u8>,
+    /// The queue actor's ticks since a retained message was last sent.
+    idle_ticks: u8,
 }
 
 impl RetainedFeed {
@@ -175,6 +180,7 @@ impl RetainedFeed {
             live_from: None,
             live_from_seq,
             live_turns: None,
+            idle_ticks: 0,
             is_yielding: false,
         }
     }
@@ -336,6 +342,7 @@ impl RetainedFeed {
     pub(crate) fn pop(&mut self, quota: usize) -> Option<Delivery> {
         let next = self.ready.pop_front_if(|next| self.subacks == 0 && (quota > 0 || next.qos == QoS::AtMostOnce))?;
         self.live_turns = self.live_turns.map(|_| LIVE_TURNS);
+        self.idle_ticks = 0;
         Some(next)
     }
 
@@ -352,7 +359,11 @@ impl RetainedFeed {
 
     /// Whether live messages wait although no retained message can be sent now.
     pub(crate) fn holds_back_all(&self, is_filling: bool) -> bool {
-        !is_filling && self.live_turns.is_none() && self.precedes_live()
+        !is_filling && self.live_turns.is_none() && self.idle_ticks < IDLE_TICKS_MAX && self.precedes_live()
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.idle_ticks = self.idle_ticks.saturating_add(1);
     }
 
     /// Whether the live message with this arrival number must wait for an updated message of its topic.
@@ -422,6 +433,7 @@ impl RetainedFeed {
 
     /// Records that a retained message has left the replicated queue, sent or skipped.
     pub(crate) fn on_retained_entry(&mut self, topic: &str) {
+        self.idle_ticks = 0;
         if let Some(at) = self.superseded.iter().position(|superseded| superseded == topic) {
             self.superseded.swap_remove(at);
         } else if let Some(at) = self.stored.iter().position(|stored| stored.message.topic == topic) {
