@@ -120,7 +120,7 @@ async fn a_restore_publishes_no_will_of_a_user_that_it_leaves_out() {
     let backup = backups::upload(&new, &file);
     let arguments = ["backup", "restore", backups::id_of(&backup), "--without-access", "--url", api.base.as_str()];
     let output = Command::new(program()).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("may no longer publish this Will\n  deleted\n"), "{output:?}");
     assert_eq!(watcher.text().await, "kept");
     watcher.nothing().await;
 }

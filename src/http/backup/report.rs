@@ -106,7 +106,7 @@ fn detail(kind: ItemKind, reason: LeftOutReason) -> &'static str {
             ItemKind::Session => "the client keeps its present session, which has another Session Expiry Interval",
             ItemKind::Subscription => "the client keeps its present subscription to this filter, which has other options",
             ItemKind::RetainedMessage => "the topic keeps its newer retained message",
-            ItemKind::Will => "the client has a later connection, which has cancelled or replaced this Will",
+            ItemKind::Will => "the client has a later connection, or its user may no longer publish this Will",
             ItemKind::PacketIdentifier => "the client has a later connection, so this unfinished QoS 2 exchange is not resumed",
             ItemKind::RetainedDelivery => {
                 "the client has a later connection, and gets these retained messages if it subscribes again"
