@@ -271,11 +271,11 @@ fn check_own_fields(certificate: &X509Certificate<'_>, now: UnixTime, usage: Usa
     check_dates(certificate, now)?;
     for extension in certificate.extensions() {
         match extension.parsed_extension() {
-            ParsedExtension::ExtendedKeyUsage(allowed) => {
-                if !usage.is_in(allowed) && !allowed.any {
-                    return Err(CertificateError::InvalidPurpose);
-                }
+            ParsedExtension::ExtendedKeyUsage(allowed) if !usage.is_in(allowed) && !allowed.any => {
+                return Err(CertificateError::InvalidPurpose);
             }
+            // It may be critical, so it must not reach the last arms.
+            ParsedExtension::ExtendedKeyUsage(_) => {}
             ParsedExtension::BasicConstraints(_) | ParsedExtension::KeyUsage(_) | ParsedExtension::SubjectAlternativeName(_) => {}
             ParsedExtension::ParseError { .. } => return Err(CertificateError::BadEncoding),
             _ if extension.critical => return Err(CertificateError::UnhandledCriticalExtension),
