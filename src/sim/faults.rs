@@ -433,6 +433,21 @@ impl World {
         self.faults.refilling = Some(node);
     }
 
+    /// A start needs the payloads of retained messages and outbox events. If one is damaged, the program has the replica
+    /// refilled (`broker/restart.rs`), which a simulated node cannot do itself. Like the program, this waits for the other nodes.
+    pub(super) fn on_failed_start(&mut self, node: usize, error: &str) {
+        if !self.nodes[node].disk.has_damage() || !error.contains("the state cannot do without it") {
+            return self.oracle.fail(format!("node {node} failed to start: {error}"));
+        }
+        self.net.process_gone(node, true);
+        self.oracle.trace.record(self.now_ms, format_args!("node {node} needs a refill: {error}"));
+        self.nodes[node].restart_at_ms = Some(self.now_ms + 1_000);
+        if self.faults.refilling.is_none() && self.nodes.iter().all(|other| other.index == node || other.is_ready()) {
+            self.oracle.coverage.add("refills for damage", 1);
+            self.lose_disk_of(node);
+        }
+    }
+
     /// Flips a bit in each shard, or deletes one of its segments, on all nodes but one.
     fn damage_disks(&mut self, whole_segment: bool) {
         if self.faults.refilling.is_some() {

@@ -193,6 +193,10 @@ impl SimNode {
                 (parts, storage)
             })
         });
+        if started.is_err() {
+            // An actor that has not started does so when it is dropped, and its timers need the runtime.
+            system.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
+        }
         let turn = simulated::swap(None);
         match started {
             Ok(((local, cluster, node), storage)) => {

@@ -267,7 +267,7 @@ impl World {
         let net = Rc::clone(&self.net);
         self.oracle.trace.record(self.now_ms, format_args!("node {node} starts"));
         if let Err(error) = self.nodes[node].start(nodes, &self.settings, &net, &mut self.rng, self.now_ms) {
-            self.oracle.fail(format!("node {node} failed to start: {error}"));
+            self.on_failed_start(node, &error);
         }
     }
 
