@@ -166,6 +166,13 @@ fn print_report(report: &Report, damaged_messages: usize, out: &mut impl Write) 
         Some([]) => {
             write_line(out, "this is a single-node cluster, so no peer can refill it; restore the directory from a backup")
         }
+        Some(others @ [_, _, ..]) => write_line(
+            out,
+            format_args!(
+                "start the node, and its peers ({}) refill it; if it does not start, run `troupemq storage recover`",
+                others.join(", ")
+            ),
+        ),
         Some(others) => write_line(
             out,
             format_args!("run `troupemq storage recover` to refill this node from its peers ({})", others.join(", ")),
