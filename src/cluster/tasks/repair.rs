@@ -15,7 +15,7 @@ use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::raft::rpc::{MessageCopy, Request, Response};
 use crate::replica::repair::{Source, Wanted, channel_placeholder};
-use crate::replica::{NodeId, since};
+use crate::replica::{Command, NodeId, since};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 use crate::storage::StateStore;
@@ -212,22 +212,30 @@ impl Replica<'_> {
         self.node.damage.lost.fetch_add(lost, Ordering::Relaxed);
         let keys: Vec<Vec<u8>> = open.into_iter().map(|open| open.key).collect();
         let discards = || self.shard.read(|state| state.discards_of_damaged(&keys)).unwrap_or_default();
-        let mut submitted = 0_u64;
+        let mut before = 0_u64;
+        let mut outcome = Ok(());
         for (command, messages) in discards() {
-            if command.since() > self.node.cluster_version() {
-                return Err(std::io::Error::other("giving up a message needs cluster version 8; finish the upgrade"));
+            before += messages;
+            if outcome.is_ok() {
+                outcome = self.discard(command).await;
             }
-            let outcome = self.shard.submitter.submit(command, &self.group.view(), None).map_err(std::io::Error::other)?;
-            outcome.await.map_err(std::io::Error::other)?.map_err(std::io::Error::other)?;
-            submitted += messages;
         }
         // A command has no effect if its client has connected meanwhile. The next round repeats it.
-        let discarded = submitted.saturating_sub(discards().iter().map(|(_, messages)| messages).sum());
+        let discarded = before.saturating_sub(discards().iter().map(|(_, messages)| messages).sum());
         self.node.damage.lost.fetch_add(discarded, Ordering::Relaxed);
         lost += discarded;
+        outcome?;
         // A backup waits until the records are gone.
         let group = Arc::clone(self.group);
         blocking(move || group.applied_state().write()).await??;
         Ok(lost > 0)
+    }
+
+    async fn discard(&self, command: Command) -> std::io::Result<()> {
+        if command.since() > self.node.cluster_version() {
+            return Err(std::io::Error::other("giving up a message needs cluster version 8; finish the upgrade"));
+        }
+        let outcome = self.shard.submitter.submit(command, &self.group.view(), None).map_err(std::io::Error::other)?;
+        outcome.await.map_err(std::io::Error::other)?.map(drop).map_err(std::io::Error::other)
     }
 }
