@@ -155,7 +155,8 @@ async fn a_single_node_gives_up_only_the_damaged_messages_and_takes_a_backup() {
     flip(&node, 13, SMALL);
     flip(&node, 14, LARGE);
     let check = script::run(Command::new(program()).args(["storage", "check", "--data"]).arg(node.data()), SOON);
-    let names_both = check.stdout.contains("message 14 in the queue of client \"small\"") && check.stdout.contains("a payload");
+    let names_both = check.stdout.contains("message 14 in the queue of client \"small\"")
+        && check.stdout.contains("message 15 in the queue of client \"large\" has a damaged payload");
     assert!(check.code == Some(1) && names_both && check.stdout.contains("2 problems found"), "{check:?}");
 
     node.start();

@@ -1,12 +1,14 @@
 //! `troupemq storage`: checks or recovers the data directory of a stopped node.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Subcommand};
 
-use crate::storage::check::{self, Report};
+use crate::replica::repair::{DamagedPayloads, describe};
+use crate::storage::check::{self, Report, Seen};
 use crate::storage::recover::{self, IdentityPolicy, Recovery};
 
 use super::write_line;
@@ -113,11 +115,23 @@ fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let beside = data.canonicalize().ok().and_then(|data| Some(data.parent()?.to_owned()));
     let places: Vec<PathBuf> = beside.into_iter().chain([std::env::temp_dir(), PathBuf::from("/dev/shm")]).collect();
     let mut messages = 0;
+    let mut payloads: BTreeMap<u16, DamagedPayloads> = BTreeMap::new();
     // A lost segment holds very many, so they are not collected.
-    let mut print_message = |key: Option<&[u8]>, place: String| {
-        messages += 1;
-        let what = key.map_or_else(|| "the Raft log".to_owned(), crate::replica::repair::describe);
-        write_line(out, format_args!("damaged: {what}: {place}"));
+    let mut print_message = |seen: Seen<'_>| match seen {
+        Seen::DamagedLog { place } => {
+            messages += 1;
+            write_line(out, format_args!("damaged: the Raft log: {place}"));
+        }
+        Seen::DamagedMessage { group, key, place } => {
+            messages += 1;
+            payloads.entry(group).or_default().add(key);
+            write_line(out, format_args!("damaged: {}: {place}", describe(key)));
+        }
+        Seen::Intact { group, key, value } => {
+            if payloads.get(&group).is_some_and(|payloads| payloads.are_needed_by(key, value)) {
+                write_line(out, format_args!("{} has a damaged payload", describe(key)));
+            }
+        }
     };
     match check::run_with(data, &places, Some(crate::cluster::purge_mark_of), &mut print_message) {
         Ok(report) => {

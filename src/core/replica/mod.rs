@@ -90,7 +90,7 @@ pub mod queue_read {
 /// Copies of damaged records.
 #[doc(hidden)]
 pub mod repair {
-    pub use super::state::repair::{CopyRead, Source, Wanted, channel_placeholder, describe};
+    pub use super::state::repair::{CopyRead, DamagedPayloads, Source, Wanted, channel_placeholder, describe};
 }
 
 /// The retained messages for a new subscription, page by page.

@@ -9,26 +9,21 @@ use crate::interface::repair::{Checked, Scanned};
 const RECORD_BYTES_MIN: u64 = 256;
 
 impl FileStates {
-    /// Reads all records of a group, and returns the number of readable ones. `found` gets each error, with the key if
-    /// the damage is repairable. Stops early if the engine cannot continue.
-    pub(crate) fn check(&self, group: u16, found: &mut dyn FnMut(Option<&[u8]>, StorageError)) -> u64 {
-        let (mut records, found) = (0, std::cell::RefCell::new(found));
-        let mut count = |key: &[u8], scanned: Scanned<'_>| {
-            match scanned {
-                Scanned::Intact(_) => records += 1,
-                Scanned::Damaged(_, error) => found.borrow_mut()(Some(key), error),
-            }
+    /// Visits all records of a group. `unreadable` gets each error that is not repairable. Stops early if the engine cannot
+    /// continue.
+    pub(crate) fn check(&self, group: u16, visit: &mut dyn FnMut(&[u8], Scanned<'_>), unreadable: &mut dyn FnMut(StorageError)) {
+        let mut visit = |key: &[u8], scanned: Scanned<'_>| {
+            visit(key, scanned);
             Ok(true)
         };
         let mut report = |error| {
-            found.borrow_mut()(None, error);
+            unreadable(error);
             Ok(())
         };
-        if let Err(error) = View::current(&self.shared, group).and_then(|view| view.scan(Detail::Value, &mut count, &mut report))
+        if let Err(error) = View::current(&self.shared, group).and_then(|view| view.scan(Detail::Value, &mut visit, &mut report))
         {
-            found.borrow_mut()(None, error);
+            unreadable(error);
         }
-        records
     }
 }
 

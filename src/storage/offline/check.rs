@@ -15,7 +15,7 @@ use crate::engine::journal_reset;
 use crate::file_log::{self, FileLogs, Opening, log_segments};
 use crate::file_state::FileStates;
 use crate::interface::error::{DAMAGE_ADVICE, StorageError};
-use crate::interface::repair::PurgeMarkOf;
+use crate::interface::repair::{PurgeMarkOf, Scanned};
 use crate::interface::space::fits;
 use crate::interface::stats::Health;
 use crate::store::{log_repair, read_mark};
@@ -54,28 +54,48 @@ pub struct GroupReport {
     pub records: u64,
 }
 
-/// Gets damage that a node repairs by itself: the key of a message or `None` for the log, and the file and position.
+/// What a check has read, other than the damage in its report. `place` names a file and a position.
 #[doc(hidden)]
-pub type Repairable<'a> = dyn FnMut(Option<&[u8]>, String) + 'a;
+#[derive(Debug)]
+pub enum Seen<'a> {
+    /// Damage in a log that a start can rebuild.
+    DamagedLog {
+        place: String,
+    },
+    /// A damaged message, which a running node repairs.
+    DamagedMessage {
+        group: u16,
+        key: &'a [u8],
+        place: String,
+    },
+    Intact {
+        group: u16,
+        key: &'a [u8],
+        value: &'a [u8],
+    },
+}
 
 /// Checks the directory. Damage goes into the report, and an error means that the check could not
 /// run. The scratch copy is made in the first directory of `scratch` that has space for it.
 pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
     let (mut first, mut more) = (Vec::new(), 0_u64);
-    let mut keep = |_: Option<&[u8]>, text| if first.len() < FINDINGS_MAX { first.push(text) } else { more += 1 };
+    let mut keep = |seen: Seen<'_>| {
+        let Seen::DamagedMessage { place, .. } = seen else { return };
+        if first.len() < FINDINGS_MAX { first.push(place) } else { more += 1 }
+    };
     let mut report = run_with(path, scratch, None, &mut keep)?;
     report.damage.extend(first.into_iter().chain((more > 0).then(|| format!("{more} more messages are damaged"))));
     Ok(report)
 }
 
-/// Like `run`, but damaged messages, which a running node repairs, go to `message` and not into the report. With
+/// Like `run`, but damaged messages, which a running node repairs, go to `visit` and not into the report. With
 /// `purge_mark_of`, so does damage in a log that a start can rebuild.
 #[doc(hidden)]
 pub fn run_with(
     path: &Path,
     scratch: &[PathBuf],
     purge_mark_of: Option<PurgeMarkOf>,
-    message: &mut Repairable<'_>,
+    visit: &mut dyn FnMut(Seen<'_>),
 ) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
@@ -117,7 +137,7 @@ pub fn run_with(
     if let (Err(error), Some(purge_mark_of)) = (&logs, purge_mark_of)
         && log_repair::rebuild(&copy.path, error, opening, state_closed_at, purge_mark_of)
     {
-        message(None, found.text(error));
+        visit(Seen::DamagedLog { place: found.text(error) });
         wal = Arc::new(Wal::new(&copy.path, groups));
         logs = open_logs(&wal);
     }
@@ -126,7 +146,7 @@ pub fn run_with(
         Err(error) => found.add(&error),
     }
     match FileStates::open(copy.path.join("state"), groups, true, state_closed_at, health, wal) {
-        Ok(states) => (0..groups).for_each(|group| check_state(&states, group, &mut found, message)),
+        Ok(states) => (0..groups).for_each(|group| check_state(&states, group, &mut found, visit)),
         Err(error) => found.add(&error),
     }
     Ok(report)
@@ -157,12 +177,17 @@ fn check_log(logs: &FileLogs, group: u16, found: &mut Findings<'_>) {
     found.report.groups[usize::from(group)].entries = entries;
 }
 
-fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>, message: &mut Repairable<'_>) {
+fn check_state(states: &FileStates, group: u16, found: &mut Findings<'_>, visit: &mut dyn FnMut(Seen<'_>)) {
     let mut faults = Faults::default();
-    let records = states.check(group, &mut |key, error| match key {
-        Some(key) => message(Some(key), found.text(&error)),
-        None => faults.add(error),
-    });
+    let mut records = 0;
+    let mut on_record = |key: &[u8], scanned: Scanned<'_>| match scanned {
+        Scanned::Intact(value) => {
+            records += 1;
+            visit(Seen::Intact { group, key, value });
+        }
+        Scanned::Damaged(_, error) => visit(Seen::DamagedMessage { group, key, place: found.text(&error) }),
+    };
+    states.check(group, &mut on_record, &mut |error| faults.add(error));
     found.add_all(&format!("state of {}", group_name(group)), faults);
     found.report.groups[usize::from(group)].records = records;
 }

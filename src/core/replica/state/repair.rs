@@ -3,7 +3,7 @@
 //! Replicas store the same messages in different records (`sharing`). So a replica asks for a message by its queue and
 //! position, and makes its own record from the answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,8 +18,8 @@ use crate::replica::outbox::{OutboxEvent, message_of_event};
 use crate::replica::payloads::{DiskReader, PART_BYTES};
 use crate::replica::queues::{QueueEntry, Slot, decode_entry};
 use crate::replica::records::{
-    ChannelRecord, PayloadId, Position, QueueOwner, ReadError, RecordKey, decode, decode_part, encode, encode_part,
-    encode_referring,
+    ChannelRecord, PayloadId, Position, QueueOwner, ReadError, RecordKey, decode, decode_part, decode_with_reference, encode,
+    encode_part, encode_referring,
 };
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce};
 
@@ -349,12 +349,34 @@ pub fn channel_placeholder(summary: &[u8]) -> Option<Vec<u8>> {
     channel::placeholder(summary)
 }
 
+/// The damaged payloads that a scan of one shard's records has met. Payloads come before the records that refer to them.
+#[derive(Debug, Default)]
+pub struct DamagedPayloads(BTreeSet<PayloadId>);
+
+impl DamagedPayloads {
+    /// Notes a damaged record, if it is a part of a payload.
+    pub fn add(&mut self, key: &[u8]) {
+        self.0.extend(RecordKey::decode(key).ok().as_ref().and_then(payload_of));
+    }
+
+    /// Whether an intact record is a queued or retained message with one of these payloads.
+    pub fn are_needed_by(&self, key: &[u8], value: &[u8]) -> bool {
+        let reference = match RecordKey::decode(key) {
+            Ok(RecordKey::Entry(..)) => decode_entry(key, value).map(|(_, reference)| reference),
+            Ok(RecordKey::Retained(_)) => decode_with_reference::<Message>(key, value).map(|(_, reference)| reference),
+            _ => return false,
+        };
+        reference.ok().flatten().is_some_and(|reference| self.0.contains(&reference.id))
+    }
+}
+
 /// Names the message in a record, without its state.
 pub fn describe(key: &[u8]) -> String {
     match RecordKey::decode(key) {
         Ok(RecordKey::Entry(QueueOwner::Session(client), seq)) => format!("message {seq} in the queue of client {client:?}"),
         Ok(RecordKey::Entry(QueueOwner::Group(group), seq)) => format!("message {seq} in the queue of {:?}", group.full()),
         Ok(RecordKey::Channel(ChannelRecord::Message(id, number))) => format!("message {number} of KubeMQ channel {id}"),
+        Ok(RecordKey::Retained(topic)) => format!("the retained message of {topic:?}"),
         Ok(RecordKey::PayloadPart(..)) => "a payload".to_owned(),
         _ => format!("record {}", key.escape_ascii()),
     }
