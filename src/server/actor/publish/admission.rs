@@ -38,14 +38,16 @@ pub(crate) struct Request<'a> {
     pub(crate) offer: Option<Offer<'a>>,
 }
 
-pub(crate) enum Admission {
-    Accept(Reservations),
+pub(crate) enum Admission<'a> {
+    Accept(Reservations<'a>),
     Wait(Wait),
     Refuse(Refusal),
 }
 
-/// What an accepted message holds until it is stored. Only `admit` creates it, and only on a node with a cluster.
-pub(crate) struct Reservations {
+/// What an accepted message holds until it is stored. Only `admit` creates it.
+pub(crate) struct Reservations<'a> {
+    /// Routing uses this one, so no message is accepted before the node has a cluster.
+    pub(super) cluster: &'a Cluster,
     outcome: Outcome,
     pub(super) disk: Option<Charge>,
     /// Without it, the message is not retained.
@@ -53,9 +55,9 @@ pub(crate) struct Reservations {
     pub(super) overflowing: Overflowing,
 }
 
-impl Reservations {
-    fn empty(outcome: Outcome) -> Self {
-        Self { outcome, disk: None, retained: None, overflowing: Overflowing::default() }
+impl<'a> Reservations<'a> {
+    fn empty(cluster: &'a Cluster, outcome: Outcome) -> Self {
+        Self { cluster, outcome, disk: None, retained: None, overflowing: Overflowing::default() }
     }
 
     pub(super) fn may_queue(&self) -> bool {
@@ -103,7 +105,12 @@ impl Refusal {
 }
 
 /// Applies backpressure and all limits to a message, and counts what they refuse.
-pub(crate) fn admit(node: &ServerContext, message: &Arc<Message>, matches: &Matches, request: Request<'_>) -> Admission {
+pub(crate) fn admit<'a>(
+    node: &'a ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    request: Request<'_>,
+) -> Admission<'a> {
     let Some(cluster) = node.cluster() else { return Admission::Refuse(Refusal::NoCluster) };
     let overflowing = match request.offer.map(|offer| backpressure::check(offer, message, matches, request.exchange.is_some())) {
         Some(Err(wait)) => return Admission::Wait(wait),
@@ -112,10 +119,10 @@ pub(crate) fn admit(node: &ServerContext, message: &Arc<Message>, matches: &Matc
     };
     match reserve(node, cluster, message, matches, request) {
         Ok(reservations) => Admission::Accept(Reservations { overflowing, ..reservations }),
-        Err(_) if is_resend(node, cluster, request) => Admission::Accept(Reservations::empty(Outcome::Resend)),
+        Err(_) if is_resend(node, cluster, request) => Admission::Accept(Reservations::empty(cluster, Outcome::Resend)),
         Err(limit) => match storage_to_omit(limit, message, request) {
             Some(Storage::Retention) => accept_without_retention(node, cluster, message, matches, request),
-            Some(Storage::Queues) => accept_without_queues(node, message, matches),
+            Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches),
             None => refuse(node, message, matches, request, limit),
         },
     }
@@ -137,25 +144,30 @@ fn storage_to_omit(limit: Refusal, message: &Message, request: Request<'_>) -> O
 }
 
 /// The message still needs space in its queues, so the other limits apply.
-fn accept_without_retention(
+fn accept_without_retention<'a>(
     node: &ServerContext,
-    cluster: &Cluster,
+    cluster: &'a Cluster,
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
-) -> Admission {
+) -> Admission<'a> {
     retained_limits::raise_not_retained(node, message);
     let message = &Arc::new(Message { retain: false, ..Message::clone(message) });
     match reserve(node, cluster, message, matches, request) {
         Ok(reserved) => Admission::Accept(Reservations { outcome: Outcome::AcceptWithout(Storage::Retention), ..reserved }),
         Err(limit) if storage_to_omit(limit, message, request) == Some(Storage::Queues) => {
-            accept_without_queues(node, message, matches)
+            accept_without_queues(node, cluster, message, matches)
         }
         Err(limit) => refuse(node, message, matches, request, limit),
     }
 }
 
-fn accept_without_queues(node: &ServerContext, message: &Arc<Message>, matches: &Matches) -> Admission {
+fn accept_without_queues<'a>(
+    node: &ServerContext,
+    cluster: &'a Cluster,
+    message: &Arc<Message>,
+    matches: &Matches,
+) -> Admission<'a> {
     node.metrics.disk.refused_messages_total.inc();
     report_not_queued(node, message, matches);
     if message.publisher().is_none() {
@@ -163,10 +175,16 @@ fn accept_without_queues(node: &ServerContext, message: &Arc<Message>, matches: 
     } else if message.retain {
         retained_limits::raise_not_retained(node, message);
     }
-    Admission::Accept(Reservations::empty(Outcome::AcceptWithout(Storage::Queues)))
+    Admission::Accept(Reservations::empty(cluster, Outcome::AcceptWithout(Storage::Queues)))
 }
 
-fn refuse(node: &ServerContext, message: &Arc<Message>, matches: &Matches, request: Request<'_>, refusal: Refusal) -> Admission {
+fn refuse(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    request: Request<'_>,
+    refusal: Refusal,
+) -> Admission<'static> {
     match refusal {
         Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
         Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
@@ -190,13 +208,13 @@ fn report_not_queued(node: &ServerContext, message: &Arc<Message>, matches: &Mat
 }
 
 /// Reserves what the message needs, or returns the first limit that it would exceed.
-fn reserve(
+fn reserve<'a>(
     node: &ServerContext,
-    cluster: &Cluster,
+    cluster: &'a Cluster,
     message: &Message,
     matches: &Matches,
     request: Request<'_>,
-) -> Result<Reservations, Refusal> {
+) -> Result<Reservations<'a>, Refusal> {
     let mut sessions = matches.clients.iter().filter(|found| is_stored_for(message, found)).map(|found| &found.route);
     let mut groups =
         matches.groups.iter().filter(|found| message.qos.min(found.qos) != QoS::AtMostOnce).map(|found| &found.group);
@@ -205,7 +223,7 @@ fn reserve(
     let is_from_client = message.publisher().is_some();
     let is_retained = message.retain && is_from_client;
     let via_outbox = request.exchange.is_some();
-    let mut reservations = Reservations::empty(Outcome::Accept);
+    let mut reservations = Reservations::empty(cluster, Outcome::Accept);
     if queues > 0 && is_from_client && node.exceeds_stored_bytes(message.size_bytes()) {
         return Err(Refusal::StoredBytes);
     }

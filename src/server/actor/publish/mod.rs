@@ -62,14 +62,6 @@ pub enum Published {
     Stored(Stored),
 }
 
-impl Published {
-    /// The result on a node that has no cluster yet.
-    #[cold]
-    fn unavailable() -> Self {
-        Self::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))))
-    }
-}
-
 /// Publishes a message to local clients, peers, replicated queues and the retained store.
 ///
 /// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed. So
@@ -90,12 +82,12 @@ fn without_waiting(
     node: &ServerContext,
     message: &Arc<Message>,
     request: Request<'_>,
-    route: impl FnOnce(&Matches, Reservations) -> Published,
+    route: impl FnOnce(&Matches, Reservations<'_>) -> Published,
 ) -> Published {
     let matches = matches(node, message);
     match admit(node, message, &matches, request) {
         Admission::Accept(reservations) => route(&matches, reservations),
-        Admission::Refuse(Refusal::NoCluster) => Published::unavailable(),
+        Admission::Refuse(Refusal::NoCluster) => Published::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable)))),
         Admission::Refuse(refusal) => Published::Done(refusal.code()),
         Admission::Wait(_) => unreachable!("only a request with an offer waits"),
     }
@@ -106,7 +98,7 @@ pub(crate) fn route(
     node: &ServerContext,
     message: &Arc<Message>,
     matches: &Matches,
-    reservations: Reservations,
+    reservations: Reservations<'_>,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
     if post_directly(node, message, matches, &reservations) {
@@ -116,7 +108,12 @@ pub(crate) fn route(
 }
 
 /// Routes a message that goes to one local connection and is not stored, as most do. Returns false for any other.
-pub(crate) fn post_directly(node: &ServerContext, message: &Arc<Message>, matches: &Matches, reserved: &Reservations) -> bool {
+pub(crate) fn post_directly(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    reserved: &Reservations<'_>,
+) -> bool {
     if let Some(only) = reserved.overflowing.only_client(matches)
         && reserved.retained.is_none()
         && !topic_name::is_reserved(&message.topic)
@@ -157,14 +154,13 @@ pub(crate) fn route_via_outbox(
     message: &Arc<Message>,
     (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
     matches: &Matches,
-    reservations: Reservations,
+    reservations: Reservations<'_>,
     sequence: &Arc<PublishSequence>,
 ) -> Published {
-    let Some(cluster) = node.cluster() else { return Published::unavailable() };
     if reservations.is_resend() {
         return Published::Done(ReasonCode::Success);
     }
-    let Reservations { disk: charge, retained: reserved, .. } = reservations;
+    let Reservations { cluster, disk: charge, retained: reserved, .. } = reservations;
     let code = code_of(matches);
     let dead = !matches.any;
     let shard = node.shard_of(client);

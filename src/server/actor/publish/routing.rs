@@ -24,6 +24,7 @@ use super::{Plan, Published, Submitted, code_of, forward, hand_to_hubs};
 /// An admitted message whose destinations are known.
 pub(crate) struct Routing<'a> {
     node: &'a ServerContext,
+    cluster: &'a Cluster,
     message: &'a Arc<Message>,
     matches: &'a Matches,
     plan: Plan,
@@ -32,10 +33,15 @@ pub(crate) struct Routing<'a> {
 }
 
 impl<'a> Routing<'a> {
-    pub(crate) fn new(node: &'a ServerContext, message: &'a Arc<Message>, matches: &'a Matches, reserved: Reservations) -> Self {
+    pub(crate) fn new(
+        node: &'a ServerContext,
+        message: &'a Arc<Message>,
+        matches: &'a Matches,
+        reserved: Reservations<'a>,
+    ) -> Self {
         let may_queue = reserved.may_queue();
-        let Reservations { disk: charge, retained, overflowing, .. } = reserved;
-        let mut routing = Self { node, message, matches, plan: Plan::default(), charge, retained };
+        let Reservations { cluster, disk: charge, retained, overflowing, .. } = reserved;
+        let mut routing = Self { node, cluster, message, matches, plan: Plan::default(), charge, retained };
         let plan = &mut routing.plan;
         let clients = (0..).zip(&matches.clients).filter(|(index, _)| !overflowing.has(*index));
         let clients = clients.filter(|(_, found)| plan.add_client(node, message, found)).count();
@@ -89,8 +95,8 @@ impl<'a> Routing<'a> {
 
     /// Submits the message's commands, and passes it to its other receivers.
     pub(crate) fn submit(mut self, sequence: Option<&Arc<PublishSequence>>) -> Published {
-        let (node, message, matches, code) = (self.node, self.message, self.matches, code_of(self.matches));
-        let Some(cluster) = node.cluster() else { return Published::unavailable() };
+        let Self { node, cluster, message, matches, .. } = self;
+        let code = code_of(matches);
         let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
         stored.extend(self.retained.take().map(|reserved| retain(node, cluster, message, reserved, sequence)));
         for (shard, targets) in self.plan.shards.drain(..) {
