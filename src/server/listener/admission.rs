@@ -36,9 +36,9 @@ const VERSION_BYTES: usize = 16;
 
 static OVER_RATE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// The admission control of one listener.
+/// Limits the rate of new connections on one listener.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(super) struct ConnectLimiter {
     listener: String,
     /// Shared by the accept loops on all arbiters. `None` if the protection is off.
     rate: Option<TokenBucket>,
@@ -66,7 +66,7 @@ pub(super) struct Refusal {
     _permit: Permit,
 }
 
-impl Admission {
+impl ConnectLimiter {
     pub(super) fn new(listener: String, limit: Option<ConnectOverload>) -> Self {
         let (delayed, refusals) = (Arc::default(), Arc::default());
         let rate = limit.map(|limit| TokenBucket::new(limit.rate, limit.burst));
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn connections_beyond_the_rate_wait_or_are_refused_and_slots_are_released() {
         let metrics = Metrics::new().unwrap();
-        let admission = Admission::new("l".to_owned(), Some(ConnectOverload { rate: 1.0, burst: 3.0 }));
+        let admission = ConnectLimiter::new("l".to_owned(), Some(ConnectOverload { rate: 1.0, burst: 3.0 }));
         let mut outcomes: Vec<_> = (0..12).map(|_| admission.admit(&metrics.own)).collect();
         let of = |outcomes: &[Admitted], kind: fn(&Admitted) -> bool| outcomes.iter().filter(|o| kind(o)).count();
         assert_eq!(of(&outcomes, |o| matches!(o, Admitted::Now)), 3);
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn without_a_limit_every_connection_is_admitted() {
         let metrics = Metrics::new().unwrap();
-        let admission = Admission::new("l".to_owned(), None);
+        let admission = ConnectLimiter::new("l".to_owned(), None);
         assert!((0..10_000).all(|_| matches!(admission.admit(&metrics.own), Admitted::Now)));
     }
 

@@ -30,7 +30,7 @@ use crate::config::TopicGrammar;
 use crate::config::settings::{ListenerKind, ListenerOptions, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
-use admission::{Admission, Admitted};
+use admission::{Admitted, ConnectLimiter};
 use connection::{Endpoint, HandshakeFailed, Opened};
 use open_files::FileBudget;
 use tls::reload::{self, Reloader};
@@ -120,7 +120,7 @@ pub fn start_with(
     let failed = |address| move |source| ListenerError::Bind { name: settings.name.clone(), address, source };
     let mut sockets = socket::bind(wanted, arbiters.len().max(1), options.ipv6_only).map_err(failed(wanted))?;
     let address = sockets.first().map_or(Ok(wanted), |s| s.local_addr()).map_err(failed(wanted))?;
-    let admission = Arc::new(Admission::new(settings.name.clone(), settings.connect_overload));
+    let admission = Arc::new(ConnectLimiter::new(settings.name.clone(), settings.connect_overload));
     let kind = match (&settings.kind, &settings.tls) {
         (ListenerKind::Tcp, None) => "TCP Listener",
         (ListenerKind::Tcp, Some(_)) => "TCP Listener with TLS",
@@ -179,7 +179,7 @@ async fn accept(
     local: Rc<Local>,
     stop: CancellationToken,
     listener: Arc<Listener>,
-    admission: Arc<Admission>,
+    admission: Arc<ConnectLimiter>,
     files: FileBudget,
 ) {
     socket::accept_loop(socket, stop.clone(), |stream, peer| {

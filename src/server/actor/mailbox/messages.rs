@@ -11,6 +11,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, SubscriptionIds};
+use crate::queue::dispatch::MemberKey;
 use crate::replica::{ConnectionRef, ShardId};
 use crate::signal::ConnectionFacts;
 
@@ -192,7 +193,7 @@ pub enum GroupItem {
     /// A member refused an entry, usually because its window is full.
     Refused {
         seq: u64,
-        member: (u64, u64, u64),
+        member: MemberKey,
     },
     Stop,
 }
