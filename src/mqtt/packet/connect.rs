@@ -32,6 +32,12 @@ impl Connect {
         !self.protocol.is_v5() && self.properties.session_expiry_interval == BRIDGE_MARK
     }
 
+    /// The Session Expiry Interval that the client sent. Read it here, because the property also marks a bridge.
+    #[doc(hidden)]
+    pub fn session_expiry_interval(&self) -> Option<u32> {
+        self.properties.session_expiry_interval.filter(|_| self.protocol.is_v5())
+    }
+
     /// Makes [`Self::is_bridge`] true. Has no effect in MQTT 5.
     pub fn mark_as_bridge(&mut self) {
         if !self.protocol.is_v5() {

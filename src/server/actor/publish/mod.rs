@@ -5,7 +5,8 @@
 //!
 //! - The MongoDB sink meets it only in `session_target`, where its queue entry gets a routing time.
 //! - Sparkplug follows it: the caller passes a routed birth to `sparkplug::with_certificate`, which publishes a second message.
-//! - KubeMQ has no code here. Its gRPC subscribers are live subscribers, like those of SSE.
+//! - KubeMQ has no code here. Its MQTT clients branch off earlier, in `Client::run_with_grammar`, and its gRPC
+//!   subscribers are live subscribers, like those of SSE.
 
 pub(crate) mod admission;
 pub(crate) mod backpressure;
@@ -19,7 +20,8 @@ mod releases;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
 mod routing;
-mod routing_time;
+#[doc(hidden)]
+pub mod routing_time;
 pub(crate) mod run;
 pub(crate) mod sparkplug;
 
@@ -271,11 +273,7 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
         client: found.route.client.clone(),
         qos,
         retain: message.retain && found.retain_as_published,
-        subscription_ids: if routing_time::is_mongodb_sink(&found.route.client) {
-            routing_time::stamp(message)
-        } else {
-            found.subscription_ids.clone()
-        },
+        subscription_ids: routing_time::subscription_ids(message, found),
         retained_origin: false,
     })
 }

@@ -11,6 +11,8 @@ use smallvec::smallvec;
 use crate::cluster::clock::wall_ns;
 use crate::mqtt::{Message, SubscriptionIds};
 use crate::replica::consumer;
+use crate::replica::session::QueueEntry;
+use crate::routing::ClientMatch;
 
 /// The queues of other consumers do without the clock read and the bytes.
 const TIMED_CONSUMER: &str = "mongodb";
@@ -21,12 +23,20 @@ thread_local! {
     static LAST_NS: Cell<u64> = const { Cell::new(0) };
 }
 
-pub(super) fn is_mongodb_sink(client: &str) -> bool {
-    consumer::name_of(client) == Some(TIMED_CONSUMER)
+/// What the queue entry for a matched subscription stores as its Subscription Identifiers.
+#[inline]
+pub(super) fn subscription_ids(message: &Message, found: &ClientMatch) -> SubscriptionIds {
+    if consumer::name_of(&found.route.client) == Some(TIMED_CONSUMER) { stamp(message) } else { found.subscription_ids.clone() }
+}
+
+/// For an entry of the sink's queue, the nanoseconds from `received_at_ms` to its routing. `None` if a node of an
+/// older release routed it.
+pub fn of(entry: &QueueEntry) -> Option<u32> {
+    entry.subscription_ids.first().copied()
 }
 
 /// The current time, as the sink's queue entry holds it.
-pub(super) fn stamp(message: &Message) -> SubscriptionIds {
+fn stamp(message: &Message) -> SubscriptionIds {
     let now_ns = after(LAST_NS.get(), wall_ns());
     LAST_NS.set(now_ns);
     let since_ns = now_ns.saturating_sub(message.received_at_ms.saturating_mul(1_000_000));
