@@ -220,12 +220,19 @@ async fn publishers_do_not_wait_for_a_lone_slow_clean_session_or_without_backpre
 }
 
 #[tokio::test]
-async fn with_always_a_slow_worker_loses_nothing_beside_an_offline_session() {
+async fn with_always_a_slow_worker_loses_messages_only_beside_a_connected_subscriber() {
     let node = Node::ready(queues(&format!("{SHORT}<backpressure>always</backpressure>")));
     subscriber(node.mqtt(), &Options::v5("away").persistent(), "t").await.disconnect().await;
     slow(node.mqtt(), Options::v5("worker"), "t", 150, usize::MAX).await;
     acknowledged(&mut burst(node.mqtt(), "t", 100).await).await;
     assert_eq!([RELEASES, DROPPED].map(|name| node.metric(name)), [0.0; 2]);
+
+    let mut healthy = subscriber(node.mqtt(), &Options::v5("healthy"), "t").await;
+    // Clean Start ends the offline session, whose queue would overflow too.
+    Client::connect(node.mqtt(), &Options::v5("away")).await.disconnect().await;
+    let _publisher = burst(node.mqtt(), "t", 200).await;
+    expect(&mut healthy, 0..200).await;
+    wait::until("the worker's queue overflows", SOON, || (node.metric(DROPPED) > 0.0).then_some(()));
 }
 
 #[tokio::test]

@@ -37,7 +37,7 @@
 //!
 //! One reading can cause several transitions. A release lasts while any of its reasons holds, and an empty queue is
 //! neither slow nor stalled. The caller discards the monitor of a receiver that disconnects.
-//! `monitor_test.rs` has a test for each transition, in this order.
+//! `monitor_test.rs` has a test for each transition, in this order. `scenario_test.rs` runs the monitors under load.
 
 mod grace;
 mod monitor;
@@ -49,3 +49,8 @@ mod window;
 pub use monitor::{Decision, Demand, Monitor, Reason, State, Status, Verdict};
 pub use reading::{Failure, Next, Plan, Reading, Request, Sample};
 pub use window::{FULL, Window, fraction};
+
+#[cfg(test)]
+mod model_test;
+#[cfg(test)]
+mod scenario_test;

@@ -47,3 +47,12 @@ fn only_a_steady_thousand_messages_a_second_are_fast() {
         assert_eq!(fast.count() > 300, is_fast, "{batch} in {every_ms} ms");
     }
 }
+
+#[test]
+fn a_receiver_of_few_large_messages_is_not_slow() {
+    let mut progress = Progress::default();
+    for now_ms in (100..10_000).step_by(100) {
+        progress.observe(Reading { fill: 750 * UNIT, ..reading(6, now_ms / 300) }, 100, UNIT);
+        assert_eq!([true, false].map(|is_auto| progress.pace(is_auto, false)), [Pace::Normal; 2], "at {now_ms} ms");
+    }
+}
