@@ -31,7 +31,7 @@
 //! | `Released(GraceUsed)` | The queue is half empty for 0.5 s, and the grace can be renewed. | Protected |
 //! | `Released(GraceUsed)` | It shares no message with another receiver for 10 s. | Protected |
 //! | `Released` | A flood fills a long queue that discards new messages. | `Overflowing` |
-//! | `Overflowing` | The flood ends, or the queue stays less than half full. | `Released` |
+//! | `Overflowing` | The flood ends, or the queue is less than half full. | `Released` |
 //! | `Overflowing` | The release ends. | Protected |
 //! | Any | Nobody waits, a whole window fits, at most half of it is used, and the grace is unused. | No monitor |
 //!

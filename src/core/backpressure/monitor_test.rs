@@ -235,9 +235,9 @@ fn a_released_receiver_overflows_only_under_a_flood() {
 }
 
 #[test]
-fn an_overflow_ends_with_the_flood_or_when_the_queue_stays_less_than_half_full() {
+fn an_overflow_ends_with_the_flood_or_when_the_queue_is_less_than_half_full() {
     assert_eq!(Receiver::overflowing().ms_until(STALLED), 500);
-    assert_eq!(Receiver { messages: 499, ..Receiver::overflowing() }.ms_until(STALLED), 200);
+    assert_eq!(Receiver { messages: 499, ..Receiver::overflowing() }.ms_until(STALLED), 100);
 }
 
 #[test]

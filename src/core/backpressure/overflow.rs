@@ -9,10 +9,9 @@ use crate::routing::RouteState;
 
 /// The pause between readings of a queue that overflows.
 pub(super) const READ_INTERVAL_MS: u64 = 20;
-/// A reading of an in-memory queue counts for this long after it was requested.
-pub(super) const VALID_MS: u64 = 100;
 /// Any applied entry confirms that the local replica was current when that entry was made. After this time without
-/// one, the node commits its own. The replica's readings count for twice as long after a confirmation.
+/// one, the node commits its own. Readings count for twice as long after a confirmation. A reading of an in-memory
+/// queue is its own confirmation.
 pub(super) const CONFIRM_MS: u64 = 250;
 /// Messages that are further apart on average are no flood. The readings would cost more than they save.
 const FLOOD_GAP_MS: u64 = 5;
@@ -75,8 +74,6 @@ impl Overflow {
             None if reading.messages >= MESSAGES_MIN && free <= part => free,
             Some(0) if free < part => 0,
             Some(_) if free <= reading.limit / 2 => free,
-            // So fast a receiver could run out of messages. It gets all, and the next reading follows soon.
-            Some(0) => u32::MAX,
             _ => return,
         };
         self.last = Some((reading, room));
@@ -117,11 +114,11 @@ mod tests {
     #[test]
     fn a_full_queue_is_refilled_with_its_free_places_once_a_sixteenth_is_free() {
         let mut overflow = after(1_000, 1_000);
-        for (messages, expected) in [(999, 0), (939, 0), (938, 62), (999, 0), (500, 500), (499, FLOOD), (990, 10), (999, 0)] {
+        for (messages, expected) in [(999, 0), (939, 0), (938, 62), (999, 0), (500, 500), (999, 0)] {
             overflow.record(Some(reading(messages, 1_000)), 20);
             assert_eq!((sent(&mut overflow, OWNER, 1_000), overflow.is_active()), (expected, true), "{messages}");
         }
-        (0..2).for_each(|_| overflow.record(Some(reading(499, 1_000)), 20));
+        overflow.record(Some(reading(499, 1_000)), 20);
         assert!(!overflow.is_active());
     }
 

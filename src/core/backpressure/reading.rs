@@ -125,8 +125,7 @@ impl Schedule {
     }
 
     pub(super) fn occupancy(&self, request: Request, reading: Reading) -> Option<Occupancy> {
-        let lifetime_ms = if request.is_replicated { 2 * overflow::CONFIRM_MS } else { overflow::VALID_MS };
-        let valid_ms = self.confirmed_ms..self.confirmed_ms + lifetime_ms;
+        let valid_ms = self.confirmed_ms..self.confirmed_ms + 2 * overflow::CONFIRM_MS;
         Some(Occupancy { messages: reading.messages, limit: reading.discards_beyond?, valid_ms, owner: request.owner })
     }
 
