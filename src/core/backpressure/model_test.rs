@@ -162,14 +162,12 @@ impl Receiver {
         let demand = Demand { used: self.used, waiting: self.has_waiting_publisher.into(), delays_others };
         let decision = monitor.on_sample(sample, demand, window);
         self.has_waiting_publisher &= decision.resume == 0;
-        let next = decision.next(self.used, window);
-        let until_ms = match next {
+        let until_ms = match decision.next {
             Next::Stop => return self.monitor = None,
-            Next::ReadNow => now_ms,
             // The runtime's timer rounds up.
             Next::Sleep(pause) | Next::Idle(pause) => now_ms + pause.as_millis() as u64 + 1,
         };
-        *task = Task::Pause { since_ms: now_ms, until_ms, is_idle: matches!(next, Next::Idle(_)) };
+        *task = Task::Pause { since_ms: now_ms, until_ms, is_idle: matches!(decision.next, Next::Idle(_)) };
     }
 }
 

@@ -84,20 +84,12 @@ pub struct Decision {
     /// Tell the other nodes that the receiver is released for this long.
     pub announce_ms: Option<u64>,
     pub status: Status,
-    next: Next,
+    pub next: Next,
 }
 
 impl Decision {
     pub fn stops(&self) -> bool {
         self.next == Next::Stop
-    }
-
-    /// When to read again. `used` is the count after publishers were resumed, which may have raised it.
-    pub fn next(&self, used: u32, window: Window) -> Next {
-        match self.next {
-            Next::Sleep(_) if !self.status.is_released && used > window.half() => Next::ReadNow,
-            next => next,
-        }
     }
 }
 
@@ -239,13 +231,12 @@ impl Monitor {
             State::Slow if !was_slow => (demand.waiting, TURN_MIN),
             State::HasRoom | State::Full | State::Slow => self.share_room(demand, window),
         };
-        let is_busy = !self.is_filling(window) && request.seen + demand.used >= window.size / 8;
         Decision {
             resume,
             turn,
             announce_ms: self.schedule.announcement(self.grace.release_ms()),
             status: self.status(),
-            next: self.schedule.next(demand.waiting > 0 || is_busy, self.overflow.is_active()),
+            next: self.schedule.next(demand.waiting > 0, self.overflow.is_active()),
         }
     }
 

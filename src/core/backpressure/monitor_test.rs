@@ -277,18 +277,17 @@ fn slow_readings_do_not_make_a_receiver_look_stalled() {
 fn the_pause_doubles_without_progress_and_the_longest_pause_is_followed_by_a_catch_up() {
     let mut receiver = Receiver { per_second: 0, ..Receiver::auto() };
     for pause_ms in [2, 4, 8, 16, 32, 32] {
-        assert_eq!(receiver.read().next(0, receiver.window), Next::Sleep(Duration::from_millis(pause_ms)));
+        assert_eq!(receiver.read().next, Next::Sleep(Duration::from_millis(pause_ms)));
         assert_eq!(receiver.monitor.plan(receiver.request).catch_up, pause_ms == 32);
     }
-    assert_eq!(receiver.read().next(receiver.window.size, receiver.window), Next::ReadNow);
     receiver.demand.waiting = 0;
-    assert_eq!(receiver.read().next(0, receiver.window), Next::Idle(STEP));
+    assert_eq!(receiver.read().next, Next::Idle(STEP));
 }
 
 #[test]
 fn an_overflowing_queue_is_read_every_20_ms_and_confirmed_after_250_ms_without_an_entry() {
     let mut receiver = Receiver::overflowing();
-    assert_eq!(receiver.read().next(0, receiver.window), Next::Idle(Duration::from_millis(20)));
+    assert_eq!(receiver.read().next, Next::Idle(Duration::from_millis(20)));
     for (after_ms, catch_up) in [(249, false), (250, true)] {
         let request = Request { wall_ms: receiver.request.wall_ms + after_ms, ..receiver.request };
         assert_eq!(receiver.monitor.plan(request).catch_up, catch_up);

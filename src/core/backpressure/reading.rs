@@ -79,7 +79,6 @@ pub enum Failure {
 pub enum Next {
     /// Discard the monitor.
     Stop,
-    ReadNow,
     /// Read after this time. Publishers are waiting, or were just resumed.
     Sleep(Duration),
     /// Read after this time, or as soon as a message has to wait.
@@ -138,8 +137,8 @@ impl Schedule {
         left_ms.checked_sub(ANNOUNCE_INTERVAL_MS)
     }
 
-    pub(super) fn next(&self, is_urgent: bool, is_overflowing: bool) -> Next {
-        if is_urgent {
+    pub(super) fn next(&self, has_waiting_publishers: bool, is_overflowing: bool) -> Next {
+        if has_waiting_publishers {
             Next::Sleep(self.pause)
         } else if is_overflowing {
             Next::Idle(Duration::from_millis(overflow::READ_INTERVAL_MS))

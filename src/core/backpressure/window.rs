@@ -23,7 +23,7 @@ pub fn fraction(part: u64, limit: u64) -> u32 {
 /// The window and the ceiling for a cluster of a given size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
-    pub(super) size: u32,
+    size: u32,
     pub(super) ceiling: u32,
 }
 

@@ -66,9 +66,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         if let Some(left_ms) = decision.announce_ms {
             releases::announce(&node, &receiver, left_ms);
         }
-        paused = match decision.next(usage.used(), windows.window()) {
+        paused = match decision.next {
             Next::Stop => return,
-            Next::ReadNow => Duration::ZERO,
             Next::Sleep(pause) => {
                 sleep(pause).await;
                 pause
