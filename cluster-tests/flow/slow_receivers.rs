@@ -220,18 +220,21 @@ async fn publishers_do_not_wait_for_a_lone_slow_clean_session_or_without_backpre
 }
 
 #[tokio::test]
-async fn with_always_a_slow_worker_loses_messages_only_beside_a_connected_subscriber() {
+async fn with_always_a_slow_worker_loses_nothing_beside_an_offline_session() {
     let node = Node::ready(queues(&format!("{SHORT}<backpressure>always</backpressure>")));
     subscriber(node.mqtt(), &Options::v5("away").persistent(), "t").await.disconnect().await;
     slow(node.mqtt(), Options::v5("worker"), "t", 150, usize::MAX).await;
     acknowledged(&mut burst(node.mqtt(), "t", 100).await).await;
     assert_eq!([RELEASES, DROPPED].map(|name| node.metric(name)), [0.0; 2]);
+}
 
+#[tokio::test]
+async fn with_always_a_very_slow_worker_does_not_delay_a_connected_subscriber() {
+    let node = Node::ready(queues(&format!("{SHORT}<backpressure>always</backpressure>")));
+    slow(node.mqtt(), Options::v5("worker"), "t", 150, usize::MAX).await;
     let mut healthy = subscriber(node.mqtt(), &Options::v5("healthy"), "t").await;
-    // Clean Start ends the offline session, whose queue would overflow too.
-    Client::connect(node.mqtt(), &Options::v5("away")).await.disconnect().await;
-    let _publisher = burst(node.mqtt(), "t", 200).await;
-    expect(&mut healthy, 0..200).await;
+    let _publisher = burst(node.mqtt(), "t", 300).await;
+    expect(&mut healthy, 0..300).await;
     wait::until("the worker's queue overflows", SOON, || (node.metric(DROPPED) > 0.0).then_some(()));
 }
 

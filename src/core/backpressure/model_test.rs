@@ -163,7 +163,10 @@ impl Receiver {
         let decision = monitor.on_sample(sample, demand, window);
         self.has_waiting_publisher &= decision.resume == 0;
         let until_ms = match decision.next {
-            Next::Stop => return self.monitor = None,
+            Next::Stop => {
+                self.monitor = None;
+                return;
+            }
             // The runtime's timer rounds up.
             Next::Sleep(pause) | Next::Idle(pause) => now_ms + pause.as_millis() as u64 + 1,
         };

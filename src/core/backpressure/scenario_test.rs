@@ -63,14 +63,14 @@ fn a_fast_receiver_with_short_pauses_loses_nothing_and_is_not_reported() {
 
 #[test]
 fn a_persistent_receiver_that_is_paced_by_commits_loses_nothing_beside_a_clean_one() {
-    let persistent = Receiver::persistent(|ms| if ms % 25 == 0 { 50_000 } else { 0 });
+    let persistent = Receiver::persistent(|ms| if ms.is_multiple_of(25) { 50_000 } else { 0 });
     let [persistent, _] = Node::new(|_| 5_000, [persistent, healthy()]).run(10_000);
     assert_eq!(persistent.lost(), 0);
 }
 
 #[test]
 fn a_receiver_that_empties_its_queue_in_batches_gets_one_grace() {
-    let batching = Receiver::clean(|ms| if ms % 700 == 0 { 1_000_000 } else { 0 });
+    let batching = Receiver::clean(|ms| if ms.is_multiple_of(700) { 1_000_000 } else { 0 });
     let [batching, _] = Node::new(|_| 5_000, [batching, healthy()]).run(15_000);
     assert!(batching.waited_ms < 3_000, "{batching:?}");
 }
@@ -84,7 +84,7 @@ fn a_receiver_that_is_slow_and_fast_in_turn_delays_the_others_for_a_small_part_o
 
 #[test]
 fn a_slow_receiver_with_a_short_queue_is_released() {
-    let short = Receiver::clean(|ms| if ms % 80 == 0 { 20_000 } else { 0 }).with_limit(20);
+    let short = Receiver::clean(|ms| if ms.is_multiple_of(80) { 20_000 } else { 0 }).with_limit(20);
     let [short, _] = Node::new(|_| 1_000, [short, healthy()]).run(10_000);
     assert!(short.waited_ms < 5_000, "{short:?}");
 }
@@ -134,8 +134,8 @@ fn a_released_receiver_that_becomes_fast_does_not_run_out_of_messages() {
     for limit in [100, 1_000] {
         let mut node = released(Receiver::clean(|_| 40).with_limit(limit));
         node.rate = |_| 60_000;
-        node.receivers[0].rate = |_| 30_000;
+        node.receivers[0].rate = |ms| if ms.is_multiple_of(5) { 100_000 } else { 0 };
         let [fast, _] = node.run(1_000);
-        assert!(fast.received > 29_000, "{limit}: {fast:?}");
+        assert!(fast.received > 19_500, "{limit}: {fast:?}");
     }
 }
