@@ -229,6 +229,16 @@ async fn with_always_a_slow_worker_loses_nothing_beside_an_offline_session() {
 }
 
 #[tokio::test]
+async fn with_always_a_very_slow_worker_does_not_delay_a_connected_subscriber() {
+    let node = Node::ready(queues(&format!("{SHORT}<backpressure>always</backpressure>")));
+    slow(node.mqtt(), Options::v5("worker"), "t", 150, usize::MAX).await;
+    let mut healthy = subscriber(node.mqtt(), &Options::v5("healthy"), "t").await;
+    let _publisher = burst(node.mqtt(), "t", 300).await;
+    expect(&mut healthy, 0..300).await;
+    wait::until("the worker's queue overflows", SOON, || (node.metric(DROPPED) > 0.0).then_some(()));
+}
+
+#[tokio::test]
 async fn workers_that_are_equally_slow_lose_nothing() {
     let node = Node::ready(queues(SHORT));
     let worker = slow(node.mqtt(), Options::v5("worker").persistent(), "t", 20, 250).await;

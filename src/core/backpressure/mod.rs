@@ -31,13 +31,13 @@
 //! | `Released(GraceUsed)` | The queue is half empty for 0.5 s, and the grace can be renewed. | Protected |
 //! | `Released(GraceUsed)` | It shares no message with another receiver for 10 s. | Protected |
 //! | `Released` | A flood fills a long queue that discards new messages. | `Overflowing` |
-//! | `Overflowing` | The flood ends, or the queue stays less than half full. | `Released` |
+//! | `Overflowing` | The flood ends, or the queue is less than half full. | `Released` |
 //! | `Overflowing` | The release ends. | Protected |
 //! | Any | Nobody waits, a whole window fits, at most half of it is used, and the grace is unused. | No monitor |
 //!
 //! One reading can cause several transitions. A release lasts while any of its reasons holds, and an empty queue is
 //! neither slow nor stalled. The caller discards the monitor of a receiver that disconnects.
-//! `monitor_test.rs` has a test for each transition, in this order.
+//! `monitor_test.rs` has a test for each transition, in this order. `scenario_test.rs` runs the monitors under load.
 
 mod grace;
 mod monitor;
@@ -49,3 +49,8 @@ mod window;
 pub use monitor::{Decision, Demand, Monitor, Reason, State, Status, Verdict};
 pub use reading::{Failure, Next, Plan, Reading, Request, Sample};
 pub use window::{FULL, Window, fraction};
+
+#[cfg(test)]
+mod model_test;
+#[cfg(test)]
+mod scenario_test;

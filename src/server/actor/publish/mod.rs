@@ -5,7 +5,8 @@
 //!
 //! - The MongoDB sink meets it only in `session_target`, where its queue entry gets a routing time.
 //! - Sparkplug follows it: the caller passes a routed birth to `sparkplug::with_certificate`, which publishes a second message.
-//! - KubeMQ has no code here. Its gRPC subscribers are live subscribers, like those of SSE.
+//! - KubeMQ has no code here. Its MQTT clients branch off earlier, in `Client::run_with_grammar`, and its gRPC
+//!   subscribers are live subscribers, like those of SSE.
 
 pub(crate) mod admission;
 pub(crate) mod backpressure;
@@ -19,7 +20,8 @@ mod releases;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
 mod routing;
-mod routing_time;
+#[doc(hidden)]
+pub mod routing_time;
 pub(crate) mod run;
 pub(crate) mod sparkplug;
 
@@ -62,14 +64,6 @@ pub enum Published {
     Stored(Stored),
 }
 
-impl Published {
-    /// The result on a node that has no cluster yet.
-    #[cold]
-    fn unavailable() -> Self {
-        Self::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))))
-    }
-}
-
 /// Publishes a message to local clients, peers, replicated queues and the retained store.
 ///
 /// If `can_reject` is set, a message that exceeds the retained limits is rejected and not routed. So
@@ -90,12 +84,12 @@ fn without_waiting(
     node: &ServerContext,
     message: &Arc<Message>,
     request: Request<'_>,
-    route: impl FnOnce(&Matches, Reservations) -> Published,
+    route: impl FnOnce(&Matches, Reservations<'_>) -> Published,
 ) -> Published {
     let matches = matches(node, message);
     match admit(node, message, &matches, request) {
         Admission::Accept(reservations) => route(&matches, reservations),
-        Admission::Refuse(Refusal::NoCluster) => Published::unavailable(),
+        Admission::Refuse(Refusal::NoCluster) => Published::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable)))),
         Admission::Refuse(refusal) => Published::Done(refusal.code()),
         Admission::Wait(_) => unreachable!("only a request with an offer waits"),
     }
@@ -106,7 +100,7 @@ pub(crate) fn route(
     node: &ServerContext,
     message: &Arc<Message>,
     matches: &Matches,
-    reservations: Reservations,
+    reservations: Reservations<'_>,
     sequence: Option<&Arc<PublishSequence>>,
 ) -> Published {
     if post_directly(node, message, matches, &reservations) {
@@ -116,7 +110,12 @@ pub(crate) fn route(
 }
 
 /// Routes a message that goes to one local connection and is not stored, as most do. Returns false for any other.
-pub(crate) fn post_directly(node: &ServerContext, message: &Arc<Message>, matches: &Matches, reserved: &Reservations) -> bool {
+pub(crate) fn post_directly(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    reserved: &Reservations<'_>,
+) -> bool {
     if let Some(only) = reserved.overflowing.only_client(matches)
         && reserved.retained.is_none()
         && !topic_name::is_reserved(&message.topic)
@@ -157,14 +156,13 @@ pub(crate) fn route_via_outbox(
     message: &Arc<Message>,
     (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
     matches: &Matches,
-    reservations: Reservations,
+    reservations: Reservations<'_>,
     sequence: &Arc<PublishSequence>,
 ) -> Published {
-    let Some(cluster) = node.cluster() else { return Published::unavailable() };
     if reservations.is_resend() {
         return Published::Done(ReasonCode::Success);
     }
-    let Reservations { disk: charge, retained: reserved, .. } = reservations;
+    let Reservations { cluster, disk: charge, retained: reserved, .. } = reservations;
     let code = code_of(matches);
     let dead = !matches.any;
     let shard = node.shard_of(client);
@@ -275,11 +273,7 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
         client: found.route.client.clone(),
         qos,
         retain: message.retain && found.retain_as_published,
-        subscription_ids: if routing_time::is_mongodb_sink(&found.route.client) {
-            routing_time::stamp(message)
-        } else {
-            found.subscription_ids.clone()
-        },
+        subscription_ids: routing_time::subscription_ids(message, found),
         retained_origin: false,
     })
 }
