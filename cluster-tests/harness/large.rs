@@ -33,12 +33,33 @@ pub fn assert_bounded(node: &mut Node, payload: &Bytes) {
     assert!(peak < payload.len() * COPIES_MAX + BESIDES_BYTES, "{peak} bytes for a payload of {}", payload.len());
 }
 
-/// A payload in which every 8-byte word is different.
+/// A payload in which every 8-byte word is its own index, in little-endian order.
+///
+/// Encoding each word takes seconds in an unoptimised build. This repeats one block, and rewrites only the bytes that change.
 pub fn payload(bytes: usize) -> Bytes {
-    let words = bytes.div_ceil(8) as u64;
-    let mut payload: Vec<u8> = (0..words).flat_map(u64::to_le_bytes).collect();
+    let mut block: Vec<u8> = (0..256).flat_map(u64::to_le_bytes).collect();
+    let block = block.as_mut_slice();
+    let mut payload = Vec::with_capacity(bytes + block.len());
+    while payload.len() < bytes {
+        let first_word = (payload.len() as u64 / 8).to_le_bytes();
+        for (mut at, byte) in first_word.into_iter().enumerate() {
+            while at < block.len() && block[at] != byte {
+                block[at] = byte;
+                at += 8;
+            }
+        }
+        payload.extend_from_slice(block);
+    }
     payload.truncate(bytes);
     payload.into()
+}
+
+#[test]
+fn each_word_of_a_payload_is_its_index() {
+    let words: Vec<u8> = (0..70_000).flat_map(u64::to_le_bytes).collect();
+    for bytes in [0, 11, 2_048, words.len() - 1] {
+        assert!(payload(bytes) == words[..bytes], "{bytes} bytes");
+    }
 }
 
 /// The payload of the largest legal packet: a Remaining Length of 268,435,455 bytes, minus the

@@ -8,6 +8,7 @@ use troupemq_mqtt::{ProtocolVersion, QoS};
 use super::carried::{LEVELS, name};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
+use crate::harness::large;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
@@ -121,15 +122,15 @@ async fn a_packet_of_the_largest_size_passes() {
     let mut subscriber = Client::connect(node.mqtt(), &Options::v5("subscriber")).await;
     subscriber.subscribe("t", QoS::AtLeastOnce).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    let bytes = large::payload(REMAINING_LENGTH_MAX);
     for (qos, header_len) in [(QoS::AtMostOnce, 4), (QoS::AtLeastOnce, 6)] {
-        let payload = vec![b'x'; REMAINING_LENGTH_MAX - header_len];
-        let packet = publish("t", &payload, qos);
-        drop(payload);
-        let length = packet.payload.len();
+        let payload = bytes.slice(header_len..);
+        let mut packet = publish("t", b"", qos);
+        packet.payload = payload.clone();
         publisher.try_publish(packet).await.expect("taken");
         let message = subscriber.message().await;
-        assert_eq!((message.payload.len(), message.qos), (length, qos));
-        assert!(message.payload.iter().all(|byte| *byte == b'x'));
+        assert_eq!((message.payload.len(), message.qos), (payload.len(), qos));
+        assert!(message.payload == payload, "the bytes are not those that were sent");
     }
     let mut other = Client::connect(node.mqtt(), &Options::v5("other")).await;
     other.ping().await;
