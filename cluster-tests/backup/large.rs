@@ -1,5 +1,8 @@
 //! Large backups: streamed within the memory budget, and restored into five nodes through a kill.
 
+use std::net::SocketAddr;
+
+use tokio::task::JoinSet;
 use troupemq_mqtt::QoS;
 
 use super::api::{self, BACKUPS, lone_node, with_api};
@@ -24,8 +27,8 @@ async fn fill(node: &Node, sessions: usize, messages: usize, bytes: usize) {
     }
 }
 
-async fn check(node: &Node, session: usize, messages: usize) {
-    let mut client: Client = resume(node.mqtt(), &format!("s{session}")).await;
+async fn check(address: SocketAddr, session: usize, messages: usize) {
+    let mut client: Client = resume(address, &format!("s{session}")).await;
     for number in 0..messages {
         assert_eq!(client.text().await.trim_end(), number.to_string());
     }
@@ -57,7 +60,7 @@ async fn streams(sessions: usize, messages: usize) -> usize {
     fill(&old, sessions, messages, 40_000).await;
     let file = api::download(&old, &api::create(&old));
     api::restore(&new, &api::upload(&new, &file));
-    check(&new, sessions - 1, messages).await;
+    check(new.mqtt(), sessions - 1, messages).await;
     for node in [&old, &new] {
         assert!(node.memory_bytes().0 < BUDGET, "peak of {} MiB", node.memory_bytes().0 / MIB);
     }
@@ -108,7 +111,9 @@ async fn three_nodes_restore_into_five_and_an_interrupted_restore_is_completed_b
         again["skipped"]["queuedMessages"].as_u64() > Some(0) && again["restored"]["queuedMessages"].as_u64() > Some(0),
         "{again}"
     );
-    for session in 0..sessions {
-        check(&nodes[session % 5], session, messages).await;
+    for first in (0..sessions).step_by(nodes.len()) {
+        let checks: JoinSet<()> =
+            nodes.iter().zip(first..sessions).map(|(node, session)| check(node.mqtt(), session, messages)).collect();
+        checks.join_all().await;
     }
 }
