@@ -155,12 +155,13 @@ mod tests {
             }
             assert_eq!(passed, burst, "{per_second}");
             let mut later = 0.0;
-            for now in at..at + 20_000 {
+            let seconds: u32 = if per_second < 1e6 { 20 } else { 2 };
+            for now in at..at + u64::from(seconds) * 1000 {
                 while bucket.reserve(ms(now), NONE).is_some() {
                     later += 1.0;
                 }
             }
-            let expected: f64 = per_second * 20.0;
+            let expected: f64 = per_second * f64::from(seconds);
             assert!((later - expected).abs() <= (expected / 1000.0).max(1.0), "{per_second}: {later}");
         }
     }

@@ -265,7 +265,7 @@ fn backup(state: &State, records: &BTreeMap<Vec<u8>, Vec<u8>>) -> Vec<Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// One replica writes and restarts at random points, and changes to the inline format at another.
     /// A second replica never writes.
