@@ -374,6 +374,9 @@ fn a_node_bootstraps_at_once_only_if_dns_lists_no_other_node() {
     names.write(&[("127.0.0.3", "nodes.test")]);
     unnamed.wait_ready();
     assert!(unnamed.stderr().contains("bootstrapped the cluster"), "{}", unnamed.stderr());
+    for upgrade in ["raising the cluster version", "now stored in segment files"] {
+        assert!(!unnamed.stderr().contains(upgrade), "{}", unnamed.stderr());
+    }
     deserted.wait_ready();
     // Never sooner, however fast the machine is.
     assert!(begun.elapsed() >= ALONE_WAIT, "{:?}: {}", begun.elapsed(), deserted.stderr());
