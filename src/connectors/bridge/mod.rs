@@ -60,12 +60,14 @@ impl Running {
         let settings = &self.context.config().loaded.settings;
         let finishes = bridge.sends_qos_2() && (settings.persistence == PersistenceMode::File || settings.cluster.enabled);
         let finishing = if finishes { self.context.stopping() } else { CancellationToken::new() };
+        let addresses: Vec<String> = bridge.remote.addresses.iter().map(|(host, port)| format!("{host} port {port}")).collect();
         let (bridge, client, reporter) = (Arc::clone(bridge), self.context.client().clone(), Arc::new(OnceLock::new()));
         let (shared, signal) = (Arc::clone(&reporter), finishing.clone());
         let consumer = self
             .context
             .consume(spec, move || BridgeSink::new(Arc::clone(&bridge), client.clone(), Arc::clone(&shared), signal.clone()))?;
         reporter.get_or_init(|| consumer.reporter().clone());
+        consumer.reporter().set_destination(addresses.join(", "));
         if finishes {
             self.context.spawn(consumer.finish_at(finishing));
         }

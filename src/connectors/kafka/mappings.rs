@@ -43,6 +43,7 @@ impl Mappings {
         spec.queue_messages_max = mapping.max_queue_size;
         spec.batch_bytes_max = ROUND_BYTES_MAX;
         spec.retry_pause.1 = Duration::from_secs(2);
+        let destination = format!("{}, topic {}", mapping.cluster.bootstrap_servers, mapping.topic);
         let (mapping, current, counters) = (Arc::clone(mapping), Arc::clone(&self.current), metrics.outbound(&mapping.id));
         let reporter = Arc::new(OnceLock::new());
         let shared = Arc::clone(&reporter);
@@ -50,6 +51,7 @@ impl Mappings {
             move || KafkaSink::new(Arc::clone(&mapping), Arc::clone(&current), Arc::clone(&counters), Arc::clone(&shared));
         let consumer = self.context.consume(spec, make_sink)?;
         reporter.get_or_init(|| consumer.reporter().clone());
+        consumer.reporter().set_destination(destination);
         Ok(consumer)
     }
 }

@@ -67,6 +67,9 @@ pub(super) fn start(
         starts: Arc::new(Starts::new(Arc::clone(mapping), history)),
         reported: None,
     };
+    let topics = mapping.topics.iter().map(String::as_str).chain(mapping.patterns.iter().map(|pattern| pattern.text()));
+    let servers = format!("this broker, from {}", mapping.cluster.bootstrap_servers);
+    source.reporter.set_destination(topics.fold(servers, |text, topic| format!("{text}, topic {topic}")));
     let running = ended.clone().drop_guard();
     let thread = std::thread::Builder::new().name("kafka-source".to_owned()).spawn(move || {
         source.run();

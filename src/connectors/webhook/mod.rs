@@ -29,8 +29,11 @@ pub fn start(context: &ServiceContext, settings: &WebhookSettings) -> Result<(),
         spec.batch_bytes_max = webhook.batch_bytes_max;
         spec.linger = webhook.linger;
         spec.retry_pause = webhook.retry_pause;
+        // The path and the query may contain a token.
+        let destination = webhook.url.origin().ascii_serialization();
         let webhook = Arc::clone(webhook);
-        context.consume(spec, move || WebhookSink::new(Arc::clone(&webhook), client.clone()))?;
+        let consumer = context.consume(spec, move || WebhookSink::new(Arc::clone(&webhook), client.clone()))?;
+        consumer.reporter().set_destination(destination);
     }
     Ok(())
 }

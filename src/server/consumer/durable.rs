@@ -188,6 +188,7 @@ impl InternalClient {
         let node = self.node();
         let declaration = spec.declaration(node)?;
         let (control, reporter) = (Arc::new(Control::default()), self.reporter(&spec.name, spec.kind));
+        reporter.0.lock().description.topics = declaration.filters.iter().map(ToString::to_string).collect();
         let hold = (!self.registry.is_complete.load(Ordering::Acquire)).then(|| {
             node.undeclared_consumers.fetch_add(1, Ordering::AcqRel);
             StartHold(Arc::clone(node))

@@ -32,10 +32,12 @@ pub enum LeftOut {
     HopLimit,
     /// The connector's configuration does not take the topic.
     Excluded,
+    /// The external system had confirmed the message, and no longer has it.
+    Lost,
 }
 
 impl LeftOut {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::Refused,
         Self::TooLarge,
         Self::Invalid,
@@ -50,6 +52,7 @@ impl LeftOut {
         Self::Loop,
         Self::HopLimit,
         Self::Excluded,
+        Self::Lost,
     ];
 
     pub fn label(self) -> &'static str {
@@ -68,6 +71,7 @@ impl LeftOut {
             Self::Loop => "loop",
             Self::HopLimit => "hop_limit",
             Self::Excluded => "excluded",
+            Self::Lost => "lost",
         }
     }
 
@@ -90,7 +94,10 @@ impl LeftOut {
 
     /// Whether it also counts in `troupemq_connector_rejected_total`, and is the last error.
     pub(super) fn is_rejection(self) -> bool {
-        matches!(self, Self::Refused | Self::TooLarge | Self::Invalid | Self::DeadLetter | Self::Deleted | Self::NotStored)
+        matches!(
+            self,
+            Self::Refused | Self::TooLarge | Self::Invalid | Self::DeadLetter | Self::Deleted | Self::NotStored | Self::Lost
+        )
     }
 
     /// Whether the configuration asks for it, so that it is no cause for a warning.

@@ -11,6 +11,7 @@ mod backlog;
 mod batch_size;
 mod checkpoint;
 mod deadline;
+mod description;
 mod durable;
 mod evidence;
 mod finished;
@@ -32,6 +33,8 @@ mod sink;
 mod status;
 mod writes;
 
+#[doc(hidden)]
+pub use description::{DeadLetters, Description, Replayed};
 pub use durable::{Consumer, ConsumerSpec, SpecError};
 #[doc(hidden)]
 pub use left_out::LeftOut;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
+use super::description::Description;
 use super::durable::Control;
 use super::left_out::LeftOut;
 use super::live::LiveSession;
@@ -181,6 +182,12 @@ impl InternalClient {
     /// The connectors as this node sees them, by name.
     pub fn connectors(&self) -> Vec<ConnectorStatus> {
         self.registry.statuses(self.node())
+    }
+
+    /// `None` if this node's configuration has no such connector.
+    #[doc(hidden)]
+    pub fn describe_connector(&self, name: &str) -> Option<Description> {
+        self.registry.find(name).map(|reporter| reporter.0.lock().description.clone())
     }
 
     /// One status per connector, from the node that runs it, with the counters of all reachable

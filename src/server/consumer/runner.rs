@@ -428,6 +428,7 @@ impl Runner<'_> {
             messages.push(Tried { position, received_at_ms: item.message.received_at_ms, fate });
         }
         self.reporter.delivered(messages.iter().filter(|tried| tried.fate == Fate::Passed).count() as u64);
+        self.reporter.sample_refusals(&written.verdicts);
         messages
     }
 

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::backlog::Trend;
+use super::description::{DeadLetters, Description};
 use super::left_out::LeftOut;
+use super::sink::Verdict;
 use crate::actor::mailbox::clock;
 use crate::telemetry::RateLimited;
 
@@ -22,6 +24,8 @@ const RELOG_MS: u64 = 10_000;
 const ASIDE_GRACE_MS: u64 = 15_000;
 /// A message that is aside for this long makes the connector failing. A refused one is normally dropped sooner.
 const ASIDE_FAILING: Duration = Duration::from_secs(10);
+/// The connector is failing once this many messages in a row were refused.
+const REFUSALS_FAILING: u64 = 20;
 const BEHIND: &str = "the backlog keeps growing: messages arrive faster than the connector can pass them on";
 
 /// What a connector is doing on one node. Later variants take precedence in the cluster's view.
@@ -35,7 +39,7 @@ pub enum ConnectorState {
     Standby,
     Starting,
     Running,
-    /// It retries, a message keeps failing, or its backlog keeps growing; see the last error.
+    /// It retries, a message keeps failing, all messages are refused, or its backlog keeps growing; see the last error.
     Failing,
 }
 
@@ -82,6 +86,10 @@ pub struct ConnectorStatus {
 
 pub(super) struct Reported {
     pub(super) status: ConnectorStatus,
+    pub(super) description: Description,
+    refusals: Refusals,
+    /// The count of dead letters after the last write.
+    dead_letters_sampled: u64,
     /// When the next message to write arrived, and the oldest that is aside, in Unix ms.
     oldest_ms: (Option<u64>, Option<u64>),
     trend: Trend,
@@ -99,6 +107,14 @@ pub(super) struct Reported {
     pub(super) started_ms: u64,
     /// The count of each reason, and the limit of its log lines.
     pub(super) left_out: BTreeMap<LeftOut, (u64, RateLimited)>,
+}
+
+/// The refused messages since the last write in which one passed.
+#[derive(Default)]
+struct Refusals {
+    count: u64,
+    /// When they reached `REFUSALS_FAILING`, in Unix ms.
+    failing_since_ms: Option<u64>,
 }
 
 /// Records a connector's state, and logs its changes. The connector is listed while a clone exists.
@@ -139,7 +155,16 @@ impl Reported {
         let status = ConnectorStatus { oldest_age_ms, ..self.status.clone() };
         let behind = self.behind_since_ms.map(|since_ms| (since_ms, BEHIND.to_owned()));
         let stuck = || self.stuck_since_ms.map(|since_ms| (since_ms, format!("a message keeps failing: {}", self.write_error)));
-        match behind.or_else(stuck).filter(|_| status.state != ConnectorState::Failing) {
+        let refused =
+            |since_ms| (since_ms, format!("every message is refused: {}", self.status.last_error.as_deref().unwrap_or_default()));
+        match self
+            .refusals
+            .failing_since_ms
+            .map(refused)
+            .or(behind)
+            .or_else(stuck)
+            .filter(|_| status.state != ConnectorState::Failing)
+        {
             Some((since_ms, error)) => {
                 ConnectorStatus { state: ConnectorState::Failing, since_ms, last_error: Some(error), ..status }
             }
@@ -154,6 +179,9 @@ impl Reporter {
         Self(Arc::new(Mutex::new(Reported {
             started_ms: status.since_ms,
             status,
+            description: Description::default(),
+            refusals: Refusals::default(),
+            dead_letters_sampled: 0,
             oldest_ms: (None, None),
             trend: Trend::default(),
             behind_since_ms: None,
@@ -163,6 +191,18 @@ impl Reporter {
             logged: (String::new(), 0),
             left_out: BTreeMap::new(),
         })))
+    }
+
+    /// `destination` names the external system, and must contain no secret.
+    #[doc(hidden)]
+    pub fn set_destination(&self, destination: String) {
+        self.0.lock().description.destination = Some(destination);
+    }
+
+    /// They must not hold this reporter, which would then never be dropped.
+    #[doc(hidden)]
+    pub fn set_dead_letters(&self, dead_letters: Arc<dyn DeadLetters>) {
+        self.0.lock().description.dead_letters = Some(dead_letters);
     }
 
     /// The connector works.
@@ -225,6 +265,7 @@ impl Reporter {
         reported.status.enter(state);
         (reported.oldest_ms, reported.trend, reported.behind_since_ms) = ((None, None), Trend::default(), None);
         (reported.aside_since, reported.stuck_since_ms) = (None, None);
+        reported.refusals = Refusals::default();
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -253,6 +294,25 @@ impl Reporter {
         } else if stuck_since_ms.is_none() && status.state != ConnectorState::Failing {
             *stuck_since_ms = Some(clock::wall_ms());
             tracing::warn!(connector = status.name, error = write_error.as_str(), "a message of the connector keeps failing");
+        }
+    }
+
+    /// Call this after each write, once its dead letters are counted. Their verdict is `Done`.
+    pub(super) fn sample_refusals(&self, verdicts: &[Verdict]) {
+        let finished = verdicts.iter().filter(|verdict| **verdict != Verdict::Retry).count() as u64;
+        let done = verdicts.iter().filter(|verdict| **verdict == Verdict::Done).count() as u64;
+        let Reported { status, refusals, dead_letters_sampled, left_out, .. } = &mut *self.0.lock();
+        let dead_letters = left_out.get(&LeftOut::DeadLetter).map_or(0, |(count, _)| *count);
+        if done > dead_letters - std::mem::replace(dead_letters_sampled, dead_letters) {
+            if std::mem::take(refusals).failing_since_ms.is_some() {
+                tracing::info!(connector = status.name, "messages of the connector are accepted again");
+            }
+            return;
+        }
+        refusals.count += finished;
+        if refusals.count >= REFUSALS_FAILING && refusals.failing_since_ms.is_none() {
+            refusals.failing_since_ms = Some(clock::wall_ms());
+            tracing::warn!(connector = status.name, messages = refusals.count, "every message of the connector is refused");
         }
     }
 
@@ -286,6 +346,28 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::signal::DropReason;
+
+    #[test]
+    fn a_connector_is_failing_while_all_its_messages_are_dropped_or_become_dead_letters() {
+        let rejected = Verdict::Rejected { reason: DropReason::InternalError, detail: String::new() };
+        for (reason, verdict) in [(LeftOut::Refused, rejected), (LeftOut::DeadLetter, Verdict::Done)] {
+            let reporter = Reporter::new("sink", "any");
+            let after_refusal_beside = |other| {
+                reporter.left_out(reason, 1, "invalid");
+                reporter.sample_refusals(&[verdict.clone(), other]);
+                reporter.running();
+                reporter.0.lock().current()
+            };
+            for _ in 1..REFUSALS_FAILING {
+                assert_eq!(after_refusal_beside(Verdict::Retry).state, ConnectorState::Running);
+            }
+            let status = after_refusal_beside(Verdict::Retry);
+            assert_eq!(status.state, ConnectorState::Failing);
+            assert_eq!(status.last_error.unwrap(), "every message is refused: invalid");
+            assert_eq!(after_refusal_beside(Verdict::Done).state, ConnectorState::Running);
+        }
+    }
 
     #[test]
     fn a_cause_that_changes_soon_after_a_log_line_is_logged_later() {
