@@ -1,9 +1,12 @@
 //! `troupemq connector`.
 
 use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::json;
 
 use super::Error;
-use super::api::{CommonArgs, segment};
+use super::api::{Api, CommonArgs, LONG, parse, segment};
 use super::output;
 use super::queue::{self, Peek};
 use crate::edge::rest::model::Connector;
@@ -36,12 +39,22 @@ enum ConnectorCommand {
         #[arg(value_name = "NAME")]
         name: String,
     },
+    /// Write the dead letters of a PostgreSQL or MongoDB sink again
+    ///
+    /// Correct the cause first. A dead letter is deleted once it is stored, and stays if the
+    /// database refuses it again. The exit status is 1 if any stay.
+    Replay {
+        /// The connector's name
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
 }
 
 const EXAMPLES: &str = "\
 Examples:
   troupemq connector list
   troupemq connector peek webhook-orders --limit 5
+  troupemq connector replay postgresql-readings
 
 Exit status: 0 success, 1 refused or no response, 2 usage error.";
 
@@ -59,5 +72,35 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
         }
         ConnectorCommand::Peek { name, peek } => peek.run(&api, &path(name)?, json),
         ConnectorCommand::Purge { name } => queue::purge(&api, &path(name)?, json),
+        ConnectorCommand::Replay { name } => replay(&api, name, json),
     }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ReplayResult {
+    replayed: u64,
+    refused: u64,
+    last_error: Option<String>,
+    cursor: Option<String>,
+}
+
+fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
+    let path = format!("connectors/{}/dead-letters/replay", segment(name)?);
+    let mut total = ReplayResult::default();
+    loop {
+        let request = api.request(Method::POST, &path).query(&[("cursor", &total.cursor)]).timeout(LONG);
+        let part: ReplayResult = parse(&api.json(request)?)?;
+        total.replayed += part.replayed;
+        total.refused += part.refused;
+        total.last_error = part.last_error.or(total.last_error);
+        total.cursor = part.cursor;
+        if total.cursor.is_none() {
+            break;
+        }
+    }
+    let ReplayResult { replayed, refused, last_error, .. } = total;
+    let value = json!({"replayed": replayed, "refused": refused, "lastError": last_error});
+    output::print(json, &value, || Ok(format!("{replayed} replayed, {refused} remain")))?;
+    last_error.map_or(Ok(()), |error| Err(Error::Failed(format!("a dead letter was refused again: {}", output::visible(&error)))))
 }

@@ -1,7 +1,7 @@
-//! The status and the queues of connectors.
+//! The status, the queues and the dead letters of connectors.
 
 use troupemq_core::replica::consumer;
-use troupemq_server::consumer::ConnectorStatus;
+use troupemq_server::consumer::{ConnectorStatus, Description, Replayed};
 
 use super::{Admin, Cursor, Listing, QueueOwner};
 use crate::rest::ApiError;
@@ -25,6 +25,17 @@ impl Admin {
             failures: status.failures,
         };
         self.client.cluster_connectors().await.into_iter().map(view).collect()
+    }
+
+    pub(crate) fn describe_connector(&self, name: &str) -> Option<Description> {
+        self.client.describe_connector(name)
+    }
+
+    pub(crate) async fn replay_dead_letters(&self, name: &str, after: Option<u64>) -> Result<Replayed, ApiError> {
+        let description = self.describe_connector(name).ok_or_else(|| ApiError::not_found(name))?;
+        let why = "only PostgreSQL and MongoDB sinks keep dead letters; other connectors report refused messages on $dropped";
+        let dead_letters = description.dead_letters.ok_or_else(|| ApiError::invalid_path("name", why))?;
+        dead_letters.replay(after).await.map_err(|failure| ApiError::unavailable(failure.text))
     }
 
     /// The oldest messages of a connector's backlog.
