@@ -1,5 +1,6 @@
 //! Observes a connector from outside. The tests of the webhooks use this too.
 
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -7,7 +8,8 @@ use serde_json::Value;
 use crate::harness::config::{Config, Files};
 use crate::harness::node::Node;
 use crate::harness::trio::Trio;
-use crate::harness::{http, repository, wait};
+use crate::harness::{http, program, repository, script, wait};
+use crate::rest::api::Api;
 
 const CHANGE: Duration = Duration::from_secs(60);
 
@@ -38,6 +40,12 @@ pub fn runner(trio: &Trio) -> usize {
 /// The log lines that contain `text`.
 pub fn logged(node: &Node, text: &str) -> Vec<String> {
     node.stderr().lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+}
+
+/// Runs `troupemq connector replay`. Returns its exit status and its output.
+pub fn replay(node: &Node, name: &str) -> (i32, String) {
+    let finished = script::run(Command::new(program()).args(["connector", "replay", name, "--url", &Api::of(node).base]), CHANGE);
+    (finished.code.unwrap(), finished.stdout + &finished.stderr)
 }
 
 pub fn node_with(section: String) -> Node {

@@ -12,6 +12,7 @@ use crate::harness::client::{Options, user_property};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{large, program, script};
+use crate::rest::api::{self, Api};
 
 const LETTERS: &str = "mqtt-dead-letter";
 
@@ -37,7 +38,8 @@ async fn a_refused_document_becomes_a_dead_letter_and_can_be_replayed() {
     let Some(mut mongo) = Mongo::any() else { return };
     refuse_bad_topic(&mut mongo, "one");
     refuse_bad_topic(&mut mongo, "two");
-    let node = node_with(mongo.section(&[("s/#", "one"), ("s/#", "two")], "<id-strategy>payload-field</id-strategy>"));
+    let node =
+        node_with(mongo.section(&[("s/#", "one"), ("s/#", "two")], "<id-strategy>payload-field</id-strategy>") + &api::xml(""));
     publish_all(&node, "s/bad", [r#"{"messageId":"m1"}"#; 2]).await;
     publish_all(&node, "s/good", [r#"{"messageId":"m2"}"#]).await;
     connector::wait_for(&node, "delivered_total", 3);
@@ -56,6 +58,10 @@ async fn a_refused_document_becomes_a_dead_letter_and_can_be_replayed() {
     assert_eq!(replay(&node, &["--dry-run"]), (0, "3 to replay, 0 cannot be replayed".to_owned()));
     accept_all(&mut mongo, "two");
     assert_eq!(replay(&node, &[]), (1, "1 replayed, 1 already stored, 1 remain".to_owned()));
+    let (status, output) = connector::replay(&node, "mongodb");
+    assert!(status == 1 && output.starts_with("0 replayed, 1 remain") && output.contains("failed validation"), "{output}");
+    let destination = Api::of(&node).texts("connectors", "destination").await.remove(0);
+    assert!(destination.starts_with("mongodb://") && destination.contains(".two"), "{destination}");
     accept_all(&mut mongo, "one");
     assert_eq!(replay(&node, &["--collection", "one"]), (0, "1 replayed, 0 already stored, 0 remain".to_owned()));
     assert_eq!(mongo.count(LETTERS), 0);

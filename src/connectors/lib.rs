@@ -13,6 +13,8 @@ mod bridging;
 pub mod http_auth;
 pub mod http_client;
 pub mod kafka;
+#[cfg(any(feature = "mongodb", feature = "postgresql"))]
+mod local_queue;
 mod message_json;
 pub mod mongodb;
 #[doc(hidden)]

@@ -45,24 +45,29 @@ const DOCUMENT_FAULTS: &[i32] = &[
 /// A write whose result is unknown, such as with the server down. Repeating it is safe, because
 /// every document has its `_id`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Unavailable(pub String);
+pub(super) enum WriteError {
+    #[error("{0}")]
+    Timeout(String),
+    #[error("MongoDB refused the command: {0}")]
+    Refused(String),
+    #[error("{0}")]
+    Other(String),
+}
 
 const NO_ANSWER: &str = "MongoDB did not answer";
 const NOT_CONFIRMED: &str = "MongoDB did not confirm the write on enough members";
 const NOT_CONFIRMED_ADVICE: &str =
     "check that the secondaries are up, since an arbiter confirms no write, or set w in <uri>, whose default is majority";
-const COMMAND_REFUSED: &str = "MongoDB refused the command";
 const UNAUTHORIZED: i32 = 13;
 
-impl Unavailable {
+impl WriteError {
     pub(super) fn is_timeout(&self) -> bool {
-        self.0.starts_with(NO_ANSWER) || self.0.starts_with(NOT_CONFIRMED)
+        matches!(self, Self::Timeout(_))
     }
 
     /// Whether the server works, so that a write to another collection may succeed.
     pub(super) fn is_refusal(&self) -> bool {
-        self.0.starts_with(COMMAND_REFUSED)
+        matches!(self, Self::Refused(_))
     }
 }
 
@@ -129,7 +134,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Resolves a `mongodb+srv` URI and loads TLS files, but does not wait for a server.
-    pub(super) async fn connect(uri: &Secret) -> Result<Self, Unavailable> {
+    pub(super) async fn connect(uri: &Secret) -> Result<Self, WriteError> {
         let mut options = ClientOptions::parse(connection_string(uri.expose())?).await?;
         options.app_name.get_or_insert_with(|| "TroupeMQ".to_owned());
         options.server_selection_timeout.get_or_insert(SERVER_SELECTION_TIMEOUT);
@@ -137,7 +142,7 @@ impl Server {
     }
 
     /// Checks that a server is reachable and accepts the credentials.
-    pub(super) async fn ping(&self) -> Result<(), Unavailable> {
+    pub(super) async fn ping(&self) -> Result<(), WriteError> {
         self.run("admin", rawdoc! { "ping": 1 }).await.map(drop)
     }
 
@@ -147,7 +152,7 @@ impl Server {
         (database, collection): (&str, &str),
         kind: Write,
         statements: &[&RawDocument],
-    ) -> Result<Vec<Verdict>, Unavailable> {
+    ) -> Result<Vec<Verdict>, WriteError> {
         let mut verdicts = vec![Verdict::Stored; statements.len()];
         let (mut indices, mut array, mut bytes) = (Vec::new(), RawArrayBuf::new(), 0);
         for (index, statement) in statements.iter().enumerate() {
@@ -178,7 +183,7 @@ impl Server {
         &self,
         (database, collection): (&str, &str),
         filters: Vec<RawDocumentBuf>,
-    ) -> Result<(), Unavailable> {
+    ) -> Result<(), WriteError> {
         let mut deletes = RawArrayBuf::new();
         let mut verdicts = vec![Verdict::Stored; filters.len()];
         for filter in filters {
@@ -188,14 +193,14 @@ impl Server {
             self.run(database, self.with_write_concern((cstr!("delete"), collection), (cstr!("deletes"), &deletes))).await?;
         read_reply(&reply, &(0..verdicts.len()).collect::<Vec<_>>(), &mut verdicts)?;
         verdicts.into_iter().try_for_each(|verdict| {
-            if let Verdict::Refused(reason) | Verdict::Failed(reason) = verdict { Err(Unavailable(reason)) } else { Ok(()) }
+            if let Verdict::Refused(reason) | Verdict::Failed(reason) = verdict { Err(WriteError::Other(reason)) } else { Ok(()) }
         })
     }
 
-    async fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Unavailable> {
+    async fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, WriteError> {
         let database = self.client.database(database);
         let reply = tokio::time::timeout(COMMAND_TIMEOUT, database.run_raw_command(command)).await;
-        Ok(reply.map_err(|_| Unavailable(format!("{NO_ANSWER} within {} s", COMMAND_TIMEOUT.as_secs())))??)
+        Ok(reply.map_err(|_| WriteError::Timeout(format!("{NO_ANSWER} within {} s", COMMAND_TIMEOUT.as_secs())))??)
     }
 
     fn command(&self, kind: Write, collection: &str, statements: &RawArrayBuf) -> RawDocumentBuf {
@@ -237,16 +242,16 @@ fn write_concern(members: Option<&Acknowledgment>, wait: Duration) -> RawDocumen
 
 /// Applies a reply's write errors, which may come in any order. `indices` maps the command's
 /// statements to `verdicts`.
-fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> Result<(), Unavailable> {
+fn read_reply(reply: &Document, indices: &[usize], verdicts: &mut [Verdict]) -> Result<(), WriteError> {
     if let Ok(error) = reply.get_document("writeConcernError") {
-        return Err(Unavailable(format!("{NOT_CONFIRMED}: {}; {NOT_CONFIRMED_ADVICE}", server_reason(error))));
+        return Err(WriteError::Timeout(format!("{NOT_CONFIRMED}: {}; {NOT_CONFIRMED_ADVICE}", server_reason(error))));
     }
     let empty = doc! {};
     for error in reply.get_array("writeErrors").into_iter().flatten().map(|error| error.as_document().unwrap_or(&empty)) {
         let index = integer(error, "index").and_then(|index| indices.get(usize::try_from(index).ok()?));
         let code = integer(error, "code").filter(|code| !SERVER_CONDITIONS.contains(code));
         let (Some(verdict), Some(code)) = (index.and_then(|index| verdicts.get_mut(*index)), code) else {
-            return Err(Unavailable(format!("MongoDB cannot write at present: {}", reason(error))));
+            return Err(WriteError::Other(format!("MongoDB cannot write at present: {}", reason(error))));
         };
         *verdict = match code {
             DUPLICATE_KEY => Verdict::Duplicate(other_key(error)),
@@ -323,9 +328,9 @@ fn without_values(details: &Bson) -> Bson {
     }
 }
 
-impl From<Error> for Unavailable {
+impl From<Error> for WriteError {
     fn from(error: Error) -> Self {
-        Self(match &*error.kind {
+        Self::Other(match &*error.kind {
             // The driver reports a wrong password in turn as three kinds of error.
             kind if kind.to_string().contains("Authentication failed") => {
                 "MongoDB authentication failed; check the user name, password and authSource in <uri>".to_owned()
@@ -333,10 +338,11 @@ impl From<Error> for Unavailable {
             ErrorKind::Authentication { message, .. } => format!("MongoDB authentication failed: {message}"),
             ErrorKind::ServerSelection { message, .. } => format!("cannot reach a MongoDB primary: {}", servers(message)),
             ErrorKind::Command(error) => {
-                let message = without_documents(&error.message);
-                let is_condition = error.code != UNAUTHORIZED && SERVER_CONDITIONS.contains(&error.code);
-                let summary = if is_condition { "MongoDB cannot write at present" } else { COMMAND_REFUSED };
-                format!("{summary}: {message} (code {})", error.code)
+                let reason = format!("{} (code {})", without_documents(&error.message), error.code);
+                if error.code == UNAUTHORIZED || !SERVER_CONDITIONS.contains(&error.code) {
+                    return Self::Refused(reason);
+                }
+                format!("MongoDB cannot write at present: {reason}")
             }
             ErrorKind::DnsResolve { message, .. } => format!("cannot resolve the host in <uri>: {message}"),
             kind => format!("the connection to MongoDB failed: {kind}"),
@@ -362,7 +368,7 @@ fn servers(topology: &str) -> String {
 mod tests {
     use super::*;
 
-    fn verdicts(reply: &Document) -> Result<Vec<Verdict>, Unavailable> {
+    fn verdicts(reply: &Document) -> Result<Vec<Verdict>, WriteError> {
         let mut verdicts = vec![Verdict::Stored; 4];
         read_reply(reply, &[0, 2, 3], &mut verdicts).map(|()| verdicts)
     }

@@ -4,7 +4,7 @@ use mongodb::bson::raw::cstr;
 use mongodb::bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use troupemq_cluster::clock::wall_ms;
 
-use super::database::{DOCUMENT_BYTES_MAX, Server, Unavailable, Verdict, Write, replacement};
+use super::database::{DOCUMENT_BYTES_MAX, Server, Verdict, Write, WriteError, replacement};
 use super::document::{Reception, date};
 use super::settings::Target;
 
@@ -39,7 +39,7 @@ pub(super) async fn file(
     target: &Target,
     collection: &str,
     refused: &[Refused<'_>],
-) -> Result<Vec<Filed>, Unavailable> {
+) -> Result<Vec<Filed>, WriteError> {
     let namespace = (target.database.as_str(), collection);
     let mut filed: Vec<Option<Filed>> = vec![None; refused.len()];
 

@@ -1,31 +1,21 @@
 //! Reads from the local replica of the sink's queue what a batch does not have.
 
 use troupemq_cluster::Cluster;
-use troupemq_core::replica::consumer;
 use troupemq_core::replica::session::QueueEntry;
 use troupemq_server::consumer::Item;
 
 use super::NAME;
-use super::database::Unavailable;
-use super::sink::shard;
+use super::database::WriteError;
+use crate::local_queue::{self, Unreadable};
 
-/// Reads the first of the `max` entries that follow position `after`. Returns them with the position
-/// to continue after, or `None` at the end of the queue.
-pub(super) async fn read(cluster: &Cluster, after: u64, max: usize) -> Result<Option<(Vec<QueueEntry>, u64)>, Unavailable> {
-    let client = consumer::client_id(NAME);
-    let read = cluster.read(shard(cluster), |state| state.read_queue(&client, after, max)).ok_or_else(unreadable)?;
-    let Some((first, is_on_disk)) = read.found.first().map(|found| (found.seq, found.entry.is_none())) else { return Ok(None) };
-    let entries: Vec<QueueEntry> = match read.fetch.filter(|_| is_on_disk) {
-        Some(fetch) => tokio::task::spawn_blocking(move || fetch.run().ok()).await.ok().flatten().ok_or_else(unreadable)?,
-        None => read.found.into_iter().map_while(|found| found.entry).collect(),
-    };
-    let through = entries.last().map_or(first, |entry| entry.seq);
-    Ok(Some((entries, through)))
+/// See [`local_queue::read`].
+pub(super) async fn read(cluster: &Cluster, after: u64, max: usize) -> Result<Option<(Vec<QueueEntry>, u64)>, WriteError> {
+    local_queue::read(cluster, NAME, after, max).await.map_err(|Unreadable| unreadable())
 }
 
 /// For each message, the nanoseconds from `received_at_ms` to its routing, which the broker keeps in
 /// the entry's Subscription Identifiers. `None` if a node of an older release routed it.
-pub(super) async fn routing_times(cluster: &Cluster, batch: &[Item]) -> Result<Vec<Option<u32>>, Unavailable> {
+pub(super) async fn routing_times(cluster: &Cluster, batch: &[Item]) -> Result<Vec<Option<u32>>, WriteError> {
     let positions: Vec<u64> = batch.iter().map(|item| item.id.position).collect();
     let runs: Vec<(u64, usize)> = positions.chunk_by(|one, next| one + 1 == *next).map(|run| (run[0], run.len())).collect();
     let mut times = Vec::with_capacity(batch.len());
@@ -48,6 +38,6 @@ pub(super) async fn routing_times(cluster: &Cluster, batch: &[Item]) -> Result<V
     Ok(times)
 }
 
-pub(super) fn unreadable() -> Unavailable {
-    Unavailable("cannot read the sink's queue or the retained messages from this node's replica".to_owned())
+pub(super) fn unreadable() -> WriteError {
+    WriteError::Other("cannot read the sink's queue or the retained messages from this node's replica".to_owned())
 }

@@ -5,15 +5,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use mongodb::bson::raw::cstr;
 use mongodb::bson::{RawBsonRef, RawDocument, RawDocumentBuf, doc};
+use troupemq_server::consumer::{DeadLetters, Failure, Replayed};
 
-pub use super::database::Unavailable;
-use super::database::{DOCUMENT_BYTES_MAX, Server, Verdict, Write};
+use super::database::{DOCUMENT_BYTES_MAX, Server, Verdict, Write, WriteError};
 use super::dead_letter::{FIELD, OMITTED_BYTES, ORIGINAL_ID};
 use super::settings::MongoSettings;
 
 const BATCH_MAX: usize = 500;
+
+/// Why a replay has stopped. Repeating it is safe.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Unavailable(pub String);
+
+impl From<WriteError> for Unavailable {
+    fn from(error: WriteError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<mongodb::error::Error> for Unavailable {
+    fn from(error: mongodb::error::Error) -> Self {
+        WriteError::from(error).into()
+    }
+}
 
 /// Which dead letters to replay.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,6 +82,23 @@ pub async fn run(settings: &MongoSettings, selection: &Selection, report: &mut R
         replay.batch(&batch, report).await?;
     }
     Ok(())
+}
+
+/// Replays all dead letters in one call.
+pub(super) struct AllDeadLetters(pub MongoSettings);
+
+impl DeadLetters for AllDeadLetters {
+    fn replay(&self, _: Option<u64>) -> BoxFuture<'_, Result<Replayed, Failure>> {
+        Box::pin(async {
+            let mut report = Report::default();
+            Box::pin(run(&self.0, &Selection::default(), &mut report)).await.map_err(|Unavailable(text)| Failure::new(text))?;
+            let mut replayed = Replayed::default();
+            replayed.stored = report.replayed + report.already_stored;
+            replayed.refused = report.remaining.values().sum();
+            replayed.last_error = report.remaining.into_keys().next();
+            Ok(replayed)
+        })
+    }
 }
 
 struct Replay<'a> {

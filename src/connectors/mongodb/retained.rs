@@ -17,13 +17,14 @@ use troupemq_server::internal_client::InternalClient;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::NAME;
-use super::database::{Server, Unavailable};
+use super::database::{Server, WriteError};
 use super::document::Reception;
 use super::history::History;
 use super::queue::{self, unreadable};
-use super::sink::{shard, skew_ms, stored_at_ms};
+use super::sink::shard;
 use super::store::Store;
 use super::waiting::Waiting;
+use crate::local_queue::{skew_ms, stored_at_ms};
 
 /// The pause before the next attempt for a collection that refuses all writes.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
@@ -50,23 +51,23 @@ impl Retained {
     }
 
     /// Loads the history, and saves its changes. It needs no MongoDB.
-    pub(super) async fn record(&mut self) -> Result<(), Unavailable> {
+    pub(super) async fn record(&mut self) -> Result<(), WriteError> {
         if self.history.is_none() {
             self.history = Some(self.load()?);
         }
         if self.history == self.saved || !self.client.has_checkpoints() {
             return Ok(());
         }
-        let text = serde_json::to_string(&self.history).map_err(|error| Unavailable(error.to_string()))?;
+        let text = serde_json::to_string(&self.history).map_err(|error| WriteError::Other(error.to_string()))?;
         let revision = self.client.checkpoint(NAME).ok_or_else(unreadable)?.revision + 1;
         if !matches!(self.client.save_checkpoint(NAME, Checkpoint { revision, text: text.into() }).await, Ok(true)) {
-            return Err(Unavailable("the cluster did not store the list of <mongo-sink> entries".to_owned()));
+            return Err(WriteError::Other("the cluster did not store the list of <mongo-sink> entries".to_owned()));
         }
         self.saved.clone_from(&self.history);
         Ok(())
     }
 
-    fn load(&mut self) -> Result<History, Unavailable> {
+    fn load(&mut self) -> Result<History, WriteError> {
         let (client, targets) = (consumer::client_id(NAME), &self.store.settings.targets);
         let queue = self.cluster.read(shard(&self.cluster), |state| {
             let (queue, next_seq) = (state.consumer(NAME)?, state.session(&client)?.queue_head.next_seq);
@@ -88,7 +89,7 @@ impl Retained {
 
     /// Stores the values of the entries that are new. Repeating it after a failure adds no document,
     /// because each has its `_id`.
-    pub(super) async fn store_due(&mut self, server: &Server) -> Result<(), Unavailable> {
+    pub(super) async fn store_due(&mut self, server: &Server) -> Result<(), WriteError> {
         self.record().await?;
         if self.due_at.is_none_or(|at| Instant::now() < at) {
             return Ok(());
@@ -122,7 +123,7 @@ impl Retained {
         history: &History,
         (index, filter): (usize, &str),
         queued: &mut Option<HashSet<u64>>,
-    ) -> Result<(), Unavailable> {
+    ) -> Result<(), WriteError> {
         let (target, page_max) = (&self.store.settings.targets[index], self.store.settings.drain.batch_size as usize);
         let queue = format!("{}/{NAME}/{}", self.cluster.status().cluster_id.unwrap_or_default(), history.epoch);
         for shard in (0..self.cluster.shards()).map(ShardId) {
@@ -175,7 +176,7 @@ impl Retained {
 }
 
 /// The fingerprints of the queued messages that were published with RETAIN.
-async fn queued_retained(cluster: &Cluster) -> Result<HashSet<u64>, Unavailable> {
+async fn queued_retained(cluster: &Cluster) -> Result<HashSet<u64>, WriteError> {
     let (shard, client) = (shard(cluster), consumer::client_id(NAME));
     let end = cluster.read(shard, |state| Some(state.session(&client)?.queue_head.next_seq)).flatten().ok_or_else(unreadable)?;
     let (mut after, mut fingerprints) = (0, HashSet::new());

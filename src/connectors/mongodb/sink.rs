@@ -3,21 +3,24 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use mongodb::options::HostInfo;
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::{ShardId, consumer};
-use troupemq_mqtt::{Message, topic_filter};
+use troupemq_mqtt::topic_filter;
 use troupemq_server::consumer::{Cause, ConsumerSpec, Failure, Item, Sink, Verdict, Written};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
-use super::database::{CONFIRMATION_WAIT, Server, Unavailable};
+use super::database::{CONFIRMATION_WAIT, Server, WriteError, connection_string};
 use super::document::{Nanos, Reception};
 use super::metrics::Counters;
+use super::replay::AllDeadLetters;
 use super::retained::Retained;
 use super::settings::{BufferStrategy, MongoSettings};
 use super::store::Store;
 use super::waiting::Waiting;
 use super::{NAME, max_wait, queue};
+use crate::local_queue::{self, skew_ms, stored_at_ms};
 
 /// The longest pause between attempts to reach the server, unless `retry-delay-ms` is longer.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -55,7 +58,20 @@ pub fn start(context: &ServiceContext, settings: &MongoSettings) -> Result<(), S
         stored_at: None,
     })?;
     store.reporter.get_or_init(|| consumer.reporter().clone());
+    consumer.reporter().set_destination(destination(settings));
+    consumer.reporter().set_dead_letters(Arc::new(AllDeadLetters(settings.clone())));
     Ok(())
+}
+
+fn destination(settings: &MongoSettings) -> String {
+    let server = match connection_string(settings.uri.expose()).map(|uri| uri.host_info) {
+        Ok(HostInfo::HostIdentifiers(hosts)) => {
+            format!("mongodb://{}", hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+        }
+        Ok(HostInfo::DnsRecord(name)) => format!("mongodb+srv://{name}"),
+        _ => "MongoDB".to_owned(),
+    };
+    settings.targets.iter().fold(server, |text, target| format!("{text}, collection {}.{}", target.database, target.collection))
 }
 
 fn spec(settings: &MongoSettings) -> ConsumerSpec {
@@ -77,7 +93,7 @@ fn spec(settings: &MongoSettings) -> ConsumerSpec {
 
 /// The shard of the sink's queue.
 pub(super) fn shard(cluster: &Cluster) -> ShardId {
-    ShardId::of(&consumer::client_id(NAME), cluster.shards())
+    local_queue::shard(cluster, NAME)
 }
 
 struct MongoSink {
@@ -107,7 +123,7 @@ impl Sink for MongoSink {
             Err(error) if error.is_timeout() => Some(Cause::Slow),
             Err(_) => None,
         };
-        written.unwrap_or_else(|Unavailable(text)| Written::failed(Failure::new(text)))
+        written.unwrap_or_else(|error| Written::failed(Failure::new(error.to_string())))
     }
 
     fn take_cause(&mut self) -> Option<Cause> {
@@ -116,13 +132,13 @@ impl Sink for MongoSink {
 
     async fn check(&mut self) -> Option<Result<(), Failure>> {
         let checked = self.try_check().await;
-        self.is_slow |= checked.as_ref().is_err_and(Unavailable::is_timeout);
-        Some(checked.map_err(|Unavailable(text)| Failure::new(text)))
+        self.is_slow |= checked.as_ref().is_err_and(WriteError::is_timeout);
+        Some(checked.map_err(|error| Failure::new(error.to_string())))
     }
 }
 
 impl MongoSink {
-    async fn server(&mut self) -> Result<Server, Unavailable> {
+    async fn server(&mut self) -> Result<Server, WriteError> {
         let mut server = match self.server.clone() {
             Some(server) => server,
             None => self.server.insert(Box::pin(Server::connect(&self.store.settings.uri)).await?).clone(),
@@ -132,21 +148,21 @@ impl MongoSink {
     }
 
     /// The filters in effect that only other nodes have, as during a rolling restart that adds an entry.
-    fn other_filters(&self) -> Result<Vec<String>, Unavailable> {
+    fn other_filters(&self) -> Result<Vec<String>, WriteError> {
         let state =
             self.cluster.read(shard(&self.cluster), |state| state.consumer(NAME)).flatten().ok_or_else(queue::unreadable)?;
         let is_local = |filter: &String| self.store.settings.targets.iter().any(|target| target.filters.contains(filter));
         Ok(state.declaration.filters.iter().map(ToString::to_string).filter(|filter| !is_local(filter)).collect())
     }
 
-    async fn try_check(&mut self) -> Result<(), Unavailable> {
+    async fn try_check(&mut self) -> Result<(), WriteError> {
         self.retained.record().await?;
         let server = self.server().await?;
         server.ping().await?;
         Box::pin(self.retained.store_due(&server)).await
     }
 
-    async fn try_write(&mut self, batch: &[Item]) -> Result<Written, Unavailable> {
+    async fn try_write(&mut self, batch: &[Item]) -> Result<Written, WriteError> {
         static KEPT: RateLimited = RateLimited::new(Duration::from_secs(60));
         let server = self.server().await?;
         Box::pin(self.retained.store_due(&server)).await?;
@@ -181,13 +197,4 @@ impl MongoSink {
         }
         Ok(Written { verdicts: stored.verdicts, failure: stored.kept_because.filter(|_| !has_progress).map(Failure::new) })
     }
-}
-
-pub(super) fn skew_ms(cluster: &Cluster, shard: ShardId) -> i64 {
-    cluster.local_shards().get(usize::from(shard.0)).map_or(0, |shard| shard.clock.skew_ms())
-}
-
-/// Undoes the shift to this node's clock, which only messages that can expire have.
-pub(super) fn stored_at_ms(message: &Message, skew_ms: i64) -> u64 {
-    message.received_at_ms.saturating_add_signed(if message.message_expiry_interval.is_some() { skew_ms } else { 0 })
 }

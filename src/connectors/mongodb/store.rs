@@ -10,7 +10,7 @@ use troupemq_core::signal::DropReason;
 use troupemq_mqtt::topic_filter;
 use troupemq_server::consumer::{self, LeftOut, Reporter};
 
-use super::database::{DOCUMENT_BYTES_MAX, Server, Unavailable, Verdict, Write, replacement};
+use super::database::{DOCUMENT_BYTES_MAX, Server, Verdict, Write, WriteError, replacement};
 use super::dead_letter::{self, Filed, Refused};
 use super::document::Reception;
 use super::id_field;
@@ -57,7 +57,7 @@ impl Store {
         batch: &[Reception<'_>],
         only: Option<usize>,
         waiting: &mut Waiting,
-    ) -> Result<Stored, Unavailable> {
+    ) -> Result<Stored, WriteError> {
         let payload_id = |reception: &Reception<'_>| {
             let field = self.settings.id_field.as_deref()?;
             id_field::read(str::from_utf8(&reception.message.payload).ok()?, field)
@@ -165,7 +165,7 @@ impl Store {
         target: &Target,
         records: Vec<Record<'a>>,
         batch: &[Reception<'_>],
-    ) -> Result<NotStored<'a>, Unavailable> {
+    ) -> Result<NotStored<'a>, WriteError> {
         let (upserts, inserts): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.payload_id.is_some());
         let mut not_stored = NotStored::default();
         for (kind, records) in [(Write::Upsert, upserts), (Write::Insert, inserts)] {
@@ -207,7 +207,7 @@ impl Store {
             .collect();
         let filed = match dead_letter::file(server, target, collection, &letters).await {
             Ok(filed) => filed,
-            Err(Unavailable(reason)) => vec![Filed::Not(reason); letters.len()],
+            Err(error) => vec![Filed::Not(error.to_string()); letters.len()],
         };
         let Target { database, collection: meant_for, .. } = target;
         for ((record, reason), filed) in refused.iter().zip(filed) {
