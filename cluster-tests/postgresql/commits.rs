@@ -57,7 +57,9 @@ async fn a_connection_that_breaks_during_commit_leaves_one_row_for_each_message(
     let held = relay.stopped();
     held.commit();
     postgres.payloads("troupemq_dead_letters", 1);
+    node.kill();
     drop(held);
+    node.start();
     publish_each(&node, [("t", "last")]).await;
     expected.push("last");
     postgres.payloads("t", expected.len());

@@ -1,5 +1,6 @@
 //! `<security><authentication><postgresql>`.
 
+use rustix::process::{Pid, Signal, kill_process};
 use troupemq_mqtt::QoS::AtLeastOnce;
 use troupemq_mqtt::ReasonCode::{NotAuthorized, ServerUnavailable, Success};
 
@@ -43,7 +44,11 @@ const EMQX_QUERIES: &str = "\
 const SERIAL: &str = "5f0c6f3e-8a52-4c0b-9d0e-3b1f2a7c9e11";
 
 pub fn authentication(postgres: &Postgres, inside: &str) -> String {
-    format!("<security><authentication>{}</authentication></security>", section(&postgres.url(), inside))
+    authentication_at(&postgres.url(), inside)
+}
+
+pub fn authentication_at(url: &str, inside: &str) -> String {
+    format!("<security><authentication>{}</authentication></security>", section(url, inside))
 }
 
 #[tokio::test]
@@ -97,7 +102,7 @@ async fn while_the_database_is_down_new_clients_get_0x88_and_logins_resume_after
     wait_for_error(&node, "auth", "relation \"devices\" does not exist");
     postgres.sql(&format!(
         "CREATE TABLE devices AS SELECT '{SERIAL}'::uuid AS serial, client, encode(sha256('password'), 'hex') AS hash
-             FROM unnest(ARRAY['a', 'b', 'c']) AS client;
+             FROM unnest(ARRAY['a', 'b', 'c', 'd']) AS client;
          GRANT SELECT ON devices TO broker"
     ));
     let mut connected = Client::connect(node.mqtt(), &device("a")).await;
@@ -118,6 +123,15 @@ async fn while_the_database_is_down_new_clients_get_0x88_and_logins_resume_after
     postgres.kill();
     postgres.start();
     assert_eq!(code(&node, device("c")).await, Success);
+
+    // A stopped server process is as silent as a connection that a firewall has dropped.
+    let idle = postgres.sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'troupemq'");
+    let idle = Pid::from_raw(idle[0].parse().unwrap()).unwrap();
+    kill_process(idle, Signal::STOP).unwrap();
+    let after_silence = code(&node, device("d")).await;
+    kill_process(idle, Signal::CONT).unwrap();
+    assert_eq!(after_silence, Success);
+
     postgres.sql("DELETE FROM devices WHERE client = 'c'");
     wait::until_async("the cached login expires", SOON, async || (code(&node, device("c")).await == NotAuthorized).then_some(()))
         .await;

@@ -4,11 +4,14 @@ mod commits;
 mod dead_letters;
 mod failover;
 mod logins;
+mod pooler;
+mod refusals;
 mod relay;
 mod repairs;
 mod rows;
 mod security;
 pub mod server;
+mod standby;
 
 use serde_json::Value;
 use troupemq_mqtt::{QoS, ReasonCode};

@@ -5,7 +5,7 @@ use troupemq_mqtt::QoS;
 
 use super::logins::authentication;
 use super::server::{PASSWORD, Postgres};
-use super::{publish_each, section, sink, wait_for_error};
+use super::{publish_each, section, sink, wait_for_error, wait_for_status};
 use crate::harness::client::Client;
 use crate::harness::config::Config;
 use crate::harness::http;
@@ -32,10 +32,14 @@ async fn the_ssl_mode_decides_which_certificates_are_accepted() {
 
     let own = rcgen::generate_simple_self_signed(["elsewhere".to_owned()]).unwrap();
     postgres.require_tls(&(own.cert.pem() + &own.signing_key.serialize_pem()));
-    let node = start("localhost", "sslmode=require&channel_binding=require", "", "self_signed");
+    let node = start("", "hostaddr=127.0.0.1&sslmode=require&channel_binding=require", "", "self_signed");
     publish_each(&node, [("t", "stored")]).await;
     assert_eq!(postgres.payloads("self_signed", 1), ["stored"]);
     drop(node);
+
+    postgres.offer_tls(&(own.cert.pem() + &own.signing_key.serialize_pem()), "hostnossl");
+    wait_for_status(&start("127.0.0.1", "sslmode=prefer", "", "plain"), "t", "state", "running");
+    wait_for_error(&start("127.0.0.1", "sslmode=require", "", "plain"), "t", "no pg_hba.conf entry");
 
     postgres.require_tls(&std::fs::read_to_string(pki.path().join("server.pem")).unwrap());
     let cases = [

@@ -1,6 +1,7 @@
 //! A real PostgreSQL server, and psql to read it back.
 
 use std::fs::{self, File, Permissions};
+use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -39,10 +40,7 @@ impl Postgres {
         if interop_skipped("postgresql") {
             return None;
         }
-        let programs = programs().expect("no initdb: run `make test-needs` (or set TROUPEMQ_SKIP_INTEROP=1)");
-        let (port, home) = (ports::reserve(), tempfile::tempdir().unwrap());
-        give_to_server(home.path());
-        let mut server = Self { port, settings: SETTINGS.map(String::from).into(), process: None, programs, home };
+        let mut server = Self::without_data();
         let mut initdb = server.command("initdb");
         initdb.args(["--username=postgres", "--auth-local=trust", "--auth-host=scram-sha-256", "--encoding=UTF8", "--no-locale"]);
         let finished = script::run(initdb.args(["--no-sync", "--wal-segsize=1"]), START);
@@ -50,6 +48,50 @@ impl Postgres {
         server.start();
         server.sql(&format!("CREATE ROLE broker LOGIN PASSWORD '{PASSWORD}'; GRANT CREATE ON SCHEMA public TO broker"));
         Some(server)
+    }
+
+    fn without_data() -> Self {
+        let programs = programs().expect("no initdb: run `make test-needs` (or set TROUPEMQ_SKIP_INTEROP=1)");
+        let home = tempfile::tempdir().unwrap();
+        give_to_server(home.path());
+        Self { port: ports::reserve(), settings: SETTINGS.map(String::from).into(), process: None, programs, home }
+    }
+
+    /// Starts an asynchronous standby of this server.
+    pub fn standby(&self) -> Self {
+        let mut standby = Self::without_data();
+        let mut copy = standby.command("pg_basebackup");
+        copy.args(["--username=postgres", "--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]);
+        let finished = script::run(copy.args(["-p", &self.port.to_string(), "-h"]).arg(self.home.path()), START);
+        assert_eq!(finished.code, Some(0), "{}", finished.stderr);
+        standby.start();
+        standby
+    }
+
+    /// Starts PgBouncer in transaction mode, with one connection to this server.
+    pub fn pooler(&self) -> Pooler {
+        let port = ports::reserve();
+        let settings = format!(
+            "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+             unix_socket_dir =\nauth_type = plain\nauth_file = users\npool_mode = transaction\ndefault_pool_size = 1\n",
+            self.port
+        );
+        for (name, text) in [("pool.ini", settings), ("users", format!("\"broker\" \"{PASSWORD}\"\n"))] {
+            fs::write(self.home.path().join(name), text).unwrap();
+            give_to_server(&self.home.path().join(name));
+        }
+        let path = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
+        let program = std::env::split_paths(&path).find_map(|folder| folder.join("pgbouncer").canonicalize().ok());
+        let mut command = self.command(program.expect("no pgbouncer: run `make test-needs`"));
+        let pooler = Pooler { url: url_of(port), process: command.args(["--quiet", "pool.ini"]).spawn().unwrap() };
+        wait::until("PgBouncer listens", STORED, || TcpStream::connect(("127.0.0.1", port)).ok());
+        pooler
+    }
+
+    /// Runs a query as another client of a pooler.
+    pub fn sql_through(&self, pooler: &Pooler, query: &str) -> String {
+        let finished = script::run(self.command("psql").args(["-XAtq", "-c", query, &pooler.url]), STORED);
+        finished.stdout + &finished.stderr
     }
 
     pub fn url(&self) -> String {
@@ -85,12 +127,17 @@ impl Postgres {
 
     /// Restarts the server, which then accepts only TLS. `pem` has the certificate and its key.
     pub fn require_tls(&mut self, pem: &str) {
+        self.offer_tls(pem, "hostssl");
+    }
+
+    /// `admitted` is a connection type of `pg_hba.conf`.
+    pub fn offer_tls(&mut self, pem: &str, admitted: &str) {
         self.kill();
         let file = self.home.path().join("server.pem");
         fs::write(&file, pem).unwrap();
         fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
         give_to_server(&file);
-        let access = "local all all trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n";
+        let access = format!("local all all trust\n{admitted} all all 127.0.0.1/32 scram-sha-256\n");
         fs::write(self.home.path().join("data/pg_hba.conf"), access).unwrap();
         let file = file.display();
         self.settings.extend(["ssl=on".to_owned(), format!("ssl_cert_file={file}"), format!("ssl_key_file={file}")]);
@@ -134,13 +181,25 @@ impl Postgres {
         script::run(psql.args(["-p", &self.port.to_string(), "-c", statements, "-h"]).arg(self.home.path()), STORED)
     }
 
-    fn command(&self, program: &str) -> Command {
+    fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new(self.programs.join(program));
         command.env_clear().env("LC_ALL", "C").env("PGDATA", self.home.path().join("data")).current_dir(self.home.path());
         if geteuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
         command
+    }
+}
+
+pub struct Pooler {
+    pub url: String,
+    process: Child,
+}
+
+impl Drop for Pooler {
+    fn drop(&mut self) {
+        _ = self.process.kill();
+        _ = self.process.wait();
     }
 }
 

@@ -5,6 +5,8 @@
 mod auth;
 #[cfg(feature = "postgresql")]
 mod connection;
+#[cfg(feature = "postgresql")]
+mod error;
 mod server;
 mod sink;
 

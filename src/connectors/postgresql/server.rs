@@ -4,7 +4,7 @@ use troupemq_config::tls::ClientTls;
 use troupemq_config::{Rule, View};
 
 #[cfg(feature = "postgresql")]
-pub(super) use built::{Server, Trust};
+pub(super) use built::{Endpoint, Server, ServerRole, Trust};
 
 /// Nothing is kept in a build without the feature.
 #[cfg(not(feature = "postgresql"))]
@@ -63,6 +63,7 @@ mod built {
     use troupemq_config::settings::{Secret, StoreSettings};
     use troupemq_config::tls::ClientTls;
 
+    const PORT: u16 = 5432;
     const FORM: &str = "write it as postgresql://user:password@host:5432/database";
     /// The parameters that the client library reads.
     const PARAMETERS: &str = "host, hostaddr, port, user, password, dbname, options, application_name, connect_timeout, \
@@ -76,12 +77,30 @@ mod built {
         Roots,
     }
 
+    /// The values of `target_session_attrs` that the client library lacks.
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    pub(in crate::postgresql) enum ServerRole {
+        Any,
+        Primary,
+        Standby,
+    }
+
+    /// One host of the URL.
+    #[derive(Clone)]
+    pub(in crate::postgresql) struct Endpoint {
+        pub host: Host,
+        pub address: Option<IpAddr>,
+        pub port: u16,
+    }
+
     /// It has no `Debug`, so that no part of the URL is printed.
     #[derive(Clone)]
     pub(in crate::postgresql) struct Server {
         pub config: Config,
         pub tls: ClientTls,
         pub trust: Trust,
+        /// In the order of preference.
+        pub roles: &'static [ServerRole],
     }
 
     impl Server {
@@ -99,6 +118,7 @@ mod built {
             let (address, query) = url.split_at(query_at);
             let (has_element, mut tls, mut mode, mut passed) = (element.is_some(), element.unwrap_or_default(), None, Vec::new());
             let mut has_roots = has_element;
+            let mut roles: &[ServerRole] = &[ServerRole::Any];
             for pair in query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty()) {
                 let Some((name, value)) = url::form_urlencoded::parse(pair.as_bytes()).next() else { continue };
                 let store = || Some(StoreSettings { path: value.as_ref().into(), password: Secret::new("") });
@@ -108,6 +128,9 @@ mod built {
                     "sslrootcert" => (has_roots, tls.truststore) = (true, store()),
                     "sslcert" => tls.keystore = store(),
                     "sslkey" => tls.private_key_path = Some(value.as_ref().into()),
+                    "target_session_attrs" if value == "primary" => roles = &[ServerRole::Primary],
+                    "target_session_attrs" if value == "standby" => roles = &[ServerRole::Standby],
+                    "target_session_attrs" if value == "prefer-standby" => roles = &[ServerRole::Standby, ServerRole::Any],
                     name if PARAMETERS.split(", ").any(|known| known == name) => passed.push(pair),
                     _ => {
                         return Err(format!(
@@ -141,21 +164,107 @@ mod built {
             if config.get_application_name().is_none() {
                 config.application_name("troupemq");
             }
-            Ok(Self { config, tls, trust: if is_verified { Trust::Roots } else { Trust::Any } })
+            Ok(Self { config, tls, roles, trust: if is_verified { Trust::Roots } else { Trust::Any } })
+        }
+
+        /// `None` if the numbers of hosts, addresses and ports do not fit.
+        pub(in crate::postgresql) fn endpoints(&self) -> Option<Vec<Endpoint>> {
+            let hosts = self.config.get_hosts();
+            let addresses = self.config.get_hostaddrs();
+            let ports = self.config.get_ports();
+            let count = hosts.len().max(addresses.len());
+            if ![0, count].contains(&hosts.len().min(addresses.len())) || ![0, 1, count].contains(&ports.len()) {
+                return None;
+            }
+            let endpoint = |index: usize| {
+                let address = addresses.get(index).copied();
+                // The TLS handshake needs a name.
+                let host = match hosts.get(index) {
+                    Some(host) if address.is_none() || *host != Host::Tcp(String::new()) => host.clone(),
+                    _ => Host::Tcp(address?.to_string()),
+                };
+                Some(Endpoint { host, address, port: ports.get(index).or(ports.first()).copied().unwrap_or(PORT) })
+            };
+            (0..count).map(endpoint).collect()
+        }
+
+        /// The client library cannot remove a host from a configuration, so this copies the other parameters.
+        pub(in crate::postgresql) fn config_for(&self, endpoint: &Endpoint) -> Config {
+            let all = &self.config;
+            let mut one = Config::new();
+            match &endpoint.host {
+                Host::Tcp(name) => one.host(name),
+                Host::Unix(path) => one.host_path(path),
+            };
+            one.port(endpoint.port)
+                .ssl_mode(all.get_ssl_mode())
+                .ssl_negotiation(all.get_ssl_negotiation())
+                .channel_binding(all.get_channel_binding())
+                .target_session_attrs(all.get_target_session_attrs())
+                .load_balance_hosts(all.get_load_balance_hosts())
+                .keepalives(all.get_keepalives())
+                .keepalives_idle(all.get_keepalives_idle());
+            set(&mut one, Config::hostaddr, endpoint.address);
+            set(&mut one, Config::user, all.get_user());
+            set(&mut one, Config::password, all.get_password());
+            set(&mut one, Config::dbname, all.get_dbname());
+            set(&mut one, Config::options, all.get_options());
+            set(&mut one, Config::application_name, all.get_application_name());
+            set(&mut one, Config::connect_timeout, all.get_connect_timeout().copied());
+            set(&mut one, Config::tcp_user_timeout, all.get_tcp_user_timeout().copied());
+            set(&mut one, Config::keepalives_interval, all.get_keepalives_interval());
+            one
+        }
+
+        /// The URL without the user, the password and the parameters.
+        pub(in crate::postgresql) fn destination(&self) -> String {
+            let text = |Endpoint { host, port, .. }| match host {
+                Host::Tcp(name) if name.contains(':') => format!("[{name}]:{port}"),
+                Host::Tcp(name) => format!("{name}:{port}"),
+                Host::Unix(path) => format!("{}:{port}", path.display()),
+            };
+            let hosts: Vec<String> = self.endpoints().into_iter().flatten().map(text).collect();
+            format!("postgresql://{}/{}", hosts.join(","), self.config.get_dbname().unwrap_or_default())
         }
 
         pub(super) fn is_local(&self) -> bool {
-            let is_local = |host: &Host| match host {
+            let is_local = |endpoint: &Endpoint| match &endpoint.host {
                 Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
                 Host::Unix(_) => true,
             };
-            self.config.get_ssl_mode() == SslMode::Disable || self.config.get_hosts().iter().all(is_local)
+            self.config.get_ssl_mode() == SslMode::Disable || self.endpoints().iter().flatten().all(is_local)
+        }
+    }
+
+    fn set<T>(config: &mut Config, setter: fn(&mut Config, T) -> &mut Config, value: Option<T>) {
+        if let Some(value) = value {
+            setter(config, value);
         }
     }
 
     #[cfg(test)]
     mod tests {
         use super::*;
+
+        #[test]
+        fn the_configuration_of_one_host_keeps_every_parameter() {
+            let query = "host=db&hostaddr=127.0.0.1&port=1&user=u&password=p&dbname=d&options=o&application_name=a&\
+                connect_timeout=2&keepalives=0&keepalives_idle=3&keepalives_interval=4&tcp_user_timeout=5&\
+                target_session_attrs=read-write&load_balance_hosts=random&channel_binding=require&sslnegotiation=direct";
+            assert!(query.split('&').map(|pair| pair.split_once('=').unwrap().0).eq(PARAMETERS.split(", ")));
+            let server = Server::parse(&format!("postgresql://?{query}&sslmode=require"), None).unwrap();
+            assert_eq!(server.config_for(&server.endpoints().unwrap()[0]), server.config);
+        }
+
+        #[test]
+        fn the_destination_has_only_the_hosts_and_the_database() {
+            for (url, expected) in [
+                ("postgres://u:hunter2@db1,[::1]:6432/iot?password=hunter2", "postgresql://db1:5432,[::1]:6432/iot"),
+                ("postgres://u@:1/iot?hostaddr=127.0.0.1", "postgresql://127.0.0.1:1/iot"),
+            ] {
+                assert_eq!(Server::parse(url, None).unwrap().destination(), expected);
+            }
+        }
 
         #[test]
         fn the_ssl_modes_are_those_of_libpq() {

@@ -25,7 +25,8 @@ pub(super) enum Hash {
     Known(PasswordHash),
     Pbkdf2 {
         parameters: Pbkdf2,
-        salt: Vec<u8>,
+        /// Each reading of the salt.
+        salts: Vec<Vec<u8>>,
         hash: Vec<u8>,
     },
     /// SHA-2 with the salt before or after the password, or PBKDF2.
@@ -52,11 +53,15 @@ impl Hash {
             ["", name, costs, salt, hash] if name.starts_with("pbkdf2") => {
                 let digest = if name == "pbkdf2" { "sha1" } else { name.strip_prefix("pbkdf2-")? };
                 let iterations = costs.split(',').find_map(|cost| cost.strip_prefix("i=")).unwrap_or(costs);
-                Self::of_pbkdf2(digest, iterations, base64(salt)?, hash)
+                Self::of_pbkdf2(digest, iterations, vec![base64(salt)?], hash)
             }
             // Django.
             [name, iterations, salt, hash] if name.starts_with("pbkdf2_") => {
-                Self::of_pbkdf2(name.strip_prefix("pbkdf2_")?, iterations, salt.into(), hash)
+                Self::of_pbkdf2(name.strip_prefix("pbkdf2_")?, iterations, vec![salt.into()], hash)
+            }
+            // mosquitto-go-auth, where a setting decides whether the salt is Base64.
+            ["PBKDF2", digest, iterations, salt, hash] => {
+                Self::of_pbkdf2(digest, iterations, base64(salt).into_iter().chain([salt.into()]).collect(), hash)
             }
             ["", _, ..] => mosquitto::parse_hash(text).map(Self::Known),
             _ if text.contains(':') => rbac::Hash::parse(text).map(|hash| Self::Known(PasswordHash::Pbkdf2(hash))),
@@ -69,11 +74,11 @@ impl Hash {
         }
     }
 
-    fn of_pbkdf2(digest: &str, iterations: &str, salt: Vec<u8>, hash: &str) -> Option<Self> {
+    fn of_pbkdf2(digest: &str, iterations: &str, salts: Vec<Vec<u8>>, hash: &str) -> Option<Self> {
         let (_, algorithm) = DIGESTS.iter().find(|(name, _)| *name == digest)?;
         let iterations = iterations.parse::<NonZeroU32>().ok().filter(|iterations| iterations.get() <= ITERATIONS_MAX)?;
         let hash = base64(hash).filter(|hash| HASH_BYTES.contains(&hash.len()))?;
-        Some(Self::Pbkdf2 { parameters: Pbkdf2 { algorithm: **algorithm, iterations }, salt, hash })
+        Some(Self::Pbkdf2 { parameters: Pbkdf2 { algorithm: **algorithm, iterations }, salts, hash })
     }
 
     /// This is slow.
@@ -83,7 +88,7 @@ impl Hash {
             && match self {
                 Self::Bcrypt(text) => bcrypt::verify(given, text).unwrap_or(false),
                 Self::Known(hash) => password::verify_mosquitto(hash, given),
-                Self::Pbkdf2 { parameters, salt, hash } => derives(parameters, salt, hash),
+                Self::Pbkdf2 { parameters, salts, hash } => salts.iter().any(|salt| derives(parameters, salt, hash)),
                 Self::Hex { parameters, salt, hash } => is_salted_sha2(hash, salt, given) || derives(parameters, salt, hash),
             }
     }

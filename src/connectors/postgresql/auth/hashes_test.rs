@@ -18,6 +18,8 @@ fn each_format_fits_its_password_only() {
         "$pbkdf2-sha256$20$cGVwcGVy$LxFlNgjiUC7sA70ZV45ikhcb//D.ARNqjzhh7wiq/HI",
         "$pbkdf2-sha512$i=20,l=32$cGVwcGVy$zm2CPUExMGuyKdfNvZWkppsJgTLP1ukFK+UFaeAOYZs",
         "pbkdf2_sha256$20$pepper$LxFlNgjiUC7sA70ZV45ikhcb//D+ARNqjzhh7wiq/HI=",
+        "PBKDF2$sha512$20$cGVwcGVy$zm2CPUExMGuyKdfNvZWkppsJgTLP1ukFK+UFaeAOYZs=",
+        "PBKDF2$sha256$20$pepper$LxFlNgjiUC7sA70ZV45ikhcb//D+ARNqjzhh7wiq/HI=",
         "cGVwcGVy:20:zm2CPUExMGuyKdfNvZWkppsJgTLP1ukFK+UFaeAOYZvk9E4tepelebx/sInwc1PuIWObACIitpKSWsCWJ8gdNg==",
     ];
     let argon2 = [

@@ -1,17 +1,13 @@
-//! Runs the queries of a login, and checks its password.
+//! Decides a login from the rows of its queries.
 
-use std::error::Error as StdError;
-use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use bytestring::ByteString;
-use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
-use tokio_postgres::{Error, Row, Statement};
+use tokio_postgres::Row;
 use troupemq_config::rbac::Role;
 use troupemq_server::actor::auth::AuthService;
 use troupemq_server::actor::auth::remote::{RemoteAnswer, RemoteAuthenticator};
@@ -21,14 +17,16 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::LoginService;
 use super::hashes::Hash;
+use super::queries::{LoginConnection, PERMISSIONS_MAX};
 use super::rows;
 use super::settings::PostgresAuthSettings;
-use crate::postgresql::connection::{Connection, Connector, describe};
+use crate::postgresql::connection::Connector;
+use crate::postgresql::error::{Fault, TIMED_OUT};
 use crate::postgresql::server::Server;
 use crate::remote_login::{Backend, Decision, Grant, IsLocal, RemoteLogins};
 
-/// The most permissions of one user.
-const PERMISSIONS_MAX: usize = 1_000;
+/// An idle connection that is silent for this part of the timeout is replaced.
+const SILENCE_PART: u32 = 3;
 /// The memory of a permission without its topic.
 const PERMISSION_BYTES: usize = 64;
 const NAME_CHARS_MAX: usize = 100;
@@ -75,92 +73,40 @@ struct Queries {
     has_successor: bool,
     uses_client_id: bool,
     /// There are at most as many connections as concurrent requests.
-    idle: Mutex<Vec<Prepared>>,
+    idle: Mutex<Vec<LoginConnection>>,
     /// Has the threads for password hashes. It owns this authenticator.
     hashing: OnceLock<Weak<AuthService>>,
     /// The password of an unknown user is checked against this, so that its refusal takes as long as that of a known one.
     last_hash: Mutex<Option<Hash>>,
 }
 
-struct Prepared {
-    connection: Connection,
-    password: Statement,
-    permissions: Option<Statement>,
-}
-
-/// A parameter in text form, which the server converts to the type that the query needs.
-#[derive(Debug)]
-struct Parameter<'a>(&'a [u8]);
-
-impl ToSql for Parameter<'_> {
-    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
-        out.extend_from_slice(self.0);
-        Ok(IsNull::No)
-    }
-
-    fn accepts(_: &Type) -> bool {
-        true
-    }
-
-    fn encode_format(&self, _: &Type) -> Format {
-        Format::Text
-    }
-
-    to_sql_checked!();
-}
-
-impl Prepared {
-    /// Returns the rows of the two queries. Each has at most one more than its limit.
-    async fn query(&self, names: [&[u8]; 2]) -> Result<(Vec<Row>, Vec<Row>), Error> {
-        let users = match self.rows(&self.password, names, 1).await {
-            // A data exception: the name is no value of its column's type, such as `uuid`.
-            Err(error) if error.code().is_some_and(|state| state.code().starts_with("22")) => Vec::new(),
-            result => result?,
-        };
-        match self.permissions.as_ref().filter(|_| !users.is_empty()) {
-            Some(statement) => Ok((users, self.rows(statement, names, PERMISSIONS_MAX).await?)),
-            None => Ok((users, Vec::new())),
-        }
-    }
-
-    async fn rows(&self, statement: &Statement, names: [&[u8]; 2], max: usize) -> Result<Vec<Row>, Error> {
-        let parameters: Vec<Parameter<'_>> = names.into_iter().take(statement.params().len()).map(Parameter).collect();
-        pin!(self.connection.query_raw(statement, parameters).await?).take(max + 1).try_collect().await
-    }
-}
-
 impl Queries {
-    async fn connect(&self) -> Result<Prepared, Error> {
-        let (connection, settings) = (self.connector.connect().await?, &self.settings);
-        // The server would otherwise go on with a query that nobody waits for.
-        connection.batch_execute(&format!("SET statement_timeout = {}", settings.limits.timeout.as_millis())).await?;
-        let password = connection.prepare(&settings.password_query).await?;
-        let permissions = match &settings.permissions_query {
-            Some(query) => Some(connection.prepare(query).await?),
-            None => None,
-        };
-        Ok(Prepared { connection, password, permissions })
+    async fn connect(&self) -> Result<LoginConnection, Fault> {
+        LoginConnection::open(&self.connector, &self.settings).await
     }
 
     /// Reports a wrong URL or query at the start, before a client is refused for it.
     async fn check(&self) {
         if let Ok(Err(error)) = timeout(self.settings.limits.timeout, self.connect()).await {
-            tracing::warn!(error = describe(&error), "the queries for logins cannot run; clients that need them will be refused");
+            tracing::warn!(
+                error = error.to_string(),
+                "the queries for logins cannot run; clients that need them will be refused"
+            );
         }
     }
 
-    /// A connection that was idle may have been closed meanwhile, so a failure on one is repeated on a new one.
-    async fn query(&self, names: [&[u8]; 2]) -> Result<(Vec<Row>, Vec<Row>), Error> {
+    /// The server or a firewall may have closed a connection that was idle, so a failure on one is repeated on a new one.
+    async fn query(&self, names: [&[u8]; 2]) -> Result<(Vec<Row>, Vec<Row>), Fault> {
         let idle = self.idle.lock().pop();
-        if let Some(prepared) = idle
-            && let Ok(rows) = prepared.query(names).await
+        if let Some(connection) = idle
+            && let Ok(rows) = connection.query(names, self.settings.limits.timeout / SILENCE_PART).await
         {
-            self.idle.lock().push(prepared);
+            self.idle.lock().push(connection);
             return Ok(rows);
         }
-        let prepared = self.connect().await?;
-        let rows = prepared.query(names).await?;
-        self.idle.lock().push(prepared);
+        let connection = self.connect().await?;
+        let rows = connection.query(names, self.settings.limits.timeout).await?;
+        self.idle.lock().push(connection);
         Ok(rows)
     }
 
@@ -212,8 +158,7 @@ impl Backend for Queries {
         let [user_name, client_id, password] = std::array::from_fn(|_| parts.next().unwrap_or_default());
         let password = request.slice_ref(password);
         let found = timeout(self.settings.limits.timeout, Box::pin(self.query([user_name, client_id]))).await;
-        let (users, permissions) =
-            found.map_err(|_| "PostgreSQL did not answer within <timeout-ms>")?.map_err(|error| describe(&error))?;
+        let (users, permissions) = found.unwrap_or(Err(TIMED_OUT)).map_err(|fault| fault.to_string())?;
         let read = match users.as_slice() {
             [] if self.has_successor => return Ok((Decision::Ignore, 0)),
             [] => {

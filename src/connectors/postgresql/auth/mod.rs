@@ -7,6 +7,8 @@ mod hashes;
 #[cfg(feature = "postgresql")]
 mod logins;
 #[cfg(feature = "postgresql")]
+mod queries;
+#[cfg(feature = "postgresql")]
 mod rows;
 mod settings;
 

@@ -81,8 +81,12 @@ impl CustomSection for PostgresAuthSettings {
             );
         }
         let [password_query, permissions_query] = ["password-query", "permissions-query"].map(|name| section.at(name));
-        if password_query.content().is_some_and(|query| !query.contains("$1")) {
-            password_query.error("does not depend on the user; write $1 where the user name belongs");
+        match password_query.content().filter(|query| !query.contains("$1")) {
+            // `$2a$` begins a bcrypt hash.
+            Some(query) if query.split("$2").skip(1).any(|rest| !rest.starts_with(char::is_alphanumeric)) => password_query
+                .warning("does not use $1, so a client can choose any user name; let no permission depend on the user name"),
+            Some(_) => password_query.error("does not depend on the user; write $1 where the user name belongs"),
+            None => {}
         }
         Self {
             server: is_enabled.then(|| server::read(section)).flatten(),

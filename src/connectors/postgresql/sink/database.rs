@@ -4,24 +4,30 @@
 //! the second waits, and then skips what the first has written. The same skip follows a COMMIT whose answer was lost.
 
 use std::collections::BTreeMap;
-use std::iter;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{iter, slice};
 
 use futures_util::future::try_join3;
-use tokio_postgres::{Error, Statement};
+use tokio_postgres::{Client, Error, Statement};
 use troupemq_server::consumer::Item;
 
+use super::committed::Committed;
+use super::letter;
 use super::row::{self, Cell};
 use super::settings::{DEAD_LETTERS, POSITIONS, SinkSettings};
 use super::statements::Statements;
-use super::table::{Row, Table, create_if_missing};
+use super::table::{Refused, Row, Table, create_if_missing};
 use super::value::{Column, Part};
-use crate::postgresql::connection::{Connection, Connector, describe};
+use crate::local_queue::stored_at_ms;
+use crate::postgresql::connection::{Connection, Connector};
+use crate::postgresql::error::{Fault, describe};
 
 /// The server ends a transaction whose node is silent for this long, so that the next leader gets the lock.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How far the time of a message that can expire may differ between nodes.
-const SKEW_MS: u64 = 60_000;
+/// The suffix of a queue's second row of positions. It has the newest shard time of the messages that can expire, whose local
+/// time differs between nodes.
+const EXPIRING: &str = "/expiring";
 
 const ID: &str = "id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY";
 const MESSAGE: &str = "received_at timestamptz NOT NULL, topic text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, \
@@ -35,6 +41,30 @@ pub(super) enum Refusal {
     Dropped(String),
 }
 
+/// What a sink knows of its writes. It outlives a connection.
+#[derive(Default)]
+pub(super) struct History {
+    /// The messages without a row, by position. They are added before the commit, whose answer may be lost.
+    pub refusals: BTreeMap<u64, Refusal>,
+    /// The committed messages that the database no longer has, and that are not reported yet.
+    pub lost: u64,
+    committed: Committed,
+    /// `None` until the first write.
+    queue: Option<Arc<str>>,
+}
+
+/// The index and the error of the message at which a write has stopped, because the table may refuse every row.
+pub(super) type Unclear = Option<(usize, String)>;
+
+/// How far the database has got with a queue.
+#[derive(Clone, Copy)]
+struct Stored {
+    position: u64,
+    newest_ms: u64,
+    /// In shard time.
+    newest_expiring_ms: u64,
+}
+
 pub(super) struct Database {
     connection: Connection,
     columns: Vec<Column>,
@@ -42,6 +72,8 @@ pub(super) struct Database {
     begin: String,
     lock_position: Statement,
     store_position: Statement,
+    read_position: Statement,
+    store_expiring: Statement,
     read_dropped: Statement,
     store_dropped: Statement,
 }
@@ -53,26 +85,25 @@ fn columns(own: impl IntoIterator<Item = (&'static str, Part)>) -> Vec<Column> {
         ("qos", Part::Qos),
         ("retain", Part::Retain),
         ("payload", Part::Payload),
-        ("properties", Part::Properties),
     ];
     message.into_iter().chain(own).map(|(name, part)| Column { name: name.into(), value: vec![part] }).collect()
 }
 
-/// The last three are not parts of the message, and are filled in later.
+/// The last four are filled in later.
 fn dead_letter_columns() -> Vec<Column> {
-    columns(["sink", "delivery_id", "error"].map(|name| (name, Part::Text(String::new()))))
+    columns(["properties", "sink", "delivery_id", "error"].map(|name| (name, Part::Text("null".into()))))
 }
 
 impl Database {
     /// Connects, creates the missing tables, and checks that the sink may write.
-    pub(super) async fn open(connector: &Connector, settings: &SinkSettings) -> Result<Self, Error> {
-        let connection = connector.connect().await?;
+    pub(super) async fn open(connector: &Connector, settings: &SinkSettings) -> Result<Self, Fault> {
+        let connection = connector.connect(settings.timeout).await?;
         let positions = "queue text PRIMARY KEY, last_position bigint NOT NULL, newest_ms bigint NOT NULL, dropped bigint[]";
         create_if_missing(&connection, POSITIONS, positions).await?;
         let columns = if settings.columns.is_empty() {
             create_if_missing(&connection, &settings.table, &format!("{ID}, {MESSAGE}, payload_json jsonb, properties jsonb"))
                 .await?;
-            columns([("payload_json", Part::PayloadIfJson)])
+            columns([("properties", Part::Properties), ("payload_json", Part::PayloadIfJson)])
         } else {
             settings.columns.clone()
         };
@@ -81,11 +112,18 @@ impl Database {
              ON CONFLICT (queue) DO UPDATE SET last_position = stored.last_position RETURNING last_position, newest_ms"
         );
         let store_position = format!("UPDATE {POSITIONS} SET last_position = $2, newest_ms = $3 WHERE queue = $1");
-        let read_dropped = format!("SELECT it FROM {POSITIONS}, unnest(dropped) AS it WHERE queue = $1 AND it BETWEEN $2 AND $3");
+        let read_position = format!("SELECT last_position, newest_ms FROM {POSITIONS} WHERE queue = $1");
+        let store_expiring = format!(
+            "INSERT INTO {POSITIONS} AS stored (queue, last_position, newest_ms) VALUES ($1, 0, $2) \
+             ON CONFLICT (queue) DO UPDATE SET newest_ms = greatest(stored.newest_ms, excluded.newest_ms)"
+        );
+        // `dropped` has the positions without a row. Those with a dead letter are negative, so that older releases ignore them.
+        let read_dropped =
+            format!("SELECT it FROM {POSITIONS}, unnest(dropped) AS it WHERE queue = $1 AND abs(it) BETWEEN $2 AND $3");
         // Only the messages of this batch and of one batch before it can be unacknowledged in the queue.
         let store_dropped = format!(
-            "UPDATE {POSITIONS} SET dropped = $3::bigint[] || \
-             ARRAY(SELECT it FROM unnest(dropped) AS it WHERE it < $2 ORDER BY it DESC LIMIT {}) WHERE queue = $1",
+            "UPDATE {POSITIONS} SET dropped = $3::bigint[] || ARRAY(SELECT it FROM unnest(dropped) AS it \
+             WHERE abs(it) < $2 AND (it > 0 OR -it >= $2 - {0}) ORDER BY abs(it) DESC LIMIT {0}) WHERE queue = $1",
             settings.batch_messages_max
         );
         // A commit that is not flushed could lose an acknowledged message, and a deferred constraint would fail the whole batch.
@@ -100,6 +138,8 @@ impl Database {
             table: Table::prepare(&connection, &settings.table, &columns).await?,
             lock_position: connection.prepare(&lock_position).await?,
             store_position: connection.prepare(&store_position).await?,
+            read_position: connection.prepare(&read_position).await?,
+            store_expiring: connection.prepare(&store_expiring).await?,
             read_dropped: connection.prepare(&read_dropped).await?,
             store_dropped: connection.prepare(&store_dropped).await?,
             begin,
@@ -108,7 +148,7 @@ impl Database {
         };
         // The server checks rights when a statement runs, not when it is prepared.
         database.connection.batch_execute("BEGIN").await?;
-        database.table.insert(&database.connection, iter::once(Vec::new())).await?;
+        database.table.insert(&database.connection, iter::once(Vec::new()), 0).await?;
         database.connection.batch_execute("COMMIT; BEGIN").await?;
         drop(database.store_dead_letters(&settings.name, &[], &[]).await?);
         database.connection.batch_execute("COMMIT").await?;
@@ -119,19 +159,69 @@ impl Database {
         self.connection.is_closed()
     }
 
-    pub(super) async fn check(&self) -> Result<(), Error> {
-        self.connection.check_connection().await
+    /// Checks the connection, and looks for lost rows.
+    pub(super) async fn check(&self, history: &mut History) -> Result<(), Error> {
+        let Some(queue) = &history.queue else { return self.connection.check_connection().await };
+        let position = self.read_position(queue, "last_position").await?;
+        history.lost += history.committed.take_lost(position);
+        Ok(())
     }
 
-    /// Writes the messages that the database does not have yet. `refusals` gets those without a row, by position, before the
-    /// commit. After an error the connection must be dropped.
+    /// Returns 0 if there is no such row.
+    async fn read_position(&self, queue: &str, column: &str) -> Result<u64, Error> {
+        let row = self.connection.query_opt(&self.read_position, &[&queue]).await?;
+        row.map_or(Ok(0), |row| row.try_get(column).map(i64::cast_unsigned))
+    }
+
+    /// Begins a transaction.
+    pub(super) async fn begin(&self) -> Result<&Client, Error> {
+        self.connection.batch_execute(&self.begin).await?;
+        Ok(&self.connection)
+    }
+
+    /// Whether the table would take the message's row.
+    pub(super) async fn probe(&self, item: &Item) -> Result<bool, Error> {
+        let client = self.begin().await?;
+        let refused = self.insert(slice::from_ref(item), 1).await?;
+        client.batch_execute("ROLLBACK").await?;
+        Ok(refused.at_fault.is_empty())
+    }
+
+    /// Writes the messages that the database does not have yet. A refused message before the position `passed` is at fault,
+    /// whatever the error. After an error the connection must be dropped.
     pub(super) async fn write(
         &mut self,
         settings: &SinkSettings,
         batch: &[Item],
-        refusals: &mut BTreeMap<u64, Refusal>,
-    ) -> Result<(), Error> {
-        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
+        skew_ms: i64,
+        passed: u64,
+        history: &mut History,
+    ) -> Result<Unclear, Error> {
+        let Some(first) = batch.first() else { return Ok(None) };
+        let stored = self.lock(settings, first).await?;
+        history.lost += history.committed.take_lost(stored.position);
+        let missing = first.id.position.saturating_sub(stored.position.saturating_add(1));
+        if history.queue.replace(Arc::clone(&first.id.queue)).is_none() && missing > 0 {
+            tracing::warn!(
+                sink = settings.name,
+                messages = missing,
+                "PostgreSQL lacks messages that have left the queue; unless they expired or were discarded, it has lost their rows"
+            );
+        }
+        let (old, new) = batch.split_at(written(batch, stored, skew_ms));
+        self.recall_refusals(old, &mut history.refusals).await?;
+        let Refused { at_fault, unclear } = self.insert(new, new.partition_point(|item| item.id.position < passed)).await?;
+        let new = unclear.as_ref().map_or(new, |(index, _)| &new[..*index]);
+        self.store_refusals(&settings.name, new, at_fault, stored, &mut history.refusals).await?;
+        self.store_position(new, stored, skew_ms).await?;
+        // The position's row was updated even if no message is new, so this commit flushes an earlier one.
+        self.connection.batch_execute("COMMIT").await?;
+        old.iter().chain(new).for_each(|item| history.committed.add(item.id.position));
+        Ok(unclear.map(|(index, error)| (old.len() + index, error)))
+    }
+
+    /// Begins the transaction of a batch, and locks the queue's position and the table.
+    async fn lock(&mut self, settings: &SinkSettings, first: &Item) -> Result<Stored, Error> {
         let queue = &*first.id.queue;
         // The library sends the requests in this order, without waiting for the answers.
         let ((), stored, is_current) = try_join3(
@@ -143,56 +233,79 @@ impl Database {
         if !is_current {
             self.table = Table::prepare(&self.connection, &settings.table, &self.columns).await?;
         }
-        let (position, newest_ms) = (stored.try_get::<_, i64>(0)?.cast_unsigned(), stored.try_get::<_, i64>(1)?.cast_unsigned());
-        let (old, new) = batch.split_at(written(batch, position, newest_ms));
-        self.recall_dropped(old, refusals).await?;
-        let Some(first_new) = new.first() else {
-            // The row was updated, so this commit flushes the earlier one.
-            return self.connection.batch_execute("COMMIT").await;
-        };
-        refusals.split_off(&first_new.id.position);
-        let mut refused = self.insert(new).await?;
-        if !refused.is_empty() {
-            refused.sort_unstable();
-            let dropped = self.store_dead_letters(&settings.name, new, &refused).await?;
-            for (index, error) in refused {
-                let dropped =
-                    dropped.get(&index).map(|cause| Refusal::Dropped(format!("{error}; {DEAD_LETTERS} cannot take it: {cause}")));
-                refusals.extend(new.get(index).map(|item| (item.id.position, dropped.unwrap_or(Refusal::DeadLetter))));
-            }
+        let position = stored.try_get::<_, i64>(0)?.cast_unsigned();
+        let is_repeated = first.id.position <= position;
+        let newest_expiring_ms =
+            if is_repeated { self.read_position(&format!("{queue}{EXPIRING}"), "newest_ms").await? } else { 0 };
+        Ok(Stored { position, newest_ms: stored.try_get::<_, i64>(1)?.cast_unsigned(), newest_expiring_ms })
+    }
+
+    async fn store_position(&self, new: &[Item], stored: Stored, skew_ms: i64) -> Result<(), Error> {
+        let Some(last) = new.last() else { return Ok(()) };
+        let queue = &*last.id.queue;
+        let newest_expiring_ms = new.iter().filter_map(|item| shard_time_if_expiring(item, skew_ms)).max();
+        if let Some(ms) = newest_expiring_ms {
+            self.connection.execute(&self.store_expiring, &[&format!("{queue}{EXPIRING}"), &ms.cast_signed()]).await?;
         }
-        let dropped = refusals.range(first_new.id.position..).filter(|(_, refusal)| matches!(refusal, Refusal::Dropped(_)));
-        let dropped: Vec<i64> = dropped.map(|(position, _)| position.cast_signed()).collect();
-        // Positions that are used again must not inherit a drop.
-        if !dropped.is_empty() || first_new.id.position <= position {
-            self.connection.execute(&self.store_dropped, &[&queue, &first_new.id.position.cast_signed(), &dropped]).await?;
-        }
-        let newest_ms = new.iter().map(|item| item.message.received_at_ms).fold(newest_ms, u64::max);
+        let newest_ms = new.iter().map(|item| item.message.received_at_ms).fold(stored.newest_ms, u64::max);
         self.connection
             .execute(&self.store_position, &[&queue, &last.id.position.cast_signed(), &newest_ms.cast_signed()])
             .await?;
-        self.connection.batch_execute("COMMIT").await
+        Ok(())
     }
 
-    /// Adds the written messages that have neither a row nor a dead letter. The node that wrote them may have stopped before
-    /// it reported them.
-    async fn recall_dropped(&self, written: &[Item], refusals: &mut BTreeMap<u64, Refusal>) -> Result<(), Error> {
-        let (Some(first), Some(last)) = (written.first(), written.last()) else { return Ok(()) };
-        let (queue, from, through) = (&*first.id.queue, first.id.position.cast_signed(), last.id.position.cast_signed());
-        for row in self.connection.query(&self.read_dropped, &[&queue, &from, &through]).await? {
-            let refusal = || Refusal::Dropped(format!("the row was refused, and {DEAD_LETTERS} could not take it"));
-            refusals.entry(row.try_get::<_, i64>(0)?.cast_unsigned()).or_insert_with(refusal);
+    /// Stores the dead letters of the new messages that were refused, and their positions.
+    async fn store_refusals(
+        &self,
+        sink: &str,
+        new: &[Item],
+        refused: Vec<(usize, String)>,
+        stored: Stored,
+        refusals: &mut BTreeMap<u64, Refusal>,
+    ) -> Result<(), Error> {
+        let Some(Item { id: first, .. }) = new.first() else { return Ok(()) };
+        refusals.split_off(&first.position);
+        let dropped = if refused.is_empty() { BTreeMap::new() } else { self.store_dead_letters(sink, new, &refused).await? };
+        let mut positions = Vec::new();
+        for (index, error) in refused {
+            let position = new[index].id.position;
+            let detail = dropped.get(&index).map(|cause| format!("{error}; {DEAD_LETTERS} cannot take it: {cause}"));
+            positions.push(if detail.is_some() { position.cast_signed() } else { -position.cast_signed() });
+            refusals.insert(position, detail.map_or(Refusal::DeadLetter, Refusal::Dropped));
+        }
+        // Positions that are used again must not inherit a refusal.
+        if !positions.is_empty() || first.position <= stored.position {
+            self.connection.execute(&self.store_dropped, &[&&*first.queue, &first.position.cast_signed(), &positions]).await?;
         }
         Ok(())
     }
 
-    /// Returns the index and the error of each message that has no row.
-    async fn insert(&self, batch: &[Item]) -> Result<Vec<(usize, String)>, Error> {
-        let (mut statements, mut refused) = (Statements::new(&self.columns, &self.table.kinds, batch), Vec::new());
-        while statements.start_round() {
-            refused.append(&mut self.table.insert(&self.connection, &mut statements).await?);
+    /// Adds the written messages that have no row. The node that wrote them may have stopped before it reported them.
+    async fn recall_refusals(&self, written: &[Item], refusals: &mut BTreeMap<u64, Refusal>) -> Result<(), Error> {
+        let (Some(first), Some(last)) = (written.first(), written.last()) else { return Ok(()) };
+        let (queue, from, through) = (&*first.id.queue, first.id.position.cast_signed(), last.id.position.cast_signed());
+        for row in self.connection.query(&self.read_dropped, &[&queue, &from, &through]).await? {
+            let position: i64 = row.try_get(0)?;
+            refusals.entry(position.unsigned_abs()).or_insert_with(|| match position {
+                ..0 => Refusal::DeadLetter,
+                _ => Refusal::Dropped(format!("the row was refused, and {DEAD_LETTERS} could not take it")),
+            });
         }
-        refused.append(&mut statements.invalid);
+        Ok(())
+    }
+
+    /// See [`Table::insert`]. The messages at fault are in order, and precede an unclear one.
+    pub(super) async fn insert(&self, batch: &[Item], blamed_below: usize) -> Result<Refused, Error> {
+        let mut statements = Statements::new(&self.columns, &self.table.kinds, batch);
+        let mut refused = Refused::default();
+        while refused.unclear.is_none() && statements.start_round() {
+            let mut round = self.table.insert(&self.connection, &mut statements, blamed_below).await?;
+            refused.at_fault.append(&mut round.at_fault);
+            refused.unclear = round.unclear;
+        }
+        let end = refused.unclear.as_ref().map_or(batch.len(), |(index, _)| *index);
+        refused.at_fault.extend(statements.invalid.into_iter().filter(|(index, _)| *index < end));
+        refused.at_fault.sort_unstable();
         Ok(refused)
     }
 
@@ -238,14 +351,17 @@ impl Database {
             match row::cells(&columns, &table.kinds, &item.message) {
                 Ok(mut cells) => {
                     let own = [sink.into(), item.id.to_string().into(), error.as_str().into()].map(Cell::Text);
-                    cells.truncate(cells.len() - own.len());
+                    cells.truncate(cells.len() - own.len() - 1);
+                    cells.push(
+                        letter::properties(&item.message, &self.columns).map_or(Cell::Null, |text| Cell::Text(text.into())),
+                    );
                     cells.extend(own);
                     rows.push(Row { index, cells });
                 }
                 Err(problem) => _ = dropped.insert(index, problem),
             }
         }
-        dropped.extend(table.insert(&self.connection, iter::once(rows)).await?);
+        dropped.extend(table.insert(&self.connection, iter::once(rows), batch.len()).await?.at_fault);
         Ok(dropped)
     }
 }
@@ -254,12 +370,16 @@ impl Database {
 ///
 /// A broker whose data directory was replaced with an older copy uses positions again. Its messages are newer than any that the
 /// database has, and must not be skipped.
-fn written(batch: &[Item], position: u64, newest_ms: u64) -> usize {
-    let is_written = |item: &&Item| {
-        let skew_ms = if item.message.message_expiry_interval.is_some() { SKEW_MS } else { 0 };
-        item.id.position <= position && item.message.received_at_ms <= newest_ms.saturating_add(skew_ms)
+fn written(batch: &[Item], stored: Stored, skew_ms: i64) -> usize {
+    let is_old = |item: &Item| {
+        item.message.received_at_ms <= stored.newest_ms
+            || shard_time_if_expiring(item, skew_ms).is_some_and(|ms| ms <= stored.newest_expiring_ms)
     };
-    batch.iter().take_while(is_written).count()
+    batch.iter().take_while(|item| item.id.position <= stored.position && is_old(item)).count()
+}
+
+fn shard_time_if_expiring(item: &Item, skew_ms: i64) -> Option<u64> {
+    item.message.message_expiry_interval.is_some().then(|| stored_at_ms(&item.message, skew_ms))
 }
 
 #[cfg(test)]
@@ -276,8 +396,19 @@ mod tests {
             message: Message { received_at_ms, ..new_message("t", "".into(), QoS::AtLeastOnce, Origin::Broker) }.into(),
         };
         let batch = [(5, 100), (7, 90), (8, 110)].map(item);
-        let skipped =
-            [(0, 0), (5, 100), (7, 100), (50, 110), (50, 100), (50, 99)].map(|(position, ms)| written(&batch, position, ms));
+        let skipped = [(0, 0), (5, 100), (7, 100), (50, 110), (50, 100), (50, 99)]
+            .map(|(position, newest_ms)| written(&batch, Stored { position, newest_ms, newest_expiring_ms: 0 }, 0));
         assert_eq!(skipped, [0, 1, 2, 3, 2, 0]);
+    }
+
+    #[test]
+    fn a_message_that_can_expire_is_recognized_by_its_shard_time() {
+        let stored = Stored { position: 9, newest_ms: 100, newest_expiring_ms: 100 };
+        for (received_at_ms, skew_ms, skipped) in [(100, 0, 1), (101, 0, 0), (900_100, -900_000, 1), (900_101, -900_000, 0)] {
+            let message = new_message("t", "".into(), QoS::AtLeastOnce, Origin::Broker);
+            let message = Message { received_at_ms, message_expiry_interval: Some(60), ..message }.into();
+            let batch = [Item { id: DeliveryId { queue: "q".into(), position: 5 }, message }];
+            assert_eq!(written(&batch, stored, skew_ms), skipped, "{received_at_ms}");
+        }
     }
 }

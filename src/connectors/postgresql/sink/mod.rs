@@ -3,7 +3,15 @@
 #![cfg_attr(not(feature = "postgresql"), allow(dead_code, reason = "only the settings are used"))]
 
 #[cfg(feature = "postgresql")]
+mod committed;
+#[cfg(feature = "postgresql")]
 mod database;
+#[cfg(feature = "postgresql")]
+mod letter;
+#[cfg(feature = "postgresql")]
+mod probes;
+#[cfg(feature = "postgresql")]
+mod replay;
 #[cfg(feature = "postgresql")]
 mod row;
 mod settings;

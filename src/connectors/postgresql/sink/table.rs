@@ -9,7 +9,7 @@ use tokio_postgres::{Client, Error, Statement};
 use super::row::{Cell, Kind};
 use super::settings::quoted;
 use super::value::{Column, Part};
-use crate::postgresql::connection::is_caused_by_row;
+use crate::postgresql::error::may_be_caused_by_row;
 
 /// A longer text of an error is cut, because it may quote a whole value.
 const ERROR_CHARS_MAX: usize = 1_000;
@@ -22,8 +22,19 @@ pub(super) struct Row<'a> {
     pub cells: Vec<Cell<'a>>,
 }
 
+/// The index and the error of each row that was not inserted.
+#[derive(Default)]
+pub(super) struct Refused {
+    pub at_fault: Vec<(usize, String)>,
+    /// The table may refuse every row like this one. No later row was inserted.
+    pub unclear: Option<(usize, String)>,
+}
+
 pub(super) struct Table {
     insert: Statement,
+    /// Only converts the values to the columns' types.
+    convert: Statement,
+    column_names: Vec<String>,
     /// The INSERT of one row, and the types of its parameters.
     single: (String, Vec<Type>),
     pub kinds: Vec<Kind>,
@@ -59,7 +70,15 @@ impl Table {
         let values: Vec<String> = (1..).zip(types.iter().zip(&kinds)).map(value).collect();
         let insert = format!("{into} SELECT {}", values.join(", "));
         let optional = columns.iter().position(|column| column.value == [Part::PayloadIfJson]);
-        Ok(Self { insert: client.prepare(&insert).await?, single: (single, described.params().to_vec()), kinds, optional })
+        let convert = format!("SELECT {} IS NULL", values.join(" IS NULL, "));
+        Ok(Self {
+            insert: client.prepare(&insert).await?,
+            convert: client.prepare(&convert).await?,
+            column_names: columns.iter().map(|column| column.name.clone()).collect(),
+            single: (single, described.params().to_vec()),
+            kinds,
+            optional,
+        })
     }
 
     /// Whether the columns still have their types. This locks the table, so the answer holds until the transaction ends.
@@ -67,37 +86,59 @@ impl Table {
         Ok(client.prepare(&self.single.0).await?.params() == self.single.1)
     }
 
-    /// Inserts the rows in order, except for those that the server refuses. Returns their indexes and errors. It needs a transaction.
+    /// Inserts the rows in order, except for those that the server refuses. It needs a transaction.
+    ///
+    /// A refused row whose index is below `blamed_below` is at fault, whatever the error.
     pub(super) async fn insert<'a>(
         &self,
         client: &Client,
         statements: impl Iterator<Item = Vec<Row<'a>>>,
-    ) -> Result<Vec<(usize, String)>, Error> {
+        blamed_below: usize,
+    ) -> Result<Refused, Error> {
+        let mut refused = Refused::default();
         let mut left = self.insert_until_refusal(client, statements).await?;
         if left.is_empty() {
-            return Ok(Vec::new());
+            return Ok(refused);
         }
+        self.check_statement(client, UNDO).await?;
         let mut parts: Vec<&mut [Row<'_>]> = left.iter_mut().rev().map(Vec::as_mut_slice).collect();
-        let (mut refused, mut before) = (Vec::new(), UNDO);
+        let mut before = UNDO;
         while let Some(part) = parts.pop() {
-            let refusal = self.try_insert(client, before, part).await?;
+            let refusal = self.execute(client, before, &self.insert, part).await?;
             before = if refusal.is_some() { UNDO } else { KEEP };
             let Some(error) = refusal else { continue };
-            if let [row] = part {
-                let optional = self.optional.filter(|_| is_conversion(&error)).and_then(|column| row.cells.get_mut(column));
-                match optional.map(|cell| std::mem::replace(cell, Cell::Null)) {
-                    None | Some(Cell::Null) => refused.push((row.index, describe_refusal(&error))),
-                    Some(_) => parts.push(part),
-                }
-            } else {
+            let [row] = part else {
                 let (first, second) = part.split_at_mut(part.len() / 2);
                 parts.extend([second, first]);
+                continue;
+            };
+            let index = row.index;
+            let optional = self.optional.filter(|_| is_conversion(&error)).and_then(|column| row.cells.get_mut(column));
+            if optional.is_some_and(|cell| std::mem::replace(cell, Cell::Null) != Cell::Null) {
+                parts.push(part);
+            } else if index < blamed_below
+                || self.names_rule(&error)
+                || self.execute(client, UNDO, &self.convert, part).await?.is_some()
+            {
+                refused.at_fault.push((index, describe_refusal(&error)));
+            } else {
+                refused.unclear = Some((index, describe_refusal(&error)));
+                break;
             }
         }
-        if before == UNDO {
-            client.batch_execute(UNDO).await?;
-        }
+        self.check_statement(client, before).await?;
         Ok(refused)
+    }
+
+    /// Fails if the INSERT fails without any row, as after a type was renamed. The table's lock does not prevent that.
+    async fn check_statement(&self, client: &Client, before: &str) -> Result<(), Error> {
+        self.execute(client, before, &self.insert, &[]).await.map(drop)
+    }
+
+    /// Whether the error names a constraint of the table, or a column that the sink fills.
+    fn names_rule(&self, error: &DbError) -> bool {
+        let is_filled = self.column_names.iter().any(|name| error.column() == Some(name.as_str()));
+        error.where_().is_none() && (error.constraint().is_some() || is_filled)
     }
 
     /// Sends each statement as soon as its rows are built, so that the server does not wait for the sink. Returns the rows from
@@ -110,7 +151,8 @@ impl Table {
         let mut attempts = Vec::new();
         for rows in statements {
             let before = if attempts.is_empty() { "SAVEPOINT batch" } else { KEEP };
-            let mut attempt = Box::pin(maybe_done(async move { (self.try_insert(client, before, &rows).await, rows) }));
+            let mut attempt =
+                Box::pin(maybe_done(async move { (self.execute(client, before, &self.insert, &rows).await, rows) }));
             // The first poll hands the requests to the connection's task, which then needs a turn.
             _ = poll!(&mut attempt);
             attempts.push(attempt);
@@ -126,15 +168,21 @@ impl Table {
         Ok(left)
     }
 
-    /// Sends `before` and the INSERT together. Returns the error if a row has caused one.
-    async fn try_insert(&self, client: &Client, before: &str, rows: &[Row<'_>]) -> Result<Option<DbError>, Error> {
+    /// Sends `before` and the statement together. Returns the error if a row may have caused one.
+    async fn execute(
+        &self,
+        client: &Client,
+        before: &str,
+        statement: &Statement,
+        rows: &[Row<'_>],
+    ) -> Result<Option<DbError>, Error> {
         let array = |column: usize| rows.iter().map(|row| row.cells.get(column)).collect();
         let arrays: Vec<Vec<Option<&Cell<'_>>>> = (0..self.kinds.len()).map(array).collect();
         let parameters: Vec<&(dyn ToSql + Sync)> = arrays.iter().map(|array| array as &(dyn ToSql + Sync)).collect();
-        let (prepared, inserted) = join(client.batch_execute(before), client.execute(&self.insert, &parameters)).await;
+        let (prepared, inserted) = join(client.batch_execute(before), client.execute(statement, &parameters)).await;
         prepared?;
         let Err(error) = inserted else { return Ok(None) };
-        error.as_db_error().filter(|error| is_caused_by_row(error) && !rows.is_empty()).cloned().map(Some).ok_or(error)
+        error.as_db_error().filter(|error| may_be_caused_by_row(error) && !rows.is_empty()).cloned().map(Some).ok_or(error)
     }
 }
 
