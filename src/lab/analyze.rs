@@ -9,7 +9,7 @@ use crate::capture::file;
 use crate::capture::link;
 use crate::capture::skipped::SkippedFrames;
 use crate::capture::{Flows, KeyLog};
-use crate::diagnosis::{Limits, Sink};
+use crate::diagnosis::{Sink, TimelineLimit};
 use crate::input::{Damage, Input};
 use crate::recording;
 
@@ -30,9 +30,16 @@ pub(crate) struct Summary {
 }
 
 /// `ports` limits a capture to these broker ports, unless it is empty.
-pub(crate) fn analyze(source: impl Read, ports: &[u16], keys: &KeyLog, limits: Limits, sink: &mut dyn Sink) -> Summary {
+pub(crate) fn analyze(
+    source: impl Read,
+    ports: &[u16],
+    keys: &KeyLog,
+    timeline_limit: TimelineLimit,
+    sink: &mut dyn Sink,
+) -> Summary {
     let mut summary = Summary::default();
-    summary.error = Input::new(source).and_then(|mut input| read(&mut input, ports, keys, limits, &mut summary, sink)).err();
+    summary.error =
+        Input::new(source).and_then(|mut input| read(&mut input, ports, keys, timeline_limit, &mut summary, sink)).err();
     summary
 }
 
@@ -40,7 +47,7 @@ fn read(
     input: &mut Input<'_>,
     ports: &[u16],
     keys: &KeyLog,
-    limits: Limits,
+    timeline_limit: TimelineLimit,
     summary: &mut Summary,
     sink: &mut dyn Sink,
 ) -> Result<(), Damage> {
@@ -52,12 +59,12 @@ fn read(
         ("pcapng", file::read_pcapng)
     } else if recording::is_recording(input.peek(512)?) {
         summary.format = Some("recording");
-        return recording::read(input, limits, &mut summary.records, sink);
+        return recording::read(input, timeline_limit, &mut summary.records, sink);
     } else {
         return Err(Damage::new(0, describe_foreign(input.peek(16)?)));
     };
     summary.format = Some(format);
-    let mut flows = Flows::new(ports.to_vec(), limits).with_keys(keys.clone());
+    let mut flows = Flows::new(ports.to_vec(), timeline_limit).with_keys(keys.clone());
     let mut skipped = SkippedFrames::default();
     let result = reader(input, keys, &mut |frame| {
         summary.records += 1;

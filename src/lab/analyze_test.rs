@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::analyze::{Summary, analyze};
 use crate::capture::KeyLog;
-use crate::diagnosis::{Limits, Report};
+use crate::diagnosis::{Report, TimelineLimit};
 
 fn corpus() -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/reassembly");
@@ -17,7 +17,7 @@ fn corpus() -> Vec<Vec<u8>> {
 
 fn read(file: &[u8]) -> (Summary, Vec<Report>) {
     let mut reports = Vec::new();
-    (analyze(file, &[], &KeyLog::default(), Limits { timeline_len: 30 }, &mut reports), reports)
+    (analyze(file, &[], &KeyLog::default(), TimelineLimit { events_max: 30 }, &mut reports), reports)
 }
 
 #[test]

@@ -8,11 +8,11 @@ use flate2::read::GzEncoder;
 use crate::analyze::{Summary, analyze};
 use crate::capture::link::{ACK, SYN, Segment};
 use crate::capture::{Flows, KeyLog};
-use crate::diagnosis::{Limits, Report};
+use crate::diagnosis::{Report, TimelineLimit};
 use crate::event::{Event, Kind};
 use crate::wire::Packet;
 
-const LIMITS: Limits = Limits { timeline_len: usize::MAX };
+const TIMELINE_LIMIT: TimelineLimit = TimelineLimit { events_max: usize::MAX };
 
 /// Analyses `data` as a file. Then checks that its gzip form, which has a valid checksum whatever
 /// the mutation, gives the same result.
@@ -39,7 +39,7 @@ pub fn capture(data: &[u8]) {
 /// Returns the reports as sorted texts.
 fn analysis(file: impl Read) -> (Summary, Vec<String>) {
     let mut reports: Vec<Report> = Vec::new();
-    let summary = analyze(file, &[], &KeyLog::default(), LIMITS, &mut reports);
+    let summary = analyze(file, &[], &KeyLog::default(), TIMELINE_LIMIT, &mut reports);
     let mut texts: Vec<String> = reports.iter().map(ToString::to_string).collect();
     texts.sort_unstable();
     (summary, texts)
@@ -52,8 +52,8 @@ fn analysis(file: impl Read) -> (Summary, Vec<String>) {
 /// If reassembly panics or depends on the order.
 pub fn reassembly(data: &[u8]) {
     let mut reports: Vec<Report> = Vec::new();
-    analyze(data, &[], &KeyLog::default(), LIMITS, &mut reports);
-    let mut flows = Flows::new(Vec::new(), LIMITS);
+    analyze(data, &[], &KeyLog::default(), TIMELINE_LIMIT, &mut reports);
+    let mut flows = Flows::new(Vec::new(), TIMELINE_LIMIT);
     let (mut rest, mut time_us) = (data, 0);
     while let Some((&[flags, seq, ack, len, odd], after)) = rest.split_first_chunk() {
         let payload;
@@ -88,7 +88,7 @@ pub(crate) fn segment(up: bool, flags: u8, seq: u32, payload: &[u8]) -> Segment<
 
 /// The sequence numbers wrap after a few bytes.
 fn packets(parts: &[(u32, &[u8])]) -> Vec<Packet> {
-    let (mut flows, mut reports) = (Flows::new(Vec::new(), LIMITS), Vec::new());
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), TIMELINE_LIMIT), Vec::new());
     flows.push(&segment(true, SYN, u32::MAX - 6, &[]), 0, 1, &mut reports);
     for (offset, bytes) in parts {
         flows.push(&segment(true, ACK, (u32::MAX - 5).wrapping_add(*offset), bytes), 0, 1, &mut reports);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnosis::{Connection, Limits, Sink};
+use crate::diagnosis::{Connection, Sink, TimelineLimit};
 use crate::event::{Event, Kind, TIME_US_MAX};
 use crate::input::{Damage, Input};
 
@@ -42,8 +42,13 @@ pub(crate) fn is_recording(start: &[u8]) -> bool {
 ///
 /// # Errors
 /// The first damaged line. All connections before it have been reported.
-pub(crate) fn read(input: &mut Input<'_>, limits: Limits, events: &mut u64, sink: &mut dyn Sink) -> Result<(), Damage> {
-    let mut open = Open { connections: BTreeMap::new(), now_us: 0, limits };
+pub(crate) fn read(
+    input: &mut Input<'_>,
+    timeline_limit: TimelineLimit,
+    events: &mut u64,
+    sink: &mut dyn Sink,
+) -> Result<(), Damage> {
+    let mut open = Open { connections: BTreeMap::new(), now_us: 0, timeline_limit };
     let result = read_lines(input, &mut open, events, sink);
     open.finish(sink);
     result
@@ -106,7 +111,7 @@ fn trimmed(line: &[u8]) -> &[u8] {
 struct Open {
     connections: BTreeMap<u64, Connection>,
     now_us: i64,
-    limits: Limits,
+    timeline_limit: TimelineLimit,
 }
 
 impl Open {
@@ -118,7 +123,8 @@ impl Open {
             return;
         }
         let ends = event.kind == Kind::End;
-        let connection = self.connections.entry(number).or_insert_with(|| Connection::new(number, event.time_us, self.limits));
+        let connection =
+            self.connections.entry(number).or_insert_with(|| Connection::new(number, event.time_us, self.timeline_limit));
         sink.event(connection, &event);
         connection.push(event);
         if ends && let Some(connection) = self.connections.remove(&number) {

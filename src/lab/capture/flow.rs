@@ -6,7 +6,7 @@ use super::content::{Content, Decoded};
 use super::link::{ACK, FIN, RST, SYN, Segment};
 use super::tcp::{Chunk, Reassembler, Stamp};
 use super::tls::KeyLog;
-use crate::diagnosis::{Connection, DUPLICATE_WINDOW, Header, Limits};
+use crate::diagnosis::{Connection, DUPLICATE_WINDOW, Header, TimelineLimit};
 use crate::event::{Direction, Event, Kind, Micros, Transport};
 use crate::wire::Decoder;
 
@@ -49,11 +49,11 @@ impl Flow {
         first: &Segment<'_>,
         time_us: Micros,
         known_broker: Option<usize>,
-        limits: Limits,
+        timeline_limit: TimelineLimit,
         keys: KeyLog,
     ) -> Self {
         Self {
-            connection: Connection::new(number, time_us, limits),
+            connection: Connection::new(number, time_us, timeline_limit),
             last_us: time_us,
             ends: [first.source, first.destination],
             halves: [None, None],

@@ -10,7 +10,7 @@ use super::link::{FIN, RST, SYN, Segment};
 use super::skipped::Skipped;
 use super::tcp::Stamp;
 use super::tls::KeyLog;
-use crate::diagnosis::{Connection, Limits, Sink};
+use crate::diagnosis::{Connection, Sink, TimelineLimit};
 use crate::event::{Event, Kind, Micros, SECOND};
 use crate::wire::PacketType;
 
@@ -40,7 +40,7 @@ pub(crate) struct Flows {
     brokers: AHashSet<SocketAddr>,
     /// Connections that await their CONNACK, by the hash of the client id.
     connecting: AHashMap<u64, Key>,
-    limits: Limits,
+    timeline_limit: TimelineLimit,
     keys: KeyLog,
     count: u64,
     has_removed: bool,
@@ -52,14 +52,14 @@ pub(crate) struct Flows {
 }
 
 impl Flows {
-    pub(crate) fn new(ports: Vec<u16>, limits: Limits) -> Self {
+    pub(crate) fn new(ports: Vec<u16>, timeline_limit: TimelineLimit) -> Self {
         Self {
             open: AHashMap::new(),
             closed: VecDeque::new(),
             ports,
             brokers: AHashSet::new(),
             connecting: AHashMap::new(),
-            limits,
+            timeline_limit,
             keys: KeyLog::default(),
             count: 0,
             has_removed: false,
@@ -107,7 +107,7 @@ impl Flows {
                     segment,
                     time_us,
                     broker,
-                    self.limits,
+                    self.timeline_limit,
                     self.keys.clone(),
                 )))
             }

@@ -3,7 +3,7 @@ use rand::{Rng, SeedableRng};
 
 use super::Flows;
 use super::link::{ACK, FIN, RST, SYN, Segment};
-use crate::diagnosis::{ClosedBy, Limits, Report, Verdict};
+use crate::diagnosis::{ClosedBy, Report, TimelineLimit, Verdict};
 use crate::event::{Micros, SECOND};
 use crate::fuzz::{CONNECT, reassembly, segment};
 
@@ -19,7 +19,7 @@ fn random_segments_cause_no_panic_and_their_order_does_not_matter() {
 
 #[test]
 fn closed_connections_leave_the_table() {
-    let (mut flows, mut reports) = (Flows::new(Vec::new(), Limits { timeline_len: 8 }), Vec::new());
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), TimelineLimit { events_max: 8 }), Vec::new());
     for port in 2000..5000 {
         for mut segment in [segment(true, SYN, 0, &[]), segment(true, ACK, 1, CONNECT), segment(true, RST, 17, &[])] {
             segment.source.set_port(port);
@@ -35,7 +35,7 @@ const CONNACK: &[u8] = b"\x20\x03\0\0\0";
 
 /// The capture starts at 0, and each segment has its time in seconds.
 fn reports(segments: &[(Micros, Segment<'_>)]) -> Vec<Report> {
-    let (mut flows, mut reports) = (Flows::new(Vec::new(), Limits { timeline_len: 8 }), Vec::new());
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), TimelineLimit { events_max: 8 }), Vec::new());
     flows.advance(0);
     segments.iter().for_each(|(at, segment)| _ = flows.push(segment, at * SECOND, 1, &mut reports));
     flows.finish(&mut reports);

@@ -2,7 +2,7 @@
 
 use super::Flows;
 use super::link::{ACK, FIN, RST, SYN, Segment};
-use crate::diagnosis::{ClosedBy, Limits, Report, Verdict};
+use crate::diagnosis::{ClosedBy, Report, TimelineLimit, Verdict};
 use crate::event::{Micros, SECOND};
 use crate::fuzz::{CONNECT, segment};
 
@@ -31,7 +31,7 @@ fn filtered(steps: &[Step], keep: fn(&Segment<'_>) -> bool) -> Report {
         down(10, ACK, 6, 19, PINGRESP),
         up(10, ACK, 19, 8, b""),
     ];
-    let (mut flows, mut reports) = (Flows::new(Vec::new(), Limits { timeline_len: 50 }), Vec::new());
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), TimelineLimit { events_max: 50 }), Vec::new());
     for (at, segment) in start.iter().chain(steps).filter(|(_, segment)| keep(segment)) {
         flows.push(segment, at * SECOND, 1, &mut reports);
     }

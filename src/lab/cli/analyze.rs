@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use super::say;
 use crate::analyze::{Summary, analyze};
 use crate::capture::{KeyLog, skipped};
-use crate::diagnosis::{Connection, Limits, Report, Sink};
+use crate::diagnosis::{Connection, Report, Sink, TimelineLimit};
 use crate::event::{Event, Kind};
 use crate::text::{clock, counted};
 
@@ -56,8 +56,13 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
     };
     let mut output =
         Output { args, out: BufWriter::new(io::stdout().lock()), waiting: BTreeMap::new(), written: 0, failure: None };
-    let summary =
-        analyze(source, &args.port, &keys, Limits { timeline_len: if args.packets { 0 } else { args.timeline } }, &mut output);
+    let summary = analyze(
+        source,
+        &args.port,
+        &keys,
+        TimelineLimit { events_max: if args.packets { 0 } else { args.timeline } },
+        &mut output,
+    );
     match output.finish(&summary) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(format!("cannot write the report: {error}")),
         _ => summary.warnings.iter().for_each(|warning| say(&format!("warning: {warning}"))),

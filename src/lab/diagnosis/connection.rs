@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::facts::{Facts, Legs, Pair};
-use super::timeline::{Limits, Timeline};
+use super::timeline::{Timeline, TimelineLimit};
 use super::{Path, Report, answers, verdict};
 use crate::event::{Direction, Event, Leg, Micros};
 
@@ -16,8 +16,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(number: u64, start_us: Micros, limits: Limits) -> Self {
-        Self { facts: Facts { number, start_us, ..Facts::default() }, timeline: Timeline::new(limits) }
+    pub(crate) fn new(number: u64, start_us: Micros, timeline_limit: TimelineLimit) -> Self {
+        Self { facts: Facts { number, start_us, ..Facts::default() }, timeline: Timeline::new(timeline_limit) }
     }
 
     pub(crate) fn number(&self) -> u64 {

@@ -18,7 +18,7 @@ mod verdict_test;
 pub(crate) use connection::Connection;
 pub(crate) use path::{DUPLICATE_WINDOW, Header, Path};
 pub(crate) use report::{ClosedBy, Report};
-pub(crate) use timeline::Limits;
+pub(crate) use timeline::TimelineLimit;
 pub(crate) use verdict::{Verdict, timeout_window};
 
 use crate::event::Event;

@@ -8,9 +8,9 @@ use crate::event::Event;
 const FIRST_EVENTS_MAX: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub(crate) struct TimelineLimit {
     /// The events kept per connection.
-    pub(crate) timeline_len: usize,
+    pub(crate) events_max: usize,
 }
 
 #[derive(Debug)]
@@ -22,8 +22,8 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    pub(super) fn new(limits: Limits) -> Self {
-        Self { first: Vec::new(), recent: VecDeque::new(), len_max: limits.timeline_len, omitted: 0 }
+    pub(super) fn new(timeline_limit: TimelineLimit) -> Self {
+        Self { first: Vec::new(), recent: VecDeque::new(), len_max: timeline_limit.events_max, omitted: 0 }
     }
 
     pub(super) fn push(&mut self, event: Event) {

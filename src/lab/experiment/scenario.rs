@@ -11,7 +11,7 @@ use super::Setup;
 use super::judge::judge;
 use crate::client::{Client, Ending, Wait};
 use crate::clock::{now, sleep_until};
-use crate::diagnosis::{Connection, Limits, Report};
+use crate::diagnosis::{Connection, Report, TimelineLimit};
 use crate::event::{Kind, Micros, SECOND};
 use crate::proxy::Proxy;
 
@@ -80,7 +80,7 @@ pub(super) async fn run(setup: &Setup, names: &[Name]) -> Result<Vec<Scenario>, 
     server.spawn(Arc::clone(&proxy).serve(listener));
     let mut scenarios = Vec::new();
     for (&name, number) in names.iter().zip(1..) {
-        *current.0.lock() = Some(Connection::new(number, now(), Limits { timeline_len: 400 }));
+        *current.0.lock() = Some(Connection::new(number, now(), TimelineLimit { events_max: 400 }));
         proxy.remove(None);
         let mut options = setup.options(&format!("s{}", names[0] as u8));
         match name {

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{
 use super::KeyLog;
 use crate::capture::Flows;
 use crate::capture::link::SYN;
-use crate::diagnosis::{Limits, Report, Verdict};
+use crate::diagnosis::{Report, TimelineLimit, Verdict};
 use crate::event::SECOND;
 use crate::fuzz::{CONNECT, segment};
 
@@ -74,7 +74,7 @@ fn timeout(suite: SupportedCipherSuite) -> (Vec<Flight>, String) {
 fn report(flights: &[Flight], key_log: &str, segment_len: usize, lost: Option<usize>) -> Option<Report> {
     let keys = KeyLog::default();
     keys.read(key_log.as_bytes()).unwrap();
-    let (mut flows, mut reports) = (Flows::new(Vec::new(), Limits { timeline_len: 50 }).with_keys(keys), Vec::new());
+    let (mut flows, mut reports) = (Flows::new(Vec::new(), TimelineLimit { events_max: 50 }).with_keys(keys), Vec::new());
     flows.push(&segment(true, SYN, u32::MAX, &[]), 0, 1, &mut reports);
     let mut seq = [0; 2];
     for (index, (at, side, bytes)) in flights.iter().enumerate() {
