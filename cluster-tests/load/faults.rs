@@ -4,7 +4,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{SHORT, WITHIN, bench, figure, fine, mosquitto, play};
+use super::{SHORT, WITHIN, bench, failures, figure, fine, mosquitto, play};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -27,6 +27,15 @@ fn the_exit_code_is_1_if_the_server_loses_acknowledged_messages() {
         let (code, json) = play(node.mqtt(), &format!("offline --sessions 3 --messages 10 --publishers 1 --mqtt {version}"));
         assert_eq!((code, figure(&json, "lost")), (Some(0), 0.0), "{}", json["faults"]);
     }
+}
+
+#[test]
+fn sessions_that_are_not_resumed_fail_the_run() {
+    let _permit = acquire(Weight::Node);
+    let mqtt = "<session-expiry><max-interval>0</max-interval></session-expiry>".to_owned();
+    let node = Node::ready(Config { mqtt, ..Config::default() });
+    let (code, json) = play(node.mqtt(), "connect --clients 3 --hold 0 --session-expiry 60 --resume");
+    assert!(code == Some(1) && json["faults"].to_string().contains("3 sessions were not resumed"), "{json}");
 }
 
 #[test]
@@ -68,6 +77,8 @@ fn refused_clients_retry_until_they_connect() {
         let turned_away = figure(&json, "turned_away");
         assert!(turned_away > 0.0, "{version}: nobody was turned away, which shows nothing");
         assert_eq!(node.metric(REFUSED) - before, turned_away, "{version}");
+        let reason = if version == "5" { "Connection rate exceeded" } else { "" };
+        assert_eq!(failures(&json, "failed attempts", reason), turned_away, "{}", json["failures"]);
         let notes = json["notes"].to_string();
         assert_eq!(notes.contains("connect rate limit was the bottleneck"), version == "5", "{version}: {notes}");
     }

@@ -52,6 +52,13 @@ fn figure(json: &Value, key: &str) -> f64 {
     json["figures"][key].as_f64().unwrap_or_else(|| panic!("no {key} in {}", json["figures"]))
 }
 
+/// The number of failures of a kind whose reason contains a text.
+fn failures(json: &Value, kind: &str, reason: &str) -> f64 {
+    let all = json["failures"].as_array().expect("a list of failures").iter();
+    let matching = all.filter(|failure| failure["kind"] == kind && failure["reason"].to_string().contains(reason));
+    matching.filter_map(|failure| failure["count"].as_f64()).sum()
+}
+
 /// Mosquitto, on a port of its own.
 fn mosquitto(home: &TempDir, more: &str) -> (Running, SocketAddr) {
     let port = ports::reserve();
@@ -105,6 +112,9 @@ fn every_scene(server: SocketAddr, version: &str) {
         let json = fine(server, &format!("connect --clients 20 --hold 0 {pace} --source 127.0.0.1..127.0.0.3 --mqtt {version}"));
         assert_eq!(figure(&json, "connected"), 20.0, "{pace}");
     }
+    let json = fine(server, &format!("connect --clients 10 --hold 0 --session-expiry 60 --resume --subscribe --mqtt {version}"));
+    assert_eq!(figure(&json, "sessions_resumed"), 10.0);
+    assert_eq!(json["times_ms"]["subscribe"]["count"], 10);
     let json = fine(server, &format!("retained --messages 300 --publishers 3 --subscribers 2 --mqtt {version}"));
     assert_eq!((figure(&json, "retained"), figure(&json, "received")), (300.0, 600.0));
     let json = fine(server, &format!("offline --sessions 5 --messages 60 --publishers 2 --qos 2 --mqtt {version}"));
@@ -193,23 +203,43 @@ fn clients_go_on_at_the_next_node_and_nothing_acknowledged_is_lost() {
     assert!(figure(&json, "connections_lost") >= 4.0, "{}", json["figures"]);
     assert_eq!(json["times_ms"]["reconnect"]["count"], figure(&json, "connections_lost"));
     assert!(json["times_ms"]["publisher_gap"]["max"].as_f64().unwrap() > 50.0, "{}", json["times_ms"]);
+    assert_eq!(failures(&json, "connections lost", ""), figure(&json, "connections_lost"));
+    assert!(figure(&json, "gap_start_s") >= 0.5, "{}", json["figures"]);
 }
 
-/// The default output is a human-readable table.
 #[test]
-fn without_json_it_prints_a_table() {
+fn a_run_gives_a_table_and_a_page_that_report_repeats_from_its_file() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut command = Command::new(program());
     let file = TempDir::new().expect("a directory");
     let json = file.path().join("result.json");
     command.args(["bench", "connect", &node.mqtt().to_string(), "--clients", "5", "--hold", "1500ms", "--json"]).arg(&json);
+    let page = file.path().join("result.html");
+    command.args(["--label", "one node", "--user", "ann", "--password", "not-for-sharing", "--html"]).arg(&page);
     let finished = run(command.current_dir(repository()), WITHIN);
     assert_eq!(finished.code, Some(0), "{finished:?}");
-    for part in ["connects", "SYN to CONNACK", "per second", "p99"] {
+    for part in ["connects", "SYN to CONNACK", "per second", "p99", "one node", "hold 1.5 s", &node.mqtt().to_string()] {
         assert!(finished.stdout.contains(part), "{part}: {finished:?}");
     }
     assert!(finished.stderr.contains("holding: 5 connected"), "{finished:?}");
-    let json: Value = serde_json::from_str(&std::fs::read_to_string(json).expect("a file")).expect("JSON");
-    assert_eq!(figure(&json, "connected"), 5.0);
+    let [saved, page] = [&json, &page].map(|path| std::fs::read_to_string(path).expect("a file"));
+    assert_eq!(figure(&serde_json::from_str(&saved).expect("JSON"), "connected"), 5.0);
+    assert!([&saved, &page, &finished.stdout].iter().all(|text| !text.contains("not-for-sharing")));
+    let report = run(Command::new(program()).args(["bench", "report", "--html", "-"]).arg(&json), WITHIN);
+    for part in ["one node", "Connected clients", "Connects per second", "Latency, p99", "SYN to CONNACK"] {
+        assert!(page.contains(part) && report.stdout.contains(part), "{part}: {page} {report:?}");
+    }
+}
+
+#[test]
+fn connecting_clients_subscribe_although_their_sessions_have_queued_messages() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let storm = "connect --clients 3 --hold 0 --session-expiry 600 --subscribe --client-id fleet --topic fleet";
+    assert_eq!(figure(&fine(node.mqtt(), &format!("{storm} --keep")), "sessions_resumed"), 0.0);
+    // This publishes one message to each client's topic.
+    fine(node.mqtt(), "retained --messages 3 --publishers 1 --topic fleet --keep");
+    wait::until("each session has a message", SOON, || (node.metric("com_hivemq_messages_queued_count") == 3.0).then_some(()));
+    assert_eq!(figure(&fine(node.mqtt(), storm), "sessions_resumed"), 3.0);
 }

@@ -1,21 +1,24 @@
 //! `troupemq bench`: the command line of the load generator.
 
 mod help;
+mod output;
 mod patterns;
+mod report;
 mod scenes;
 mod values;
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
 
 use super::{EXIT_CONFIG, write_line};
-use crate::load::{self, Common, Failure, NoObserver, Outcome, Plan, Scene, TargetPlan, TlsPlan};
+use crate::load::{self, Common, ConnectSteps, Failure, Plan, RunResult, Scene, TargetPlan, TlsPlan};
 use crate::mqtt::ProtocolVersion;
+use output::{OutputArgs, Outputs, fail};
 pub use patterns::PatternCommand;
 pub(super) use scenes::FlowArgs;
 use scenes::{ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs, SharedArgs};
@@ -143,8 +146,9 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE", help_heading = "Tool")]
     pub json: Option<PathBuf>,
 
-    /// Interval of the time series in the JSON output, in milliseconds
+    /// Interval of the time series in the JSON output and the charts, in milliseconds; with --html, the default is 100
     #[arg(long, value_name = "MS", default_value = "1000", help_heading = "Tool")]
+    #[arg(default_value_if("html", ArgPredicate::IsPresent, "100"))]
     pub interval: Milliseconds,
 
     /// Do not print progress to standard error
@@ -158,92 +162,58 @@ pub fn run(arguments: &BenchArgs) -> ExitCode {
 }
 
 fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
-    let (servers, prepared) = prepare(command);
-    report(servers, prepared, |plan| load::run(plan, &mut NoObserver), out, err)
+    let steps = if let BenchCommand::Connect(arguments) = command { arguments.steps() } else { ConnectSteps::default() };
+    prepare(command).run(|plan| load::record(plan, steps), out, err)
 }
 
-/// Runs a plan, prints its outcome and returns the exit status.
-fn report<P>(
-    servers: &ServerArgs,
-    prepared: Result<P, Failure>,
-    run: impl FnOnce(&P) -> Result<Outcome, Failure>,
-    out: &mut impl Write,
-    err: &mut impl Write,
-) -> u8 {
-    let result = prepared.and_then(|plan| {
-        // Open the file first, so that a bad path does not waste a run.
-        let json = servers.json.as_deref().map(Json::open).transpose()?;
-        Ok((run(&plan)?, json))
-    });
-    match result {
-        Ok((outcome, json)) => print_outcome(&outcome, json, out, err),
-        Err(failure) => {
-            write_line(err, format_args!("troupemq: {failure}"));
-            if matches!(failure, Failure::Plan(_)) { EXIT_CONFIG } else { EXIT_FAULT }
-        }
+/// The plan of a scenario, and the options for its result.
+struct Prepared<'a, P> {
+    server: &'a ServerArgs,
+    output: &'a OutputArgs,
+    plan: Result<P, Failure>,
+}
+
+impl<P> Prepared<'_, P> {
+    /// Runs the plan, writes its result and returns the exit status.
+    fn run(self, record: impl FnOnce(&P) -> Result<RunResult, Failure>, out: &mut impl Write, err: &mut impl Write) -> u8 {
+        let status = self.plan.and_then(|plan| {
+            // Open the files first, so that a bad path does not waste a run.
+            let outputs = Outputs::open(self.server.json.as_deref(), self.output.html.as_deref())?;
+            let mut run = record(&plan)?;
+            run.label.clone_from(&self.output.label);
+            outputs.write(std::slice::from_ref(&run), out, err)?;
+            Ok(if run.ok { 0 } else { EXIT_FAULT })
+        });
+        status.unwrap_or_else(|failure| fail(&failure, err))
     }
 }
 
-fn print_outcome(outcome: &Outcome, json: Option<Json>, out: &mut impl Write, err: &mut impl Write) -> u8 {
-    let table = outcome.table();
-    let written = match json {
-        None => {
-            _ = write!(out, "{table}");
-            Ok(())
+fn prepare(command: &BenchCommand) -> Prepared<'_, Plan> {
+    let (server, output, topic, handshakes, scene) = match command {
+        BenchCommand::Connect(arguments) => {
+            (&arguments.server, &arguments.output, arguments.topic.clone(), None, Scene::Connect(arguments.plan()))
         }
-        Some(Json::Output) => {
-            _ = write!(err, "{table}");
-            write_line(out, format_args!("{:#}", outcome.json()));
-            Ok(())
-        }
-        Some(Json::File(mut file)) => {
-            _ = write!(out, "{table}");
-            writeln!(file, "{:#}", outcome.json())
-        }
-    };
-    if let Err(error) = written {
-        write_line(err, format_args!("troupemq: cannot write the JSON: {error}"));
-        return EXIT_FAULT;
-    }
-    if outcome.is_fine() { 0 } else { EXIT_FAULT }
-}
-
-/// Destination of the JSON output.
-enum Json {
-    Output,
-    File(File),
-}
-
-impl Json {
-    fn open(path: &Path) -> Result<Self, Failure> {
-        if path == Path::new("-") {
-            return Ok(Self::Output);
-        }
-        let failed = |error: io::Error| Failure::Plan(format!("cannot write {}: {error}", path.display()));
-        Ok(Self::File(File::create(path).map_err(failed)?))
-    }
-}
-
-/// Returns the server options and the plan for a command.
-fn prepare(command: &BenchCommand) -> (&ServerArgs, Result<Plan, Failure>) {
-    let (servers, topic, handshakes, scene) = match command {
-        BenchCommand::Connect(arguments) => (&arguments.server, None, None, Scene::Connect(arguments.plan())),
-        BenchCommand::Pubsub(PubsubArgs { server, flow, .. })
-        | BenchCommand::Fanout(FanOutArgs { server, flow, .. })
-        | BenchCommand::Fanin(FanInArgs { server, flow, .. })
-        | BenchCommand::Shared(SharedArgs { server, flow, .. })
-        | BenchCommand::Failover(FailoverArgs { server, flow, .. }) => {
-            (server, flow.topic.clone(), Some(flow.handshakes), Scene::Flow(flow.plan(command)))
+        BenchCommand::Pubsub(PubsubArgs { server, output, flow, .. })
+        | BenchCommand::Fanout(FanOutArgs { server, output, flow, .. })
+        | BenchCommand::Fanin(FanInArgs { server, output, flow, .. })
+        | BenchCommand::Shared(SharedArgs { server, output, flow, .. })
+        | BenchCommand::Failover(FailoverArgs { server, output, flow, .. }) => {
+            (server, output, flow.topic.clone(), Some(flow.handshakes), Scene::Flow(flow.plan(command)))
         }
         BenchCommand::Retained(arguments) => {
-            (&arguments.server, arguments.topic.clone(), None, Scene::Retained(arguments.plan()))
+            (&arguments.server, &arguments.output, arguments.topic.clone(), None, Scene::Retained(arguments.plan()))
         }
-        BenchCommand::Offline(arguments) => {
-            (&arguments.server, arguments.topic.clone(), Some(arguments.handshakes), Scene::Offline(arguments.plan()))
-        }
+        BenchCommand::Offline(arguments) => (
+            &arguments.server,
+            &arguments.output,
+            arguments.topic.clone(),
+            Some(arguments.handshakes),
+            Scene::Offline(arguments.plan()),
+        ),
     };
     let is_failover = matches!(command, BenchCommand::Failover(_));
-    (servers, servers.target(is_failover).map(|target| Plan { target, common: servers.common(topic, handshakes), scene }))
+    let plan = server.target(is_failover).map(|target| Plan { target, common: server.common(topic, handshakes), scene });
+    Prepared { server, output, plan }
 }
 
 impl ServerArgs {

@@ -15,7 +15,11 @@
     allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::type_complexity, clippy::suspicious_map)
 )]
 
+use std::time::SystemTime;
+
 use troupemq_mqtt as mqtt;
+
+use crate::measure::reasons::Reasons;
 
 mod compat;
 mod failure;
@@ -42,6 +46,14 @@ pub use net::tls::TlsPlan;
 pub use plan::pattern::{PatternPlan, PatternScene, ReplayPlan};
 pub use plan::{Common, ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Plan, RetainedPlan, Scene, Shape};
 pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
+#[doc(hidden)]
+pub use {
+    plan::ConnectSteps,
+    report::chart::{RUNS_MAX, storm_svg},
+    report::file::RunResult,
+    report::html::html_report,
+    report::text::text_report,
+};
 
 /// A point in a scene at which an [`Observer`] can inspect the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,10 +95,7 @@ impl Observer for NoObserver {
 /// # Errors
 /// `Plan`, `Files` or `Local` if the scene cannot start. Later failures are part of the outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
-    plan.check()?;
-    raise_file_limit(plan.clients())?;
-    let target = Target::find(&plan.target)?;
-    runtime()?.block_on(scene::run(plan, target, observer))
+    Ok(play(plan, ConnectSteps::default(), observer)?.0)
 }
 
 /// Like [`run`], for a scene of KubeMQ's patterns.
@@ -94,6 +103,37 @@ pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, Failure>
 /// # Errors
 /// As for [`run`], and any failure of a gRPC connection during setup or of a replay.
 pub fn run_pattern(plan: &PatternPlan, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+    Ok(play_pattern(plan, observer)?.0)
+}
+
+/// Like [`run`], with the start time and the reasons of failures.
+#[doc(hidden)]
+pub fn record(plan: &Plan, steps: ConnectSteps) -> Result<RunResult, Failure> {
+    dated(|| play(plan, steps, &mut NoObserver))
+}
+
+/// Like [`record`], for a scene of KubeMQ's patterns.
+#[doc(hidden)]
+pub fn record_pattern(plan: &PatternPlan) -> Result<RunResult, Failure> {
+    dated(|| play_pattern(plan, &mut NoObserver))
+}
+
+#[expect(clippy::disallowed_methods, reason = "the date only describes the result")]
+fn dated(play: impl FnOnce() -> Result<(Outcome, Reasons), Failure>) -> Result<RunResult, Failure> {
+    let started = SystemTime::now();
+    let (outcome, reasons) = play()?;
+    Ok(RunResult::new(&outcome, &reasons, started))
+}
+
+fn play(plan: &Plan, steps: ConnectSteps, observer: &mut dyn Observer) -> Result<(Outcome, Reasons), Failure> {
+    plan.check()?;
+    steps.check(&plan.scene)?;
+    raise_file_limit(plan.clients())?;
+    let target = Target::find(&plan.target)?;
+    runtime()?.block_on(scene::run(plan, steps, target, observer))
+}
+
+fn play_pattern(plan: &PatternPlan, observer: &mut dyn Observer) -> Result<(Outcome, Reasons), Failure> {
     plan.check()?;
     raise_file_limit(plan.flow().map_or(2, |flow| flow.clients()))?;
     let target = Target::find(&plan.target)?;

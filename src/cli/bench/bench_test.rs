@@ -10,7 +10,7 @@ use crate::mqtt::QoS;
 fn plan(arguments: &[&str]) -> Result<Plan, String> {
     let cli = Cli::try_parse_from(["troupemq", "bench"].iter().chain(arguments)).map_err(|error| error.to_string())?;
     let Command::Bench(arguments) = cli.command else { return Err("another command".into()) };
-    let plan = prepare(&arguments.scene).1.map_err(|error| error.to_string())?;
+    let plan = prepare(&arguments.scene).plan.map_err(|error| error.to_string())?;
     plan.check().map_err(|error| error.to_string()).map(|()| plan)
 }
 
@@ -54,7 +54,9 @@ fn options_become_the_plan() {
 
 #[test]
 fn conflicting_options_are_refused_with_a_hint() {
-    let table: [(&[&str], &str); 15] = [
+    let table: [(&[&str], &str); 17] = [
+        (&["connect", "--resume"], "--session-expiry"),
+        (&["connect", "--topic", "a"], "--subscribe"),
         (&["connect", "--burst", "--rate", "5"], "cannot be used with"),
         (&["connect", "--clean", "--session-expiry", "5"], "cannot be used with"),
         (&["connect", "--keep"], "--session-expiry"),
@@ -92,6 +94,10 @@ fn a_scenario_that_cannot_start_reports_why() {
     assert!(status == 2 && output.contains("/nowhere/x.json"), "{status} {output}");
     let (status, output) = run_bench(&["connect", "--tls", "--ca-file", "/nowhere/ca.pem", "-q"]);
     assert!(status == 2 && output.contains("/nowhere/ca.pem"), "{status} {output}");
+    let (status, output) = run_bench(&["connect", "127.0.0.1:x", "--resume", "--session-expiry", "0"]);
+    assert!(status == 2 && output.contains("--resume needs persistent sessions"), "{status} {output}");
+    let (status, output) = run_bench(&["connect", "127.0.0.1:x", "--json", "-", "--html", "-"]);
+    assert!(status == 2 && output.contains("its own file"), "{status} {output}");
     // A port without a listener.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let (status, output) = run_bench(&["pubsub", &format!("127.0.0.1:{port}"), "--pairs", "1", "-q"]);
@@ -99,17 +105,51 @@ fn a_scenario_that_cannot_start_reports_why() {
 }
 
 #[test]
+fn a_page_shortens_the_default_interval() {
+    let interval_ms = |arguments: &[&str]| plan(arguments).unwrap().common.slice.as_millis();
+    assert_eq!(interval_ms(&["pubsub"]), 1000);
+    assert_eq!(interval_ms(&["pubsub", "--html", "a.html"]), 100);
+    assert_eq!(interval_ms(&["pubsub", "--html", "a.html", "--interval", "1000"]), 1000);
+}
+
+/// Returns the exit status and the output of a command of [`PatternCommand`]. A scenario is only checked.
+fn run_added(arguments: &[&str]) -> (u8, String) {
+    let matches = crate::cli::program::definition().try_get_matches_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();
+    let command =
+        <PatternCommand as clap::FromArgMatches>::from_arg_matches(matches.subcommand_matches("bench").unwrap()).unwrap();
+    let check = |plan: &load::PatternPlan| plan.check().and(Err(Failure::Plan(format!("{} is valid", plan.scene.name()))));
+    let mut out = Vec::new();
+    let mut err = Vec::new();
+    let status = command.run_with(check, &mut out, &mut err);
+    (status, String::from_utf8([out, err].concat()).unwrap())
+}
+
+#[test]
+fn a_report_names_its_runs_and_never_replaces_a_result_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let [saved, other] = ["saved", "other.json"].map(|name| folder.path().join(name).display().to_string());
+    let json = load::Outcome { scene: "connect", ..load::Outcome::default() }.json().to_string();
+    std::fs::write(&saved, &json).unwrap();
+    let table: [(&[&str], u8, &str); 7] = [
+        (&[&saved, &saved], 0, "saved #2"),
+        (&[&saved, &saved, "--label", "a", "--label", "b", "--html", "-"], 0, "<h1>MQTT benchmark: a, b</h1>"),
+        (&[&saved, &saved, "--label", "a"], 2, "once for each file"),
+        (&[saved.as_str(); 9], 2, "at most 8 runs"),
+        (&[&saved, "--html", &saved], 2, "its own file"),
+        (&["--html", &other, &saved], 2, "its own file"),
+        (&[&other], 2, "cannot read"),
+    ];
+    for (arguments, expected, says) in table {
+        let (status, output) = run_added(&[&["report"], arguments].concat());
+        assert!(status == expected && output.contains(says), "{arguments:?}: {status} {output}");
+    }
+    assert_eq!(std::fs::read_to_string(&saved).unwrap(), json);
+}
+
+#[test]
 fn the_kubemq_scenarios_are_part_of_bench_and_check_their_options() {
-    let check = |arguments: &[&str]| {
-        let matches =
-            crate::cli::program::definition().try_get_matches_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();
-        let command =
-            <PatternCommand as clap::FromArgMatches>::from_arg_matches(matches.subcommand_matches("bench").unwrap()).unwrap();
-        let plan = command.prepare().1.unwrap();
-        plan.check().map(|()| plan.scene.name()).map_err(|error| error.to_string())
-    };
     for scene in ["queue", "store", "replay", "rpc"] {
-        assert_eq!(check(&[scene]), Ok(scene));
+        assert_eq!(run_added(&[scene]).1, format!("troupemq: {scene} is valid\n"));
     }
     let table: [(&[&str], &str); 5] = [
         (&["queue", "--qos", "0"], "--qos 1"),
@@ -119,6 +159,6 @@ fn the_kubemq_scenarios_are_part_of_bench_and_check_their_options() {
         (&["replay", "--events", "0"], "events"),
     ];
     for (arguments, says) in table {
-        assert!(check(arguments).is_err_and(|error| error.contains(says)), "{arguments:?}");
+        assert!(run_added(arguments).1.contains(says), "{arguments:?}");
     }
 }

@@ -4,7 +4,8 @@ pub const BENCH: &str = "\
 Examples:
   troupemq bench connect --clients 10000 --source 127.0.0.1..127.0.0.4
   troupemq bench pubsub broker.example:1883 --pairs 100 --qos 1 --duration 30
-  troupemq bench pubsub --rate 5000 --json result.json
+  troupemq bench pubsub --rate 5000 --json result.json --html result.html
+  troupemq bench report before.json after.json
 
 Works with any MQTT server; queue, store, replay and rpc need KubeMQ's patterns.
 Latency counts from a message's scheduled send time, so it includes server stalls. Measurement starts after a
@@ -21,11 +22,13 @@ Examples:
   troupemq bench connect --clients 2000 --burst --tls --insecure
   troupemq bench connect --clients 15000 --rate 10000 --retry 500ms --source 127.0.0.1..127.0.0.8
       Simulate a fleet of clients that retry until the server accepts them
+  troupemq bench connect --clients 5000 --burst --session-expiry 3600 --resume --subscribe --html storm.html
+      Measure clients that return to their sessions and subscribe again, and write a page with charts
   troupemq bench connect --clients 5000 --interval 50 --json storm.json
       Record the rate and p99 for every 50 ms
 
-Units: connects per second; milliseconds from the first SYN (with --rate: from the scheduled time) to CONNACK.
-Exit status: 0 success, 1 a client could not connect or lost its connection, 2 usage error.";
+Units: connects per second; milliseconds from the first SYN (with --rate: from the scheduled time) to CONNACK, and to SUBACK.
+Exit status: 0 success, 1 a client could not connect, subscribe or resume its session, or lost its connection, 2 usage error.";
 
 pub const PUBSUB: &str = "\
 Examples:
@@ -87,8 +90,8 @@ Exit status: 0 success, 1 messages were lost, duplicated (QoS 2) or out of order
 
 pub const FAILOVER: &str = "\
 Examples:
-  troupemq bench failover 10.0.0.1,10.0.0.2,10.0.0.3 --pairs 100 --rate 1000 --duration 60
-      Stop a server during the run; its clients reconnect to the next one
+  troupemq bench failover 10.0.0.1,10.0.0.2,10.0.0.3 --pairs 100 --rate 1000 --duration 60 --html failover.html
+      Stop a server during the run; its clients reconnect to the next one, and the charts show the longest gap
   troupemq bench failover 10.0.0.1,10.0.0.2 --qos 2 --keep-alive 4
       Clients abandon a silent server after the Keep Alive
 
@@ -132,3 +135,11 @@ Examples:
 Needs a listener with KubeMQ's topic grammar. The responders echo each query. The server refuses queries beyond its rpc-max-pending.
 Units: responses per second; milliseconds from a query's scheduled send time to its response.
 Exit status: 0 success, 1 accepted queries got no response, or the scenario failed, 2 usage error.";
+
+pub const REPORT: &str = "\
+Examples:
+  troupemq bench report before.json after.json
+  troupemq bench report a.json b.json --label 'one node' --label 'three nodes' --html comparison.html
+
+The charts have the resolution of each run's --interval.
+Exit status: 0 success, even if a run had failed, 1 writing the page failed, 2 usage error or not a result file.";

@@ -1,16 +1,17 @@
 //! The scenes for KubeMQ's patterns. `BenchCommand` is released and cannot gain variants, so
-//! `cli::program` adds these to `troupemq bench`.
+//! `cli::program` adds these, and `report` with them, to `troupemq bench`.
 
-use std::io;
+use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::report::ReportArgs;
 use super::scenes::FlowArgs;
 use super::values::duration;
-use super::{ServerArgs, help, report};
-use crate::load::{self, Failure, NoObserver, PatternPlan, PatternScene, ReplayPlan, Shape};
+use super::{OutputArgs, Prepared, ServerArgs, help};
+use crate::load::{self, Failure, PatternPlan, PatternScene, ReplayPlan, RunResult, Shape};
 
 // No doc comment: clap would use it as the description of `bench`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
@@ -28,6 +29,9 @@ pub enum PatternCommand {
     /// Measure KubeMQ queries from MQTT clients to gRPC responders
     #[command(after_long_help = help::RPC)]
     Rpc(RpcArgs),
+    /// Show saved results side by side
+    #[command(after_long_help = help::REPORT)]
+    Report(ReportArgs),
 }
 
 const GRPC_DEFAULT: &str = "127.0.0.1:50000";
@@ -36,6 +40,9 @@ const GRPC_DEFAULT: &str = "127.0.0.1:50000";
 pub struct QueueArgs {
     #[command(flatten)]
     server: ServerArgs,
+
+    #[command(flatten)]
+    output: OutputArgs,
 
     /// Number of publishers
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
@@ -58,6 +65,9 @@ pub struct StoreArgs {
     #[command(flatten)]
     server: ServerArgs,
 
+    #[command(flatten)]
+    output: OutputArgs,
+
     /// Number of publisher-subscriber pairs, each with its own channel
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pairs: usize,
@@ -70,6 +80,9 @@ pub struct StoreArgs {
 pub struct ReplayArgs {
     #[command(flatten)]
     server: ServerArgs,
+
+    #[command(flatten)]
+    output: OutputArgs,
 
     /// Address of the gRPC port, which must not use TLS; --password is sent as the token
     #[arg(long, value_name = "HOST:PORT", default_value = GRPC_DEFAULT)]
@@ -101,6 +114,9 @@ pub struct RpcArgs {
     #[command(flatten)]
     server: ServerArgs,
 
+    #[command(flatten)]
+    output: OutputArgs,
+
     /// Addresses of the gRPC ports, which must not use TLS; --password is sent as the token
     #[arg(long, value_name = "HOST:PORT", default_value = GRPC_DEFAULT, value_delimiter = ',')]
     grpc: Vec<String>,
@@ -118,24 +134,27 @@ pub struct RpcArgs {
 }
 
 impl PatternCommand {
-    /// Runs the scenario and returns the exit status.
+    /// Runs the command and returns the exit status.
     pub fn run(&self) -> ExitCode {
-        let (server, plan) = self.prepare();
-        let run = |plan: &PatternPlan| load::run_pattern(plan, &mut NoObserver);
-        ExitCode::from(report(server, plan, run, &mut io::stdout(), &mut io::stderr()))
+        ExitCode::from(self.run_with(load::record_pattern, &mut io::stdout(), &mut io::stderr()))
     }
 
-    pub(super) fn prepare(&self) -> (&ServerArgs, Result<PatternPlan, Failure>) {
-        let (server, topic, handshakes, scene) = match self {
-            Self::Queue(QueueArgs { server, publishers, members, queues, flow }) => {
+    pub(super) fn run_with(
+        &self,
+        record: impl FnOnce(&PatternPlan) -> Result<RunResult, Failure>,
+        out: &mut impl Write,
+        err: &mut impl Write,
+    ) -> u8 {
+        let (server, output, topic, handshakes, scene) = match self {
+            Self::Queue(QueueArgs { server, output, publishers, members, queues, flow }) => {
                 let plan = flow.plan_of(Shape::Shared { publishers: *publishers, members: *members }, false);
-                (server, &flow.topic, Some(flow.handshakes), PatternScene::Queue { flow: plan, queues: *queues })
+                (server, output, &flow.topic, Some(flow.handshakes), PatternScene::Queue { flow: plan, queues: *queues })
             }
-            Self::Store(StoreArgs { server, pairs, flow }) => {
+            Self::Store(StoreArgs { server, output, pairs, flow }) => {
                 let plan = flow.plan_of(Shape::Pairs { pairs: *pairs }, false);
-                (server, &flow.topic, Some(flow.handshakes), PatternScene::Store { flow: plan })
+                (server, output, &flow.topic, Some(flow.handshakes), PatternScene::Store { flow: plan })
             }
-            Self::Replay(ReplayArgs { server, grpc, events, payload, in_flight, drain, topic }) => {
+            Self::Replay(ReplayArgs { server, output, grpc, events, payload, in_flight, drain, topic }) => {
                 let plan = ReplayPlan {
                     events: *events,
                     payload_bytes: *payload,
@@ -143,23 +162,24 @@ impl PatternCommand {
                     grpc: grpc.clone(),
                     drain: *drain,
                 };
-                (server, topic, None, PatternScene::Replay(plan))
+                (server, output, topic, None, PatternScene::Replay(plan))
             }
-            Self::Rpc(RpcArgs { server, grpc, clients, responders, flow }) => {
+            Self::Rpc(RpcArgs { server, output, grpc, clients, responders, flow }) => {
                 let mut plan = flow.plan_of(Shape::Pairs { pairs: *clients }, false);
                 // The PUBACK of a query comes at once, so only the response can pace a closed loop.
                 plan.until_received = plan.rate.is_none();
                 (
                     server,
+                    output,
                     &flow.topic,
                     Some(flow.handshakes),
                     PatternScene::Rpc { flow: plan, grpc: grpc.clone(), responders: *responders },
                 )
             }
+            Self::Report(arguments) => return arguments.run(out, err),
         };
-        (
-            server,
-            server.target(false).map(|target| PatternPlan { target, common: server.common(topic.clone(), handshakes), scene }),
-        )
+        let common = server.common(topic.clone(), handshakes);
+        let plan = server.target(false).map(|target| PatternPlan { target, common, scene });
+        Prepared { server, output, plan }.run(record, out, err)
     }
 }

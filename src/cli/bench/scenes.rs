@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 
 use super::values::{PerSecond, duration, qos};
-use super::{BenchCommand, ServerArgs};
-use crate::load::{ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, RetainedPlan, Shape};
+use super::{BenchCommand, OutputArgs, ServerArgs};
+use crate::load::{ConnectPace, ConnectPlan, ConnectSteps, FlowPlan, OfflinePlan, RetainedPlan, Shape};
 use crate::mqtt::QoS;
 
 /// Defaults of `--in-flight` for a closed loop and an open loop.
@@ -20,6 +20,9 @@ const FAILOVER_EXPIRY_S: u32 = 600;
 pub struct ConnectArgs {
     #[command(flatten)]
     pub server: ServerArgs,
+
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
 
     /// Number of clients
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
@@ -45,6 +48,18 @@ pub struct ConnectArgs {
     #[arg(long, value_name = "SECONDS")]
     pub session_expiry: Option<u32>,
 
+    /// Create the sessions first, and measure how the clients resume them; a missing session fails the run
+    #[arg(long, requires = "session_expiry")]
+    resume: bool,
+
+    /// Subscribe each client to its own topic with QoS 1; a client counts as connected at its SUBACK
+    #[arg(long)]
+    subscribe: bool,
+
+    /// Topic prefix of the subscriptions; by default unique to each run
+    #[arg(long, value_name = "PREFIX", requires = "subscribe")]
+    pub(super) topic: Option<String>,
+
     /// Time to stay connected, in seconds or with a unit (500ms, 2m)
     #[arg(long, value_name = "TIME", default_value = "5", value_parser = duration)]
     pub hold: Duration,
@@ -60,6 +75,13 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
+    pub(super) fn steps(&self) -> ConnectSteps {
+        let mut steps = ConnectSteps::default();
+        steps.subscribe = self.subscribe;
+        steps.resume = self.resume;
+        steps
+    }
+
     pub fn plan(&self) -> ConnectPlan {
         let pace = match (self.handshakes, self.rate, self.burst) {
             (_, Some(rate), _) => ConnectPace::Rate(rate.get()),
@@ -181,6 +203,9 @@ pub struct PubsubArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+
     /// Number of publisher-subscriber pairs, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pub pairs: usize,
@@ -193,6 +218,9 @@ pub struct PubsubArgs {
 pub struct FanOutArgs {
     #[command(flatten)]
     pub server: ServerArgs,
+
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
 
     /// Number of subscribers; each receives every message
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
@@ -211,6 +239,9 @@ pub struct FanInArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+
     /// Number of publishers, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
     pub publishers: usize,
@@ -227,6 +258,9 @@ pub struct FanInArgs {
 pub struct SharedArgs {
     #[command(flatten)]
     pub server: ServerArgs,
+
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
 
     /// Number of publishers, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
@@ -245,6 +279,9 @@ pub struct FailoverArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
+
     /// Number of publisher-subscriber pairs; the two clients of a pair use different servers
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     pub pairs: usize,
@@ -257,6 +294,9 @@ pub struct FailoverArgs {
 pub struct RetainedArgs {
     #[command(flatten)]
     pub server: ServerArgs,
+
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
 
     /// Number of retained messages, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100_000)]
@@ -324,6 +364,9 @@ impl RetainedArgs {
 pub struct OfflineArgs {
     #[command(flatten)]
     pub server: ServerArgs,
+
+    #[command(flatten)]
+    pub(super) output: OutputArgs,
 
     /// Number of offline sessions, each with its own topic
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]

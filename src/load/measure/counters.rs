@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::latency::Latency;
+use super::reasons::{FailureKind, Reasons};
+use crate::failure::Failure;
 
 /// One worker's counters, aligned to avoid false sharing.
 #[repr(align(128))]
@@ -28,11 +30,12 @@ pub(crate) struct Counters {
     pub(crate) last_acked_ns: AtomicU64,
     pub(crate) last_received_ns: AtomicU64,
     pub(crate) times: Mutex<Pending>,
+    pub(crate) reasons: Mutex<Reasons>,
 }
 
 /// Latencies recorded since the last `take_times`.
 pub(crate) struct Pending {
-    /// From the scheduled send time to receipt. In the `connect` scene, from SYN to CONNACK.
+    /// From the scheduled send time to receipt. In the `connect` scene, from SYN to CONNACK or SUBACK.
     pub(crate) latency: Latency,
     /// From the scheduled send time to the final acknowledgement.
     pub(crate) acknowledged: Latency,
@@ -61,6 +64,7 @@ impl Counters {
             last_acked_ns: AtomicU64::new(0),
             last_received_ns: AtomicU64::new(0),
             times: Mutex::new(Pending::new()),
+            reasons: Mutex::default(),
         }
     }
 
@@ -68,6 +72,10 @@ impl Counters {
     pub(crate) fn bind_to_current_thread(&self) {
         let id = rustix::thread::gettid().as_raw_nonzero().get();
         self.thread_id.store(u32::try_from(id).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_reason(&self, kind: FailureKind, failure: &Failure) {
+        self.reasons.lock().add(kind, &failure.to_string(), 1);
     }
 
     pub(crate) fn take_times(&self) -> Pending {

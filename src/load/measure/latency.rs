@@ -1,6 +1,7 @@
 //! Latency histograms.
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 use super::units::millis;
 
@@ -17,7 +18,7 @@ pub(crate) struct Latency {
 }
 
 /// Summary statistics of a histogram, in milliseconds.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Times {
     pub count: u64,
     pub min: f64,
@@ -25,6 +26,7 @@ pub struct Times {
     pub p50: f64,
     pub p90: f64,
     pub p99: f64,
+    #[serde(rename = "p99_9")]
     pub p999: f64,
     pub max: f64,
 }

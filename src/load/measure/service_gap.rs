@@ -6,20 +6,33 @@ use super::clock::Clock;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ServiceGap {
     last_ns: u64,
-    longest_ns: u64,
+    longest: Period,
+}
+
+/// Periods are ordered by their length.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Period {
+    pub(crate) length_ns: u64,
+    pub(crate) start_ns: u64,
+}
+
+impl Period {
+    fn between(start_ns: u64, end_ns: u64) -> Self {
+        Self { length_ns: end_ns.saturating_sub(start_ns), start_ns }
+    }
 }
 
 impl ServiceGap {
     pub(crate) fn progress(&mut self, clock: &Clock, now_ns: u64) {
         if clock.counts(self.last_ns) {
-            self.longest_ns = self.longest_ns.max(now_ns.saturating_sub(self.last_ns));
+            self.longest = self.longest.max(Period::between(self.last_ns, now_ns));
         }
         self.last_ns = now_ns;
     }
 
     /// Includes the gap from the last progress event to the end of the measurement.
-    pub(crate) fn longest_ns(&self, begin_ns: u64, end_ns: u64) -> u64 {
-        self.longest_ns.max(end_ns.saturating_sub(self.last_ns.max(begin_ns)))
+    pub(crate) fn longest(&self, begin_ns: u64, end_ns: u64) -> Period {
+        self.longest.max(Period::between(self.last_ns.max(begin_ns), end_ns))
     }
 }
 
@@ -35,8 +48,8 @@ mod tests {
         service_gap.progress(&clock, begin + 10);
         service_gap.progress(&clock, begin + 40);
         service_gap.progress(&clock, begin + 50);
-        assert_eq!(service_gap.longest_ns(begin, begin + 60), 30);
-        assert_eq!(service_gap.longest_ns(begin, begin + 500), 450);
-        assert_eq!(ServiceGap::default().longest_ns(begin, begin + 70), 70);
+        assert_eq!(service_gap.longest(begin, begin + 60), Period { length_ns: 30, start_ns: begin + 10 });
+        assert_eq!(service_gap.longest(begin, begin + 500), Period { length_ns: 450, start_ns: begin + 50 });
+        assert_eq!(ServiceGap::default().longest(begin, begin + 70), Period { length_ns: 70, start_ns: begin });
     }
 }

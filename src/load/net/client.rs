@@ -96,16 +96,30 @@ impl Client {
 
     /// Subscribes to one filter, without its retained messages, and waits for the SUBACK.
     pub async fn subscribe(&mut self, filter: &str, qos: QoS) -> Result<(), Failure> {
+        self.subscribe_as(filter, qos, &format!("the subscription to {filter}"), false).await
+    }
+
+    /// Like [`Self::subscribe`], but discards the messages that a resumed session gets before the SUBACK.
+    /// A refusal does not name the filter, so that the refusals of many clients have one reason.
+    pub(crate) async fn subscribe_discarding(&mut self, filter: &str, qos: QoS) -> Result<(), Failure> {
+        self.subscribe_as(filter, qos, "the subscription", true).await
+    }
+
+    async fn subscribe_as(&mut self, filter: &str, qos: QoS, name: &str, discards: bool) -> Result<(), Failure> {
         let answered = timeout(SUBACK_WITHIN, async {
             self.send_subscribe(filter, qos, RetainHandling::DoNotSend).await?;
-            self.next_packet().await
+            loop {
+                match self.next_packet().await? {
+                    Packet::Suback(suback) => return Ok(suback),
+                    Packet::Publish(_) if discards => {}
+                    other => return Err(unexpected("SUBACK", &other)),
+                }
+            }
         });
-        match answered.await.map_err(|_| no_suback())?? {
-            Packet::Suback(suback) => match suback.reason_codes.iter().find(|code| (**code as u8) >= 0x80) {
-                None => Ok(()),
-                Some(code) => Err(Failure::Protocol(format!("the subscription to {filter} was refused: {}", code.name()))),
-            },
-            other => Err(unexpected("SUBACK", &other)),
+        let suback = answered.await.map_err(|_| no_suback())??;
+        match suback.reason_codes.iter().find(|code| code.is_error()) {
+            None => Ok(()),
+            Some(code) => Err(Failure::Protocol(format!("{name} was refused: {}", code.name()))),
         }
     }
 

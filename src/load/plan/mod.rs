@@ -74,6 +74,16 @@ pub struct ConnectPlan {
     pub retry: Option<Duration>,
 }
 
+/// The options of the `connect` scene that the released [`ConnectPlan`] lacks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConnectSteps {
+    /// Each client subscribes to a topic of its own, and counts as connected at its SUBACK.
+    pub subscribe: bool,
+    /// The sessions are created before the measurement, and each client must resume its own.
+    pub resume: bool,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum ConnectPace {
     /// Closed loop: the number of concurrent handshakes.
@@ -259,6 +269,15 @@ impl ConnectPlan {
             ConnectPace::Rate(rate) => is_rate(rate),
             ConnectPace::Burst => Ok(()),
         }
+    }
+}
+
+impl ConnectSteps {
+    pub(super) fn check(self, scene: &Scene) -> Result<(), Failure> {
+        if self.resume && matches!(scene, Scene::Connect(ConnectPlan { session_expiry_s: 0, .. })) {
+            return invalid("--resume needs persistent sessions; use a --session-expiry of more than 0");
+        }
+        Ok(())
     }
 }
 

@@ -1,12 +1,19 @@
-//! The result of a run as a table or JSON: figures, latencies, faults, and whether the load
+//! The result of a run as text, JSON or HTML: figures, latencies, faults, and whether the load
 //! generator was the bottleneck.
 
+pub(crate) mod chart;
+pub(crate) mod file;
+pub(crate) mod html;
+mod labels;
 pub(crate) mod progress;
+mod tables;
+pub(crate) mod text;
 
-use std::fmt::Write;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
-use serde_json::{Map, Value, json};
-
+use self::file::RunResult;
+use self::text::text_report;
 use crate::measure::latency::Times;
 use crate::measure::units::show;
 
@@ -26,15 +33,19 @@ pub struct Figure {
 }
 
 /// One interval of the time series. Rates are per second.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Slice {
     /// End of the interval, since the start of the run.
     pub at_ms: f64,
     /// Whether the interval ended within the measurement window.
     pub measured: bool,
+    #[serde(rename = "connects_per_s")]
     pub connects: f64,
+    #[serde(rename = "sent_per_s")]
     pub sent: f64,
+    #[serde(rename = "acknowledged_per_s")]
     pub acknowledged: f64,
+    #[serde(rename = "received_per_s")]
     pub received: f64,
     /// Open connections at the end of the interval.
     pub connected: u64,
@@ -102,8 +113,13 @@ impl Outcome {
         self.times.iter().find(|(of, _, _)| *of == key).map(|(_, _, times)| *times)
     }
 
-    pub(super) fn add(&mut self, key: &'static str, label: &'static str, unit: &'static str, value: f64) {
-        self.figures.push(Figure { key, label, unit, value });
+    pub(super) fn add(&mut self, key: &'static str, value: f64) {
+        let label = labels::figure(self.scene, &self.settings, key);
+        self.figures.push(Figure { key, label, unit: labels::unit(key), value });
+    }
+
+    pub(super) fn add_times(&mut self, key: &'static str, times: Times) {
+        self.times.push((key, labels::times(self.scene, key), times));
     }
 
     pub(super) fn fault_if(&mut self, count: u64, what: &str) {
@@ -114,111 +130,15 @@ impl Outcome {
 
     /// Formats the result as a text table.
     pub fn table(&self) -> String {
-        let mut text = format!("{}{}\n", self.scene, if self.interrupted { " (interrupted)" } else { "" });
-        let width = self
-            .figures
-            .iter()
-            .map(|figure| figure.label.len())
-            .chain(self.times.iter().map(|(_, label, _)| label.len()))
-            .max()
-            .unwrap_or(0);
-        for Figure { label, unit, value, .. } in &self.figures {
-            _ = writeln!(text, "  {label:<width$}  {:>12} {unit}", show(*value));
-        }
-        if self.times.iter().any(|(_, _, times)| times.count > 0) {
-            _ = writeln!(
-                text,
-                "  {:<width$}  {:>12} {:>9} {:>9} {:>9} {:>9} {:>9}",
-                "milliseconds", "count", "p50", "p90", "p99", "p99.9", "max"
-            );
-        }
-        for (_, label, times) in self.times.iter().filter(|(_, _, times)| times.count > 0) {
-            let [p50, p90, p99, p999, max] = [times.p50, times.p90, times.p99, times.p999, times.max].map(show);
-            _ = writeln!(
-                text,
-                "  {label:<width$}  {:>12} {p50:>9} {p90:>9} {p99:>9} {p999:>9} {max:>9}",
-                show(times.count as f64)
-            );
-        }
-        if let Some(busy) = self.tool.busiest {
-            _ = writeln!(text, "  {:<width$}  {:>12} % of its busiest thread", "load tool", show((busy * 100.0).round()));
-        }
-        for note in self.notes.iter().chain(&self.tool.bottleneck()) {
-            _ = writeln!(text, "note: {note}");
-        }
-        for fault in &self.faults {
-            _ = writeln!(text, "FAILED: {fault}");
-        }
-        text
+        text_report(&[RunResult::of(self)])
     }
 
     /// Formats the result as JSON.
     pub fn json(&self) -> Value {
-        let figures: Map<String, Value> =
-            self.figures.iter().map(|figure| (figure.key.to_owned(), json!(figure.value))).collect();
-        let units: Map<String, Value> = self.figures.iter().map(|figure| (figure.key.to_owned(), json!(figure.unit))).collect();
-        let times: Map<String, Value> = self.times.iter().map(|(key, _, times)| ((*key).to_owned(), times_json(times))).collect();
-        let series: Vec<Value> = self.series.iter().map(slice_json).collect();
-        json!({
-            "scene": self.scene,
-            "version": env!("CARGO_PKG_VERSION"),
-            "settings": self.settings,
-            "figures": figures,
-            "units": units,
-            "times_ms": times,
-            "series": series,
-            "load_tool": {
-                "threads": self.tool.threads, "busiest_thread": self.tool.busiest, "lag_p99_ms": self.tool.lag_p99_ms,
-                "bottleneck": self.tool.bottleneck(),
-            },
-            "notes": self.notes,
-            "faults": self.faults,
-            "interrupted": self.interrupted,
-            "ok": self.is_fine(),
-        })
+        RunResult::of(self).json()
     }
-}
-
-fn times_json(times: &Times) -> Value {
-    let Times { count, min, mean, p50, p90, p99, p999, max } = times;
-    json!({"count": count, "min": min, "mean": mean, "p50": p50, "p90": p90, "p99": p99, "p99_9": p999, "max": max})
-}
-
-fn slice_json(slice: &Slice) -> Value {
-    let Slice { at_ms, measured, connects, sent, acknowledged, received, connected, p50_ms, p99_ms, max_ms } = slice;
-    json!({"at_ms": at_ms, "measured": measured, "connects_per_s": connects, "sent_per_s": sent, "acknowledged_per_s": acknowledged,
-        "received_per_s": received, "connected": connected, "p50_ms": p50_ms, "p99_ms": p99_ms, "max_ms": max_ms})
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_tool_says_when_it_may_have_been_the_bottleneck() {
-        let tool = |busiest, lag_p99_ms| ToolUse { threads: 2, busiest, lag_p99_ms }.bottleneck();
-        assert_eq!(tool(Some(0.89), Some(10.0)), None);
-        assert_eq!(tool(None, None), None);
-        assert!(tool(Some(0.9), None).unwrap().contains("busy 90 %"));
-        assert!(tool(Some(0.1), Some(10.1)).unwrap().contains("10.1 ms late"));
-    }
-
-    #[test]
-    fn table_and_json_have_the_same_figures() {
-        let mut outcome = Outcome { scene: "pubsub", ..Outcome::default() };
-        outcome.add("messages_per_s", "messages", "per second", 47_600.0);
-        outcome.times.push(("latency", "latency", Times { count: 3, p99: 1.5, ..Times::default() }));
-        assert!(outcome.is_fine());
-        outcome.fault_if(0, "doubled");
-        outcome.fault_if(2, "acknowledged messages lost");
-        let (table, json) = (outcome.table(), outcome.json());
-        for part in ["messages", "47,600 per second", "1.50", "FAILED: 2 acknowledged messages lost"] {
-            assert!(table.contains(part), "{part}: {table}");
-        }
-        assert_eq!(json["figures"]["messages_per_s"], 47_600.0);
-        assert_eq!(json["times_ms"]["latency"]["p99"], 1.5);
-        assert_eq!((json["ok"].as_bool(), json["faults"].as_array().map(Vec::len)), (Some(false), Some(1)));
-        assert_eq!(outcome.figure("messages_per_s"), Some(47_600.0));
-        assert_eq!(outcome.times("latency").map(|times| times.count), Some(3));
-    }
-}
+#[path = "report_test.rs"]
+mod tests;

@@ -1,8 +1,8 @@
 //! The `connect` scene: clients connect in a closed loop, at a fixed rate or all at once, and stay
-//! connected.
+//! connected. They can also resume a session and subscribe.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,10 @@ use tokio::task::{JoinHandle, spawn_local};
 use super::{Names, SETUP_WITHIN, client_numbers, conclude, forget, join_all, rate_limit};
 use crate::measure::counters::add;
 use crate::measure::latency::Latency;
+use crate::measure::reasons::{FailureKind, Reasons};
+use crate::measure::stamp::topic;
 use crate::measure::units::{seconds, whole};
+use crate::mqtt::QoS;
 use crate::net::client::{Client, Session};
 use crate::net::connection::Connection;
 use crate::report::Outcome;
@@ -22,51 +25,56 @@ use crate::worker::drive::{Idle, drive};
 use crate::worker::pace::PreciseTimer;
 use crate::worker::thread::{Phase, Thread};
 use crate::worker::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
-use crate::{ConnectPace, ConnectPlan, Failure, Mark, Observer};
+use crate::{ConnectPace, ConnectPlan, ConnectSteps, Failure, Mark, Observer};
 
 const READY: Step = 1;
 const GO: Step = 2;
 /// Time allowed for the workers to start.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// Maximum distinct failure reasons to report.
-const REASONS_MAX: usize = 20;
 /// Number of jitter steps in the retry delay, so that clients do not all retry at once.
 const SPREAD: u32 = 16;
 /// Time allowed for all clients to disconnect.
 const DISCONNECT_WITHIN: Duration = Duration::from_secs(30);
+/// Time allowed for removing the sessions of clients that did not connect.
+const REMOVE_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(
     plan: &ConnectPlan,
+    steps: ConnectSteps,
     names: Arc<Names>,
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<(), Failure> {
+) -> Result<Reasons, Failure> {
     let threads = setting.threads;
-    let (report_resumed, before) = (names.target.is_tls(), names.target.resumes());
+    let is_tls = names.target.is_tls();
+    let prepares = steps.resume || names.target.resumes();
     let shared = plan.clone();
-    let mut pool = worker_pool::start(setting, move |thread, link| work(shared.clone(), Arc::clone(&names), thread, link))?;
-    let storm = storm(plan, before, &mut pool, observer).await;
+    let mut pool =
+        worker_pool::start(setting, move |thread, link| work(shared.clone(), steps, Arc::clone(&names), thread, link))?;
+    let storm = storm(plan, prepares, &mut pool, observer).await;
     let totals = pool.totals();
     let parts = pool.finish(DISCONNECT_WITHIN).await;
-    report(plan, report_resumed, parts, outcome);
-    outcome.add("lost", "connections lost while held", "", totals.lost as f64);
+    let reasons = pool.reasons();
+    report(plan, steps, is_tls, parts, &reasons, outcome);
+    outcome.add("lost", totals.lost as f64);
     conclude(&mut pool, threads, matches!(plan.pace, ConnectPace::Rate(_)), outcome);
     match storm {
-        Ok(seen) => return seen,
+        Ok(seen) => seen?,
         Err(Halt::TooLong) => outcome.faults.push("connecting took too long".into()),
         Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(())
+    Ok(reasons)
 }
 
 async fn storm(
     plan: &ConnectPlan,
-    before: bool,
+    prepares: bool,
     pool: &mut WorkerPool<WorkerResult>,
     observer: &mut dyn Observer,
 ) -> Result<Result<(), Failure>, Halt> {
-    pool.all_done(READY, if before { SETUP_WITHIN } else { READY_WITHIN }).await?;
+    pool.show_phase("preparing");
+    pool.all_done(READY, if prepares { SETUP_WITHIN } else { READY_WITHIN }).await?;
     if let Err(failure) = observer.at(Mark::Ready) {
         return Ok(Err(failure));
     }
@@ -99,121 +107,161 @@ fn expected(plan: &ConnectPlan) -> Duration {
     }
 }
 
-fn report(plan: &ConnectPlan, report_resumed: bool, parts: Vec<WorkerResult>, outcome: &mut Outcome) {
-    let mut latency = Latency::new();
-    let mut reasons: BTreeMap<String, u64> = BTreeMap::new();
-    let (mut first_ns, mut last_ns, mut failed_attempts, mut resumed) = (u64::MAX, 0, 0, 0);
-    let mut connacks_ns = Vec::new();
-    let mut rate_refusals = 0;
-    for part in parts {
-        rate_refusals += part.rate_refusals;
-        failed_attempts += part.failed_attempts;
-        resumed += part.resumed;
-        for (began_ns, took_ns) in part.handshakes {
-            latency.record(took_ns);
-            first_ns = first_ns.min(began_ns);
-            last_ns = last_ns.max(began_ns + took_ns);
-            connacks_ns.push(began_ns + took_ns);
-        }
-        part.reasons.into_iter().for_each(|(reason, count)| *reasons.entry(reason).or_default() += count);
-    }
-    let times = latency.times();
+fn report(
+    plan: &ConnectPlan,
+    steps: ConnectSteps,
+    is_tls: bool,
+    parts: Vec<WorkerResult>,
+    reasons: &Reasons,
+    outcome: &mut Outcome,
+) {
+    let rate_refusals = parts.iter().map(|part| part.rate_refusals).sum();
+    let handshakes: Vec<Handshake> = parts.into_iter().flat_map(|part| part.handshakes).collect();
+    let count = |is_counted: fn(&Handshake) -> bool| handshakes.iter().filter(|handshake| is_counted(handshake)).count() as u64;
+    let times = |end_ns: fn(&Handshake) -> u64| {
+        let mut latency = Latency::new();
+        handshakes.iter().for_each(|handshake| latency.record(end_ns(handshake).saturating_sub(handshake.began_ns)));
+        latency.times()
+    };
+    let first_ns = handshakes.iter().map(|handshake| handshake.began_ns).min().unwrap_or(0);
+    let last_ns = handshakes.iter().map(|handshake| handshake.ended_ns).max().unwrap_or(0);
     let elapsed = seconds(last_ns.saturating_sub(first_ns));
-    let rate = if elapsed > 0.0 { times.count as f64 / elapsed } else { 0.0 };
-    outcome.add("connects_per_s", "connects", "per second", rate);
-    outcome.add("connected", "clients connected", "", times.count as f64);
-    outcome.add(
-        "not_connected",
-        "clients not connected",
-        "",
-        plan.clients.saturating_sub(usize::try_from(times.count).unwrap_or(0)) as f64,
-    );
+    outcome.add("connects_per_s", if elapsed > 0.0 { handshakes.len() as f64 / elapsed } else { 0.0 });
+    outcome.add("connected", handshakes.len() as f64);
+    outcome.add("not_connected", plan.clients.saturating_sub(handshakes.len()) as f64);
+    let mut failed_attempts = 0;
+    for (kind, reason, count) in reasons.iter() {
+        match kind {
+            FailureKind::FailedAttempt => failed_attempts += count,
+            FailureKind::NotConnected => outcome.faults.push(format!("{count} clients: {reason}")),
+            FailureKind::LostConnection => outcome.faults.push(format!("{count} clients: lost: {reason}")),
+            FailureKind::RefusedMessage => {}
+        }
+    }
     if plan.retry.is_some() {
-        outcome.add("turned_away", "failed attempts", "", failed_attempts as f64);
+        outcome.add("turned_away", failed_attempts as f64);
     }
-    if report_resumed {
-        outcome.add("resumed", "clients whose TLS session was resumed", "", resumed as f64);
+    if is_tls {
+        outcome.add("resumed", count(|handshake| handshake.tls_resumed) as f64);
     }
-    outcome.add("elapsed_s", "from the first SYN to the last CONNACK", "s", elapsed);
-    outcome.times.push(("connect", "SYN to CONNACK", times));
-    let mut since_first_ns: Vec<u64> = connacks_ns.into_iter().map(|at_ns| at_ns.saturating_sub(first_ns)).collect();
-    since_first_ns.sort_unstable();
-    outcome.notes.extend(rate_limit::bottleneck(rate_refusals, &since_first_ns));
-    outcome.faults.extend(reasons.into_iter().map(|(reason, count)| format!("{count} clients: {reason}")));
+    if plan.session_expiry_s > 0 {
+        outcome.add("sessions_resumed", count(|handshake| handshake.session_present) as f64);
+    }
+    if steps.resume {
+        outcome.fault_if(count(|handshake| !handshake.session_present), "sessions were not resumed: they expired or were lost");
+    }
+    outcome.add("elapsed_s", elapsed);
+    outcome.add_times("connect", times(|handshake| handshake.connack_ns));
+    if steps.subscribe {
+        outcome.add_times("subscribe", times(|handshake| handshake.ended_ns));
+    }
+    let mut connacks_ns: Vec<u64> = handshakes.iter().map(|handshake| handshake.connack_ns.saturating_sub(first_ns)).collect();
+    connacks_ns.sort_unstable();
+    outcome.notes.extend(rate_limit::bottleneck(rate_refusals, &connacks_ns));
+}
+
+/// A successful connect. Its times are those of the run's clock.
+struct Handshake {
+    /// The start of the client's first attempt.
+    began_ns: u64,
+    connack_ns: u64,
+    /// The time of the SUBACK, if the client subscribes, or else of the CONNACK.
+    ended_ns: u64,
+    tls_resumed: bool,
+    session_present: bool,
 }
 
 /// One worker's results.
+#[derive(Default)]
 struct WorkerResult {
-    /// Start time and duration of each handshake, in nanoseconds.
-    handshakes: Vec<(u64, u64)>,
-    failed_attempts: u64,
+    handshakes: Vec<Handshake>,
+    /// Connection attempts that the server refused because of its rate limit, retried or not.
     rate_refusals: u64,
-    /// Clients that connected with a resumed TLS session.
-    resumed: u64,
-    /// Counts of the reasons for failed and lost connections.
-    reasons: BTreeMap<String, u64>,
 }
 
 /// One thread's clients.
 struct Clients {
     plan: ConnectPlan,
+    steps: ConnectSteps,
     names: Arc<Names>,
     thread: Rc<Thread>,
     numbers: RefCell<Box<dyn Iterator<Item = usize>>>,
-    handshakes: RefCell<Vec<(u64, u64)>>,
-    reasons: RefCell<BTreeMap<String, u64>>,
     held: RefCell<Vec<JoinHandle<()>>>,
     outstanding: Cell<usize>,
-    /// Connection attempts that failed and were retried.
-    failed_attempts: Cell<u64>,
-    /// Connection attempts that the server refused because of its rate limit, retried or not.
-    rate_refusals: Cell<u64>,
-    resumed: Cell<u64>,
+    /// The clients whose session must be removed at the end, and that have no task in `held` to do it.
+    offline: RefCell<HashSet<usize>>,
+    result: RefCell<WorkerResult>,
 }
 
-async fn work(plan: ConnectPlan, names: Arc<Names>, thread: Rc<Thread>, mut link: WorkerLink) -> Result<WorkerResult, Failure> {
+async fn work(
+    plan: ConnectPlan,
+    steps: ConnectSteps,
+    names: Arc<Names>,
+    thread: Rc<Thread>,
+    mut link: WorkerLink,
+) -> Result<WorkerResult, Failure> {
     let numbers: Box<dyn Iterator<Item = usize>> = Box::new(client_numbers(&thread, plan.clients));
     let group = Rc::new(Clients {
         plan,
+        steps,
         names,
         thread: Rc::clone(&thread),
         numbers: RefCell::new(numbers),
-        handshakes: RefCell::default(),
-        reasons: RefCell::default(),
         held: RefCell::default(),
         outstanding: Cell::new(0),
-        failed_attempts: Cell::new(0),
-        rate_refusals: Cell::new(0),
-        resumed: Cell::new(0),
+        offline: RefCell::default(),
+        result: RefCell::default(),
     });
-    if group.names.target.resumes() {
-        group.fetch_tickets().await;
-    }
-    link.done(READY).await;
-    if link.wait(GO).await {
-        thread.enter(Phase::Publishing);
-        let mut end = link.clone();
-        tokio::select! {
-            connected = Rc::clone(&group).connect_all() => {
-                connected?;
-                link.done(GO).await;
-                link.wait(FINISH).await;
-            }
-            _ = end.wait(FINISH) => {}
-        }
-    }
+    let mut end = link.clone();
+    let ran = tokio::select! {
+        ran = Rc::clone(&group).run(&mut link) => ran,
+        _ = end.wait(FINISH) => Ok(()),
+    };
     thread.enter(Phase::Finishing);
     join_all(group.held.take(), DISCONNECT_WITHIN).await;
-    Ok(WorkerResult {
-        handshakes: group.handshakes.take(),
-        failed_attempts: group.failed_attempts.get(),
-        rate_refusals: group.rate_refusals.get(),
-        resumed: group.resumed.get(),
-        reasons: group.reasons.take(),
-    })
+    _ = tokio::time::timeout(REMOVE_WITHIN, group.remove_offline_sessions()).await;
+    ran.map(|()| group.result.take())
 }
 
 impl Clients {
+    async fn run(self: Rc<Self>, link: &mut WorkerLink) -> Result<(), Failure> {
+        if self.steps.resume {
+            self.create_sessions()
+                .await
+                .map_err(|failure| Failure::Protocol(format!("cannot create the sessions: {failure}")))?;
+        }
+        if self.names.target.resumes() {
+            self.fetch_tickets().await;
+        }
+        link.done(READY).await;
+        if link.wait(GO).await {
+            self.thread.enter(Phase::Publishing);
+            self.connect_all().await?;
+            link.done(GO).await;
+            link.wait(FINISH).await;
+        }
+        Ok(())
+    }
+
+    /// Connects and disconnects each client once, without measuring it.
+    async fn create_sessions(&self) -> Result<(), Failure> {
+        let create = |number: usize| async move {
+            let (client, _) = self.open(number, 0, false).await?;
+            client.disconnect().await
+        };
+        let sessions = stream::iter(client_numbers(&self.thread, self.plan.clients)).map(create);
+        sessions.buffer_unordered(self.names.handshakes_of(&self.thread)).try_collect().await
+    }
+
+    fn removes_sessions(&self) -> bool {
+        self.plan.session_expiry_s > 0 && !self.plan.keep
+    }
+
+    async fn remove_offline_sessions(&self) {
+        let remove = |number: usize| async move { forget(&self.names, number, &self.names.client("", number)).await };
+        stream::iter(self.offline.take()).for_each_concurrent(self.names.handshakes_of(&self.thread), remove).await;
+    }
+
     /// Connects each client once to get a TLS ticket. It uses different client ids, so that no
     /// persistent session is discarded. It stops at the first failure, which the measured run then
     /// reports; `resumed` shows how many clients had a ticket.
@@ -278,63 +326,83 @@ impl Clients {
     }
 
     async fn connect(self: Rc<Self>, number: usize, began_ns: u64) {
-        let id = self.names.client("", number);
+        let counters = &self.thread.counters;
+        match self.open(number, began_ns, true).await {
+            Ok((client, handshake)) => {
+                add(&counters.connected, 1);
+                counters.times.lock().latency.record(handshake.ended_ns.saturating_sub(began_ns));
+                self.result.borrow_mut().handshakes.push(handshake);
+                self.offline.borrow_mut().remove(&number);
+                let held = spawn_local(Rc::clone(&self).hold(number, client));
+                self.held.borrow_mut().push(held);
+            }
+            Err(failure) => {
+                add(&counters.failed, 1);
+                counters.add_reason(FailureKind::NotConnected, &failure);
+            }
+        }
+    }
+
+    /// Connects a client, with retries if the plan allows them.
+    async fn open(&self, number: usize, began_ns: u64, is_measured: bool) -> Result<(Client, Handshake), Failure> {
+        loop {
+            let failure = match self.attempt(number, began_ns).await {
+                Ok(opened) => return Ok(opened),
+                Err(failure) => failure,
+            };
+            if is_measured && rate_limit::is_refusal(&failure) {
+                self.result.borrow_mut().rate_refusals += 1;
+            }
+            let Some(pause) = self.plan.retry.filter(|_| failure.is_transient() && !self.thread.is_finishing()) else {
+                return Err(failure);
+            };
+            if is_measured {
+                self.thread.counters.add_reason(FailureKind::FailedAttempt, &failure);
+            }
+            tokio::time::sleep(pause + pause * spread(number) / (2 * SPREAD)).await;
+        }
+    }
+
+    async fn attempt(&self, number: usize, began_ns: u64) -> Result<(Client, Handshake), Failure> {
         let session = match self.plan.session_expiry_s {
             0 => Session::CLEAN,
             expiry_s => Session::kept(expiry_s),
         };
-        let opened = loop {
-            let attempt = Client::open(&self.names.target, number, &id, &session).await;
-            if attempt.as_ref().is_err_and(rate_limit::is_refusal) {
-                self.rate_refusals.set(self.rate_refusals.get() + 1);
-            }
-            match (attempt, self.plan.retry) {
-                (Err(failure), Some(pause)) if failure.is_transient() && !self.thread.is_finishing() => {
-                    self.failed_attempts.set(self.failed_attempts.get() + 1);
-                    tokio::time::sleep(pause + pause * spread(number) / (2 * SPREAD)).await;
-                }
-                (opened, _) => break opened,
-            }
+        let mut client = Client::open(&self.names.target, number, &self.names.client("", number), &session).await?;
+        let connack_ns = self.thread.clock.now_ns();
+        let mut handshake = Handshake {
+            began_ns,
+            connack_ns,
+            ended_ns: connack_ns,
+            tls_resumed: client.is_resumed(),
+            session_present: client.session_present,
         };
-        match opened {
-            Ok(client) => {
-                let took_ns = self.thread.clock.now_ns().saturating_sub(began_ns);
-                add(&self.thread.counters.connected, 1);
-                self.resumed.set(self.resumed.get() + u64::from(client.is_resumed()));
-                self.thread.counters.times.lock().latency.record(took_ns);
-                self.handshakes.borrow_mut().push((began_ns, took_ns));
-                let held = spawn_local(Rc::clone(&self).hold(number, id, client));
-                self.held.borrow_mut().push(held);
-            }
-            Err(failure) => {
-                add(&self.thread.counters.failed, 1);
-                self.note(&failure.to_string());
-            }
+        if self.removes_sessions() {
+            self.offline.borrow_mut().insert(number);
         }
+        if self.steps.subscribe {
+            client.subscribe_discarding(&topic(&self.names.topics, number), QoS::AtLeastOnce).await?;
+            handshake.ended_ns = self.thread.clock.now_ns();
+        }
+        Ok((client, handshake))
     }
 
     /// Keeps the connection open until the thread finishes.
-    async fn hold(self: Rc<Self>, number: usize, id: String, client: Client) {
+    async fn hold(self: Rc<Self>, number: usize, client: Client) {
         let control = self.thread.new_control();
-        let kept = self.plan.session_expiry_s > 0 && !self.plan.keep;
+        let removes = self.removes_sessions();
         match drive(Connection::from(client), &RefCell::new(Idle), &control, &self.thread).await {
             Ok(connection) => {
                 add(&self.thread.counters.disconnected, 1);
-                _ = connection.into_client().disconnect_with(kept.then_some(0)).await;
-                if kept && !self.names.target.version.is_v5() {
-                    forget(&self.names, number, &id).await;
+                _ = connection.into_client().disconnect_with(removes.then_some(0)).await;
+                if removes && !self.names.target.version.is_v5() {
+                    forget(&self.names, number, &self.names.client("", number)).await;
                 }
             }
             Err(failure) => {
                 add(&self.thread.counters.lost, 1);
-                self.note(&format!("lost: {failure}"));
+                self.thread.counters.add_reason(FailureKind::LostConnection, &failure);
             }
         }
-    }
-
-    fn note(&self, reason: &str) {
-        let mut reasons = self.reasons.borrow_mut();
-        let reason = if reasons.len() < REASONS_MAX || reasons.contains_key(reason) { reason } else { "other reasons" };
-        *reasons.entry(reason.to_owned()).or_default() += 1;
     }
 }

@@ -12,6 +12,7 @@ use super::rpc::Requester;
 use super::verdict::{Records, Rules};
 use super::{ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all, serve};
 use crate::measure::latency::Latency;
+use crate::measure::reasons::Reasons;
 use crate::measure::service_gap::ServiceGap;
 use crate::measure::stamp::{Template, topic};
 use crate::measure::units::seconds;
@@ -53,7 +54,7 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<(), Failure> {
+) -> Result<Reasons, Failure> {
     let threads = setting.threads;
     let controls = (0..plan.shape.publishers()).map(|_| Arc::new(Control::default())).collect();
     let job = Arc::new(Job { plan: plan.clone(), pattern: pattern.cloned(), names, controls });
@@ -78,7 +79,7 @@ pub(super) async fn run(
         Err(Halt::TooLong) => outcome.faults.push("connecting and subscribing took too long".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(())
+    Ok(pool.reasons())
 }
 
 async fn measure(
@@ -119,48 +120,48 @@ fn report(plan: &FlowPlan, rules: Rules, pool: &WorkerPool<WorkerResult>, parts:
     if let Some((begin, end)) = window {
         let elapsed = seconds(end.at_ns.saturating_sub(begin.at_ns)).max(1e-9);
         let rate = |after: u64, before: u64| after.saturating_sub(before) as f64 / elapsed;
-        outcome.add("received_per_s", "messages received", "per second", rate(end.totals.received, begin.totals.received));
-        outcome.add("sent_per_s", "messages sent", "per second", rate(end.totals.sent, begin.totals.sent));
-        outcome.add("measured_s", "measured", "s", elapsed);
-        outcome.add(
-            "measured_messages",
-            "messages received in that time",
-            "",
-            end.totals.received.saturating_sub(begin.totals.received) as f64,
-        );
+        outcome.add("received_per_s", rate(end.totals.received, begin.totals.received));
+        outcome.add("sent_per_s", rate(end.totals.sent, begin.totals.sent));
+        outcome.add("measured_s", elapsed);
+        outcome.add("measured_messages", end.totals.received.saturating_sub(begin.totals.received) as f64);
     }
-    outcome.add("sent", "sent in all", "", totals.sent as f64);
+    outcome.add("sent", totals.sent as f64);
     if plan.qos != QoS::AtMostOnce {
-        outcome.add("acknowledged", "acknowledged in all", "", totals.acked as f64);
-        outcome.add("refused", "refused in all", "", totals.refused as f64);
+        outcome.add("acknowledged", totals.acked as f64);
+        outcome.add("refused", totals.refused as f64);
     }
-    outcome.add("received", "received in all", "", totals.received as f64);
+    outcome.add("received", totals.received as f64);
     let mut records = Vec::new();
+    let mut longest_gap = None;
     for part in parts {
         records.push(part.records);
         if let Some((begin, end)) = window {
-            let longest = |service_gap: &ServiceGap| service_gap.longest_ns(begin.at_ns, end.at_ns);
-            part.publishers.iter().for_each(|service_gap| publishers.record(longest(service_gap)));
-            part.subscribers.iter().for_each(|service_gap| subscribers.record(longest(service_gap)));
+            let longest = |service_gap: &ServiceGap| service_gap.longest(begin.at_ns, end.at_ns);
+            part.publishers.iter().for_each(|service_gap| publishers.record(longest(service_gap).length_ns));
+            part.subscribers.iter().for_each(|service_gap| subscribers.record(longest(service_gap).length_ns));
+            longest_gap = longest_gap.max(part.subscribers.iter().map(longest).max());
         }
         reconnect_times.add(part.reconnect_times);
     }
     let verdict = Records::verify(records);
-    verdict.report(rules, outcome);
+    verdict.report(outcome);
     if pool.failures.is_empty() {
         verdict.add_faults(rules, outcome);
     }
-    outcome.times.push(("latency", "scheduled until received", pool.times.latency.times()));
+    outcome.add_times("latency", pool.times.latency.times());
     if plan.qos != QoS::AtMostOnce {
-        outcome.times.push(("acknowledged", "scheduled until acknowledged", pool.times.acknowledged.times()));
+        outcome.add_times("acknowledged", pool.times.acknowledged.times());
     }
     if plan.failover {
-        outcome.add("connections_lost", "connections lost", "", totals.lost as f64);
-        outcome.times.push(("reconnect", "time to reconnect", reconnect_times.times()));
-        if plan.qos != QoS::AtMostOnce {
-            outcome.times.push(("publisher_gap", "publishers: longest without an acknowledgement", publishers.times()));
+        outcome.add("connections_lost", totals.lost as f64);
+        if let Some(gap) = longest_gap {
+            outcome.add("gap_start_s", seconds(gap.start_ns));
         }
-        outcome.times.push(("subscriber_gap", "subscribers: longest without a message", subscribers.times()));
+        outcome.add_times("reconnect", reconnect_times.times());
+        if plan.qos != QoS::AtMostOnce {
+            outcome.add_times("publisher_gap", publishers.times());
+        }
+        outcome.add_times("subscriber_gap", subscribers.times());
     }
 }
 

@@ -8,6 +8,7 @@ mod rate_limit;
 mod replay;
 mod retained;
 mod rpc;
+mod settings;
 mod verdict;
 
 use std::cell::RefCell;
@@ -17,12 +18,13 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rand::Rng;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::report::{Outcome, ToolUse};
-use super::{Common, Failure, Observer, PatternPlan, PatternScene, Plan, Scene};
+use super::{Common, ConnectSteps, Failure, Observer, PatternPlan, PatternScene, Plan, Scene};
 use crate::measure::counters::add;
 use crate::measure::latency::Latency;
+use crate::measure::reasons::{FailureKind, Reasons};
 use crate::measure::stamp::topic;
 use crate::mqtt::QoS;
 use crate::net::client::{Client, Session};
@@ -33,7 +35,7 @@ use crate::traffic::numbering::share;
 use crate::worker::control::Control;
 use crate::worker::drive::{Machine, drive};
 use crate::worker::thread::Thread;
-use crate::worker::worker_pool::{PoolSettings, WorkerLink, WorkerPool};
+use crate::worker::worker_pool::{PoolSettings, SLICES_MAX, WorkerLink, WorkerPool};
 
 /// Time allowed for connecting and subscribing all clients.
 const SETUP_WITHIN: Duration = Duration::from_secs(600);
@@ -44,7 +46,12 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// Session expiry in seconds, which cleans up after an aborted run.
 const SESSION_S: u32 = 3600;
 
-pub(super) async fn run(plan: &Plan, target: Target, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+pub(super) async fn run(
+    plan: &Plan,
+    steps: ConnectSteps,
+    target: Target,
+    observer: &mut dyn Observer,
+) -> Result<(Outcome, Reasons), Failure> {
     let tag: u32 = rand::rng().random();
     let mut names = Names::new(&plan.common, target, tag);
     // The short failover timeout is meant for detecting a dead server, not for setup.
@@ -52,17 +59,21 @@ pub(super) async fn run(plan: &Plan, target: Target, observer: &mut dyn Observer
         names.setup_timeout = names.setup_timeout.max(SETUP_CONNECT);
     }
     let (names, setting) = (Arc::new(names), pool_settings(plan, tag));
-    let mut outcome = Outcome { scene: plan.name(), settings: settings(plan), ..Outcome::default() };
-    match &plan.scene {
-        Scene::Connect(scene) => connect::run(scene, names, setting, &mut outcome, observer).await,
+    let mut outcome = Outcome { scene: plan.name(), settings: settings::of_plan(plan, steps), ..Outcome::default() };
+    let reasons = match &plan.scene {
+        Scene::Connect(scene) => connect::run(scene, steps, names, setting, &mut outcome, observer).await,
         Scene::Flow(scene) => flow::run(scene, None, names, setting, &mut outcome, observer).await,
         Scene::Retained(scene) => retained::run(scene, names, setting, &mut outcome, observer).await,
         Scene::Offline(scene) => offline::run(scene, names, setting, &mut outcome, observer).await,
     }?;
-    Ok(outcome)
+    Ok((outcome, reasons))
 }
 
-pub(super) async fn run_pattern(plan: &PatternPlan, target: Target, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+pub(super) async fn run_pattern(
+    plan: &PatternPlan,
+    target: Target,
+    observer: &mut dyn Observer,
+) -> Result<(Outcome, Reasons), Failure> {
     let tag: u32 = rand::rng().random();
     let mut names = Names::new(&plan.common, target, tag);
     names.topics = format!("{}/{}", plan.scene.prefix(), names.topics);
@@ -70,7 +81,7 @@ pub(super) async fn run_pattern(plan: &PatternPlan, target: Target, observer: &m
     let mut responders = None;
     match &plan.scene {
         PatternScene::Replay(scene) => {
-            outcome.settings.insert("servers".to_owned(), json!(plan.target.servers));
+            outcome.settings = settings::of_target(&plan.target);
             replay::run(scene, &names, tag, &mut outcome, observer).await?;
         }
         PatternScene::Queue { queues, .. } => _ = outcome.settings.insert("queues".to_owned(), json!(queues)),
@@ -80,16 +91,18 @@ pub(super) async fn run_pattern(plan: &PatternPlan, target: Target, observer: &m
         }
         PatternScene::Store { .. } => {}
     }
+    let mut reasons = Reasons::default();
     if let Some(plain) = plan.flow()
         && let Scene::Flow(scene) = &plain.scene
     {
-        outcome.settings.extend(settings(&plain));
-        flow::run(scene, Some(&plan.scene), Arc::new(names), pool_settings(&plain, tag), &mut outcome, observer).await?;
+        outcome.settings.extend(settings::of_plan(&plain, ConnectSteps::default()));
+        reasons =
+            flow::run(scene, Some(&plan.scene), Arc::new(names), pool_settings(&plain, tag), &mut outcome, observer).await?;
     }
     if let Some(Ok(failure)) = responders.as_mut().and_then(tokio::task::JoinSet::try_join_next) {
         outcome.faults.push(format!("a responder failed: {failure}"));
     }
-    Ok(outcome)
+    Ok((outcome, reasons))
 }
 
 fn pool_settings(plan: &Plan, run: u32) -> PoolSettings {
@@ -193,6 +206,7 @@ async fn serve<M: Machine>(thread: Rc<Thread>, link: WorkerLink, names: Arc<Name
             }
             Err(failure) => {
                 add(&thread.counters.lost, 1);
+                thread.counters.add_reason(FailureKind::LostConnection, &failure);
                 if state.reconnect_times.is_none() {
                     link.failed(Failure::Protocol(format!("{}: {failure}", state.identity.id)));
                     return;
@@ -220,12 +234,15 @@ async fn reconnect<M: Machine>(thread: &Thread, names: &Names, state: &mut Clien
             }
             Ok::<_, Failure>(client)
         };
-        if let Ok(client) = attempt.await {
-            add(&thread.counters.connected, 1);
-            state.control.reset();
-            // A session with an expiry of 0 is not expected to be present.
-            state.machine.borrow_mut().resume(client.session_present || session.expiry_s == 0, client.receive_maximum);
-            return Some(client);
+        match attempt.await {
+            Ok(client) => {
+                add(&thread.counters.connected, 1);
+                state.control.reset();
+                // A session with an expiry of 0 is not expected to be present.
+                state.machine.borrow_mut().resume(client.session_present || session.expiry_s == 0, client.receive_maximum);
+                return Some(client);
+            }
+            Err(failure) => thread.counters.add_reason(FailureKind::FailedAttempt, &failure),
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
@@ -286,59 +303,8 @@ fn conclude<P>(pool: &mut WorkerPool<P>, threads: usize, is_open_loop: bool, out
     outcome.fault_if(more, "more failures");
     outcome.interrupted = pool.interrupted;
     outcome.series = std::mem::take(&mut pool.series);
-    outcome.tool = ToolUse { threads, busiest: pool.busiest(), lag_p99_ms: is_open_loop.then(|| pool.times.lag.times().p99) };
-}
-
-fn settings(plan: &Plan) -> Map<String, Value> {
-    let target = &plan.target;
-    let mut map = Map::new();
-    let mut add = |name: &str, value: Value| _ = map.insert(name.to_owned(), value);
-    add("servers", json!(target.servers));
-    add("mqtt", json!(target.version.name()));
-    add("tls", json!(target.tls.is_some()));
-    add("websocket", json!(target.websocket));
-    add("threads", json!(plan.common.threads));
-    add("keep_alive_s", json!(target.keep_alive));
-    let seconds = |time: Duration| json!(time.as_secs_f64());
-    match &plan.scene {
-        Scene::Connect(scene) => {
-            add("clients", json!(scene.clients));
-            let (name, value) = match scene.pace {
-                super::ConnectPace::Handshakes(count) => ("handshakes", json!(count)),
-                super::ConnectPace::Rate(rate) => ("rate", json!(rate)),
-                super::ConnectPace::Burst => ("burst", json!(true)),
-            };
-            add(name, value);
-            add("session_expiry_s", json!(scene.session_expiry_s));
-            add("hold_s", seconds(scene.hold));
-        }
-        Scene::Flow(scene) => {
-            add("publishers", json!(scene.shape.publishers()));
-            add("subscribers", json!(scene.shape.subscribers()));
-            add("qos", json!(scene.qos as u8));
-            add("payload_bytes", json!(scene.payload_bytes));
-            add("rate", json!(scene.rate));
-            add("in_flight", json!(scene.in_flight));
-            add("until_received", json!(scene.waits_for_receipts()));
-            add("session_expiry_s", json!(scene.session_expiry_s));
-            add("warm_up_s", seconds(scene.warm_up));
-            add("duration_s", seconds(scene.duration));
-        }
-        Scene::Retained(scene) => {
-            add("messages", json!(scene.messages));
-            add("publishers", json!(scene.publishers));
-            add("subscribers", json!(scene.subscribers));
-            add("qos", json!(scene.qos as u8));
-            add("payload_bytes", json!(scene.payload_bytes));
-        }
-        Scene::Offline(scene) => {
-            add("sessions", json!(scene.sessions));
-            add("messages_of_each", json!(scene.messages));
-            add("publishers", json!(scene.publishers));
-            add("qos", json!(scene.qos as u8));
-            add("payload_bytes", json!(scene.payload_bytes));
-            add("in_flight", json!(scene.in_flight));
-        }
+    if outcome.series.len() == SLICES_MAX {
+        outcome.notes.push(format!("the time series ends after {SLICES_MAX} intervals; use a longer --interval"));
     }
-    map
+    outcome.tool = ToolUse { threads, busiest: pool.busiest(), lag_p99_ms: is_open_loop.then(|| pool.times.lag.times().p99) };
 }

@@ -12,6 +12,7 @@ use tokio::task::spawn_local;
 use super::verdict::{Records, Rules};
 use super::{ClientState, Identity, Names, SESSION_S, SETUP_WITHIN, client_numbers, conclude, forget, join_all, serve};
 use crate::measure::counters::add;
+use crate::measure::reasons::Reasons;
 use crate::measure::stamp::{Template, topic};
 use crate::measure::units::seconds;
 use crate::measure::verifier::OrderedVerifier;
@@ -42,7 +43,7 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<(), Failure> {
+) -> Result<Reasons, Failure> {
     let threads = setting.threads;
     let job = Arc::new(Job { plan: plan.clone(), names });
     let mut pool = worker_pool::start(setting, move |thread, link| work(Arc::clone(&job), thread, link))?;
@@ -50,27 +51,27 @@ pub(super) async fn run(
     let result = measure(plan, &mut pool, observer, &mut rates).await;
     let parts: Vec<Records> = pool.finish(DISCONNECT_WITHIN).await;
     let totals = pool.totals();
-    outcome.add("fill_per_s", "messages queued", "per second", rates.fill);
-    outcome.add("drain_per_s", "messages drained", "per second", rates.drain);
-    outcome.add("sent", "sent", "", totals.sent as f64);
-    outcome.add("acknowledged", "acknowledged", "", totals.acked as f64);
-    outcome.add("refused", "refused", "", totals.refused as f64);
-    outcome.add("received", "received", "", totals.received as f64);
+    outcome.add("fill_per_s", rates.fill);
+    outcome.add("drain_per_s", rates.drain);
+    outcome.add("sent", totals.sent as f64);
+    outcome.add("acknowledged", totals.acked as f64);
+    outcome.add("refused", totals.refused as f64);
+    outcome.add("received", totals.received as f64);
     let rules = Rules { qos: plan.qos, ordered: true };
     let verdict = Records::verify(parts);
-    verdict.report(rules, outcome);
+    verdict.report(outcome);
     // Messages are only missing if the sessions got as far as reconnecting.
     if pool.failures.is_empty() && rates.reconnected {
         verdict.add_faults(rules, outcome);
     }
-    outcome.times.push(("acknowledged", "sent until acknowledged", pool.times.acknowledged.times()));
+    outcome.add_times("acknowledged", pool.times.acknowledged.times());
     conclude(&mut pool, threads, false, outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),
         Err(Halt::TooLong) => outcome.faults.push("the scenario timed out".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(())
+    Ok(pool.reasons())
 }
 
 #[derive(Default)]

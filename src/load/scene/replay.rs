@@ -30,7 +30,7 @@ pub(super) async fn run(
     observer.at(Mark::Ready)?;
     let began = Instant::now();
     store(plan, names, run, &mut publisher).await?;
-    outcome.add("stored_per_s", "events stored", "per second", plan.events as f64 / began.elapsed().as_secs_f64());
+    outcome.add("stored_per_s", plan.events as f64 / began.elapsed().as_secs_f64());
     publisher.disconnect().await?;
     observer.at(Mark::Filled)?;
 
@@ -45,8 +45,8 @@ pub(super) async fn run(
         wrong += u64::from(!follows || stamp.sequence != replayed);
         replayed = stamp.sequence + 1;
     }
-    outcome.add("replayed_per_s", "events replayed", "per second", plan.events as f64 / began.elapsed().as_secs_f64());
-    outcome.add("out_of_order", "gaps and repeats", "", wrong as f64);
+    outcome.add("replayed_per_s", plan.events as f64 / began.elapsed().as_secs_f64());
+    outcome.add("out_of_order", wrong as f64);
     outcome.fault_if(wrong, "gaps or repeats in the replay; the store's retention must hold all events");
     observer.at(Mark::Drained)
 }

@@ -11,6 +11,7 @@ use super::offline::per_second;
 use super::verdict::{Records, Rules};
 use super::{ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all, serve};
 use crate::measure::counters::add;
+use crate::measure::reasons::Reasons;
 use crate::measure::stamp::Template;
 use crate::measure::verifier::UnorderedVerifier;
 use crate::mqtt::QoS;
@@ -44,7 +45,7 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<(), Failure> {
+) -> Result<Reasons, Failure> {
     let threads = setting.threads;
     let job = Arc::new(Job { plan: plan.clone(), names });
     let mut pool = worker_pool::start(setting, move |thread, link| work(Arc::clone(&job), thread, link))?;
@@ -63,14 +64,14 @@ pub(super) async fn run(
         }
     }
     let parts: Vec<Records> = pool.finish(DISCONNECT_WITHIN).await;
-    outcome.add("fill_per_s", "messages retained", "per second", rates.fill);
-    outcome.add("received_per_s", "messages to new subscribers", "per second", rates.read);
-    outcome.add("retained", "messages retained in all", "", rates.filled as f64);
-    outcome.add("refused", "refused", "", totals.refused as f64);
-    outcome.add("received", "received", "", totals.received as f64);
+    outcome.add("fill_per_s", rates.fill);
+    outcome.add("received_per_s", rates.read);
+    outcome.add("retained", rates.filled as f64);
+    outcome.add("refused", totals.refused as f64);
+    outcome.add("received", totals.received as f64);
     let rules = Rules { qos: plan.qos, ordered: false };
     let verdict = Records::verify(parts);
-    verdict.report(rules, outcome);
+    verdict.report(outcome);
     if pool.failures.is_empty() && rates.subscribed {
         verdict.add_retained_faults(rules, outcome);
         // A stored retained message must arrive even on a QoS 0 subscription.
@@ -78,14 +79,14 @@ pub(super) async fn run(
             outcome.fault_if(verdict.lost, "retained messages lost");
         }
     }
-    outcome.times.push(("acknowledged", "sent until acknowledged", pool.times.acknowledged.times()));
+    outcome.add_times("acknowledged", pool.times.acknowledged.times());
     conclude(&mut pool, threads, false, outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),
         Err(Halt::TooLong) => outcome.faults.push("the scenario timed out".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(())
+    Ok(pool.reasons())
 }
 
 #[derive(Default)]

@@ -121,10 +121,10 @@ impl Records {
 }
 
 impl Verdict {
-    pub(super) fn report(&self, rules: Rules, outcome: &mut Outcome) {
-        outcome.add("lost", rules.lost(), "", self.lost as f64);
-        outcome.add("doubled", "messages duplicated", "", self.duplicates as f64);
-        outcome.add("out_of_order", "messages out of order", "", self.out_of_order as f64);
+    pub(super) fn report(&self, outcome: &mut Outcome) {
+        outcome.add("lost", self.lost as f64);
+        outcome.add("doubled", self.duplicates as f64);
+        outcome.add("out_of_order", self.out_of_order as f64);
         if self.foreign > 0 {
             outcome.notes.push(format!("{} messages did not belong to this run", show(self.foreign as f64)));
         }

@@ -1,7 +1,7 @@
 //! The publisher's state machine. It sends as its window allows (closed loop) or on a schedule
 //! (open loop), and handles acknowledgements.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -9,11 +9,12 @@ use super::numbering::Numbering;
 use super::window::{Stage, Window};
 use crate::failure::Failure;
 use crate::measure::counters::add;
+use crate::measure::reasons::FailureKind;
 use crate::measure::service_gap::ServiceGap;
 use crate::measure::stamp::{Message, Template, read_acknowledgement};
 use crate::measure::verifier::Sent;
-use crate::mqtt::QoS;
 use crate::mqtt::codec::Frame;
+use crate::mqtt::{QoS, ReasonCode};
 use crate::net::connection::OUT_BYTES;
 use crate::worker::control::Control;
 use crate::worker::drive::Machine;
@@ -59,7 +60,8 @@ pub(crate) struct Publisher {
 #[derive(Default)]
 struct Counted {
     acked: u64,
-    refused: u64,
+    /// By Reason Code.
+    refused: BTreeMap<u8, u64>,
 }
 
 impl Publisher {
@@ -152,7 +154,7 @@ impl Publisher {
             return Err(Failure::Protocol(format!("unexpected acknowledgement: packet identifier {id} is not in flight")));
         };
         if code >= 0x80 && slot.stage == Stage::Published {
-            self.counted.refused += 1;
+            *self.counted.refused.entry(code).or_default() += 1;
             if self.refused.len() < REFUSED_MAX {
                 self.refused.push(slot.number);
             }
@@ -228,7 +230,11 @@ impl Machine for Publisher {
 
     fn finish_read(&mut self, thread: &Thread, now_ns: u64) {
         let Counted { acked, refused } = std::mem::take(&mut self.counted);
-        add(&thread.counters.refused, refused);
+        for (code, count) in refused {
+            add(&thread.counters.refused, count);
+            let name = ReasonCode::from_byte(code).map_or("unknown Reason Code", ReasonCode::name);
+            thread.counters.reasons.lock().add(FailureKind::RefusedMessage, &format!("{name} (0x{code:02X})"), count);
+        }
         if acked > 0 {
             add(&thread.counters.acked, acked);
             thread.counters.last_acked_ns.fetch_max(now_ns, Ordering::Relaxed);

@@ -62,6 +62,8 @@ fn the_closed_loop_sends_on_as_acknowledgements_come() {
     assert!(handle(&mut publisher, &thread, &[0x40, 2, 0, 1], &mut out).is_err());
     let totals = crate::measure::counters::Totals::of([&*thread.counters].into_iter());
     assert_eq!((totals.sent, totals.acked, totals.refused), (3, 1, 1));
+    let reasons = thread.counters.reasons.lock();
+    assert_eq!(reasons.iter().collect::<Vec<_>>(), [(FailureKind::RefusedMessage, "Quota exceeded (0x97)", 1)]);
 }
 
 #[test]

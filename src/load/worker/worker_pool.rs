@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::measure::clock::Clock;
 use crate::measure::counters::{Counters, Pending, Totals};
 use crate::measure::latency::Latency;
+use crate::measure::reasons::Reasons;
 use crate::measure::units::{millis, nanos, seconds};
 use crate::report::Slice;
 use crate::report::progress::Progress;
@@ -24,7 +25,7 @@ use crate::report::progress::Progress;
 /// Capacity of the report channel. Failures that do not fit are dropped.
 const REPORTS_MAX: usize = 1024;
 /// Maximum length of the time series: one day at one slice per second.
-const SLICES_MAX: usize = 86_400;
+pub(crate) const SLICES_MAX: usize = 86_400;
 /// Interval at which a wait checks its condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Extra time for the workers to exit, on top of the scene's disconnect timeout.
@@ -178,6 +179,15 @@ where
 impl<P> WorkerPool<P> {
     pub(crate) fn totals(&self) -> Totals {
         Totals::of(self.counters.iter().map(|counters| &**counters))
+    }
+
+    /// The failures of all workers, by reason.
+    pub(crate) fn reasons(&self) -> Reasons {
+        let mut all = Reasons::default();
+        for counters in &self.counters {
+            counters.reasons.lock().iter().for_each(|(kind, reason, count)| all.add(kind, reason, count));
+        }
+        all
     }
 
     pub(crate) fn order(&self, step: Step) {

@@ -1,0 +1,168 @@
+//! The result file of `--json`. Tables and pages are made from it, so a saved run is shown like a new one.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::{Outcome, Slice, labels};
+use crate::failure::Failure;
+use crate::measure::latency::Times;
+use crate::measure::reasons::Reasons;
+
+/// About twice the size of a file with the longest time series.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The result of one run. The released [`Outcome`] cannot gain fields, or hold the texts of a file.
+///
+/// Files of earlier releases must stay readable, so a new field must be optional.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunResult {
+    pub(super) scene: String,
+    /// The user's name for the run.
+    pub label: Option<String>,
+    /// The version of the load generator.
+    pub(super) version: String,
+    /// The start of the run, in the format of RFC 3339.
+    pub(super) started: Option<String>,
+    pub(super) settings: Map<String, Value>,
+    /// JSON has `null` for a value that is not finite.
+    pub(super) figures: BTreeMap<String, Option<f64>>,
+    pub(super) units: BTreeMap<String, String>,
+    pub(super) times_ms: BTreeMap<String, Times>,
+    pub(super) series: Vec<Slice>,
+    pub(super) load_tool: LoadTool,
+    /// `None` if the reasons were not recorded.
+    pub(super) failures: Option<Vec<FailureCount>>,
+    pub(super) notes: Vec<String>,
+    pub(super) faults: Vec<String>,
+    pub(super) interrupted: bool,
+    pub ok: bool,
+    /// The key and label of each figure, in the order shown.
+    #[serde(skip)]
+    pub(super) figure_labels: Vec<(String, String)>,
+    #[serde(skip)]
+    pub(super) times_labels: Vec<(String, String)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct LoadTool {
+    threads: usize,
+    pub(super) busiest_thread: Option<f64>,
+    lag_p99_ms: Option<f64>,
+    pub(super) bottleneck: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct FailureCount {
+    pub(super) kind: String,
+    pub(super) reason: String,
+    pub(super) count: u64,
+}
+
+impl RunResult {
+    pub(crate) fn new(outcome: &Outcome, reasons: &Reasons, started: SystemTime) -> Self {
+        let failures = reasons.iter().map(|(kind, reason, count)| FailureCount {
+            kind: kind.name().to_owned(),
+            reason: reason.to_owned(),
+            count,
+        });
+        Self {
+            started: Some(humantime::format_rfc3339_seconds(started).to_string()),
+            failures: Some(failures.collect()),
+            ..Self::of(outcome)
+        }
+    }
+
+    pub(super) fn of(outcome: &Outcome) -> Self {
+        let Outcome { figures, times, tool, .. } = outcome;
+        Self {
+            scene: outcome.scene.to_owned(),
+            label: None,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            started: None,
+            settings: outcome.settings.clone(),
+            figures: figures.iter().map(|figure| (figure.key.to_owned(), Some(figure.value))).collect(),
+            units: figures.iter().map(|figure| (figure.key.to_owned(), figure.unit.to_owned())).collect(),
+            times_ms: times.iter().map(|&(key, _, times)| (key.to_owned(), times)).collect(),
+            series: outcome.series.clone(),
+            load_tool: LoadTool {
+                threads: tool.threads,
+                busiest_thread: tool.busiest,
+                lag_p99_ms: tool.lag_p99_ms,
+                bottleneck: tool.bottleneck(),
+            },
+            failures: None,
+            notes: outcome.notes.clone(),
+            faults: outcome.faults.clone(),
+            interrupted: outcome.interrupted,
+            ok: outcome.is_fine(),
+            figure_labels: figures.iter().map(|figure| (figure.key.to_owned(), figure.label.to_owned())).collect(),
+            times_labels: times.iter().map(|&(key, label, _)| (key.to_owned(), label.to_owned())).collect(),
+        }
+    }
+
+    /// Reads a file of this or an earlier release.
+    ///
+    /// # Errors
+    /// `Plan`, naming the file and the place of the error.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| Failure::Plan(format!("cannot read {}: {error}", path.display())))?;
+        Self::parse(&bytes).map_err(|reason| {
+            Failure::Plan(format!(
+                "{} is not a result file: {reason}; write one with `troupemq bench SCENARIO --json FILE`",
+                path.display()
+            ))
+        })
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20));
+        }
+        // This follows a byte order mark. Windows PowerShell saves redirected output as UTF-16.
+        let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+        if is_malformed {
+            return Err(format!("it is not valid {}", encoding.name()));
+        }
+        match text.trim_start().chars().next() {
+            None => return Err("it is empty".to_owned()),
+            Some('{') => {}
+            Some(_) => return Err("it does not begin with a JSON object".to_owned()),
+        }
+        let mut run: Self = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        if !run.series.is_sorted_by_key(|slice| slice.at_ms) {
+            return Err("its `series` is not in the order of `at_ms`".to_owned());
+        }
+        let figure_label = |key: &String| (key.clone(), labels::figure(&run.scene, &run.settings, key).to_owned());
+        run.figure_labels = run.figures.keys().map(figure_label).collect();
+        run.figure_labels.sort_by_key(|(key, _)| labels::figure_position(key));
+        run.times_labels = run.times_ms.keys().map(|key| (key.clone(), labels::times(&run.scene, key).to_owned())).collect();
+        run.times_labels.sort_by_key(|(key, _)| labels::times_position(key));
+        Ok(run)
+    }
+
+    pub fn json(&self) -> Value {
+        json!(self)
+    }
+
+    pub(super) fn figure(&self, key: &str) -> Option<f64> {
+        self.figures.get(key).copied().flatten()
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.label.as_deref().unwrap_or(&self.scene)
+    }
+
+    /// The notes, and the warning about the load generator.
+    pub(super) fn all_notes(&self) -> impl Iterator<Item = &String> {
+        self.notes.iter().chain(&self.load_tool.bottleneck)
+    }
+}

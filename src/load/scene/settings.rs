@@ -1,0 +1,90 @@
+//! The options of a run, as its result records them. A result is meant to be shared, so it has no credentials or file paths.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+use crate::{ConnectPace, ConnectSteps, Plan, Scene, TargetPlan};
+
+pub(super) fn of_target(target: &TargetPlan) -> Map<String, Value> {
+    let tls = target.tls.as_ref();
+    let settings = [
+        ("servers", json!(target.servers)),
+        ("mqtt", json!(target.version.name())),
+        ("tls", json!(tls.is_some())),
+        ("tls_resume", json!(tls.is_some_and(|tls| tls.resume))),
+        ("tls_insecure", json!(tls.is_some_and(|tls| tls.insecure))),
+        ("client_certificate", json!(tls.is_some_and(|tls| tls.identity.is_some()))),
+        ("websocket", json!(target.websocket)),
+        ("login", json!(target.username.is_some() || target.password.is_some())),
+        ("keep_alive_s", json!(target.keep_alive)),
+        ("connect_timeout_s", json!(target.connect_timeout.as_secs_f64())),
+        ("source_addresses", json!((!target.sources.is_empty()).then_some(target.sources.len()))),
+    ];
+    settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
+    let mut map = of_target(&plan.target);
+    let mut add = |name: &str, value: Value| _ = map.insert(name.to_owned(), value);
+    add("threads", json!(plan.common.threads));
+    add("interval_ms", json!(plan.common.slice.as_millis()));
+    add("client_id", json!(plan.common.client_id));
+    add("topic", json!(plan.common.topic));
+    let seconds = |time: Duration| json!(time.as_secs_f64());
+    match &plan.scene {
+        Scene::Connect(scene) => {
+            add("clients", json!(scene.clients));
+            let (name, value) = match scene.pace {
+                ConnectPace::Handshakes(count) => ("handshakes", json!(count)),
+                ConnectPace::Rate(rate) => ("rate", json!(rate)),
+                ConnectPace::Burst => ("burst", json!(true)),
+            };
+            add(name, value);
+            add("session_expiry_s", json!(scene.session_expiry_s));
+            add("hold_s", seconds(scene.hold));
+            add("retry_s", json!(scene.retry.map(seconds)));
+            add("keep", json!(scene.keep));
+            add("subscribe", json!(steps.subscribe));
+            add("resume", json!(steps.resume));
+        }
+        Scene::Flow(scene) => {
+            add("publishers", json!(scene.shape.publishers()));
+            add("subscribers", json!(scene.shape.subscribers()));
+            add("qos", json!(scene.qos as u8));
+            add("payload_bytes", json!(scene.payload_bytes));
+            add("rate", json!(scene.rate));
+            add("in_flight", json!(scene.in_flight));
+            add("until_received", json!(scene.waits_for_receipts()));
+            add("session_expiry_s", json!(scene.session_expiry_s));
+            add("warm_up_s", seconds(scene.warm_up));
+            add("duration_s", seconds(scene.duration));
+            add("receive_maximum", json!(scene.receive_maximum));
+            add("drain_s", seconds(scene.drain));
+        }
+        Scene::Retained(scene) => {
+            add("messages", json!(scene.messages));
+            add("publishers", json!(scene.publishers));
+            add("subscribers", json!(scene.subscribers));
+            add("qos", json!(scene.qos as u8));
+            add("payload_bytes", json!(scene.payload_bytes));
+            add("receive_maximum", json!(scene.receive_maximum));
+            add("drain_s", seconds(scene.drain));
+            add("in_flight", json!(scene.in_flight));
+            add("filter", json!(scene.filter));
+            add("keep", json!(scene.keep));
+        }
+        Scene::Offline(scene) => {
+            add("sessions", json!(scene.sessions));
+            add("messages_of_each", json!(scene.messages));
+            add("publishers", json!(scene.publishers));
+            add("qos", json!(scene.qos as u8));
+            add("payload_bytes", json!(scene.payload_bytes));
+            add("in_flight", json!(scene.in_flight));
+            add("receive_maximum", json!(scene.receive_maximum));
+            add("drain_s", seconds(scene.drain));
+            add("handshakes", json!(plan.common.handshakes));
+        }
+    }
+    map
+}
