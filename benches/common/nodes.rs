@@ -50,6 +50,8 @@ const UNPROTECTED: &str = "<connect-overload-protection><enabled>false</enabled>
 
 pub struct Node {
     pub mqtt: SocketAddr,
+    /// The port on which it accepts the other nodes.
+    pub peer_port: u16,
     /// The directory of a cgroup that the process joins before it starts.
     pub cgroup: Option<PathBuf>,
     http: SocketAddr,
@@ -77,6 +79,7 @@ impl Trio {
             nodes.push(Node {
                 mqtt: SocketAddr::from((Ipv4Addr::LOCALHOST, ports[index])),
                 http: SocketAddr::from((Ipv4Addr::LOCALHOST, ports[shape.nodes + index])),
+                peer_port: ports[2 * shape.nodes + index],
                 cgroup: None,
                 program: program.path.clone(),
                 home,

@@ -27,6 +27,16 @@ pub fn precise_cpu_time(pid: u32) -> Result<Duration, Failure> {
     Ok(Duration::from_nanos(ns).max(cpu_time(pid)?))
 }
 
+/// The id of each thread, and how often it has slept and was woken: its voluntary context switches.
+pub fn wake_ups(pid: u32) -> Result<Vec<(u32, u64)>, Failure> {
+    let of_thread = |thread: fs::DirEntry| {
+        let status = fs::read_to_string(thread.path().join("status")).ok()?;
+        let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        Some((thread.file_name().to_str()?.parse().ok()?, count.trim().parse().ok()?))
+    };
+    Ok(fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter_map(of_thread).collect())
+}
+
 /// Resident memory in bytes. The kernel's own memory for sockets is not in it.
 pub fn resident_bytes(pid: u32) -> Result<u64, Failure> {
     bytes_in(&format!("/proc/{pid}/smaps_rollup"), "Rss:").or_else(|_| status_bytes(pid, "VmRSS:"))

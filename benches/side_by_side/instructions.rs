@@ -1,11 +1,7 @@
-//! Counts the instructions of a connect and of a message with callgrind, and compares them with the
-//! limits in `instructions.txt`. The total of the process depends on timers, so only some methods count.
+//! Counts the instructions of a connect and of a message with callgrind.
+//! The total of the process depends on timers, so only some methods count.
 
-use std::collections::HashMap;
-use std::fmt::Write as _;
-use std::fs;
 use std::num::NonZeroU16;
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -18,19 +14,11 @@ use troupemq::mqtt::{Packet, QoS};
 use super::broker::callgrind::{Counters, Method, Profile};
 use super::devices::Devices;
 use super::figure::{Figure, Round, lower};
-use super::results::Results;
 use super::watch::Stage;
 use crate::Failure;
 use crate::common::new_runtime;
 
 pub const SCENE: &str = "instructions";
-pub const LIMITS_FILE: &str = "instructions.txt";
-const LIMITS_HEAD: &str =
-    "# The most instructions that one operation may cost. docs/internals/benchmarks.md describes the counts.\n";
-/// A count may exceed its limit by this share.
-const TOLERANCE: f64 = 0.05;
-/// A count that is this share below its limit fails too, so that gains are recorded.
-const GAIN_MAX: f64 = 0.1;
 
 /// The sizes are the same in every run, because the limits depend on them.
 const CLIENTS: usize = 1_000;
@@ -146,57 +134,4 @@ impl Pair {
         }
         Ok(())
     }
-}
-
-/// The checked-in limits, by the name of the figure.
-pub struct Limits(HashMap<String, f64>);
-
-/// A measured count and its limit.
-pub struct Check {
-    pub name: &'static str,
-    pub count: f64,
-    pub limit: Option<f64>,
-}
-
-impl Limits {
-    /// The file is read at run time, so that new limits need no new build.
-    pub fn read() -> Result<Self, Failure> {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/side_by_side").join(LIMITS_FILE);
-        let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let mut limits = HashMap::new();
-        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let parsed = line.split_once(' ').and_then(|(name, limit)| Some((name, limit.trim().parse::<f64>().ok()?)));
-            let (name, limit) = parsed.ok_or_else(|| format!("{}: {line:?} is not a name and a number", path.display()))?;
-            limits.insert(name.to_owned(), limit);
-        }
-        Ok(Self(limits))
-    }
-
-    /// One check for each count that was measured.
-    pub fn check(&self, results: &Results<'_>) -> Vec<Check> {
-        let rows = results.rows.iter().filter(|row| row.scene.name == SCENE);
-        let counts = rows.filter_map(|row| Some((row.figure.name, row.ours()?)));
-        counts.map(|(name, count)| Check { name, count, limit: self.0.get(name).copied() }).collect()
-    }
-}
-
-impl Check {
-    /// Why the count does not match its limit.
-    pub fn fault(&self) -> Option<&'static str> {
-        match self.limit {
-            None => Some("no limit is recorded"),
-            Some(limit) if self.count > limit * (1.0 + TOLERANCE) => Some("above the limit"),
-            Some(limit) if self.count < limit * (1.0 - GAIN_MAX) => Some("record the lower count"),
-            Some(_) => None,
-        }
-    }
-}
-
-/// The measured counts in the format of the limits.
-pub fn as_limits(checks: &[Check]) -> String {
-    let mut text = LIMITS_HEAD.to_owned();
-    for Check { name, count, .. } in checks {
-        _ = writeln!(text, "{name:<30} {count:>7.0}");
-    }
-    text
 }

@@ -5,7 +5,7 @@
 //! the brokers take turns, and the tables show the median of the rounds. A full run writes
 //! `benches/RESULTS.md` and `benches/storm.svg`. A partial or quick run, or one that starts on a
 //! busy machine, writes them to `target/bench`. The exit status is 1 if a round of TroupeMQ failed,
-//! for example by losing a message, or if an instruction count does not match its limit. It is 2 if
+//! for example by losing a message, or if a count does not match its limit. It is 2 if
 //! the benchmark could not run.
 
 mod broker;
@@ -14,8 +14,9 @@ mod events;
 mod figure;
 mod fleet;
 mod goals;
+mod guard;
 mod instructions;
-mod plot;
+mod ordinary;
 mod report;
 mod results;
 mod scene;
@@ -39,7 +40,7 @@ pub const SUITE: Suite = Suite {
     ..Suite::new("side-by-side", "a comparison with other brokers; side_by_side/scene.rs lists its scenes")
 };
 
-/// Returns false if a round of TroupeMQ failed, or an instruction count does not match its limit.
+/// Returns false if a round of TroupeMQ failed, or a count does not match its limit.
 fn run() -> Result<bool, Failure> {
     let began = Instant::now();
     let settings = Settings::read()?;

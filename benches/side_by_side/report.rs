@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use troupemq::load::show;
+use troupemq::load::{Slice, show, storm_svg};
 use troupemq::mqtt::ProtocolVersion;
 use troupemq::telemetry::utc::Utc;
 
 use super::broker::config;
 use super::broker::program::BrokerProgram;
 use super::figure::Round;
-use super::instructions::{self, LIMITS_FILE, Limits};
-use super::plot::{self, Storm};
+use super::guard::{Guard, LIMITS_FILE};
 use super::results::Results;
 use super::scene::Scene;
 use super::settings::Settings;
@@ -36,13 +35,14 @@ pub struct Report<'a> {
     /// Why the results stay out of the repository, if the machine was busy at the start.
     busy: Option<String>,
     results: Results<'a>,
-    limits: Limits,
+    guard: Guard,
     /// The faults observed, each with its scene and broker.
     faults: Vec<String>,
     troupemq_failed: bool,
     /// The scenes and brokers for which the load generator may have limited the rate.
     limited: Vec<String>,
-    storms: Vec<Storm>,
+    /// Each broker's name and time series, for the plot.
+    storms: Vec<(String, Vec<Slice>)>,
     readings: File,
     directory: PathBuf,
 }
@@ -74,7 +74,7 @@ impl<'a> Report<'a> {
             ),
             busy,
             results: Results::default(),
-            limits: Limits::read()?,
+            guard: Guard::read()?,
             faults: Vec::new(),
             troupemq_failed: false,
             limited: Vec::new(),
@@ -106,21 +106,21 @@ impl<'a> Report<'a> {
         for fault in &round.faults {
             eprintln!("    FAILED: {fault}");
             self.faults.push(format!("{}, {broker}, round {number}: {fault}.", scene.title));
-            self.troupemq_failed |= !program.is_peer();
+            self.troupemq_failed |= program.is_under_test();
         }
         if scene.name == DRAWN && number == self.settings.rounds {
-            self.storms.push(Storm { name: broker.clone(), slices: round.series });
+            self.storms.push((broker.clone(), round.series));
         }
         Ok(())
     }
 
-    /// Prints and saves the results. Returns false if a round of TroupeMQ failed, or an instruction count
+    /// Prints and saves the results. Returns false if a round of TroupeMQ failed, or a count
     /// does not match its limit.
     pub fn finish(mut self, took: Duration) -> Result<bool, Failure> {
         for row in &self.results.rows {
             let best = row.best_peer();
             let line = json!({"kind": "summary", "scene": row.scene.name, "name": row.figure.name, "unit": row.figure.unit,
-                "troupemq": row.ours(), "best_peer": best.map(|(peer, _)| &peer.label),
+                "troupemq": row.ours(), "base": row.base(), "best_peer": best.map(|(peer, _)| &peer.label),
                 "peer": best.map(|(_, value)| value), "ratio": row.ratio()});
             writeln!(self.readings, "{line}")?;
         }
@@ -128,7 +128,7 @@ impl<'a> Report<'a> {
         let kept = if is_published { Path::new(env!("CARGO_MANIFEST_DIR")).join("benches") } else { self.directory.clone() };
         if !self.storms.is_empty() {
             let title = format!("{} clients connect, clean start", show(self.settings.clients as f64));
-            fs::write(kept.join("storm.svg"), plot::svg(&title, &self.storms))?;
+            fs::write(kept.join("storm.svg"), storm_svg(&title, &self.storms))?;
         }
         let text = self.markdown(took);
         fs::write(kept.join("RESULTS.md"), &text)?;
@@ -137,11 +137,12 @@ impl<'a> Report<'a> {
             println!("{}", table::targets(&self.results));
         }
         println!("Saved RESULTS.md in {}, and {READINGS} in {}.", kept.display(), self.directory.display());
-        let checks = self.limits.check(&self.results);
-        if !checks.is_empty() {
+        let checks = self.guard.check(&self.results);
+        // A quick run has fewer devices, so its counts are no limits.
+        if !checks.is_empty() && !self.settings.quick {
             let counts = self.directory.join(LIMITS_FILE);
-            fs::write(&counts, instructions::as_limits(&checks))?;
-            println!("To record the instruction counts as limits, copy {} to benches/side_by_side.", counts.display());
+            fs::write(&counts, self.guard.updated(&checks))?;
+            println!("To record the counts as limits, copy {} to benches/side_by_side.", counts.display());
         }
         let counts_match = self.settings.quick || checks.iter().all(|check| check.limit.is_none() || check.fault().is_none());
         Ok(!self.troupemq_failed && counts_match)
@@ -175,9 +176,14 @@ impl<'a> Report<'a> {
             table::against_baseline(&self.results),
         );
         section(
-            "Instructions",
-            "TroupeMQ's instructions per connect or message, counted by callgrind.",
-            table::instructions(&self.limits.check(&self.results), with_verdicts),
+            "Against the base build",
+            "The ratio is the figure of the program under test divided by that of the base. For rates, higher is better.",
+            table::against_other_build(&self.results),
+        );
+        section(
+            "Counts",
+            "TroupeMQ's instructions per connect or message, counted by callgrind, and its counts per message at ordinary load.",
+            table::counts(&self.guard.check(&self.results), with_verdicts),
         );
         let mut figures = table::all_figures(&self.results, self.programs);
         if !self.storms.is_empty() {
@@ -228,9 +234,10 @@ impl<'a> Report<'a> {
              Pairs: {pairs}, with {window} messages in flight each; the fixed rate is {} messages per second. Fan-out: 1 to \
              {fan}. Fan-in: {fan} to 1. Shared subscription: {shared} publishers and 10 members. These four are measured for {} s. \
              Offline queues: {sessions} sessions with {messages} messages each. Retained: {retained} messages. Fleet: {fleet} \
-             devices for {fleet_s} s.",
+             devices for {fleet_s} s. Ordinary load is measured for {} s.",
             show(settings.rate),
             settings.measure.as_secs(),
+            settings.ordinary.as_secs(),
         )
     }
 }

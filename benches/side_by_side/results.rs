@@ -49,7 +49,11 @@ impl<'a> Row<'a> {
     }
 
     pub fn ours(&self) -> Option<f64> {
-        self.of(self.values.iter().find(|(program, _)| !program.is_peer())?.0)
+        self.of(self.values.iter().find(|(program, _)| program.is_under_test())?.0)
+    }
+
+    pub fn base(&self) -> Option<f64> {
+        self.of(self.values.iter().find(|(program, _)| program.is_base)?.0)
     }
 
     pub fn best_peer(&self) -> Option<(&'a BrokerProgram, f64)> {

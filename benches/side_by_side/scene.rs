@@ -12,7 +12,7 @@ use super::devices::SESSION_S;
 use super::figure::{self, Round};
 use super::settings::Settings;
 use super::watch::{Stage, Subject};
-use super::{devices, events, fleet, instructions};
+use super::{devices, events, fleet, instructions, ordinary};
 use crate::Failure;
 use crate::common::environment::Scenes;
 
@@ -32,14 +32,14 @@ pub struct Scene {
     with_peers: bool,
     /// The scene with the same load on one plain node.
     pub baseline: Option<&'static str>,
-    /// Optional scenes run only on request, so that a default run takes under a quarter of an hour.
+    /// Optional scenes run only on request, so that a default run takes under twenty minutes.
     is_optional: bool,
     /// Whether the broker runs under callgrind.
     pub is_counted: bool,
     play: Play,
 }
 
-static SCENES: [Scene; 35] = [
+static SCENES: [Scene; 38] = [
     one("connect", "Connect, clean start", |stage| storm(stage, 0)),
     one("connect-subscribe", "Connect and subscribe, persistent session", devices::storm),
     Scene {
@@ -79,6 +79,9 @@ static SCENES: [Scene; 35] = [
     }),
     one("offline", "Offline queues, QoS 1", offline),
     one("retained-0", "Retained messages, delivered with QoS 0", |stage| retained(stage, AtMostOnce)),
+    three("ordinary-100", "Three nodes: ordinary load, 100 devices", |stage| ordinary::play(stage, 100)),
+    three("ordinary-1000", "Three nodes: ordinary load, 1,000 devices", |stage| ordinary::play(stage, 1_000)),
+    three("ordinary-9000", "Three nodes: ordinary load, 9,000 devices", |stage| ordinary::play(stage, 9_000)),
     three("fleet", "Three nodes: fleet", fleet::play),
     Scene { with_peers: false, is_counted: true, ..default_queue(one(instructions::SCENE, "Instructions", instructions::play)) },
     optional(one("connect-kept", "Connect, persistent session", |stage| storm(stage, SESSION_S))),
@@ -195,7 +198,7 @@ fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {
     Ok(Round::checked(outcome, values))
 }
 
-fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
+pub fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
     FlowPlan {
         shape,
         qos,

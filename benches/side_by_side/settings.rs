@@ -5,6 +5,7 @@
 //!
 //! - `_QUICK=1`: small numbers
 //! - `_BROKER`: the TroupeMQ program
+//! - `_BASE`: another TroupeMQ program, which alternates with it
 //! - `_MOSQUITTO`: the peer to use without `PEERS`
 //! - `_ONLY=troupemq|mosquitto|flashmq`: run only one kind of broker
 //! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`), or `all` to add the
@@ -17,6 +18,7 @@
 //! - `_BURST`: clients that connect at once
 //! - `_SERIAL`: clients that connect one at a time
 //! - `_FLEET`, `_FLEET_S`: devices in the fleet, and the seconds measured
+//! - `_ORDINARY_S`: the seconds measured at ordinary load
 //! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
 //! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
 //! - `_SHARED`: publishers to a shared subscription with ten members
@@ -55,6 +57,8 @@ pub struct Settings {
     pub fleet: usize,
     /// The seconds measured in the fleet, after one of warm-up.
     pub fleet_s: usize,
+    /// The time measured at ordinary load.
+    pub ordinary: Duration,
     /// Loopback addresses that the clients connect from.
     pub sources: Vec<IpAddr>,
     pub pairs: usize,
@@ -96,6 +100,7 @@ impl Settings {
             serial: number("SERIAL", pick(1_000, 100))?,
             fleet: number("FLEET", pick(15_000, 150))?,
             fleet_s: number("FLEET_S", pick(5, 1))?,
+            ordinary: Duration::from_secs(u64::try_from(number("ORDINARY_S", pick(5, 1))?)?),
             sources: parse_sources("127.0.0.1..127.0.0.8")?,
             pairs: number("PAIRS", pick(500, 20))?,
             window: u16::try_from(number("WINDOW", 16)?).map_err(|_| "TROUPEMQ_BENCH_WINDOW must be at most 65,535")?,

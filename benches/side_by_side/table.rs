@@ -5,7 +5,7 @@ use troupemq::load::show;
 use super::broker::program::BrokerProgram;
 use super::figure::Figure;
 use super::goals::{AGAINST_BASELINE, AGAINST_PEERS, Goal};
-use super::instructions::Check;
+use super::guard::Check;
 use super::results::{Results, Row, ratio};
 
 /// TroupeMQ and the best peer in each row of the summary.
@@ -47,11 +47,21 @@ fn with_baseline(results: &Results<'_>, goal: &Goal) -> Option<(Option<f64>, Opt
     Some((row.ours(), results.row(row.scene.baseline?, goal.figure.on_one_node()).and_then(Row::ours)))
 }
 
-pub fn instructions(checks: &[Check], with_verdicts: bool) -> String {
+/// Every figure of the program under test and of `TROUPEMQ_BENCH_BASE`.
+pub fn against_other_build(results: &Results<'_>) -> String {
+    let line = |row: &Row<'_>| {
+        let figure = format!("{}, {}", row.figure.name, row.figure.unit);
+        let ratio = ratio_cell(ratio(row.ours(), row.base()));
+        Some(vec![row.scene.title.to_owned(), figure, show(row.ours()?), show(row.base()?), ratio])
+    };
+    table(&["Scenario", "Figure", "Measured:", "Base:", "Ratio:"], results.rows.iter().filter_map(line))
+}
+
+pub fn counts(checks: &[Check], with_verdicts: bool) -> String {
     let line = |check: &Check| {
         let verdict = check.fault().map_or("yes".to_owned(), |fault| format!("**no**: {fault}"));
         let verdict = if with_verdicts { verdict } else { String::new() };
-        vec![check.name.to_owned(), show(check.count), check.limit.map_or("-".to_owned(), show), verdict]
+        vec![check.name.clone(), show(check.count), check.limit.map_or("-".to_owned(), show), verdict]
     };
     table(&["Count", "Measured:", "Limit:", "Matches"], checks.iter().map(line))
 }

@@ -97,9 +97,20 @@ impl<'a> Stage<'a> {
 
     /// Runs a scene of the load generator, with a sample at each of its marks.
     pub fn run(&mut self, scene: load::Scene) -> Result<Outcome, Failure> {
-        let (threads, handshakes) = (self.load_threads, self.settings.handshakes);
-        let common = Common { threads, handshakes, slice: SLICE, ..Common::default() };
-        Ok(load::run(&Plan { target: self.target(), common, scene }, self)?)
+        Ok(load::run(&self.plan(scene), self)?)
+    }
+
+    pub fn plan(&self, scene: load::Scene) -> Plan {
+        let common =
+            Common { threads: self.load_threads, handshakes: self.settings.handshakes, slice: SLICE, ..Common::default() };
+        Plan { target: self.target(), common, scene }
+    }
+
+    pub fn trio(&self) -> Option<&Trio> {
+        match &self.subject {
+            Subject::One(_) => None,
+            Subject::Three(trio) => Some(trio),
+        }
     }
 
     /// Takes a sample. After a storm, fill or drain it pauses first, so that the sample includes
@@ -139,8 +150,7 @@ impl<'a> Stage<'a> {
     /// The number of entries in the Raft logs of all shards. `None` without a cluster, or if the node does not respond.
     /// The request costs CPU time, so it must not be made between two samples.
     pub fn raft_entries(&self) -> Option<f64> {
-        let Subject::Three(trio) = &self.subject else { return None };
-        let samples = trio.nodes.first()?.samples();
+        let samples = self.trio()?.nodes.first()?.samples();
         (0..SHARDS).map(|shard| samples.get(&format!("troupemq_raft_last_log_index{{group=\"{shard}\"}}")).copied()).sum()
     }
 

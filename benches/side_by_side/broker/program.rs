@@ -38,14 +38,20 @@ pub struct BrokerProgram {
     /// Name and version, unique within a run.
     pub label: String,
     pub path: PathBuf,
+    /// Whether it is another build of TroupeMQ, with which the one under test is compared.
+    pub is_base: bool,
 }
 
 impl BrokerProgram {
-    /// TroupeMQ, then the programs in `PEERS` or else Debian's mosquitto. `only` selects one kind.
+    /// TroupeMQ and its base, then the programs in `PEERS` or else Debian's mosquitto. `only` selects one kind.
     pub fn find_all(only: Option<Kind>) -> Result<Vec<Self>, Failure> {
         let mut programs = Vec::new();
         if only.is_none_or(|kind| kind == Kind::Troupemq) {
-            programs.push(Self::troupemq()?);
+            programs.push(Self::troupemq(Program::under_test()?.path)?);
+            if let Some(path) = text("TROUPEMQ_BENCH_BASE") {
+                let base = Self::troupemq(Program::at("base", path.into())?.path)?;
+                programs.push(Self { label: format!("{} (base)", base.label), is_base: true, ..base });
+            }
         }
         if only != Some(Kind::Troupemq) {
             for path in peer_paths()? {
@@ -69,8 +75,11 @@ impl BrokerProgram {
         self.kind != Kind::Troupemq
     }
 
-    fn troupemq() -> Result<Self, Failure> {
-        let path = Program::under_test()?.path;
+    pub fn is_under_test(&self) -> bool {
+        !self.is_peer() && !self.is_base
+    }
+
+    fn troupemq(path: PathBuf) -> Result<Self, Failure> {
         let line = first_line(&path, "version").map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(Self::new(Kind::Troupemq, line.split_whitespace().nth(1).unwrap_or_default(), path))
     }
@@ -95,7 +104,7 @@ impl BrokerProgram {
     }
 
     fn new(kind: Kind, version: &str, path: PathBuf) -> Self {
-        Self { kind, label: format!("{} {version}", kind.name()), path }
+        Self { kind, label: format!("{} {version}", kind.name()), path, is_base: false }
     }
 }
 

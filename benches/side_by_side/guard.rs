@@ -1,0 +1,90 @@
+//! Compares the counts of instructions and of ordinary load with the limits in `limits.txt`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+use troupemq::load::show;
+
+use super::results::{Results, Row};
+use super::{instructions, ordinary};
+use crate::Failure;
+
+pub const LIMITS_FILE: &str = "limits.txt";
+const LIMITS_HEAD: &str = "# The most that one operation may cost. docs/internals/benchmarks.md describes the counts.\n";
+
+/// The allowed ratios of a count to its limit. A lower count fails too, so that gains are recorded.
+#[derive(Clone, Copy)]
+struct Tolerance {
+    min: f64,
+    max: f64,
+}
+
+const INSTRUCTIONS: Tolerance = Tolerance { min: 0.9, max: 1.05 };
+/// These counts depend on the size of batches, and so on the speed of the CPU and the disk.
+const ORDINARY_LOAD: Tolerance = Tolerance { min: 0.5, max: 1.5 };
+
+/// The checked-in limits, by the name of the figure.
+pub struct Guard(BTreeMap<String, f64>);
+
+/// A measured count and its limit.
+pub struct Check {
+    pub name: String,
+    pub count: f64,
+    pub limit: Option<f64>,
+    tolerance: Tolerance,
+}
+
+impl Guard {
+    /// The file is read at run time, so that new limits need no new build.
+    pub fn read() -> Result<Self, Failure> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/side_by_side").join(LIMITS_FILE);
+        let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let mut limits = BTreeMap::new();
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let parsed = line.split_once(' ').and_then(|(name, limit)| Some((name, limit.trim().parse::<f64>().ok()?)));
+            let (name, limit) = parsed.ok_or_else(|| format!("{}: {line:?} is not a name and a number", path.display()))?;
+            limits.insert(name.to_owned(), limit);
+        }
+        Ok(Self(limits))
+    }
+
+    /// One check for each count that was measured.
+    pub fn check(&self, results: &Results<'_>) -> Vec<Check> {
+        let check = |row: &Row<'_>| {
+            let (name, tolerance) = if row.scene.name == instructions::SCENE {
+                (row.figure.name.to_owned(), INSTRUCTIONS)
+            } else if ordinary::COUNTS.contains(&row.figure) {
+                (format!("{}/{}", row.scene.name, row.figure.name.replace(' ', "-")), ORDINARY_LOAD)
+            } else {
+                return None;
+            };
+            Some(Check { count: row.ours()?, limit: self.0.get(&name).copied(), name, tolerance })
+        };
+        results.rows.iter().filter_map(check).collect()
+    }
+
+    /// The file of limits with the measured counts. The other limits stay.
+    pub fn updated(&self, checks: &[Check]) -> String {
+        let mut limits = self.0.clone();
+        limits.extend(checks.iter().map(|check| (check.name.clone(), check.count)));
+        let mut text = LIMITS_HEAD.to_owned();
+        for (name, limit) in limits {
+            _ = writeln!(text, "{name:<30} {:>7}", show(limit).replace(',', ""));
+        }
+        text
+    }
+}
+
+impl Check {
+    /// Why the count does not match its limit.
+    pub fn fault(&self) -> Option<&'static str> {
+        match self.limit {
+            None => Some("no limit is recorded"),
+            Some(limit) if self.count > limit * self.tolerance.max => Some("above the limit"),
+            Some(limit) if self.count < limit * self.tolerance.min => Some("record the lower count"),
+            Some(_) => None,
+        }
+    }
+}

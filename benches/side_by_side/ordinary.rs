@@ -1,0 +1,137 @@
+//! Ordinary load: each device has a persistent session, and gets one QoS 1 message a second from a publisher on
+//! another node. Little can be batched, so the counts show the fixed costs of a message.
+//!
+//! The counts come from the kernel and from released metrics, so that an older program has them too.
+
+use std::collections::HashMap;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use troupemq::load::{self, FlowPlan, Mark, Observer, Shape};
+use troupemq::mqtt::QoS;
+
+use super::devices::SESSION_S;
+use super::figure::{self, Figure, Round, lower};
+use super::scene::flow;
+use super::watch::Stage;
+use crate::Failure;
+use crate::common::environment::pick;
+use crate::common::nodes::{Node, Trio};
+use crate::common::proc;
+
+const CORES: Figure = lower("CPU in use", "cores");
+const WAKE_UPS: Figure = lower("wake-ups", "per message");
+const ENTRIES: Figure = lower("entries", "per message");
+const FLUSHES: Figure = lower("flushes", "per message");
+const PEER_SEGMENTS: Figure = lower("peer segments", "per message");
+/// The figures that the guard checks.
+pub const COUNTS: [Figure; 4] = [WAKE_UPS, ENTRIES, FLUSHES, PEER_SEGMENTS];
+
+pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
+    let devices = pick(devices, devices / 20);
+    let plan = stage.plan(load::Scene::Flow(FlowPlan {
+        rate: Some(devices as f64),
+        session_expiry_s: SESSION_S,
+        // The nodes write the new sessions in this time.
+        warm_up: 2 * stage.settings.settle,
+        duration: stage.settings.ordinary,
+        ..flow(stage.settings, Shape::Pairs { pairs: devices }, QoS::AtLeastOnce)
+    }));
+    let trio = stage.trio().ok_or("ordinary load needs a cluster")?;
+    let mut meter = Meter { stage, trio, begin: None, cores: f64::NAN, per_second: Vec::new() };
+    let outcome = load::run(&plan, &mut meter)?;
+    let rate = outcome.figure("received_per_s").unwrap_or_default();
+    let times = outcome.times("latency").unwrap_or_default();
+    let mut values = vec![
+        (CORES, meter.cores),
+        (figure::CPU_MESSAGE, meter.cores * 1e6 / rate),
+        (figure::MESSAGES, rate),
+        (figure::P50, times.p50),
+        (figure::P99, times.p99),
+    ];
+    values.extend(meter.per_second.into_iter().map(|(figure, count)| (figure, count / rate)));
+    Ok(Round::checked(outcome, values))
+}
+
+/// Reads the nodes at both ends of the measurement. That takes time while the load runs, so each reading has
+/// its own timestamp.
+struct Meter<'a> {
+    stage: &'a Stage<'a>,
+    trio: &'a Trio,
+    begin: Option<(Vec<Total>, Usage)>,
+    cores: f64,
+    per_second: Vec<(Figure, f64)>,
+}
+
+struct Total {
+    figure: Figure,
+    count: f64,
+    at: Instant,
+}
+
+struct Usage {
+    cpu: Duration,
+    /// By thread id.
+    wake_ups: HashMap<u32, u64>,
+    at: Instant,
+}
+
+impl Meter<'_> {
+    /// The requests for metrics cost the nodes CPU time, so they lie outside the two readings of the usage.
+    fn read(&mut self, mark: Mark) -> Result<(), Failure> {
+        if mark == Mark::Begin {
+            let totals = self.totals()?;
+            self.begin = Some((totals, self.usage()?));
+        } else if let Some((totals, before)) = self.begin.take_if(|_| mark == Mark::End) {
+            let after = self.usage()?;
+            let elapsed = after.at - before.at;
+            self.cores = after.cpu.saturating_sub(before.cpu).div_duration_f64(elapsed);
+            let growth = |(thread, count): (&u32, &u64)| count.saturating_sub(before.wake_ups.get(thread).copied().unwrap_or(0));
+            self.per_second.push((WAKE_UPS, after.wake_ups.iter().map(growth).sum::<u64>() as f64 / elapsed.as_secs_f64()));
+            for (before, after) in totals.into_iter().zip(self.totals()?) {
+                if after.count <= before.count {
+                    return Err(format!("the count of {} did not grow", after.figure.name).into());
+                }
+                self.per_second.push((after.figure, (after.count - before.count) / (after.at - before.at).as_secs_f64()));
+            }
+        }
+        Ok(())
+    }
+
+    fn totals(&self) -> Result<Vec<Total>, Failure> {
+        let total = |figure, count| Total { figure, count, at: Instant::now() };
+        let flushes = |node: &Node| node.samples().get("troupemq_storage_flushes_total").copied();
+        let mut totals = vec![
+            total(ENTRIES, self.stage.raft_entries().ok_or("a node does not report its Raft logs")?),
+            total(FLUSHES, self.trio.nodes.iter().map(flushes).sum::<Option<f64>>().ok_or("a node does not report its flushes")?),
+        ];
+        match peer_segments(self.trio) {
+            Some(count) => totals.push(total(PEER_SEGMENTS, count)),
+            None => eprintln!("    warning: peer segments are not counted, because `ss` of iproute2 is missing or lists none"),
+        }
+        Ok(totals)
+    }
+
+    fn usage(&self) -> Result<Usage, Failure> {
+        let mut usage = Usage { cpu: Duration::ZERO, wake_ups: HashMap::new(), at: Instant::now() };
+        for pid in self.trio.nodes.iter().filter_map(Node::pid) {
+            usage.cpu += proc::precise_cpu_time(pid)?;
+            usage.wake_ups.extend(proc::wake_ups(pid)?);
+        }
+        Ok(usage)
+    }
+}
+
+impl Observer for Meter<'_> {
+    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+        self.read(mark).map_err(|error| load::Failure::Local { what: "sample the nodes", reason: error.to_string() })
+    }
+}
+
+/// The TCP segments with data between the nodes, in both directions, counted at the accepting ends.
+fn peer_segments(trio: &Trio) -> Option<f64> {
+    let ports: Vec<String> = trio.nodes.iter().map(|node| format!("sport = :{}", node.peer_port)).collect();
+    let output = Command::new("ss").args(["--tcp", "--info", "--numeric"]).arg(ports.join(" or ")).output().ok()?;
+    let count = |word: &str| word.strip_prefix("data_segs_in:").or(word.strip_prefix("data_segs_out:"))?.parse::<f64>().ok();
+    String::from_utf8_lossy(&output.stdout).split_whitespace().filter_map(count).reduce(|sum, count| sum + count)
+}
