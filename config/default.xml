@@ -1,5 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The built-in default of `troupemq start`: one node, reachable only from this machine. -->
+<!-- The built-in default of `troupemq start`: one node, reachable only from this machine.
+     `troupemq init` writes a file with logins. -->
 <hivemq>
     <listeners>
         <tcp-listener>
@@ -30,6 +31,17 @@
         <bind-address>127.0.0.1</bind-address>
     </http>
 
+    <!-- The REST API and the web console. On the loopback interface they need no login. -->
+    <rest-api>
+        <enabled>true</enabled>
+        <listeners>
+            <http>
+                <port>8888</port>
+                <bind-address>127.0.0.1</bind-address>
+            </http>
+        </listeners>
+    </rest-api>
+
     <persistence>
         <mode>file</mode>
     </persistence>
@@ -47,5 +59,8 @@
         <client-lifecycle-topic>
             <enabled>true</enabled>
         </client-lifecycle-topic>
+        <presence-topic>
+            <enabled>true</enabled>
+        </presence-topic>
     </mqtt-addons>
 </hivemq>

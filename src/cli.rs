@@ -450,7 +450,7 @@ mod tests {
                 );
                 let file = directory.path().join("config.xml");
                 std::fs::write(&file, config).unwrap();
-                let loaded = config::load(&file, |_| None).unwrap();
+                let loaded = sections::schema().load(&file, |_| None).unwrap().loaded;
                 assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
                 let rbac = loaded.settings.security.authentication.file_rbac.unwrap();
                 let credentials = config::rbac::load(&rbac).unwrap().credentials;

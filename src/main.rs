@@ -1,6 +1,6 @@
 //! The `troupemq` binary: parses the command line, starts the broker and stops it on a signal.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -20,9 +20,6 @@ use troupemq::telemetry::logging;
 #[cfg(not(troupemq_system_allocator))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// The console and the REST API of a node without a configuration file.
-const CONSOLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8888);
 
 fn main() -> ExitCode {
     match program::parse() {
@@ -49,11 +46,11 @@ fn run_command(command: Command) -> ExitCode {
 
 fn start(arguments: &StartArgs) -> ExitCode {
     let loaded = match &arguments.config {
-        Some(file) => cli::sections::schema().load(file, config::process_env),
-        None => cli::sections::schema().embedded_default(),
+        Some(file) => cli::sections::schema().load(file, config::process_env).map(|config| (config, None)),
+        None => cli::sections::schema().embedded_default_and_console(),
     };
-    let config = match loaded {
-        Ok(config) => Arc::new(config),
+    let (config, console) = match loaded {
+        Ok(loaded) => loaded,
         Err(errors) => return cli::report_config_errors(&errors),
     };
     if let Err(error) = logging::init(&arguments.log) {
@@ -70,19 +67,19 @@ fn start(arguments: &StartArgs) -> ExitCode {
     if let Err(error) = open_files::raise_limit() {
         tracing::warn!(%error, "cannot raise the open file limit; make sure `ulimit -n` allows one file per client");
     }
-    actix_rt::System::new().block_on(run(config, arguments))
+    actix_rt::System::new().block_on(run(Arc::new(config), console, arguments))
 }
 
-async fn run(config: Arc<Config>, arguments: &StartArgs) -> ExitCode {
+async fn run(config: Arc<Config>, console: Option<SocketAddr>, arguments: &StartArgs) -> ExitCode {
     let began = Instant::now();
     let [Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)] =
         [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal)
     else {
         return fail("cannot install signal handlers");
     };
-    let started = match &arguments.config {
-        Some(file) => Broker::start_configured(Arc::clone(&config), Some(file), &arguments.data).await,
-        None => Broker::start_with_console(Arc::clone(&config), CONSOLE, &arguments.data).await,
+    let started = match console {
+        None => Broker::start_configured(Arc::clone(&config), arguments.config.as_deref(), &arguments.data).await,
+        Some(console) => Broker::start_with_console(Arc::clone(&config), console, &arguments.data).await,
     };
     let broker = match started {
         Ok(broker) => broker,

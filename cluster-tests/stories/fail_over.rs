@@ -277,6 +277,8 @@ fn the_failover_walkthrough_prints_the_documented_output() {
     let seconds = seen["troupemq_raft_failover_seconds_sum"];
     assert!(seconds > 0.0, "the failover time is recorded");
     let log = cluster.log();
+    let summary = format!("\nWeb console: http://127.0.0.1:{}/console/\n", cluster.ports[&8888]);
+    assert!(log.find(&summary) > log.rfind("started in"), "the summary follows the nodes' banners: {log}");
     let again = "target/fast/troupemq start --config";
     assert!(log.contains("node1 was killed (signal 9)") && log.contains(again), "the restart command is printed: {log}");
 }

@@ -76,5 +76,8 @@
         <client-lifecycle-topic>
             <enabled>true</enabled>
         </client-lifecycle-topic>
+        <presence-topic>
+            <enabled>true</enabled>
+        </presence-topic>
     </mqtt-addons>
 </hivemq>

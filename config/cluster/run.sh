@@ -35,6 +35,25 @@ port() {
   sed -n "/<$1>/,/<\/$1>/s:.*<port>\([0-9]*\)</port>.*:\1:p" "$2" | head -1
 }
 
+# Records that node NAME is ready. The last of the three prints the summary.
+announce() {
+  local name file
+  touch "$pipes/$1.ready"
+  for name in "${names[@]}"; do
+    [ -e "$pipes/$name.ready" ] || return
+  done
+  mkdir "$pipes/announced" 2>/dev/null || return
+  echo
+  for name in "${names[@]}"; do
+    file=$here/$name.xml
+    echo "$name: MQTT 127.0.0.1:$(port tcp-listener "$file"), WebSocket ws://127.0.0.1:$(port websocket-listener "$file")/mqtt," \
+      "HTTP http://127.0.0.1:$(port http "$file")/, data in $data/$name"
+  done
+  echo "Ctrl-C stops all three"
+  echo "Web console: http://127.0.0.1:$(port rest-api "$here/node1.xml")/console/"
+  echo "Try: mosquitto_sub -p $(port tcp-listener "$here/node1.xml") -V 5 -t '\$presence/#' -v"
+}
+
 pipes=$(mktemp -d) || exit 1
 trap 'rm -rf "$pipes"; (cd "$data" && rm -f "${names[@]/%/.pid}")' EXIT
 for index in "${!names[@]}"; do
@@ -42,20 +61,18 @@ for index in "${!names[@]}"; do
   mkdir -p "$data/$name"
   mkfifo "$pipes/$name"
   # The printer ignores Ctrl-C so that what the node says while it stops is still seen; it ends with the node's output.
-  (trap '' INT TERM HUP; while IFS= read -r line; do printf '%s | %s\n' "$name" "$line"; done) <"$pipes/$name" &
+  (
+    trap '' INT TERM HUP
+    while IFS= read -r line; do
+      if [[ $line == Try:* ]]; then announce "$name"; else printf '%s | %s\n' "$name" "$line"; fi
+    done
+  ) <"$pipes/$name" &
   printers+=("$!")
   # A session of its own keeps the terminal's Ctrl-C from the node: this script stops it, once.
   setsid "$program" start --config "$here/$name.xml" --data "$data/$name" >"$pipes/$name" 2>&1 </dev/null &
   pids+=("$!")
   echo "$!" >"$data/$name.pid"
 done
-
-for name in "${names[@]}"; do
-  file=$here/$name.xml
-  echo "$name: MQTT 127.0.0.1:$(port tcp-listener "$file"), WebSocket ws://127.0.0.1:$(port websocket-listener "$file")/mqtt," \
-    "HTTP http://127.0.0.1:$(port http "$file")/, data in $data/$name"
-done
-echo "Ctrl-C stops all three"
 
 status=0
 alive=("${pids[@]}")

@@ -44,7 +44,30 @@ pub fn schema() -> Schema {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use super::*;
+    use crate::config::Config;
+    use crate::config::settings::HttpListenerKind;
+
+    const DEFAULT: &str = include_str!("../../config/default.xml");
+
+    fn parse(text: &str) -> Config {
+        schema().parse(text.as_bytes(), "config.xml", &|_| None).unwrap()
+    }
+
+    #[test]
+    fn a_copy_of_the_default_file_equals_the_built_in_configuration() {
+        let (built_in, console) = schema().embedded_default_and_console().unwrap();
+        let mut copy = parse(DEFAULT);
+        assert_eq!(copy.loaded.warnings, []);
+        let api = copy.loaded.settings.http.pop().unwrap();
+        assert_eq!(api.kind, HttpListenerKind::RestApi);
+        assert_eq!(console, Some(SocketAddr::new(api.bind_address, api.port)));
+        assert_eq!(console, "127.0.0.1:8888".parse().ok());
+        assert_eq!(copy.render(), built_in.render());
+        assert!(built_in.section::<PresenceSettings>().unwrap().enabled);
+    }
 
     #[test]
     fn the_rules_of_all_sections_are_consistent() {

@@ -42,6 +42,12 @@ fn read(text: impl AsRef<[u8]>) -> Result<Loaded, ConfigErrors> {
     from_bytes(text.as_ref(), "c.xml", &node_env)
 }
 
+/// A shipped file without the section that another crate defines.
+fn without_presence(text: &str) -> String {
+    let (before, rest) = text.split_once("<presence-topic>").unwrap();
+    [before, rest.split_once("</presence-topic>").unwrap().1].concat()
+}
+
 #[test]
 fn the_embedded_default_starts_one_local_node_without_a_warning() {
     let Loaded { settings, warnings } = embedded_default().unwrap();
@@ -70,7 +76,7 @@ fn the_three_cluster_files_fit_together() {
     let nodes: Vec<_> = SHIPPED[1..]
         .iter()
         .map(|(name, text)| {
-            let Loaded { settings, warnings } = read(text).unwrap();
+            let Loaded { settings, warnings } = read(without_presence(text)).unwrap();
             assert!(warnings.is_empty(), "{name}: {warnings:?}");
             settings
         })
@@ -152,8 +158,8 @@ fn malformed_input_gives_an_error_with_a_line() {
     assert_eq!(huge.to_string(), "c.xml: larger than 1048576 bytes; check that this is the right file");
     assert!(read([b"\xEF\xBB\xBF".as_slice(), EMBEDDED.as_bytes()].concat()).is_ok());
     assert!(read(EMBEDDED.replace('\n', "\r\n")).is_ok());
-    assert_eq!(read(EMBEDDED.replace("UTF-8", "ISO-8859-1")).unwrap().warnings, []);
-    let declared = read(EMBEDDED.replace("UTF-8", "ISO-8859-1") + "<!-- Süd -->").unwrap();
+    assert_eq!(read(without_presence(EMBEDDED).replace("UTF-8", "ISO-8859-1")).unwrap().warnings, []);
+    let declared = read(without_presence(EMBEDDED).replace("UTF-8", "ISO-8859-1") + "<!-- Süd -->").unwrap();
     assert_eq!(declared.warnings[0].to_string(), "c.xml:1: encoding \"ISO-8859-1\" is declared, but the file is read as UTF-8");
 }
 
@@ -175,7 +181,7 @@ fn files_are_loaded_from_disk() {
     assert!(missing.starts_with(&format!("{}: cannot be read: ", path.display())), "{missing}");
     assert!(load(directory.path(), |_| None).is_err());
     std::fs::write(&path, EMBEDDED).unwrap();
-    assert_eq!(load(&path, |_| None).unwrap(), embedded_default().unwrap());
+    assert_eq!(load(&path, |_| None).unwrap().settings.listeners, embedded_default().unwrap().settings.listeners);
     std::fs::write(directory.path().join("declared-shared-subscriptions.xml"), "<x/>").unwrap();
     let error = load(&path, |_| None).unwrap_err().to_string();
     assert!(error.contains("declared-shared-subscriptions.xml:1: found root element <x>"), "{error}");

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::fs::File;
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::diagnostic::{ConfigErrors, Diagnostic, Level, Report};
@@ -12,7 +13,7 @@ use crate::limits::FILE_SIZE_MAX;
 use crate::render::{self, Effective, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
 use crate::sections::{listener_options, listeners};
-use crate::settings::{ListenerOptions, TopicGrammar};
+use crate::settings::{HttpListenerKind, ListenerOptions, TopicGrammar};
 use crate::tls::TlsBlock;
 use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
 
@@ -106,9 +107,20 @@ impl Schema {
         Ok(config)
     }
 
-    /// Returns the configuration that `troupemq start` uses without a file.
+    /// Returns the configuration that `troupemq start` uses without a file, except the listener of the REST API.
     pub fn embedded_default(&self) -> Result<Config, ConfigErrors> {
-        self.parse(EMBEDDED.as_bytes(), EMBEDDED_NAME, &|_| None)
+        self.embedded_default_and_console().map(|(config, _)| config)
+    }
+
+    /// Also returns the address of the REST API and the console. It is separate from the other listeners, because
+    /// the node uses a free port if that one is taken.
+    #[doc(hidden)]
+    pub fn embedded_default_and_console(&self) -> Result<(Config, Option<SocketAddr>), ConfigErrors> {
+        let mut config = self.parse(EMBEDDED.as_bytes(), EMBEDDED_NAME, &|_| None)?;
+        // The file uses a custom section, which this schema may lack.
+        config.loaded.warnings.retain(|warning| self.find(&warning.path).is_some());
+        let api = config.loaded.settings.http.extract_if(.., |http| http.kind == HttpListenerKind::RestApi).next();
+        Ok((config, api.map(|api| SocketAddr::new(api.bind_address, api.port))))
     }
 
     /// Validates the contents of a file. `file` is its name in diagnostics, and relative paths are
