@@ -70,6 +70,22 @@ mod tests {
     }
 
     #[test]
+    fn built_in_users_that_nobody_can_add_get_a_warning() {
+        let users = DEFAULT.replace("</hivemq>", "<security><authentication><built-in/></authentication></security></hivemq>");
+        let with_role = |role: &str| {
+            let user = format!("<user><name>ann</name><password>secret</password><role>{role}</role></user>");
+            users.replace("</rest-api>", &format!("<auth><users>{user}</users></auth></rest-api>"))
+        };
+        assert_eq!(parse(&users).loaded.warnings, []);
+        assert_eq!(parse(&with_role("operator")).loaded.warnings, []);
+        let without_api = users.replace("<rest-api>", "<!--").replace("</rest-api>", "-->");
+        for (text, remedy) in [(without_api, "add <rest-api>"), (with_role("viewer"), "add <role>operator</role>")] {
+            let warnings = parse(&text).loaded.warnings;
+            assert!(warnings.len() == 1 && warnings[0].message.contains(remedy), "{warnings:?}");
+        }
+    }
+
+    #[test]
     fn the_rules_of_all_sections_are_consistent() {
         assert_eq!(schema().mistakes(), [""; 0]);
     }

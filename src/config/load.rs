@@ -162,7 +162,9 @@ impl Schema {
             None if resources != ResourceSettings::default() => custom.push(Box::new(resources)),
             None => {}
         }
-        custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
+        let api = sections::rest_api::read(&root, &mut summary);
+        sections::rest_api::check_user_management(&root, &api, &settings.http);
+        custom.push(Box::new(api));
         sections::exposure::check(&root, &settings.security);
         let added_authenticators = sections::authentication::added(&root);
         let zone = sections::cluster::membership_policy::zone(&root.at("cluster"), &settings.cluster.node_name);
