@@ -112,7 +112,8 @@ fn limit_rules() -> Vec<Rule> {
         Rule::number(
             "session-expiry/max-interval",
             0..=U32_MAX,
-            "Caps the Session Expiry Interval. 4,294,967,295 allows sessions that never expire.",
+            "Caps the Session Expiry Interval. 4,294,967,295 allows sessions that never expire. Lowering it deletes nothing: \
+             a stored session keeps its interval until its client connects again.",
         )
         .default(U32_MAX)
         .clamped(|value| value.clamp(0, U32_MAX))
