@@ -2,6 +2,7 @@
 
 pub mod bench;
 pub mod cluster;
+mod compat;
 pub mod health;
 mod help;
 pub mod import;

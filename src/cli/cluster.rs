@@ -15,6 +15,9 @@ use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
 use crate::edge::rest::model::ClusterWithZones;
 
+#[doc(hidden)]
+pub use super::compat::run_with;
+
 use super::{EXIT_CONFIG, write_line};
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -148,14 +151,6 @@ fn with_hint(error: &CallError, data: &Path) -> String {
 }
 
 /// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
-pub fn run_with(
-    chosen: ClusterCommand,
-    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<Answer, String>,
-) -> ExitCode {
-    run_with_zones(chosen, |command, progress| call(command, progress).map(WithZones::from))
-}
-
-/// Like [`run_with`], for a `call` that also returns the zones of a status.
 pub(super) fn run_with_zones(
     chosen: ClusterCommand,
     call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<WithZones<Answer>, String>,

@@ -42,6 +42,8 @@ pub use server::Resumption;
 pub use store::Material;
 
 use super::settings::TlsSettings;
+#[doc(hidden)]
+pub use crate::compat::load_server_config;
 
 /// Bytes in a store or revocation list.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -147,14 +149,6 @@ pub fn server_config_with_verifier(
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
     server::build_with(settings, material, &Resumption::none(), Some(verifier))
-}
-
-/// Reads the stores and builds a server configuration without ALPN. Performs blocking I/O.
-///
-/// # Errors
-/// As for [`Files::read`], [`Files::parse`] and [`server_config`].
-pub fn load_server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
-    server_config(settings, &Files::read(settings)?.parse(settings)?, &Resumption::new())
 }
 
 /// Builds the server and client configurations for mutual TLS between nodes.

@@ -11,7 +11,7 @@ use super::event::Event;
 use super::router::Cached;
 
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct StreamLimits {
     pub(super) len: usize,
     pub(super) bytes: usize,
 }
@@ -54,7 +54,7 @@ impl Queue {
 
     /// Adds an event, or drops it and returns how many this queue has dropped. The limit on the
     /// length applies only while the socket is full, so a client that keeps up loses no burst.
-    pub(super) fn push(&self, event: &Arc<Event>, limits: Limits) -> Result<(), u64> {
+    pub(super) fn push(&self, event: &Arc<Event>, limits: StreamLimits) -> Result<(), u64> {
         let mut state = self.state.lock();
         let is_too_long = state.is_blocked && state.events.len() >= limits.len;
         if is_too_long || (!state.events.is_empty() && state.bytes + event.size_bytes() > limits.bytes) {
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_blocked_stream_drops_the_newest_message() {
-        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), Limits { len: 256, bytes: usize::MAX });
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), StreamLimits { len: 256, bytes: usize::MAX });
         queue.set_blocked(true);
         (1..=256).for_each(|number| queue.push(&event(&number.to_string()), limits).unwrap());
         assert_eq!(queue.push(&event("257"), limits), Err(1));
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_a_stream_that_has_not_started_is_restarted() {
-        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), Limits { len: 256, bytes: usize::MAX });
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), StreamLimits { len: 256, bytes: usize::MAX });
         queue.push(&event("1"), limits).unwrap();
         queue.restart(&[Cached { event: event("2"), is_watched: true }]);
         queue.push(&event("3"), limits).unwrap();
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn bytes_are_limited_but_one_message_always_fits() {
-        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), Limits { len: 256, bytes: 1000 });
+        let (queue, limits) = (Queue::new(QoS::AtLeastOnce, Vec::new()), StreamLimits { len: 256, bytes: 1000 });
         assert_eq!(queue.push(&event(&"x".repeat(5000)), limits), Ok(()));
         assert_eq!(queue.push(&event("x"), limits), Err(1));
     }

@@ -21,7 +21,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::cache::Cache;
 use super::event::Event;
 use super::metrics::SseMetrics;
-use super::queue::{Limits, Queue};
+use super::queue::{Queue, StreamLimits};
 use super::settings::SseSettings;
 
 /// A stream's first drop is logged, and then one in this many.
@@ -49,7 +49,7 @@ pub(super) struct Router {
     /// The drains that the feed has begun, and those that it has finished.
     drains: watch::Sender<(u64, u64)>,
     pub(super) metrics: SseMetrics,
-    limits: Limits,
+    limits: StreamLimits,
     has_cache: bool,
     streams_max: Option<usize>,
     streams_per_filter_max: Option<usize>,
@@ -124,7 +124,7 @@ impl Router {
             drain_wanted: Notify::new(),
             drains: watch::Sender::default(),
             metrics,
-            limits: Limits { len: settings.queue_len_max, bytes: settings.queue_bytes_max },
+            limits: StreamLimits { len: settings.queue_len_max, bytes: settings.queue_bytes_max },
             has_cache: settings.cache_len_max > 0,
             streams_max: settings.streams_max,
             streams_per_filter_max: settings.streams_per_filter_max,
@@ -228,7 +228,7 @@ impl Router {
             self.metrics.dropped_rate.inc();
         } else {
             let queued_bytes = self.event_bytes.load(Ordering::Relaxed).saturating_sub(state.cache.bytes());
-            let limits = if queued_bytes > self.queued_bytes_max { Limits { len: 1, ..self.limits } } else { self.limits };
+            let limits = if queued_bytes > self.queued_bytes_max { StreamLimits { len: 1, ..self.limits } } else { self.limits };
             for (filter, queue) in queues() {
                 let Err(dropped) = queue.push(&event, limits) else { continue };
                 self.metrics.dropped_slow.inc();

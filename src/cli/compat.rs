@@ -1,0 +1,14 @@
+//! Released functions that the program no longer calls.
+
+use std::process::ExitCode;
+
+use super::cluster::{ClusterCommand, run_with_zones};
+use crate::admin::{self, Answer, WithZones};
+
+/// Like [`super::cluster::run`], with another way to reach the node. `call` gets a function for progress lines.
+pub fn run_with(
+    chosen: ClusterCommand,
+    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<Answer, String>,
+) -> ExitCode {
+    run_with_zones(chosen, |command, progress| call(command, progress).map(WithZones::from))
+}
