@@ -66,9 +66,12 @@ async fn access_records_survive_a_kill_of_all_nodes_and_a_restore_into_another_c
     check(&trio.nodes[2]).await;
     assert_eq!(connack(trio.mqtt(1), &restless).await, Banned);
 
-    let file = backups::download(&trio.nodes[1], &backups::create(&trio.nodes[1]));
+    let backup = backups::create(&trio.nodes[1]);
+    assert_eq!(backup["contents"]["accessItems"], 7);
+    let file = backups::download(&trio.nodes[1], &backup);
     let (empty, api) = node(with_bans);
     let uploaded = backups::upload(&empty, &file);
+    assert_eq!(uploaded["contents"], backup["contents"]);
     assert_eq!(backups::restore(&empty, &uploaded)["restored"]["accessItems"], 7);
     check(&empty).await;
     assert_eq!(connack(empty.mqtt(), &restless).await, Banned);

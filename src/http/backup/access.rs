@@ -6,11 +6,12 @@ use std::collections::HashSet;
 
 use bytestring::ByteString;
 use troupemq_core::replica::access::{self, AccessCommand};
-use troupemq_core::replica::backup::Item;
+use troupemq_core::replica::backup::{Item, Part};
 use troupemq_core::replica::{State, since};
 use troupemq_session::auth::built_in::{ROLE, USER};
 
 use super::error::BackupError;
+use super::file::Archive;
 use super::job::Job;
 use super::model::{ItemKind, LeftOutReason};
 use super::report::Verdict;
@@ -33,6 +34,18 @@ pub(super) async fn ban_items(job: &Job) -> Result<Vec<Item>, BackupError> {
         Ok(Item::AwaitsRetained { client: ByteString::from_static(BAN_CLIENT), filter })
     };
     bans::export(&job.node).await.map_err(failed)?.iter().map(item).collect()
+}
+
+/// Counts these items in a file, whose trailer has no field for them. Blocks on the disk.
+pub(super) fn count(archive: &Archive) -> Result<u64, BackupError> {
+    let mut items = archive.items(Some(Part::Subscriptions));
+    let mut count = 0;
+    while let Some((_, item)) = items.next_item()? {
+        if let Item::AwaitsRetained { client, .. } = item {
+            count += u64::from(matches!(&*client, access::BACKUP_CLIENT | BAN_CLIENT));
+        }
+    }
+    Ok(count)
 }
 
 /// The items that wait to be restored.

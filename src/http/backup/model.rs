@@ -147,7 +147,8 @@ pub struct BackupCounts {
     pub wills: u64,
     pub channels: u64,
     pub channel_messages: u64,
-    /// Built-in users, roles, revoked certificates and bans. Only a restore counts them.
+    /// Built-in users, roles, revoked certificates and bans. Absent if there are none, and in the `contents` of a file that
+    /// this node has neither made nor received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_items: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! The result of a backup's last restore, kept in the data directory so that it outlives the process.
+//! The facts that a backup's file lacks: the result of its last restore, and its number of access items. They are kept in
+//! the data directory, so that they outlive the process.
 //!
 //! A restore stores the result "interrupted" before it changes anything, and replaces it at its end.
 //! The backup folder is not used, because it may be read-only or outlive the cluster. All methods
@@ -40,7 +41,15 @@ impl RestoreRecord {
     }
 }
 
-/// One file per backup id. The caller has checked the ids.
+/// The JSON of this type is a data format.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ContentsRecord {
+    created_at_ms: u64,
+    access_items: u64,
+}
+
+/// One file per backup id and kind of record. The caller has checked the ids.
 pub(super) struct Records {
     folder: PathBuf,
 }
@@ -73,9 +82,28 @@ impl Records {
         write().map_err(|error| io::Error::other(format!("cannot record the restore in {}: {error}", self.folder.display())))
     }
 
+    pub(super) fn access_items(&self, id: &str, created_at_ms: u64) -> Option<u64> {
+        let record: ContentsRecord = serde_json::from_slice(&fs::read(self.contents_path_of(id)).ok()?).ok()?;
+        (record.created_at_ms == created_at_ms).then_some(record.access_items)
+    }
+
+    /// The file is not flushed, because the number is only displayed.
+    pub(super) fn write_access_items(&self, id: &str, created_at_ms: u64, access_items: u64) -> io::Result<()> {
+        if access_items == 0 || !self.folder.parent().is_some_and(Path::exists) {
+            return Ok(());
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+        fs::write(self.contents_path_of(id), serde_json::to_vec(&ContentsRecord { created_at_ms, access_items })?)
+    }
+
     pub(super) fn delete(&self, id: &str) {
         // Most backups have none, and `read` ignores that of another backup.
         let _ = fs::remove_file(self.path_of(id));
+        let _ = fs::remove_file(self.contents_path_of(id));
+    }
+
+    fn contents_path_of(&self, id: &str) -> PathBuf {
+        self.folder.join(format!("{id}.contents"))
     }
 
     fn path_of(&self, id: &str) -> PathBuf {

@@ -24,10 +24,10 @@ use super::error::BackupError;
 use super::file::Archive;
 use super::folder::{Folder, Partial};
 use super::job::{Job, Status};
-use super::model::{Backup, BackupPhase, BackupProgress, BackupState};
+use super::model::{Backup, BackupCounts, BackupPhase, BackupProgress, BackupState};
 use super::record::{Records, RestoreRecord};
 use super::source::VerifiedFile;
-use super::{export, restore};
+use super::{access, export, restore};
 use crate::rest::ApiError;
 use crate::rest::model::Timestamp;
 
@@ -190,16 +190,29 @@ impl Backups {
         let (claim, survey) = self.claim().await?;
         let created_at_ms = wall_ms();
         let id = survey.free_id(created_at_ms);
-        let name = id.clone();
-        self.run(claim, id, BackupState::InProgress, move |backups, job| {
-            let (file, partial) = backups.folder.create()?;
-            let is_on_data_volume = backups.folder.is_on_data_volume();
-            let summary = export::run(job, file, created_at_ms, || backups.check_space(is_on_data_volume))?;
-            backups.folder.keep(&partial, &name)?;
-            tracing::info!(id = name, bytes = summary.bytes, contents = ?summary.counts, "the backup is complete");
-            Ok(())
-        })
-        .await
+        self.run(claim, id.clone(), BackupState::InProgress, move |backups, job| backups.write(job, &id, created_at_ms)).await
+    }
+
+    /// Writes a backup, and gives the file its name once it is verified. Blocks on the disk.
+    fn write(&self, job: &Job, id: &str, created_at_ms: u64) -> Result<(), BackupError> {
+        let (file, partial) = self.folder.create()?;
+        let is_on_data_volume = self.folder.is_on_data_volume();
+        let summary = export::run(job, file.try_clone()?, created_at_ms, || self.check_space(is_on_data_volume))?;
+        let archive = Archive::open(file)?;
+        archive.verify(|fraction| job.advance(BackupPhase::Verifying, fraction))?;
+        self.keep(&archive, &partial, id)?;
+        tracing::info!(id, bytes = summary.bytes, contents = ?summary.counts, "the backup is complete");
+        Ok(())
+    }
+
+    /// Lists a verified file. Blocks on the disk.
+    fn keep(&self, archive: &Archive, partial: &Partial, id: &str) -> Result<(), BackupError> {
+        let access_items = access::count(archive)?;
+        self.folder.keep(partial, id)?;
+        if let Err(error) = self.records.write_access_items(id, archive.summary.created_at_ms, access_items) {
+            tracing::warn!(id, %error, "the backup will be listed without its number of users and roles");
+        }
+        Ok(())
     }
 
     pub(super) async fn restore(&self, id: &str, with_access: bool) -> Result<Backup, ApiError> {
@@ -220,13 +233,13 @@ impl Backups {
         let verified = self.blocking(move |_| {
             file.sync_all()?;
             let archive = Archive::open(file)?;
-            archive.verify(|_| Ok(())).map(|_| archive.summary)
+            archive.verify(|_| Ok(())).map(|_| archive)
         });
-        let summary = verified.await?;
+        let archive = verified.await?;
         let _naming = self.naming.lock().await;
-        let id = self.survey().await?.free_id(summary.created_at_ms);
+        let id = self.survey().await?.free_id(archive.summary.created_at_ms);
         let keep = move |backups: &Self| {
-            backups.folder.keep(&partial, &id)?;
+            backups.keep(&archive, &partial, &id)?;
             backups.describe(&id).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound).into())
         };
         Ok(self.blocking(keep).await?)
@@ -466,7 +479,8 @@ impl Backups {
         match file.map_err(BackupError::from).and_then(Archive::open).map(|archive| archive.summary) {
             Ok(summary) => {
                 (backup.created_at, backup.bytes) = (Timestamp(summary.created_at_ms), Some(summary.bytes));
-                backup.contents = Some(summary.counts.into());
+                let access_items = self.records.access_items(id, summary.created_at_ms);
+                backup.contents = Some(BackupCounts { access_items, ..summary.counts.into() });
                 // This process has not restored it, but an earlier one may have.
                 if backup.state == BackupState::Completed
                     && let Some(record) = self.record(id, summary.created_at_ms)
