@@ -138,6 +138,7 @@ test: test-needs test-build ## Run the tests: units, real clients, real clusters
 	@if [ -e $(KUBE)/skipped ]; then echo "The manifests of k8s/ were not checked: $$(cat $(KUBE)/skipped)"; fi
 	@cat /dev/null $$(ls $(TEST_PROGRAMS)/*.skipped 2>/dev/null)
 
+test-slow: PEER_PACKAGES += rclone:rclone=1.73.3 weed:seaweedfs=4.18
 test-slow: test-needs test-build ## Run the long variants: the tests in modules named slow
 	@if $(HAS_NEXTEST); then \
 	  $(UNDER_TEST) $(CARGO) nextest run --workspace --ignore-default-filter -E 'test(/::slow::/)'; \

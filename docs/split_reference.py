@@ -86,6 +86,7 @@ PAGES = (
         ("Add-on topics", "Presence", "Sparkplug", "$SYS topics"),
         "Turn on the topics on which the broker publishes events and statistics.",
     ),
+    Page("backups", "Scheduled backups"),
     Page("shared-subscriptions", "Declared shared subscriptions"),
     Page("kafka", "Kafka", lead="Copies messages between MQTT topics and Kafka topics."),
     Page("mongodb", "MongoDB sink"),

@@ -30,7 +30,7 @@ pub fn lone_node(shape: impl FnOnce(&mut Config)) -> Node {
     Node::ready(config)
 }
 
-fn port_of(node: &Node) -> u16 {
+pub fn port_of(node: &Node) -> u16 {
     node.config.more.split_once("<http><port>").unwrap().1.split_once('<').unwrap().0.parse().unwrap()
 }
 

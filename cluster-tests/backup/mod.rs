@@ -7,6 +7,8 @@ mod files;
 mod interrupted;
 mod large;
 mod left_out;
+mod s3;
+mod scheduled;
 
 use std::net::SocketAddr;
 

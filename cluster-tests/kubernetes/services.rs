@@ -38,7 +38,9 @@ fn the_broker_finds_each_service_and_its_secrets_come_from_secrets() {
     let Some(tools) = tools("services in a pod") else { return };
     let (manifest, root) = (one(rendered(&tools), "services"), tempfile::tempdir().unwrap());
     let checked = Pod::new(manifest, 0, root.path(), &Pki::new()).check(manifest);
-    for setting in ["kafka.example:9096", "plant-7", "readings", "alarms", "https://app.example", "admin (operator)"] {
+    for setting in
+        ["kafka.example:9096", "plant-7", "readings", "alarms", "https://app.example", "admin (operator)", "1209600", "7260"]
+    {
         assert!(checked.stdout.contains(setting), "no {setting} in {checked:?}");
     }
     let env = list(&manifest.container()["env"]);

@@ -37,6 +37,7 @@ networkPolicy:
 ";
 
 pub const SERVICES: &str = "
+backups: {enabled: true, intervalSeconds: 1209600, offsetSeconds: 7260}
 kafka:
   enabled: true
   filesSecret: kafka-stores

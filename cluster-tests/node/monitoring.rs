@@ -25,7 +25,8 @@ pub const FILES: [&str; 6] =
     [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", "docs/metrics.md", KUBERNETES[0].0, KUBERNETES[1].0];
 
 /// Series that exist only with a configured feature.
-const OPTIONAL: &[&str] = &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_", "troupemq_tls_expiry_"];
+const OPTIONAL: &[&str] =
+    &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_", "troupemq_tls_expiry_", "troupemq_backup_"];
 
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
@@ -76,7 +77,7 @@ fn the_series_of_optional_features_are_there_once_they_are_configured() {
     let webhook = format!("<webhook><name>hook</name><url>http://127.0.0.1:{closed}/</url><topic>t</topic></webhook>");
     let pki = Pki::new();
     let tls = format!("<tls><keystore><path>{}</path></keystore></tls>", pki.path().join("server.pem").display());
-    let more = format!("<sse><port>{sse}</port>{tls}</sse><webhooks>{webhook}</webhooks>");
+    let more = format!("<sse><port>{sse}</port>{tls}</sse><webhooks>{webhook}</webhooks><scheduled-backups/>");
     let samples = Node::ready(Config { more, ..Config::default() }).metrics();
     let served: BTreeSet<&str> = samples.keys().map(|key| key.split('{').next().unwrap_or(key)).collect();
     for text in [ALERTS, "docs/connectors.md"].map(read) {

@@ -183,3 +183,10 @@ groups:
         annotations:
           summary: "{{ $labels.file }} on {{ $labels.instance }} is valid until {{ $value | humanizeTimestamp }}"
           description: "Renew the certificate or revocation list. The log names it."
+      - alert: TroupeMQBackupOverdue
+        expr: max(troupemq_backup_age_seconds / troupemq_backup_interval_seconds) > 1.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No scheduled backup has succeeded for one and a half intervals"
+          description: "The console's page Backups and the log have the last error."

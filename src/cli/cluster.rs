@@ -15,10 +15,10 @@ use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
 use crate::edge::rest::model::ClusterWithZones;
 
+use super::{EXIT_CONFIG, write_line};
+
 #[doc(hidden)]
 pub use super::compat::run_with;
-
-use super::{EXIT_CONFIG, write_line};
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = EXAMPLES)]

@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use super::cluster::{ClusterCommand, run_with_zones};
-use crate::admin::{self, Answer, WithZones};
+use crate::admin::protocol::WithZones;
+use crate::admin::{self, Answer};
 
 /// Like [`super::cluster::run`], with another way to reach the node. `call` gets a function for progress lines.
 pub fn run_with(

@@ -12,6 +12,7 @@ use crate::connectors::kafka::KafkaSettings;
 use crate::connectors::mongodb::MongoSettings;
 use crate::connectors::postgresql::{PostgresAuthSettings, PostgresSettings};
 use crate::connectors::webhook::WebhookSettings;
+use crate::edge::backup::ScheduleSettings;
 use crate::edge::sse::SseSettings;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::sys_topics::SysTopicsSettings;
@@ -22,6 +23,7 @@ use crate::sys_topics::SysTopicsSettings;
 pub fn schema() -> Schema {
     Schema::new()
         .with::<ResourceSettings>()
+        .with::<ScheduleSettings>()
         .with::<JwksSettings>()
         .with::<BuiltInSettings>()
         .with::<HttpAuthSettings>()

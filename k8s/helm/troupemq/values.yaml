@@ -359,6 +359,17 @@ restApi:
   # -- Extra elements inside <auth>, such as <tokens> with variables from extraEnv.
   extraAuth: ""
 
+# Scheduled backups; see docs/backup.md. A pod writes them to its data volume.
+backups:
+  # -- Takes one backup of the cluster in each period. Downloading or restoring one needs restApi.
+  enabled: false
+  # -- The length of a period.
+  intervalSeconds: 86400
+  # -- Delays the start of each period. With 7200, daily backups start at 02:00 UTC.
+  offsetSeconds: 0
+  # -- The number of scheduled backups to keep. All of them can be on one volume.
+  keep: 7
+
 # -- Extra elements inside <hivemq> in config.xml; see docs/configuration.md. Do not repeat sections
 # that the chart writes: listeners, http, prometheus, health-api, cluster, security/authentication,
 # shutdown, persistence, mqtt-addons, and those of the services enabled above. ${NAME} expands to a

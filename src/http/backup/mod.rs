@@ -22,6 +22,7 @@ mod record;
 mod report;
 mod restore;
 mod routes;
+mod schedule;
 mod service;
 mod source;
 
@@ -29,10 +30,15 @@ use actix_web::web::Data;
 use troupemq_server::service::ServiceContext;
 use utoipa::OpenApi;
 
+#[doc(hidden)]
+pub use self::schedule::ScheduleSettings;
 use crate::rest::Module;
 
-/// Serves the other nodes' requests, and returns the routes.
+/// Serves the other nodes' requests, starts the schedule, and returns the routes.
 pub fn start(context: &ServiceContext) -> Module {
     let backups = Data::from(service::Backups::start(context));
-    Module::new(routes::Document::openapi(), move |config| routes::configure(config.app_data(backups.clone())))
+    let scheduler = Data::new(schedule::Scheduler::start(context, &backups));
+    Module::new(routes::Document::openapi(), move |config| {
+        routes::configure(config.app_data(backups.clone()).app_data(scheduler.clone()))
+    })
 }

@@ -19,6 +19,7 @@ use super::error::BackupError;
 use super::file::{HEADER_BYTES, read_header};
 use super::folder::{self, EXTENSION};
 use super::model::{Backup, BackupResponse};
+use super::schedule::{BackupSchedule, Scheduler};
 use super::service::Backups;
 use crate::rest::{ApiError, Caller, Operator, Params};
 
@@ -44,6 +45,9 @@ struct BackupList {
     /// Nodes that did not answer. The list lacks their backups and restores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     missing_nodes: Vec<String>,
+    /// Absent if no backups are scheduled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<BackupSchedule>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -65,11 +69,12 @@ fn checked(id: &str) -> Result<&str, ApiError> {
 /// Lists the backups of all live nodes.
 #[utoipa::path(tag = "Backups", responses((status = 200, description = "The backups", body = BackupList)))]
 #[get("/api/v1/management/backups")]
-async fn list_backups(backups: Data<Backups>) -> Result<Json<BackupList>, ApiError> {
+async fn list_backups(backups: Data<Backups>, scheduler: Data<Option<Scheduler>>) -> Result<Json<BackupList>, ApiError> {
     let survey = backups.survey().await?;
     let mut items: Vec<_> = survey.backups.into_values().map(|(_, backup)| backup).collect();
     items.sort_by(|one, other| (other.created_at, &other.id).cmp(&(one.created_at, &one.id)));
-    Ok(Json(BackupList { items, missing_nodes: survey.missing_nodes }))
+    let schedule = scheduler.get_ref().as_ref().map(Scheduler::status);
+    Ok(Json(BackupList { items, missing_nodes: survey.missing_nodes, schedule }))
 }
 
 /// Starts a backup of the whole cluster.

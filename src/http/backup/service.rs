@@ -84,12 +84,12 @@ impl Survey {
     }
 
     /// The id for a time, or for the next second that has no backup.
-    fn free_id(&self, at_ms: u64) -> String {
+    pub(super) fn free_id(&self, at_ms: u64, suffix: &str) -> String {
         let id = |second: u64| {
             let at = i64::try_from(second).ok().and_then(|second| OffsetDateTime::from_unix_timestamp(second).ok());
             let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH);
             format!(
-                "{:04}{:02}{:02}-{:02}{:02}{:02}",
+                "{:04}{:02}{:02}-{:02}{:02}{:02}{suffix}",
                 at.year(),
                 u8::from(at.month()),
                 at.day(),
@@ -121,7 +121,7 @@ pub(super) struct Backups {
 }
 
 /// The right to run a job on this node.
-struct Claim(Arc<Backups>);
+pub(super) struct Claim(Arc<Backups>);
 
 impl Drop for Claim {
     fn drop(&mut self) {
@@ -189,12 +189,12 @@ impl Backups {
         let _naming = self.naming.lock().await;
         let (claim, survey) = self.claim().await?;
         let created_at_ms = wall_ms();
-        let id = survey.free_id(created_at_ms);
+        let id = survey.free_id(created_at_ms, "");
         self.run(claim, id.clone(), BackupState::InProgress, move |backups, job| backups.write(job, &id, created_at_ms)).await
     }
 
     /// Writes a backup, and gives the file its name once it is verified. Blocks on the disk.
-    fn write(&self, job: &Job, id: &str, created_at_ms: u64) -> Result<(), BackupError> {
+    pub(super) fn write(&self, job: &Job, id: &str, created_at_ms: u64) -> Result<(), BackupError> {
         let (file, partial) = self.folder.create()?;
         let is_on_data_volume = self.folder.is_on_data_volume();
         let summary = export::run(job, file.try_clone()?, created_at_ms, || self.check_space(is_on_data_volume))?;
@@ -237,7 +237,7 @@ impl Backups {
         });
         let archive = verified.await?;
         let _naming = self.naming.lock().await;
-        let id = self.survey().await?.free_id(archive.summary.created_at_ms);
+        let id = self.survey().await?.free_id(archive.summary.created_at_ms, "");
         let keep = move |backups: &Self| {
             backups.keep(&archive, &partial, &id)?;
             backups.describe(&id).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound).into())
@@ -342,16 +342,20 @@ impl Backups {
         }
         activities.remove(id);
         drop(activities);
-        self.records.delete(id);
-        match self.folder.delete(id) {
+        match self.delete_files(id) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ApiError::internal(error)),
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
+    pub(super) fn delete_files(&self, id: &str) -> io::Result<()> {
+        self.records.delete(id);
+        self.folder.delete(id)
+    }
+
     /// One job runs in the cluster at a time. The claim precedes the survey, so of two nodes that
     /// start at once, at least one sees the other.
-    async fn claim(self: &Arc<Self>) -> Result<(Claim, Survey), ApiError> {
+    pub(super) async fn claim(self: &Arc<Self>) -> Result<(Claim, Survey), ApiError> {
         let busy = || {
             let title = "The endpoint is temporarily not available";
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, title, "Another backup is already in progress.")
@@ -368,7 +372,7 @@ impl Backups {
     }
 
     /// Starts a job in the background, and returns the backup as it was at the start.
-    async fn run(
+    pub(super) async fn run(
         self: &Arc<Self>,
         claim: Claim,
         id: String,

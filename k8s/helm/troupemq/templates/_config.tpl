@@ -217,6 +217,19 @@ with your own users or authenticators, so those get the minimum.
     <persistence>
         <mode>file</mode>
     </persistence>
+    {{- if (.Values.backups).enabled }}
+    {{- $interval := .Values.backups.intervalSeconds | default 86400 | int }}
+    {{- $offset := .Values.backups.offsetSeconds | int }}
+    {{- if ge $offset $interval }}
+    {{- fail "backups.offsetSeconds must be less than backups.intervalSeconds" }}
+    {{- end }}
+
+    <scheduled-backups>
+        <interval>{{ $interval }}</interval>
+        <offset>{{ $offset }}</offset>
+        <keep>{{ .Values.backups.keep | default 7 | int }}</keep>
+    </scheduled-backups>
+    {{- end }}
 
     <mqtt-addons>
         <expired-messages-topic>
