@@ -46,7 +46,8 @@ KAFKA_TOOLS := c++:g++ perl:perl
 PYTHON_TOOLS := python3:python3 python3-venv:python3-venv
 TEST_COMMANDS := mosquitto:mosquitto mosquitto_pub:mosquitto-clients mosquitto_sub:mosquitto-clients
 INTEROP_COMMANDS := curl:curl git:git chromium:chromium prometheus:prometheus promtool:prometheus faketime:faketime tshark:tshark \
-  dumpcap:wireshark-common editcap:wireshark-common haproxy:haproxy keytool:default-jre-headless openssl:openssl initdb:postgresql
+  dumpcap:wireshark-common editcap:wireshark-common haproxy:haproxy keytool:default-jre-headless openssl:openssl initdb:postgresql \
+  pgbouncer:pgbouncer
 # For the tests in namespaces and on file systems of their own, and for the release archive.
 SYSTEM_COMMANDS := ip:iproute2 nft:nftables nsenter:util-linux unshare:util-linux setpriv:util-linux mount:mount mkfs.ext4:e2fsprogs readelf:binutils
 # playwright-core and eslint need Node.js 20.19. Without one that recent, conda-forge's goes first on the PATH.
@@ -302,6 +303,11 @@ docs: ## Build the manual as a searchable site in target/docs/site
 	@folder=$(CURDIR)/$(TEST_PROGRAMS)/mdbook; PATH="$$PATH:$$folder/bin"; \
 	command -v mdbook >/dev/null || $(CONDA_INSTALL) $$folder mdbook=0.5.2; \
 	python3 docs/build_site.py
+
+.PHONY: console-pictures
+console-pictures: TEST_COMMANDS += chromium:chromium
+console-pictures: build test-commands $(NODE)/.done ## Take the manual's pictures of the console from a demo fleet
+	NODE_PATH=$(CURDIR)/$(NODE)/node_modules node cluster-tests/console/browser/pictures.mjs target/release/troupemq docs
 
 fmt: ## Format the source
 	$(CARGO) fmt --all
