@@ -1,4 +1,5 @@
-# Pushing a tag such as v1.2.3 publishes the archive, the image and the chart, once all tests have passed.
+# Pushing a tag such as v1.2.3 publishes the archives, the image and the chart, once all tests have passed.
+# Each architecture is built natively. .cargo/config.toml sets the allocator's page size for ARM64.
 name: Release
 
 on:
@@ -34,7 +35,12 @@ jobs:
 
   archive:
     needs: chart
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     # The binary needs a glibc at least as new as the one it is built with.
     container: rust:1.95-bookworm
@@ -44,14 +50,44 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install
       - run: make dist
+      - name: Test the binary as one node and as a cluster
+        env:
+          CARGO_PROFILE_DEV_DEBUG: "0"
+        run: TROUPEMQ_BIN="$PWD/target/release/troupemq" cargo test --workspace --test cluster-tests "install::"
       - uses: actions/upload-artifact@v4
         with:
-          name: archive
+          name: archive-${{ matrix.arch }}
           path: target/dist/*.tar.gz
           if-no-files-found: error
 
+  image:
+    needs: chart
+    strategy:
+      matrix:
+        include:
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the image
+        env:
+          ARCH: ${{ matrix.arch }}
+        run: |
+          docker build --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --tag "troupemq:$ARCH" .
+          test "$(docker run --rm "troupemq:$ARCH" version)" = "troupemq ${GITHUB_REF_NAME#v}"
+          docker save --output "image-$ARCH.tar" "troupemq:$ARCH"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.arch }}
+          path: image-*.tar
+          if-no-files-found: error
+
   publish:
-    needs: [chart, tests, long-tests, archive]
+    needs: [chart, tests, long-tests, archive, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:
@@ -67,21 +103,27 @@ jobs:
           path: target/chart
       - uses: actions/download-artifact@v4
         with:
-          name: archive
+          pattern: archive-*
+          merge-multiple: true
           path: target/dist
-      - name: Build the image
-        run: |
-          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
-          docker build --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --tag "$image" .
-          test "$(docker run --rm "$image" version)" = "troupemq ${GITHUB_REF_NAME#v}"
-          echo "IMAGE=$image" >>"$GITHUB_ENV"
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: image-*
+          merge-multiple: true
+          path: target/images
       - name: Push the image and the chart
         env:
           TOKEN: ${{ github.token }}
         run: |
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          docker push "$IMAGE"
+          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
+          for arch in amd64 arm64; do
+            docker load --input "target/images/image-$arch.tar"
+            docker tag "troupemq:$arch" "$image-$arch"
+            docker push "$image-$arch"
+          done
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
           helm push target/chart/*.tgz "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
       - name: Create the release
         env:
