@@ -14,7 +14,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 status=0
 
-rclone mkdir "$remote"
+rclone mkdir --quiet "$remote"
 present=$(rclone lsf "$remote")
 # A backup that is "in progress" or "failed" has no usable file.
 ids=$(troupemq backup list | awk '$1 ~ /-scheduled$/ && $2 ~ /^(completed|restore)$/ { print $1 }')

@@ -88,7 +88,7 @@ impl Scheduler {
         wall_ms().saturating_sub(history.last_good_ms.or(history.first_attempt_ms).unwrap_or(self.started_ms))
     }
 
-    fn start_metrics(&self) -> prometheus::Result<()> {
+    fn start_metrics(&self) -> Result<(), Box<dyn std::error::Error>> {
         let age = Gauge::new("troupemq_backup_age_seconds", "The age of the last verified scheduled backup.")?;
         let interval = Gauge::new("troupemq_backup_interval_seconds", "The interval of the scheduled backups.")?;
         interval.set(self.settings.interval_ms as f64 / 1000.0);
