@@ -12,6 +12,7 @@ use crate::connectors::kafka::KafkaSettings;
 use crate::connectors::mongodb::MongoSettings;
 use crate::connectors::postgresql::{PostgresAuthSettings, PostgresSettings};
 use crate::connectors::webhook::WebhookSettings;
+use crate::edge::backup::ScheduleSettings;
 use crate::edge::sse::SseSettings;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::sys_topics::SysTopicsSettings;
@@ -22,6 +23,7 @@ use crate::sys_topics::SysTopicsSettings;
 pub fn schema() -> Schema {
     Schema::new()
         .with::<ResourceSettings>()
+        .with::<ScheduleSettings>()
         .with::<JwksSettings>()
         .with::<BuiltInSettings>()
         .with::<HttpAuthSettings>()
@@ -44,7 +46,46 @@ pub fn schema() -> Schema {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use super::*;
+    use crate::config::Config;
+    use crate::config::settings::HttpListenerKind;
+
+    const DEFAULT: &str = include_str!("../../config/default.xml");
+
+    fn parse(text: &str) -> Config {
+        schema().parse(text.as_bytes(), "config.xml", &|_| None).unwrap()
+    }
+
+    #[test]
+    fn a_copy_of_the_default_file_equals_the_built_in_configuration() {
+        let (built_in, console) = schema().embedded_default_and_console().unwrap();
+        let mut copy = parse(DEFAULT);
+        assert_eq!(copy.loaded.warnings, []);
+        let api = copy.loaded.settings.http.pop().unwrap();
+        assert_eq!(api.kind, HttpListenerKind::RestApi);
+        assert_eq!(console, Some(SocketAddr::new(api.bind_address, api.port)));
+        assert_eq!(console, "127.0.0.1:8888".parse().ok());
+        assert_eq!(copy.render(), built_in.render());
+        assert!(built_in.section::<PresenceSettings>().unwrap().enabled);
+    }
+
+    #[test]
+    fn built_in_users_that_nobody_can_add_get_a_warning() {
+        let users = DEFAULT.replace("</hivemq>", "<security><authentication><built-in/></authentication></security></hivemq>");
+        let with_role = |role: &str| {
+            let user = format!("<user><name>ann</name><password>secret</password><role>{role}</role></user>");
+            users.replace("</rest-api>", &format!("<auth><users>{user}</users></auth></rest-api>"))
+        };
+        assert_eq!(parse(&users).loaded.warnings, []);
+        assert_eq!(parse(&with_role("operator")).loaded.warnings, []);
+        let without_api = users.replace("<rest-api>", "<!--").replace("</rest-api>", "-->");
+        for (text, remedy) in [(without_api, "add <rest-api>"), (with_role("viewer"), "add <role>operator</role>")] {
+            let warnings = parse(&text).loaded.warnings;
+            assert!(warnings.len() == 1 && warnings[0].message.contains(remedy), "{warnings:?}");
+        }
+    }
 
     #[test]
     fn the_rules_of_all_sections_are_consistent() {
