@@ -2,6 +2,7 @@
 
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::session::QueueEntry;
+use troupemq_server::actor::publish::routing_time;
 use troupemq_server::consumer::Item;
 
 use super::NAME;
@@ -13,8 +14,7 @@ pub(super) async fn read(cluster: &Cluster, after: u64, max: usize) -> Result<Op
     local_queue::read(cluster, NAME, after, max).await.map_err(|Unreadable| unreadable())
 }
 
-/// For each message, the nanoseconds from `received_at_ms` to its routing, which the broker keeps in
-/// the entry's Subscription Identifiers. `None` if a node of an older release routed it.
+/// For each message, the nanoseconds from `received_at_ms` to its routing. `None` if a node of an older release routed it.
 pub(super) async fn routing_times(cluster: &Cluster, batch: &[Item]) -> Result<Vec<Option<u32>>, WriteError> {
     let positions: Vec<u64> = batch.iter().map(|item| item.id.position).collect();
     let runs: Vec<(u64, usize)> = positions.chunk_by(|one, next| one + 1 == *next).map(|run| (run[0], run.len())).collect();
@@ -28,7 +28,7 @@ pub(super) async fn routing_times(cluster: &Cluster, batch: &[Item]) -> Result<V
             max = (entries.len() * 2).clamp(1, length);
             for entry in entries {
                 if let Some(time) = usize::try_from(entry.seq - first).ok().and_then(|index| of_run.get_mut(index)) {
-                    *time = entry.subscription_ids.first().copied();
+                    *time = routing_time::of(&entry);
                 }
             }
             after = through;

@@ -176,7 +176,7 @@ impl Line {
         self.value("version", connect.protocol.name());
         self.value("cleanStart", connect.clean_start);
         self.value("keepAlive", connect.keep_alive);
-        self.optional("sessionExpiryInterval", properties.session_expiry_interval);
+        self.optional("sessionExpiryInterval", connect.session_expiry_interval());
         self.optional("receiveMaximum", properties.receive_maximum);
         self.optional("maximumPacketSize", properties.maximum_packet_size);
         if let Some(username) = &connect.username {
@@ -212,6 +212,9 @@ impl Line {
 
 #[cfg(test)]
 mod tests {
+    use troupemq_mqtt::ProtocolVersion;
+    use troupemq_mqtt::packet::ConnectProperties;
+
     use super::*;
 
     #[test]
@@ -225,6 +228,24 @@ mod tests {
         ] {
             assert_eq!(masked(text), expected);
         }
+    }
+
+    #[test]
+    fn the_connect_of_a_bridge_has_no_session_expiry_interval() {
+        let mut connect = Connect {
+            protocol: ProtocolVersion::V3_1_1,
+            clean_start: false,
+            keep_alive: 60,
+            client_id: "bridge".into(),
+            will: None,
+            username: None,
+            password: None,
+            properties: ConnectProperties::default(),
+        };
+        connect.mark_as_bridge();
+        let mut line = Line(String::new());
+        line.connect(&connect, false);
+        assert!(line.0.ends_with(" keepAlive=60"), "{}", line.0);
     }
 
     #[test]
