@@ -9,7 +9,6 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, SubmitError};
-use troupemq_core::replica::backup::Step;
 use troupemq_core::replica::{Command, Outcome, ShardId, State};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
@@ -100,7 +99,7 @@ impl Job {
             };
             match submitted {
                 Ok(outcome) => return Ok(outcome),
-                Err(error @ SubmitError::Unknown) if !is_idempotent(command) => return Err(error.into()),
+                Err(error @ SubmitError::Unknown) if !command.is_idempotent() => return Err(error.into()),
                 Err(SubmitError::Unavailable | SubmitError::Overloaded | SubmitError::Unknown) => {
                     retries.pause(SubmitError::Unavailable.into()).await?;
                 }
@@ -132,15 +131,5 @@ impl Job {
     /// Runs a future, unless the node stops first.
     pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> Result<T, BackupError> {
         self.runtime.block_on(self.stop.run_until_cancelled(future)).ok_or(BackupError::Stopping)
-    }
-}
-
-fn is_idempotent(command: &Command) -> bool {
-    match command {
-        Command::Restore(restore) => {
-            !restore.steps.iter().any(|step| matches!(step, Step::Entry { .. } | Step::GroupEntry { .. } | Step::Will { .. }))
-        }
-        // Of the latter, a restore submits only `AccessCommand::Insert`.
-        command => matches!(command, Command::TrimOutbox { .. } | Command::Consumer(_)),
     }
 }

@@ -81,3 +81,9 @@ fn an_extension_keeps_its_version_and_order_without_its_body() {
     assert_eq!(carrier.operation(), Operation::MalformedExtension);
     assert_eq!((carrier.since(), carrier.is_of_consumer(), carrier.adds_to()), (8, false, None));
 }
+
+#[test]
+fn idempotence_depends_on_the_operation_and_not_on_its_carrier() {
+    assert!(Command::from(AccessCommand::Insert(Vec::new())).is_idempotent());
+    assert!(!Command::from(AccessCommand::Begin { import: 1 }).is_idempotent());
+}

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use self::restore::Restore;
+use self::restore::{Restore, Step};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionFilter, SubscriptionIds, UserProperties};
+use crate::replica::access::AccessCommand;
 use crate::replica::channel::ChannelCommand;
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 use crate::replica::queues::{IN_FLIGHT_MAX, StoredLimits};
@@ -194,6 +195,19 @@ impl Command {
     #[doc(hidden)]
     pub fn no_op() -> Self {
         Self::TrimOutbox { through: Position::default() }
+    }
+
+    /// Whether the command is known to do no harm if it is applied twice. This covers the commands of a restore.
+    #[doc(hidden)]
+    pub fn is_idempotent(&self) -> bool {
+        let adds_message = |step: &Step| matches!(step, Step::Entry { .. } | Step::GroupEntry { .. } | Step::Will { .. });
+        if let Self::Restore(restore) = self {
+            !restore.steps.iter().any(adds_message)
+        } else if let Self::Consumer(command) = self {
+            matches!(command.operation(), Operation::Access(AccessCommand::Insert(_)))
+        } else {
+            matches!(self, Self::TrimOutbox { .. })
+        }
     }
 
     /// The cluster version that this command requires. Every member decodes it, so it must not be
