@@ -23,6 +23,7 @@ use crate::membership::{dead_voters, node_info, zones};
 use crate::protocol::control::Control;
 use crate::protocol::ids::{group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
+use crate::raft::type_config::Voters;
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::meta::Member;
@@ -509,7 +510,7 @@ impl Cluster {
         let node = &self.inner.node;
         let voters = |group: &Arc<Group>| {
             let membership = group.membership();
-            membership.voter_ids().filter_map(|id| Some(membership.get_node(&id)?.name.clone())).collect()
+            membership.voters().filter_map(|id| Some(membership.get_node(&id)?.name.clone())).collect()
         };
         Quorum::weakest(node.groups.iter().map(voters), |name| node.is_connected_to(node_id(name)))
     }

@@ -16,7 +16,6 @@ use crate::env::clock::monotonic_ms;
 use crate::env::socket::Listener;
 use crate::error::ClusterError;
 use crate::group::network::Network;
-use crate::group::restart_lease::RestartLease;
 use crate::group::stale_data::DataCheck;
 use crate::group::{Group, raft_config};
 use crate::hooks::Hooks;
@@ -121,7 +120,6 @@ impl ClusterState {
             longer_log: Arc::default(),
             data_check: Arc::clone(&data_check),
             is_quarantined: storage.quarantined().is_some_and(|damage| damage.affects(group)),
-            restart_lease: RestartLease::default(),
             applied: None,
         };
         let meta_store = storage.state(META_GROUP)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
+use openraft::{EntryPayload, Membership};
 
 use crate::env::clock::wall_ms;
 use crate::membership::bootstrap;
@@ -299,24 +299,12 @@ async fn the_next_leader_finishes_an_interrupted_membership_change() {
     let leader = nodes.iter().position(leads).unwrap();
     let removed = nodes[(leader + 1) % 3].cluster.node();
     let group = Arc::clone(&nodes[leader].cluster.groups()[1]);
-    // Simulates a leader that stops between the two steps. If both steps finish before the first is
-    // observed, the change is reversed and repeated.
-    let mut attempts = 0;
-    loop {
-        let raft = group.raft.clone();
-        let remove = ChangeMembers::RemoveVoters([removed].into());
-        let half = tokio::spawn(async move { raft.change_membership(remove, true).await.map(drop) });
-        while !group.is_joint() && !half.is_finished() {
-            tokio::task::yield_now().await;
-        }
-        half.abort();
-        if half.await.is_err_and(|error| error.is_cancelled()) && group.is_joint() {
-            break;
-        }
-        attempts += 1;
-        assert!(attempts < 50, "the second step is always faster");
-        wait_voters(&nodes[leader], 3).await;
-    }
+    // The first of the two steps in which older releases remove a voter.
+    let members = group.read_metrics(crate::state::members);
+    let old = members.keys().copied();
+    let sets = vec![old.clone().collect(), old.filter(|voter| *voter != removed).collect()];
+    group.raft.append_membership(Membership::new(sets, members).unwrap(), EntryPayload::Blank, []).await.unwrap();
+    wait_for("the second step", || !group.is_joint(), String::new).await;
     drop(group);
 
     // The one that was removed asks for its vote, and gets it when the change is through.

@@ -8,13 +8,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 
 use crate::raft::TypeConfig;
+use crate::raft::messages::Election;
 use crate::raft::rpc::{Request, Response};
-use crate::raft::type_config::{LogId, Vote};
+use crate::raft::type_config::{LogId, Vote, Voters};
 use crate::replica::{NodeId, since};
 
 use super::Group;
@@ -50,7 +51,7 @@ impl Group {
     pub async fn find_longer_log(&self) {
         let Some(transport) = &self.transport else { return };
         let ask = |peer: NodeId| async move {
-            let inquiry = Request::PreVote(VoteRequest::new(Vote::new(INQUIRY_TERM, self.node), None));
+            let inquiry = Request::PreVote(Election::new(Vote::new(INQUIRY_TERM, self.node), None));
             match transport.call(peer, self.index, inquiry, Duration::from_millis(self.lease_ms)).await {
                 Ok(Response::Vote(response)) => Some((response.last_log_id?, peer)),
                 _ => None,
@@ -69,7 +70,7 @@ impl Group {
             return None;
         }
         let metrics = self.metrics();
-        let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.node);
+        let is_voter = metrics.membership_config.voters().any(|voter| voter == self.node);
         let last_log_id = self.last_log_id().await.filter(|_| is_voter && !self.needs_snapshot());
         Some(Response::Vote(VoteResponse::new(metrics.vote, last_log_id, false)))
     }

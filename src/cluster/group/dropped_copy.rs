@@ -12,10 +12,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 
 use crate::env::blocking::blocking;
 use crate::raft::TypeConfig;
+use crate::raft::messages::AppendResponse;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::transfers::Transfers;
 use crate::raft::type_config::LogId;
@@ -51,10 +52,10 @@ impl Group {
     pub(super) async fn ask_for_snapshot(&self, from: NodeId, append: AppendEntriesRequest<TypeConfig>) -> Response {
         let heartbeat = AppendEntriesRequest { vote: append.vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         match self.execute_with_short_lease(from, Request::Append(heartbeat)).await {
-            Response::Append(AppendEntriesResponse::Success) if append.prev_log_id.is_some() => {
-                Response::Append(AppendEntriesResponse::Conflict)
+            Response::Append(AppendResponse::Success) if append.prev_log_id.is_some() => {
+                Response::Append(AppendResponse::Conflict)
             }
-            Response::Append(AppendEntriesResponse::Success) if !append.entries.is_empty() => Response::NeedsSnapshot,
+            Response::Append(AppendResponse::Success) if !append.entries.is_empty() => Response::NeedsSnapshot,
             response => response,
         }
     }

@@ -6,11 +6,9 @@ pub mod empty_replica;
 pub mod failover;
 pub mod network;
 pub mod placement;
-pub mod restart_lease;
 mod short_lease;
 mod silent_leader;
 pub mod stale_data;
-mod stalled_stream;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -35,7 +33,7 @@ use crate::raft::log_store::RaftLog;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedState, Machine, StateMachine};
 use crate::raft::transfers::Transfers;
-use crate::raft::type_config::{LogId, StoredMembership, Vote};
+use crate::raft::type_config::{LogId, StoredMembership, Vote, Voters};
 use crate::raft::{Raft, TypeConfig};
 use crate::replica::{NodeId, ShardId};
 use crate::settings::ClusterSettings;
@@ -48,7 +46,6 @@ use empty_replica::{TermReport, TermReports};
 use failover::Failovers;
 use network::Network;
 use placement::preferred_leader;
-use restart_lease::RestartLease;
 use short_lease::ShortLease;
 use stale_data::DataCheck;
 
@@ -60,7 +57,7 @@ const KEPT_ENTRIES: u64 = 5_000;
 /// A snapshot is also due after this many log bytes. The log is then purged up to the previous
 /// snapshot, so about twice as much is kept.
 pub const SNAPSHOT_LOG_BYTES: u64 = 32 * 1024 * 1024;
-/// Interval of checks for contact with the leader, which openraft's metrics do not report.
+/// Interval of checks for contact with the leader. Its loss does not change openraft's metrics.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of log position checks while the log grows. Each entry changes the metrics several
 /// times.
@@ -135,7 +132,6 @@ pub struct Group {
     /// Locked while this replica votes against a silent leader. Appends are refused meanwhile,
     /// because an acknowledgement would renew that leader's lease.
     deposing: RwLock<()>,
-    restart_lease: RestartLease,
     failovers: Mutex<Failovers>,
 }
 
@@ -158,7 +154,7 @@ fn read_by_all(metrics: &RaftMetrics<TypeConfig>) -> u64 {
 /// The index of the entry that made this node the only member, if it is the only one.
 fn alone_since(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
     let stored = &metrics.membership_config;
-    let is_alone = stored.nodes().map(|(&id, _)| id).eq([node]) && stored.voter_ids().eq([node]);
+    let is_alone = stored.nodes().map(|(&id, _)| id).eq([node]) && stored.voters().eq([node]);
     is_alone.then(|| stored.log_id().as_ref().map_or(0, |id| id.index()))
 }
 
@@ -192,19 +188,17 @@ impl Group {
         let transport = network.transport.clone();
         let transfers = Transfers::new(index, Arc::clone(&state));
         let serving = Arc::new(AtomicBool::new(false));
-        let (stored, log) = (Arc::clone(&log), RaftLog::new(log));
+        let log = RaftLog::new(log);
         let failed = |error| ClusterError::Raft(format!("group {}: {error}", group_name(index)));
         let unloaded = |error: std::io::Error| error.downcast().map_or_else(failed, ClusterError::Storage);
-        let machine = StateMachine::new(machine, state, stored, Arc::clone(&serving)).await.map_err(unloaded)?;
-        machine.check_no_gap(index, &log).map_err(unloaded)?;
+        let machine = StateMachine::new(machine, state, log.clone(), Arc::clone(&serving)).await.map_err(unloaded)?;
+        machine.check_no_gap(index).map_err(unloaded)?;
         let applied = machine.applied();
         if let Some(last_applied) = applied.last_applied().filter(|_| !may_vote.load(Ordering::Relaxed)) {
             log.remove_superseded(last_applied).await.map_err(failed)?;
             log.restore_vote(last_applied).await.map_err(failed)?;
         }
-        let vote = log.clone().read_vote().await.map_err(failed)?;
-        let restart_lease = RestartLease::new(node, vote, monotonic_ms().saturating_add(lease_ms));
-        let network = Network { restart_lease, applied: Some(Arc::clone(&applied)), ..network };
+        let network = Network { applied: Some(Arc::clone(&applied)), ..network };
         let raft = Raft::build(node, config, network, log.clone(), machine)
             .await
             .map_err(|error| ClusterError::Raft(format!("{}: {error}", group_name(index))))?;
@@ -233,7 +227,6 @@ impl Group {
             lease_ms,
             short_lease: (index != META_GROUP).then(|| ShortLease::new(silence_ms)),
             deposing: RwLock::default(),
-            restart_lease,
             failovers: Mutex::default(),
         }))
     }
@@ -269,7 +262,18 @@ impl Group {
     /// Sets whether this replica stands for election. A current leader keeps leading until it
     /// transfers.
     pub fn set_may_lead(&self, may: bool) {
-        self.raft.runtime_config().elect(may);
+        // Setting a switch wakes Raft's task, even if the value is the same.
+        let switches = self.raft.runtime_config();
+        if switches.is_elect_enabled() != may {
+            switches.elect(may);
+        }
+    }
+
+    fn set_heartbeat_timer(&self, runs: bool) {
+        let switches = self.raft.runtime_config();
+        if switches.is_tick_enabled() != runs {
+            switches.tick(runs);
+        }
     }
 
     pub fn set_counts_from(&self, index: u64) {
@@ -376,7 +380,7 @@ impl Group {
         }
         let replication = metrics.replication.as_ref()?;
         let voters: BTreeSet<NodeId> =
-            metrics.membership_config.voter_ids().filter(|&voter| voter != self.node && connected(voter)).collect();
+            metrics.membership_config.voters().filter(|&voter| voter != self.node && connected(voter)).collect();
         let preferred = preferred_leader(self.index, &voters);
         voters.into_iter().max_by_key(|voter| (replication.get(voter).copied().flatten(), Some(*voter) == preferred))
     }
@@ -441,9 +445,6 @@ impl Group {
         if self.longer_log.blocks(&request) {
             return Response::Refused("another reachable replica has a longer log".to_owned());
         }
-        if self.restart_lease.blocks(&request, monotonic_ms()) {
-            return Response::Refused("this replica has just restarted, and its leader's lease may still be valid".to_owned());
-        }
         let chunk = matches!(request, Request::SnapshotChunk { .. } | Request::SnapshotOffer { .. });
         let term = match &request {
             Request::Append(append) => Some(append.vote.leader_id().term),
@@ -482,16 +483,19 @@ impl Group {
     }
 
     /// Keeps the leader view up to date and calls `changed` when `leads` changes. Suspends Raft's
-    /// ticks while this node leads as the only member. Runs until the group or the node stops.
+    /// heartbeat timer while this node leads as the only member. Runs until the group or the node stops.
     pub async fn watch_leader(self: Arc<Self>, cancel: CancellationToken, changed: impl Fn(bool) + Send + 'static) {
         use openraft::async_runtime::watch::WatchReceiver;
         let mut metrics = self.raft.metrics();
         let mut leadership = self.raft.server_metrics();
+        let mut vote = self.raft.watch_vote_progress();
         let mut led = false;
         let mut seen = None;
         loop {
             self.transfers.forget_idle();
             self.offer_wanted_snapshot().await;
+            // A new vote is reported just before the metrics show it.
+            let shows_vote = vote.get() == Some(self.read_metrics(|metrics| metrics.vote));
             let (view, read, progress, is_alone) = {
                 let metrics = metrics.borrow_watched();
                 let alone = alone_since(self.node, &metrics);
@@ -499,12 +503,11 @@ impl Group {
                 let progress = (metrics.last_log_index, metrics.last_applied);
                 (self.leader_view(&metrics), read_by_all(&metrics), progress, alone.is_some())
             };
-            // A tick only starts elections and sends heartbeats, so a leader without other members needs none.
-            // A change of the members or of the leader wakes this loop, which resumes the ticks.
-            self.raft.runtime_config().tick(!(is_alone && view.leads));
+            // A change of the members or of the leader wakes this loop, which resumes the timer.
+            self.set_heartbeat_timer(!(is_alone && view.leads));
             let moves = seen.replace(progress) != Some(progress);
             self.log.release(read);
-            let mut is_stable = view.caught_up && view.reachable;
+            let mut is_stable = shows_vote && view.caught_up && view.reachable;
             self.view.send_if_modified(|known| {
                 // A change of the timestamps alone does not wake the watchers.
                 let timeless = |view: LeaderView| LeaderView { reachable_ms: 0, contact_ms: 0, ..view };
@@ -518,12 +521,19 @@ impl Group {
                 led = view.leads;
                 changed(led);
             }
-            // openraft's metrics change on every tick (25 per second with the default heartbeat),
-            // even when idle.
             let due = aligned_deadline(if is_stable && moves { PROGRESS_POLL_INTERVAL } else { POLL_INTERVAL });
             let lease_ends = self.short_lease.as_ref().and_then(|lease| lease.remaining_ms(monotonic_ms()));
             let due = lease_ends.map_or(due, |ms| due.min(time::Instant::now() + Duration::from_millis(ms)));
-            let changed_at_all = async { if is_stable { leadership.changed().await } else { metrics.changed().await } };
+            // The metrics change with every append and heartbeat, and so do a follower's server metrics.
+            let changed_at_all = async {
+                if !is_stable {
+                    metrics.changed().await
+                } else if view.leader == Some(self.node) {
+                    leadership.changed().await
+                } else {
+                    vote.changed().await
+                }
+            };
             let is_over = tokio::select! {
                 biased;
                 polled = timeout_at(due, changed_at_all) => matches!(polled, Ok(Err(_))),
@@ -575,13 +585,13 @@ impl Group {
     /// Monotonic time at or after which every other voter received something from this node, or 0.
     fn heard_by_all_ms(&self, metrics: &RaftMetrics<TypeConfig>) -> u64 {
         let Some(transport) = &self.transport else { return 0 };
-        let others = metrics.membership_config.voter_ids().filter(|voter| *voter != self.node);
+        let others = metrics.membership_config.voters().filter(|voter| *voter != self.node);
         others.map(|voter| transport.heard_by_ms(voter)).min().unwrap_or(0)
     }
 
     /// Age of the newest append that a majority acknowledged. 0 for a single voter.
     fn acked_ms_ago(&self, metrics: &RaftMetrics<TypeConfig>) -> u64 {
-        if metrics.membership_config.voter_ids().all(|voter| voter == self.node) {
+        if metrics.membership_config.voters().all(|voter| voter == self.node) {
             return 0;
         }
         let ago = metrics.last_quorum_acked.map(|acked| acked.elapsed());
@@ -666,8 +676,8 @@ impl Group {
             last_log_index: metrics.last_log_index.unwrap_or(0),
             applied_index: metrics.last_applied.map_or(0, |id| id.index()),
             snapshot_index: metrics.snapshot.map_or(0, |id| id.index()),
-            voters: metrics.membership_config.voter_ids().collect(),
-            learners: metrics.membership_config.membership().learner_ids().collect(),
+            voters: metrics.membership_config.voters().collect(),
+            learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
             lag: self.lag(),
             changing: self.is_joint() || self.applied_membership().is_none(),
             leader_changes: self.failovers.lock().changes(),
@@ -690,18 +700,16 @@ pub fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterErr
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
         max_in_snapshot_log_to_keep: kept_entries,
-        replication_lag_threshold: snapshot_entries * 2,
         purge_batch_size: kept_entries.min(256),
         enable_pre_vote: Some(true),
-        // A restarted leader may hold less than it had applied, so it must be re-elected and append
-        // an entry of its new term.
+        // A restarted leader would stand at once and without a pre-vote, which could depose its successor.
         enable_leader_restore: Some(false),
         // A node that lost its volume, or stores data in memory, returns empty under the same name
         // and is refilled.
         allow_log_reversion: Some(true),
         // Per-entry timings, which are not used.
         log_stage_capacity: Some(8),
-        backoff: "50ms 100ms ...1s".to_owned(),
+        backoff: Some("50ms 100ms ...1s".to_owned()),
         ..Config::default()
     };
     let config = config.validate().map_err(|error| ClusterError::Raft(error.to_string()))?;

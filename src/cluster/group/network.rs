@@ -11,14 +11,13 @@ use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use crate::env::blocking::blocking;
-use crate::env::clock::monotonic_ms;
 use crate::env::random;
 use crate::protocol::ids::group_name;
 use crate::raft::rpc::{Request, Response};
@@ -30,12 +29,10 @@ use crate::replica::{NodeId, since};
 use crate::transport::{CallError, Transport};
 
 use super::accepted_loss::LongerLog;
-use super::restart_lease::RestartLease;
 use super::stale_data::DataCheck;
-use super::stalled_stream::until_stalled;
 
-/// Minimum timeout of an append with entries, which may wait for a busy disk. A broken link fails
-/// it at once.
+/// Minimum timeout of an append, which may wait for a busy disk. A broken link fails it at once.
+/// It also applies to a heartbeat, whose late response still renews the lease.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// Appends in flight per group and peer. Those of all groups must fit into a link's queue.
 const APPENDS_IN_FLIGHT_MAX: usize = 8;
@@ -45,9 +42,9 @@ const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Timeout for sending one chunk and writing it to a busy disk. The whole transfer has no limit.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
-type AppendError = RPCError<TypeConfig>;
+type RpcError = RPCError<TypeConfig>;
 /// Responses to a stream of appends, in request order.
-type Appended<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, AppendError>>;
+type Appended<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>;
 
 /// Creates the RPC clients of one group. A single node has no transport and needs none.
 pub struct Network {
@@ -60,8 +57,6 @@ pub struct Network {
     pub data_check: Arc<DataCheck>,
     /// The stored replica is damaged, and an empty one stands in for it (`membership::refill`).
     pub is_quarantined: bool,
-    /// Set by `Group::start`.
-    pub restart_lease: RestartLease,
     /// Set by `Group::start`.
     pub applied: Option<Arc<AppliedState>>,
 }
@@ -82,7 +77,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             may_vote,
             longer_log: Arc::clone(&self.longer_log),
             data_check: Arc::clone(&self.data_check),
-            restart_lease: self.restart_lease,
             applied: self.applied.clone(),
         }
     }
@@ -97,7 +91,6 @@ pub struct Caller {
     may_vote: Arc<AtomicBool>,
     longer_log: Arc<LongerLog>,
     data_check: Arc<DataCheck>,
-    restart_lease: RestartLease,
     applied: Option<Arc<AppliedState>>,
 }
 
@@ -111,9 +104,6 @@ impl Caller {
         }
         if self.longer_log.blocks(&request) {
             return Err(Unreachable::from_string("another reachable replica has a longer log").into());
-        }
-        if self.restart_lease.blocks(&request, monotonic_ms()) {
-            return Err(Unreachable::from_string("the previous leader's lease may still be valid").into());
         }
         let Some(transport) = &self.transport else {
             return Err(Unreachable::from_string("no peer transport").into());
@@ -139,7 +129,7 @@ impl Caller {
         &'s self,
         rpc: AppendEntriesRequest<TypeConfig>,
         timeout: Duration,
-    ) -> BoxFuture<'s, Result<StreamAppendResult<TypeConfig>, AppendError>> {
+    ) -> BoxFuture<'s, Result<AppendResult<TypeConfig>, RpcError>> {
         let prev = rpc.prev_log_id;
         let last = rpc.entries.last().map_or(prev, |entry| Some(entry.log_id()));
         let mut call = self.call(RPCTypes::AppendEntries, Request::Append(rpc), timeout).boxed();
@@ -151,8 +141,7 @@ impl Caller {
                 None => call.await?,
             };
             match answer {
-                Response::Append(AppendEntriesResponse::Conflict) if prev.is_none() => Err(wrong_answer()),
-                Response::Append(response) => Ok(response.into_stream_result(prev, last)),
+                Response::Append(response) => response.into_result(prev, last).ok_or_else(wrong_answer),
                 _ => Err(wrong_answer()),
             }
         }
@@ -237,24 +226,20 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIMEOUT_MIN) };
-        match self.call(RPCTypes::AppendEntries, Request::Append(rpc), timeout).await? {
-            Response::Append(response) => Ok(response),
-            _ => Err(wrong_answer()),
-        }
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        self.begin_append(rpc, option.hard_ttl().max(APPEND_TIMEOUT_MIN)).await
     }
 
     /// Pipelines appends while earlier ones wait for the follower's flush. Its next flush then
     /// covers them all, and commit updates do not wait for a flush. The peer handles appends in
     /// connection order. Responses are matched by id and yielded in request order.
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Result<Appended<'s>, AppendError>>
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Result<Appended<'s>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let this: &'s Self = self;
         let timeout = option.hard_ttl().max(APPEND_TIMEOUT_MIN);
-        let answers = until_stalled(input).map(move |rpc| this.begin_append(rpc, timeout)).buffered(APPENDS_IN_FLIGHT_MAX);
+        let answers = input.map(move |rpc| this.begin_append(rpc, timeout)).buffered(APPENDS_IN_FLIGHT_MAX);
         let answers = stream::unfold(Some(answers.boxed()), |answers| async {
             let mut answers = answers?;
             let answer = answers.next().await?;
@@ -270,7 +255,7 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.call(RPCTypes::Vote, Request::Vote(rpc), option.hard_ttl()).await? {
+        match self.call(RPCTypes::Vote, Request::Vote(rpc.into()), option.hard_ttl()).await? {
             Response::Vote(response) => Ok(response),
             _ => Err(wrong_answer()),
         }
@@ -281,7 +266,7 @@ impl RaftNetworkV2<TypeConfig> for Caller {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.call(RPCTypes::Vote, Request::PreVote(rpc), option.hard_ttl()).await? {
+        match self.call(RPCTypes::Vote, Request::PreVote(rpc.into()), option.hard_ttl()).await? {
             Response::Vote(response) => Ok(response),
             _ => Err(wrong_answer()),
         }

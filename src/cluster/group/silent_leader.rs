@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use openraft::raft::VoteRequest;
 use openraft::storage::RaftLogStorage;
 
-use crate::env::clock::monotonic_ms;
-use crate::raft::TypeConfig;
+use crate::raft::messages::Election;
 use crate::raft::rpc::{Request, Response, execute};
-use crate::raft::type_config::Vote;
+use crate::raft::type_config::{Vote, Voters};
 use crate::replica::{NodeId, since};
 
 use super::Group;
@@ -50,12 +48,11 @@ impl Group {
                 Response::Refused("this replica is voting to replace a silent leader".to_owned())
             }
             Request::PreVote(election) => {
-                let (term, last_log_id) = (election.vote.leader_id.term, election.last_log_id);
                 let mut response = run(Request::PreVote(election)).await;
                 if let Response::Vote(own) = &mut response
                     && self.is_released_from(&own.vote)
                 {
-                    own.vote_granted |= term > own.vote.leader_id.term && last_log_id >= own.last_log_id;
+                    own.vote_granted |= election.wins_without_lease(own);
                 }
                 response
             }
@@ -74,7 +71,7 @@ impl Group {
     pub async fn stand_against(&self, leader: NodeId) -> bool {
         let Some(vote) = self.current_vote().await else { return false };
         let Ok(log) = self.log.clone().get_log_state().await else { return false };
-        let election = VoteRequest::new(Vote::new(vote.leader_id.term + 1, self.node), log.last_log_id);
+        let election = Election::new(Vote::new(vote.leader_id.term + 1, self.node), log.last_log_id);
         if !vote.is_committed() || vote.leader_id.node_id != leader || !self.wins_pre_vote(election, leader).await {
             return false;
         }
@@ -88,10 +85,10 @@ impl Group {
     }
 
     /// Asks the voters other than the leader. openraft's pre-vote would wait for the Raft lease.
-    async fn wins_pre_vote(&self, election: VoteRequest<TypeConfig>, leader: NodeId) -> bool {
+    async fn wins_pre_vote(&self, election: Election, leader: NodeId) -> bool {
         let request = Request::PreVote(election);
         let Some(transport) = &self.transport else { return false };
-        if !self.may_vote() || self.restart_lease.blocks(&request, monotonic_ms()) {
+        if !self.may_vote() {
             return false;
         }
         let membership = self.membership();
@@ -100,7 +97,7 @@ impl Group {
             async move { (voter, call.await) }
         };
         let mut answers: FuturesUnordered<_> =
-            membership.voter_ids().filter(|voter| ![self.node, leader].contains(voter)).map(ask).collect();
+            membership.voters().filter(|voter| ![self.node, leader].contains(voter)).map(ask).collect();
         let mut granted = BTreeSet::from([self.node]);
         while let Some((voter, answer)) = answers.next().await {
             if matches!(answer, Ok(Response::Vote(response)) if response.vote_granted) {

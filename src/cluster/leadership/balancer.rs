@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::group::placement::preferred_leader;
+use crate::raft::type_config::Voters;
 use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::visibility::tracker::Tracker;
@@ -64,8 +65,7 @@ fn should_lead(node: &ClusterState, group: &Group) -> Option<NodeId> {
         return None;
     }
     let metrics = group.metrics();
-    let voters: BTreeSet<NodeId> =
-        metrics.membership_config.voter_ids().filter(|voter| !drain::is_draining(node, *voter)).collect();
+    let voters: BTreeSet<NodeId> = metrics.membership_config.voters().filter(|voter| !drain::is_draining(node, *voter)).collect();
     let preferred = preferred_leader(group.index, &voters).filter(|preferred| *preferred != node.id)?;
     let matched = metrics.replication.as_ref()?.get(&preferred).copied().flatten()?.index();
     let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use crate::env::clock::monotonic_ms;
 use crate::group::Group;
 use crate::protocol::control::Control;
+use crate::raft::type_config::Voters;
 use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::visibility::lag::behind_ms;
@@ -165,7 +166,7 @@ impl Congestion {
         };
         let mut has_asked = false;
         for group in stalled_shards(node, leader) {
-            let Some(to) = group.membership().voter_ids().find(is_fit) else { continue };
+            let Some(to) = group.membership().voters().find(is_fit) else { continue };
             tracing::warn!(
                 group = group.name(),
                 leader = node.name_of(leader),

@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use crate::env::clock::monotonic_ms;
 use crate::group::Group;
 use crate::group::placement::preferred_leader;
+use crate::raft::type_config::Voters;
 use crate::replica::NodeId;
 use crate::state::ClusterState;
 
@@ -55,7 +56,7 @@ fn leader_to_replace(node: &ClusterState, group: &Group) -> Option<NodeId> {
     let leader = group.view().leader?;
     let overdue_ms = group.overdue_ms(leader)?;
     let may_lead = |voter: &NodeId| *voter != leader && !drain::is_draining(node, *voter);
-    let order = candidates(group.index, &group.membership().voter_ids().filter(may_lead).collect());
+    let order = candidates(group.index, &group.membership().voters().filter(may_lead).collect());
     let (turn, _) = (0..).zip(order).find(|(_, voter)| *voter == node.id)?;
     (overdue_ms >= turn * STAGGER_MS).then_some(leader)
 }

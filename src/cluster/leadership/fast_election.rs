@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use crate::group::Group;
 use crate::group::placement::preferred_leader;
 use crate::protocol::control::{Control, LogEnd, LogEnds};
+use crate::raft::type_config::Voters;
 use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::transport::Transport;
@@ -128,7 +129,7 @@ pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
 }
 
 fn is_reported_by_majority(node: &ClusterState, peer: NodeId) -> bool {
-    let voters = node.meta_group().membership().voter_ids().collect();
+    let voters = node.meta_group().membership().voters().collect();
     is_majority(&voters, peer, |voter| node.failure_reports.of(peer).contains_key(&voter))
 }
 
@@ -145,7 +146,7 @@ fn leaderless<'a>(node: &'a ClusterState, gone: NodeId, attempts: &mut BTreeMap<
         // Several peers can be gone at once. Only the one that led paces the group's elections.
         let is_being_replaced = attempts.get(&group.index).is_some_and(|tried| tried.of == gone);
         let led = metrics.current_leader.map_or(is_being_replaced, |leader| leader == gone);
-        if led && metrics.membership_config.voter_ids().any(|voter| voter == node.id) {
+        if led && metrics.membership_config.voters().any(|voter| voter == node.id) {
             leaderless.push(group);
         } else if !led && is_being_replaced {
             attempts.remove(&group.index);
@@ -173,7 +174,7 @@ fn replace_leader(
     attempts: &mut BTreeMap<u16, Attempts>,
 ) {
     let metrics = group.metrics();
-    let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
+    let voters: BTreeSet<NodeId> = metrics.membership_config.voters().collect();
     let ends = reports.iter().filter_map(|(from, log_ends)| Some((*from, *log_ends.get(&group.index)?)));
     let is_last_choice = |voter| drain::is_draining(node, voter) || successor::is_lagging(node, voter);
     let candidates = candidates(group.index, &voters, gone, &ends.collect(), is_last_choice);

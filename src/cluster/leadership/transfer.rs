@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::group::Group;
 use crate::protocol::control::{Control, LeaderId};
 use crate::protocol::ids::{group_name, node_id};
+use crate::raft::type_config::Voters;
 use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::{leaderless, names, reachability};
@@ -161,7 +162,7 @@ fn member(node: &ClusterState, name: &str) -> Result<NodeId, String> {
 }
 
 fn check_voter(node: &ClusterState, group: &Group, to: NodeId) -> Result<(), String> {
-    if group.membership().voter_ids().any(|voter| voter == to) {
+    if group.membership().voters().any(|voter| voter == to) {
         return Ok(());
     }
     Err(format!("{} is not a voter of group {} and cannot lead it", node.name_of(to), group_name(group.index)))

@@ -25,6 +25,7 @@ use crate::group::placement::{Candidates, placement};
 use crate::protocol::control::Control;
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
+use crate::raft::type_config::Voters;
 use crate::replica::{NodeId, since};
 use crate::state::{ClusterState, members};
 
@@ -320,7 +321,7 @@ pub(crate) async fn elect(node: &ClusterState) -> Result<(), ClusterError> {
 /// A single voter need not wait for an election timeout after a restart.
 async fn elect_if_sole_voter(node: &ClusterState) -> Result<(), ClusterError> {
     for group in &node.groups {
-        let voters: Vec<NodeId> = group.membership().voter_ids().collect();
+        let voters: Vec<NodeId> = group.membership().voters().collect();
         if voters == [node.id] {
             group.raft.trigger().elect(false).await.map_err(|error| ClusterError::Raft(error.to_string()))?;
         }

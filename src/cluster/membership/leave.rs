@@ -15,6 +15,7 @@ use crate::group::Group;
 use crate::leadership::drain;
 use crate::protocol::control::Control;
 use crate::protocol::ids::group_name;
+use crate::raft::type_config::Voters;
 use crate::replica::meta::MetaCommand;
 use crate::replica::{NodeId, since};
 use crate::state::queries::{propose_meta, reachability};
@@ -87,7 +88,7 @@ fn check_group(node: &ClusterState, group: &Group) -> Result<(), LeaveError> {
     if group.view().reachable_leader().is_none() {
         return Err(LeaveError::Leaderless { group: name(), reach: reachability(node) });
     }
-    let voters: Vec<NodeId> = metrics.membership_config.voter_ids().filter(|voter| *voter != node.id).collect();
+    let voters: Vec<NodeId> = metrics.membership_config.voters().filter(|voter| *voter != node.id).collect();
     if voters.is_empty() {
         // This includes a group that no other node has joined yet.
         return Err(if known.len() == 1 { LeaveError::Alone } else { LeaveError::OnlyVoter { group: name() } });

@@ -61,6 +61,7 @@ use crate::group::{Group, empty_replica};
 use crate::protocol::control::{Control, LeaderId};
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
+use crate::raft::type_config::Voters;
 use crate::replica::meta::{Member, MetaCommand};
 use crate::replica::{NodeId, since};
 use crate::state::queries::propose_meta;
@@ -398,6 +399,7 @@ pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Opti
 
 /// Completes joint membership changes that were left after their first step, in the groups this
 /// node leads. Until then, a commit needs majorities of both the old and the new voters.
+/// Older releases take two steps even to add or remove one voter.
 fn finish_changes(node: &ClusterState) {
     for group in node.groups.iter().filter(|group| group.view().leads && group.is_joint()) {
         let Some(change) = group.begin_change() else { continue };
@@ -417,7 +419,7 @@ fn finish_changes(node: &ClusterState) {
 /// Sends `Control::Counted` to an empty peer, once its learner role in this group is committed.
 fn send_counted(node: &ClusterState, group: &Group, peer: NodeId, process: u64) {
     let metrics = group.metrics();
-    let is_learner = members(&metrics).contains_key(&peer) && !metrics.membership_config.voter_ids().any(|voter| voter == peer);
+    let is_learner = members(&metrics).contains_key(&peer) && !metrics.membership_config.voters().any(|voter| voter == peer);
     if let (true, Some(index), Some(transport)) = (is_learner, group.applied_membership(), &node.transport) {
         transport.send_control(peer, Control::Counted { group: group.index, index, process });
     }
@@ -448,7 +450,7 @@ async fn admit_to(group: &Group, id: NodeId, peer: PeerNode, empty: bool, promot
         }
         Some(_) => {}
     }
-    let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
+    let voters: BTreeSet<NodeId> = metrics.membership_config.voters().collect();
     if empty {
         if voters.contains(&id) {
             tracing::warn!(

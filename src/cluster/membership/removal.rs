@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::group::Group;
 use crate::protocol::control::Control;
+use crate::raft::type_config::Voters;
 use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
 use crate::state::queries::{leaderless, names, propose_meta, reachability};
@@ -127,7 +128,7 @@ async fn remove_from(group: &Group, id: NodeId, name: &str) -> Result<(), String
     if !members(&metrics).contains_key(&id) {
         return Ok(());
     }
-    let votes = metrics.membership_config.voter_ids().any(|voter| voter == id);
+    let votes = metrics.membership_config.voters().any(|voter| voter == id);
     let change = if votes { ChangeMembers::RemoveVoters([id].into()) } else { ChangeMembers::RemoveNodes([id].into()) };
     tracing::info!(group = group.name(), node = name, "removing a member");
     group.raft.change_membership(change, false).await.map_err(|error| error.to_string())?;

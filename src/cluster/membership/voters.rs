@@ -19,6 +19,7 @@ use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::group::placement::{Candidates, VOTERS_MAX, placement};
 use crate::leadership::drain;
+use crate::raft::type_config::Voters;
 use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::voters;
@@ -79,7 +80,7 @@ fn next_surplus(voters: &BTreeSet<NodeId>, placed: &BTreeSet<NodeId>, is_availab
 /// the leader.
 fn candidates(node: &ClusterState, group: &Group, asking: NodeId) -> Candidates {
     let membership = group.membership();
-    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+    let voters: BTreeSet<NodeId> = membership.voters().collect();
     let is_alive = |id: &NodeId| if *id == asking { Some(true) } else { node.meta.member(*id).map(|member| member.alive) };
     Candidates {
         members: membership.nodes().map(|(&id, _)| id).filter(|id| voters.contains(id) || is_alive(id) == Some(true)).collect(),

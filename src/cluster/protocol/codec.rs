@@ -53,7 +53,20 @@ pub fn decode_small<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode_within::<T, SMALL_BYTES_MAX>(bytes)
 }
 
+/// Decodes the first fields of a value.
+pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    decode_start::<T, DECODED_BYTES_MAX>(bytes).map(|(value, _)| value)
+}
+
 fn decode_within<T: DeserializeOwned, const BYTES_MAX: usize>(bytes: &[u8]) -> io::Result<T> {
+    match decode_start::<T, BYTES_MAX>(bytes)? {
+        (value, 0) => Ok(value),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "trailing bytes")),
+    }
+}
+
+/// Also returns the number of bytes after the value.
+fn decode_start<T: DeserializeOwned, const BYTES_MAX: usize>(bytes: &[u8]) -> io::Result<(T, usize)> {
     let Some((&version, body)) = bytes.split_first() else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "empty encoding"));
     };
@@ -64,10 +77,7 @@ fn decode_within<T: DeserializeOwned, const BYTES_MAX: usize>(bytes: &[u8]) -> i
     let config = bincode::config::standard().with_limit::<BYTES_MAX>();
     let (value, read) =
         bincode::serde::decode_from_slice(body, config).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    if read != body.len() {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "trailing bytes"));
-    }
-    Ok(value)
+    Ok((value, body.len() - read))
 }
 
 #[cfg(test)]

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 use openraft::type_config::alias::LeaderIdOf;
 use openraft::vote::RaftLeaderId;
@@ -150,6 +149,30 @@ enum WirePayload {
     Membership(WireMembership),
 }
 
+/// The start of a `WireEntry`.
+#[derive(Deserialize)]
+struct WireHeader {
+    log_id: WireLogId,
+    kind: WireKind,
+}
+
+#[derive(Deserialize)]
+enum WireKind {
+    Blank,
+    Normal,
+    Membership(WireMembership),
+}
+
+/// Decodes an entry without its commands, as `type_config::header` returns it.
+pub fn decode_header(bytes: &[u8]) -> io::Result<Entry> {
+    let WireHeader { log_id, kind } = codec::decode_prefix(bytes)?;
+    let payload = match kind {
+        WireKind::Blank | WireKind::Normal => WirePayload::Blank,
+        WireKind::Membership(membership) => WirePayload::Membership(membership),
+    };
+    Entry::from_wire(WireEntry { log_id, payload })
+}
+
 impl Encoded for Entry {
     type Wire = WireEntry;
 
@@ -222,63 +245,6 @@ impl Encoded for AppendEntriesRequest<TypeConfig> {
             prev_log_id: Encoded::from_wire(wire.prev_log_id)?,
             entries: wire.entries.into_iter().map(Entry::from_wire).collect::<io::Result<_>>()?,
             leader_commit: Encoded::from_wire(wire.leader_commit)?,
-        })
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub enum WireAppendResponse {
-    Success,
-    PartialSuccess(Option<WireLogId>),
-    Conflict,
-    HigherVote(WireVote),
-}
-
-impl Encoded for AppendEntriesResponse<TypeConfig> {
-    type Wire = WireAppendResponse;
-
-    fn to_wire(&self) -> WireAppendResponse {
-        match self {
-            Self::Success => WireAppendResponse::Success,
-            Self::PartialSuccess(last) => WireAppendResponse::PartialSuccess(last.to_wire()),
-            Self::Conflict => WireAppendResponse::Conflict,
-            Self::HigherVote(vote) => WireAppendResponse::HigherVote(vote.to_wire()),
-        }
-    }
-
-    fn from_wire(wire: WireAppendResponse) -> io::Result<Self> {
-        Ok(match wire {
-            WireAppendResponse::Success => Self::Success,
-            WireAppendResponse::PartialSuccess(last) => Self::PartialSuccess(Encoded::from_wire(last)?),
-            WireAppendResponse::Conflict => Self::Conflict,
-            WireAppendResponse::HigherVote(vote) => Self::HigherVote(Encoded::from_wire(vote)?),
-        })
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct WireVoteRequest {
-    vote: WireVote,
-    last_log_id: Option<WireLogId>,
-    leadership_transfer: bool,
-}
-
-impl Encoded for VoteRequest<TypeConfig> {
-    type Wire = WireVoteRequest;
-
-    fn to_wire(&self) -> WireVoteRequest {
-        WireVoteRequest {
-            vote: self.vote.to_wire(),
-            last_log_id: self.last_log_id.to_wire(),
-            leadership_transfer: self.leadership_transfer,
-        }
-    }
-
-    fn from_wire(wire: WireVoteRequest) -> io::Result<Self> {
-        Ok(Self {
-            vote: Encoded::from_wire(wire.vote)?,
-            last_log_id: Encoded::from_wire(wire.last_log_id)?,
-            leadership_transfer: wire.leadership_transfer,
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::*;
+use crate::raft::messages::{AppendResponse, Election};
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::AppliedMarker;
 use crate::replica::meta::MetaCommand;
@@ -38,8 +39,8 @@ fn append() -> AppendEntriesRequest<TypeConfig> {
     AppendEntriesRequest { vote: vote(), prev_log_id: None, entries: vec![blank()], leader_commit: Some(log_id()) }
 }
 
-fn vote_request() -> VoteRequest<TypeConfig> {
-    VoteRequest { vote: Vote::new(3, 7), last_log_id: Some(log_id()), leadership_transfer: true }
+fn vote_request() -> Election {
+    Election { vote: Vote::new(3, 7), last_log_id: Some(log_id()), leadership_transfer: true }
 }
 
 #[track_caller]
@@ -51,14 +52,12 @@ fn assert_bytes(bytes: &[u8], expected: &str) {
     assert_eq!(hex, format!("01{}", expected.replace(' ', "")));
 }
 
-/// Checks both directions. It also checks the expected bytes against the serialisation of openraft
-/// 0.10.0-alpha.37, which commit 5cd2421 used.
+/// Checks both directions.
 #[track_caller]
-fn assert_encoded<T: Encoded + Serialize>(value: &T, expected: &str) {
+fn assert_encoded<T: Encoded>(value: &T, expected: &str) {
     let bytes = encode(value).unwrap();
     assert_bytes(&bytes, expected);
     assert_bytes(&encode(&decode::<T>(&bytes).unwrap()).unwrap(), expected);
-    assert_bytes(&codec::encode(value).unwrap(), expected);
 }
 
 #[track_caller]
@@ -89,7 +88,6 @@ fn requests_keep_their_bytes() {
     assert_serialised(&Request::Append(append()), &format!("00 {expected}"));
 
     let expected = format!("030700 01{LOG_ID} 01");
-    assert_encoded(&vote_request(), &expected);
     assert_serialised(&Request::Vote(vote_request()), &format!("01 {expected}"));
     assert_serialised(&Request::PreVote(vote_request()), &format!("02 {expected}"));
 
@@ -108,12 +106,11 @@ fn requests_keep_their_bytes() {
 #[test]
 fn responses_keep_their_bytes() {
     for (response, expected) in [
-        (AppendEntriesResponse::<TypeConfig>::Success, "00".to_owned()),
-        (AppendEntriesResponse::PartialSuccess(Some(log_id())), format!("01 01{LOG_ID}")),
-        (AppendEntriesResponse::Conflict, "02".to_owned()),
-        (AppendEntriesResponse::HigherVote(vote()), format!("03 {VOTE}")),
+        (AppendResponse::Success, "00".to_owned()),
+        (AppendResponse::PartialSuccess(Some(log_id())), format!("01 01{LOG_ID}")),
+        (AppendResponse::Conflict, "02".to_owned()),
+        (AppendResponse::HigherVote(vote()), format!("03 {VOTE}")),
     ] {
-        assert_encoded(&response, &expected);
         assert_serialised(&Response::Append(response), &format!("00 {expected}"));
     }
 

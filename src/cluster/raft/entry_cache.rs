@@ -52,6 +52,11 @@ impl EntryCache {
         self.bytes = 0;
     }
 
+    pub fn entry(&self, index: u64) -> Option<&Entry> {
+        let position = index.checked_sub(self.entries.front()?.0.index())?;
+        self.entries.get(usize::try_from(position).ok()?).map(|(entry, _)| entry)
+    }
+
     /// The entries `start..end`, limited to `bytes_max` but at least one. `None` if `start` is not
     /// cached.
     pub fn get(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {

@@ -1,6 +1,5 @@
 //! openraft's log storage over `storage::LogStore`.
 
-use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
@@ -17,10 +16,10 @@ use parking_lot::Mutex;
 use crate::env::blocking::blocking;
 use crate::storage::LogStore;
 
-use super::encoding::{decode, encode};
+use super::encoding::{decode, decode_header, encode};
 use super::entry_cache::EntryCache;
 use super::flush_delay::FlushDelay;
-use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote};
+use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote, header};
 
 /// Maximum entry bytes in one replication request. At least one entry is sent.
 const APPEND_BYTES_MAX: usize = 512 * 1024;
@@ -112,6 +111,33 @@ impl RaftLog {
         self.cache.lock().purge_through(through);
     }
 
+    pub fn store(&self) -> Arc<dyn LogStore> {
+        Arc::clone(&self.store)
+    }
+
+    /// The whole entry for a header from `entries_stream`.
+    pub fn complete(&self, header: Entry) -> io::Result<Entry> {
+        if !matches!(header.payload, EntryPayload::Blank) {
+            return Ok(header);
+        }
+        let cached = self.cache.lock().entry(header.index()).cloned();
+        cached.map_or_else(|| decode_entry(header.index(), &self.read_stored(header.index())?), Ok)
+    }
+
+    async fn read_header(&self, index: u64) -> io::Result<Entry> {
+        if let Some(cached) = self.cache.lock().entry(index) {
+            return Ok(header(cached));
+        }
+        // A long range must not block the thread, which also answers pings.
+        tokio::task::coop::consume_budget().await;
+        check_index(index, decode_header(&self.read_stored(index)?)?)
+    }
+
+    fn read_stored(&self, index: u64) -> io::Result<Bytes> {
+        let read = self.store.read(index..=index).map_err(io::Error::other)?.pop();
+        read.map(|(_, bytes)| bytes).ok_or_else(|| io::Error::other(format!("log entry {index} is missing")))
+    }
+
     /// The entries `start..end`, limited to `bytes_max` but at least one if it exists.
     fn read_limited(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if start >= end {
@@ -169,17 +195,15 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         Ok(entries)
     }
 
-    /// Reads lazily, so that a replica that catches up does not hold all missed entries in memory.
+    /// Yields only the headers of the entries to apply. openraft collects this stream with no limit in bytes, so a
+    /// replica that catches up would hold all missed entries in memory. The state machine calls [`Self::complete`].
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
         let (start, end) = bounds(&range);
-        let reading = Reading { log: self.clone(), next: start, end, read: VecDeque::new() };
-        stream::unfold(reading, |mut reading| {
-            let next = reading.next_entry();
-            std::future::ready(next.map(|next| (next, reading)))
-        })
+        let log = &*self;
+        stream::iter(start..end).then(move |index| log.read_header(index))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
@@ -266,31 +290,6 @@ fn is_volatile(entry: &Entry) -> bool {
     }
 }
 
-/// A lazy reader of log entries.
-struct Reading {
-    log: RaftLog,
-    next: u64,
-    end: u64,
-    read: VecDeque<Entry>,
-}
-
-impl Reading {
-    fn next_entry(&mut self) -> Option<io::Result<Entry>> {
-        if self.read.is_empty() && self.next < self.end {
-            match self.log.read_limited(self.next, self.end, APPEND_BYTES_MAX) {
-                Ok(entries) => self.read = entries.into(),
-                Err(error) => {
-                    self.end = self.next;
-                    return Some(Err(error));
-                }
-            }
-        }
-        let entry = self.read.pop_front()?;
-        self.next = entry.index() + 1;
-        Some(Ok(entry))
-    }
-}
-
 /// Converts a range to a start and an exclusive end.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
@@ -307,7 +306,10 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 fn decode_entry(index: u64, bytes: &[u8]) -> io::Result<Entry> {
-    let entry: Entry = decode(bytes)?;
+    check_index(index, decode(bytes)?)
+}
+
+fn check_index(index: u64, entry: Entry) -> io::Result<Entry> {
     if entry.index() != index {
         let what = format!("log entry {index} contains index {}", entry.index());
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
@@ -317,7 +319,6 @@ fn decode_entry(index: u64, bytes: &[u8]) -> io::Result<Entry> {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::StreamExt;
     use openraft::type_config::alias::LeaderIdOf;
     use openraft::vote::RaftLeaderId;
 
@@ -349,6 +350,22 @@ mod tests {
         assert_eq!(streamed(&mut log, 1, 201).await, (1..201).collect::<Vec<_>>());
         assert_eq!(log.try_get_log_entries(1..=200).await.unwrap().len(), 200);
         assert_eq!(streamed(&mut log, 201, 201).await, Vec::<u64>::new());
+    }
+
+    #[tokio::test]
+    async fn entries_that_wait_to_be_applied_hold_no_commands() {
+        let mut log = log_of(1).await;
+        let normal = Entry { payload: EntryPayload::Normal(Payload::Zones(vec![(1, None)])), ..entry(2) };
+        let members = Entry { payload: EntryPayload::Membership(openraft::Membership::default()), ..entry(3) };
+        log.append([normal.clone(), members.clone()], IOFlushed::noop()).await.unwrap();
+        for released in [0, 3] {
+            log.release(released);
+            let headers: Vec<Entry> = log.entries_stream(1..4).await.map(Result::unwrap).collect().await;
+            assert_eq!(headers, [entry(1), entry(2), members.clone()]);
+            let whole: Vec<Entry> = headers.into_iter().map(|header| log.complete(header).unwrap()).collect();
+            assert_eq!(whole, [entry(1), normal.clone(), members.clone()]);
+        }
+        assert_eq!(log.complete(entry(4)).unwrap_err().to_string(), "log entry 4 is missing");
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ pub mod estimate;
 mod flush_delay;
 pub mod log_hold;
 pub mod log_store;
+pub mod messages;
 pub mod rpc;
 pub mod runtime;
 pub mod snapshot;

@@ -1,9 +1,9 @@
 //! Raft RPCs, and their execution on the receiving node.
 
 use bytes::Bytes;
+use openraft::errors::RaftError;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,7 @@ use crate::replica::repair::Wanted;
 use crate::replica::state::Record;
 
 use super::encoding;
+use super::messages::{AppendResponse, Election};
 use super::snapshot::SnapshotData;
 use super::transfers::Transfers;
 use super::type_config::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
@@ -20,8 +21,8 @@ use super::type_config::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
     Append(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
-    Vote(#[serde(with = "encoding")] VoteRequest<TypeConfig>),
-    PreVote(#[serde(with = "encoding")] VoteRequest<TypeConfig>),
+    Vote(Election),
+    PreVote(Election),
     TransferLeader(#[serde(with = "encoding")] TransferLeaderRequest<TypeConfig>),
     /// A part of a snapshot; `ordinal` counts from 0 within the transfer.
     SnapshotChunk {
@@ -84,7 +85,7 @@ mod raw_records {
 /// The answer to a call.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Response {
-    Append(#[serde(with = "encoding")] AppendEntriesResponse<TypeConfig>),
+    Append(AppendResponse),
     Vote(#[serde(with = "encoding")] VoteResponse<TypeConfig>),
     TransferLeader(#[serde(with = "encoding")] TransferLeaderResponse<TypeConfig>),
     ChunkTaken,
@@ -111,9 +112,9 @@ pub enum MessageCopy {
 /// Executes a call on this node's replica.
 pub async fn execute(raft: &Raft, transfers: &Transfers, from: NodeId, request: Request) -> Response {
     match request {
-        Request::Append(rpc) => raft.append_entries(rpc).await.map_or_else(refused, Response::Append),
-        Request::Vote(rpc) => raft.vote(rpc).await.map_or_else(refused, Response::Vote),
-        Request::PreVote(rpc) => raft.pre_vote(rpc).await.map_or_else(refused, Response::Vote),
+        Request::Append(rpc) => raft.append_entries(rpc).await.map_or_else(refused, |result| Response::Append(result.into())),
+        Request::Vote(rpc) => vote(raft, rpc).await.map_or_else(refused, Response::Vote),
+        Request::PreVote(rpc) => pre_vote(raft, rpc).await.map_or_else(refused, Response::Vote),
         Request::TransferLeader(rpc) => raft.handle_transfer_leader(rpc).await.map_or_else(refused, Response::TransferLeader),
         Request::SnapshotChunk { transfer, ordinal, records } => {
             match transfers.take_chunk(from, transfer, ordinal, records).await {
@@ -135,6 +136,23 @@ pub async fn execute(raft: &Raft, transfers: &Transfers, from: NodeId, request: 
             raft.install_full_snapshot(vote, snapshot).await.map_or_else(refused, Response::Snapshot)
         }
     }
+}
+
+async fn vote(raft: &Raft, election: Election) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+    let mut request = VoteRequest::new(election.vote, election.last_log_id);
+    if election.leadership_transfer {
+        // openraft disregards only the lease of the leader that the request names.
+        request.leadership_transfer_from = Some(raft.with_raft_state(|state| *state.vote_ref()).await?);
+    }
+    raft.vote(request).await
+}
+
+/// A leader that stands again has given up its lease. openraft grants it the vote, but not the pre-vote, which would
+/// delay the first election after a restart of all nodes.
+async fn pre_vote(raft: &Raft, election: Election) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+    let mut own = raft.pre_vote(VoteRequest::new(election.vote, election.last_log_id)).await?;
+    own.vote_granted |= election.vote.leader_id.node_id == own.vote.leader_id.node_id && election.wins_without_lease(&own);
+    Ok(own)
 }
 
 fn refused(error: impl std::fmt::Display) -> Response {

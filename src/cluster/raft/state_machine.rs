@@ -102,6 +102,7 @@ pub fn purge_mark_of(applied: &[u8]) -> Option<(u64, bytes::Bytes)> {
 /// One group's state machine.
 pub struct StateMachine {
     state: Arc<AppliedState>,
+    log: RaftLog,
     /// False until openraft has read its initial state. Until then it needs only the snapshot's
     /// position.
     serving: Arc<AtomicBool>,
@@ -319,7 +320,7 @@ impl StateMachine {
     pub async fn new(
         machine: Arc<dyn Machine>,
         store: Arc<dyn StateStore>,
-        log: Arc<dyn LogStore>,
+        log: RaftLog,
         serving: Arc<AtomicBool>,
     ) -> io::Result<Self> {
         let (applied, is_dropped) = match store.applied().map_err(io::Error::other)? {
@@ -333,7 +334,7 @@ impl StateMachine {
         let state = AppliedState {
             machine,
             store,
-            log,
+            log: log.store(),
             log_hold: Arc::default(),
             progress,
             last_applied,
@@ -341,7 +342,7 @@ impl StateMachine {
             needs_snapshot: is_dropped.into(),
             is_snapshot_wanted: false.into(),
         };
-        Ok(Self { state: Arc::new(state), serving })
+        Ok(Self { state: Arc::new(state), log, serving })
     }
 
     /// A handle for periodic writes. openraft owns the state machine itself.
@@ -351,8 +352,8 @@ impl StateMachine {
 
     /// Fails if the state ends before the log starts. The log is purged only up to the flushed
     /// state, so a gap means that the state is damaged.
-    pub fn check_no_gap(&self, group: u16, log: &RaftLog) -> io::Result<()> {
-        let (purged, applied) = (log.purged()?, self.state.last_applied());
+    pub fn check_no_gap(&self, group: u16) -> io::Result<()> {
+        let (purged, applied) = (self.log.purged()?, self.state.last_applied());
         if purged.is_none_or(|purged| applied.is_some_and(|applied| applied.index() >= purged.index())) {
             return Ok(());
         }
@@ -378,7 +379,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut responders = Vec::new();
         let mut unpublished = 0;
         while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
+            let (header, responder) = next?;
+            let entry = self.log.complete(header)?;
             let is_far_ahead = self.state.with_progress(|progress| self.state.apply(progress, &entry)).await?;
             responders.extend(responder);
             unpublished += 1;
@@ -469,7 +471,12 @@ mod tests {
 
     async fn stateless() -> Arc<AppliedState> {
         let storage = Storage::open(std::path::Path::new(""), Mode::InMemory, "a", 1, 0).unwrap();
-        let machine = StateMachine::new(Arc::new(Stateless), storage.state(0).unwrap(), storage.log(0).unwrap(), Arc::default());
+        let machine = StateMachine::new(
+            Arc::new(Stateless),
+            storage.state(0).unwrap(),
+            RaftLog::new(storage.log(0).unwrap()),
+            Arc::default(),
+        );
         machine.await.unwrap().applied()
     }
 
@@ -497,7 +504,8 @@ mod tests {
         // An entry that was committed before the drop does not make the copy whole, even after a restart.
         apply_blank(&state, 1, 1, 6);
         state.write().unwrap();
-        let restarted = StateMachine::new(Arc::new(Stateless), state.store(), Arc::clone(&state.log), Arc::default());
+        let restarted =
+            StateMachine::new(Arc::new(Stateless), state.store(), RaftLog::new(Arc::clone(&state.log)), Arc::default());
         assert!(restarted.await.unwrap().applied().needs_snapshot());
     }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use openraft::EntryPayload;
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,27 @@ pub type LogId = LogIdOf<TypeConfig>;
 pub type Vote = VoteOf<TypeConfig>;
 pub type StoredMembership = StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
+
+/// Lists the voters without allocating. openraft's `voter_ids` copies each set several times.
+pub trait Voters {
+    /// In ascending order. In joint consensus, these are the old and the new voters.
+    fn voters(&self) -> impl Iterator<Item = NodeId>;
+}
+
+impl Voters for StoredMembership {
+    fn voters(&self) -> impl Iterator<Item = NodeId> {
+        let sets = self.membership().get_joint_config();
+        self.membership().nodes().map(|(id, _)| *id).filter(|id| sets.iter().any(|set| set.contains(id)))
+    }
+}
+
+/// An entry without its commands: blank, unless it changes the membership.
+pub fn header(entry: &Entry) -> Entry {
+    match entry.payload {
+        EntryPayload::Normal(_) => Entry { log_id: entry.log_id, payload: EntryPayload::Blank },
+        EntryPayload::Blank | EntryPayload::Membership(_) => entry.clone(),
+    }
+}
 
 /// The payload of a log entry. openraft clones entries for each follower, so the content is shared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -111,7 +111,7 @@ impl Rig {
         let storage = Arc::new(storage);
         let disk = Disk::new(Arc::clone(&store) as _, &storage, 0);
         let shard = Shard::load(ShardId(0), 1, 1, disk, Arc::clone(&told) as _, visibility).unwrap();
-        let log = storage.log(1).unwrap();
+        let log = crate::raft::log_store::RaftLog::new(storage.log(1).unwrap());
         let machine = StateMachine::new(Arc::clone(&shard) as _, Arc::clone(&store) as _, log, Arc::default()).await.unwrap();
         Self { shard, machine, told, store, index: 0 }
     }

@@ -12,6 +12,7 @@ use crate::protocol::control::Control;
 use crate::protocol::ids::group_name;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::Payload;
+use crate::raft::type_config::Voters;
 use crate::replica::meta::MetaCommand;
 use crate::replica::{Command, NodeId, since};
 
@@ -74,7 +75,7 @@ pub fn reachability(node: &ClusterState) -> String {
 
 /// The voters of a group. During a membership change, these are the old and the new ones.
 pub fn voters(group: &Group) -> BTreeSet<NodeId> {
-    group.membership().voter_ids().collect()
+    group.membership().voters().collect()
 }
 
 /// `groups meta, 0 and 3`, or `group 1`.

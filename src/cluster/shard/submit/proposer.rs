@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
+use crate::raft::type_config::Voters;
 use crate::raft::{Payload, Raft, TypeConfig};
 use crate::replica::{Batch, Command, Proposal};
 use crate::shard::clock::ShardClock;
@@ -122,7 +123,7 @@ fn commands_of<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> impl Iterato
 
 /// Without peers an entry costs little, and a pause would leave the processor idle.
 fn has_peers(raft: &Raft) -> bool {
-    raft.metrics().borrow_watched().membership_config.voter_ids().nth(1).is_some()
+    raft.metrics().borrow_watched().membership_config.voters().nth(1).is_some()
 }
 
 /// Without a deadline it waits forever.

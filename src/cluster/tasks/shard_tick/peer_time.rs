@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::env::clock::monotonic_ms;
 use crate::protocol::control::Control;
+use crate::raft::type_config::Voters;
 use crate::replica::NodeId;
 use crate::shard::Shard;
 use crate::state::ClusterState;
@@ -51,7 +52,7 @@ fn nobody_knows(node: &ClusterState, shard: &Shard) -> bool {
         return true;
     }
     let Some(group) = node.group_of(shard.id) else { return false };
-    let voters: BTreeSet<NodeId> = group.membership().voter_ids().collect();
+    let voters: BTreeSet<NodeId> = group.membership().voters().collect();
     let told = shard.clock.told_by.lock();
     voters.iter().filter(|voter| **voter == node.id || told.contains(voter)).count() * 2 > voters.len()
 }
