@@ -31,6 +31,7 @@ const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Raises the cluster version when it is due, and keeps the transport's minimum version at it.
 pub async fn run(node: Arc<ClusterState>) {
     let mut timer = UpgradeTimer::default();
+    let mut had_older_member = false;
     loop {
         let current = node.cluster_version();
         if let Some(transport) = &node.transport {
@@ -38,9 +39,16 @@ pub async fn run(node: Arc<ClusterState>) {
         }
         let at_once = node.bootstrapped.load(Ordering::Acquire) || node.raises_early.load(Ordering::Acquire);
         let wait = if at_once { 0 } else { node.settings.protocol.raise_after_ms };
-        let due = timer.due(common_version(&node).filter(|all| *all > current), Instant::now(), Duration::from_millis(wait));
+        let common = common_version(&node);
+        had_older_member |= common.is_some_and(|all| all < node.settings.protocol.max);
+        let due = timer.due(common.filter(|all| *all > current), Instant::now(), Duration::from_millis(wait));
         if let Some(all) = due.filter(|_| node.meta_group().view().leads) {
-            tracing::info!(from = current, to = all, "all members support a newer protocol; raising the cluster version");
+            // Every cluster starts at the lowest version, so its first raise is not an upgrade.
+            if node.is_initial_member.load(Ordering::Relaxed) && !had_older_member {
+                tracing::debug!(version = all, "setting the version of the new cluster");
+            } else {
+                tracing::info!(from = current, to = all, "all members support a newer protocol; raising the cluster version");
+            }
             propose_meta(&node, vec![MetaCommand::Raise { level: all }]).await;
         }
         let is_new = node.cluster_id().is_none() || is_raising(&node);

@@ -12,6 +12,7 @@
 //! If disk space is short, it waits neither for a quiet node nor for a member that is away.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::env::blocking::blocking;
@@ -71,15 +72,21 @@ pub async fn run(node: Arc<ClusterState>) {
     tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node), migrate_logs(&node));
 }
 
-/// Moves the logs to the write-ahead log, once no older release can run on this data directory.
+/// Moves the logs to the write-ahead log, once no older release can run on this data directory. A new node
+/// starts with the older format too, because it may join a cluster of an older release.
 async fn migrate_logs(node: &ClusterState) {
+    let mut meta = node.meta.watch();
     while node.storage.needs_log_migration() {
-        if node.cluster_version() < since::WRITE_AHEAD_LOG {
-            sleep_aligned(SPACE_INTERVAL).await;
-            continue;
+        while node.cluster_version() < since::WRITE_AHEAD_LOG {
+            if meta.changed().await.is_err() {
+                return;
+            }
         }
         let storage = Arc::clone(&node.storage);
-        match blocking(move || storage.migrate_logs()).await {
+        let migrated = blocking(move || storage.migrate_logs()).await;
+        let is_new = node.has_new_log.swap(false, Ordering::Relaxed);
+        match migrated {
+            Ok(Ok(())) if is_new => return tracing::debug!("created the write-ahead log"),
             Ok(Ok(())) => return tracing::info!("the Raft log is now stored in segment files"),
             Ok(Err(error)) => tracing::warn!(%error, "cannot convert the Raft log yet; the node works with the older format"),
             Err(_) => return,
