@@ -194,7 +194,7 @@ impl Group {
         let machine = StateMachine::new(machine, state, log.clone(), Arc::clone(&serving)).await.map_err(unloaded)?;
         machine.check_no_gap(index).map_err(unloaded)?;
         let applied = machine.applied();
-        if let Some(last_applied) = applied.last_applied().filter(|_| !may_vote.load(Ordering::Relaxed)) {
+        if let Some(last_applied) = applied.last_applied().filter(|_| !may_vote.load(Ordering::Acquire)) {
             log.remove_superseded(last_applied).await.map_err(failed)?;
             log.restore_vote(last_applied).await.map_err(failed)?;
         }
@@ -252,11 +252,11 @@ impl Group {
     /// A replica that may not vote neither grants votes nor stands for election, where it would
     /// vote for itself. This does not use openraft's election switch, which drain controls.
     pub fn set_may_vote(&self, may: bool) {
-        self.may_vote.store(may, Ordering::Relaxed);
+        self.may_vote.store(may, Ordering::Release);
     }
 
     pub fn may_vote(&self) -> bool {
-        self.may_vote.load(Ordering::Relaxed)
+        self.may_vote.load(Ordering::Acquire)
     }
 
     /// Sets whether this replica stands for election. A current leader keeps leading until it
@@ -277,11 +277,11 @@ impl Group {
     }
 
     pub fn set_counts_from(&self, index: u64) {
-        self.counts_from.store(index, Ordering::Relaxed);
+        self.counts_from.store(index, Ordering::Release);
     }
 
     pub fn counts_from(&self) -> Option<u64> {
-        Some(self.counts_from.load(Ordering::Relaxed)).filter(|index| *index > 0)
+        Some(self.counts_from.load(Ordering::Acquire)).filter(|index| *index > 0)
     }
 
     /// The terms that peers reported to this replica while it was empty.

@@ -96,7 +96,7 @@ pub struct Caller {
 
 impl Caller {
     async fn call(&self, kind: RPCTypes, request: Request, timeout: Duration) -> Result<Response, RPCError<TypeConfig>> {
-        if request.is_for_election() && !self.may_vote.load(Ordering::Relaxed) {
+        if request.is_for_election() && !self.may_vote.load(Ordering::Acquire) {
             return Err(Unreachable::from_string("an empty replica does not stand for election").into());
         }
         if request.is_for_election() && self.applied.as_ref().is_some_and(|applied| applied.needs_snapshot()) {

@@ -108,8 +108,8 @@ pub async fn conclude(node: &ClusterState) {
         );
         // A replica that was elected before the peer could be reached has no leader to catch up with.
         for group in node.groups.iter().filter(|group| !group.is_leader()) {
-            group.set_may_vote(false);
             group.set_counts_from(0);
+            group.set_may_vote(false);
             stale.push(group.index);
         }
     }

@@ -428,7 +428,7 @@ impl ClusterState {
         }
         // Wait for the new cluster's version, so that the first clients' data uses the newest
         // format.
-        if !self.was_ready.load(Ordering::Relaxed) && queries::is_raising(self) {
+        if !self.was_ready.load(Ordering::Acquire) && queries::is_raising(self) {
             return Some("the new cluster's protocol version".to_owned());
         }
         if !self.has_been_ready() && self.has_new_log.load(Ordering::Relaxed) && self.cluster_version() >= since::WRITE_AHEAD_LOG
@@ -437,7 +437,7 @@ impl ClusterState {
         }
         // With a wrong skew, this node's clients would see messages expire early.
         let is_known = |shard: &Arc<Shard>| shard.clock.is_measured() || shard.leads();
-        if !self.was_ready.load(Ordering::Relaxed) && !self.shards.iter().all(is_known) {
+        if !self.was_ready.load(Ordering::Acquire) && !self.shards.iter().all(is_known) {
             return Some("this node to measure the shards' time".to_owned());
         }
         (!self.visibility.is_caught_up(self.incarnation()))
@@ -446,11 +446,11 @@ impl ClusterState {
 
     pub fn is_ready(&self) -> bool {
         // `ready` is cached, so check quorum too: a task woken by quorum loss must see "not ready".
-        self.ready.load(Ordering::Relaxed) && !self.is_minority()
+        self.ready.load(Ordering::Acquire) && !self.is_minority()
     }
 
     pub fn has_been_ready(&self) -> bool {
-        self.was_ready.load(Ordering::Relaxed)
+        self.was_ready.load(Ordering::Acquire)
     }
 
     /// Whether the node is ready or was within `GRACE_MS`. During a leadership transfer, a CONNECT
@@ -459,7 +459,7 @@ impl ClusterState {
         if self.is_draining() || self.is_minority() {
             return false;
         }
-        let was_ready = self.was_ready.load(Ordering::Relaxed);
+        let was_ready = self.was_ready.load(Ordering::Acquire);
         let recently = || self.waiting_for.lock().as_ref().is_some_and(|(_, since)| wall_ms().saturating_sub(*since) < GRACE_MS);
         self.is_ready() || (was_ready && recently())
     }
@@ -476,8 +476,8 @@ impl ClusterState {
             (Some(reason), Some((_, since))) => *waiting = Some((reason, *since)),
             (reason, _) => *waiting = reason.map(|reason| (reason, wall_ms())),
         }
-        self.ready.store(waiting.is_none(), Ordering::Relaxed);
-        self.was_ready.fetch_or(waiting.is_none(), Ordering::Relaxed);
+        self.ready.store(waiting.is_none(), Ordering::Release);
+        self.was_ready.fetch_or(waiting.is_none(), Ordering::AcqRel);
         self.log_readiness(waiting.as_ref());
         let meta = self.meta_group();
         self.meta.set_current(meta.view().caught_up && meta.lag() == 0);
@@ -490,7 +490,7 @@ impl ClusterState {
         if self.cancel.is_cancelled() || self.stopping.load(Ordering::Relaxed) {
             return;
         }
-        let refuses = self.is_draining() || *self.minority.borrow() || !self.was_ready.load(Ordering::Relaxed);
+        let refuses = self.is_draining() || *self.minority.borrow() || !self.was_ready.load(Ordering::Acquire);
         let is_ready = waiting.is_none_or(|(_, since)| !refuses && wall_ms().saturating_sub(*since) < GRACE_MS);
         if self.logged_ready.lock().replace(is_ready) == Some(is_ready) {
             return;

@@ -87,7 +87,7 @@ impl Link {
 
     /// The send time of the newest ping that the peer answered, or 0.
     pub fn heard_ms(&self) -> u64 {
-        self.heard_ms.load(Ordering::Relaxed)
+        self.heard_ms.load(Ordering::Acquire)
     }
 
     /// The last attempt to connect found nothing listening.
@@ -461,7 +461,7 @@ async fn read_answers(
         link.contact_ms.store(monotonic_ms(), Ordering::Relaxed);
         match inbound {
             Inbound::Answer { id, response } => link.answered(id, response),
-            Inbound::Pong => _ = link.heard_ms.fetch_max(pings.answer().unwrap_or(0), Ordering::Relaxed),
+            Inbound::Pong => _ = link.heard_ms.fetch_max(pings.answer().unwrap_or(0), Ordering::AcqRel),
         }
     }
 }

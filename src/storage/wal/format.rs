@@ -15,6 +15,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A batch never shares a block with an earlier one, so a torn write cannot damage what is acknowledged.
+/// With larger pages, the kernel can write an earlier block again, but with the same bytes.
 pub(super) const BLOCK_BYTES: usize = 4096;
 pub(super) const RECORD_HEAD_BYTES: usize = 15;
 const FRAME_HEAD_BYTES: usize = 24;
