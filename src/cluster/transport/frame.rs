@@ -135,9 +135,11 @@ impl Framing {
         }
         let mut bytes = Vec::new();
         while bytes.len() < length {
-            let start = bytes.len();
-            bytes.resize((start + READ_STEP_BYTES).min(length), 0);
-            from.read_exact(&mut bytes[start..]).await?;
+            let step = READ_STEP_BYTES.min(length - bytes.len());
+            bytes.reserve(step);
+            if (&mut *from).take(step as u64).read_buf(&mut bytes).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
         }
         if self == Self::Checked && from.read_u32_le().await? != crc32fast::hash(&bytes) {
             return Err(damaged());

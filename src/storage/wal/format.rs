@@ -104,7 +104,7 @@ impl Frame {
         self.0[8..FRAME_HEAD_BYTES].copy_from_slice([number, body_bytes].map(u64::to_be_bytes).as_flattened());
         let checksum = xxh3_64_with_seed(&self.0[8..], salt);
         self.0[..8].copy_from_slice(&checksum.to_be_bytes());
-        self.0.resize(len.next_multiple_of(BLOCK_BYTES), 0);
+        self.0.extend_from_slice(&[0; BLOCK_BYTES][..len.next_multiple_of(BLOCK_BYTES) - len]);
         (&self.0, Body { bytes: &self.0[FRAME_HEAD_BYTES..len], at: FRAME_HEAD_BYTES })
     }
 
