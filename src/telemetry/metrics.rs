@@ -37,6 +37,9 @@ pub struct Metrics {
     pub disk: DiskMetrics,
     #[doc(hidden)]
     pub damage: DamageMetrics,
+    /// Dead messages without the broker's own events, as the console counts them. Only the status page shows it.
+    #[doc(hidden)]
+    pub dead_without_events: std::sync::atomic::AtomicI64,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -79,6 +82,7 @@ impl Metrics {
             memory: MemoryMetrics::register(&registry)?,
             disk: DiskMetrics::register(&registry)?,
             damage: DamageMetrics::register(&registry)?,
+            dead_without_events: 0.into(),
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),
