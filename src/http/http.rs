@@ -13,10 +13,10 @@ use actix_web::dev::{Handler, ServerHandle};
 use actix_web::http::KeepAlive;
 use actix_web::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, X_CONTENT_TYPE_OPTIONS};
 use actix_web::web::{self, Data, ServiceConfig};
-use actix_web::{FromRequest, HttpRequest, HttpResponse, HttpServer, Resource, Responder};
+use actix_web::{FromRequest, HttpRequest, HttpResponse, HttpServer, Resource, Responder, guard};
 
 use super::health::HealthSource;
-use super::{health_api, kubemq_connections, status_page};
+use super::{console, health_api, kubemq_connections, status_page};
 use crate::telemetry::metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 use crate::telemetry::{Metrics, Sampled};
 
@@ -135,6 +135,15 @@ pub(super) fn configure(routes: &mut ServiceConfig, surface: &Surface) {
     }
 }
 
+/// Adds the routes of [`Surface::All`] to a listener that also serves the console. There, `/` leads a
+/// browser to the console, and the status page is at `/status`.
+pub(super) fn configure_with_console(routes: &mut ServiceConfig) {
+    let from_browser = guard::fn_guard(|request| asks_for_html(request.head().headers()));
+    routes.service(read_only("/", console::redirect).guard(from_browser));
+    routes.service(read_only("/status", |app: Data<App>| std::future::ready(status(&app, Some("console/")))));
+    configure(routes, &Surface::All);
+}
+
 /// A resource that answers GET and HEAD.
 pub(super) fn read_only<F, Args>(path: &str, handler: F) -> Resource
 where
@@ -155,13 +164,17 @@ async fn root(request: HttpRequest, app: Data<App>) -> HttpResponse {
     if !asks_for_html(request.headers()) {
         return metrics(app).await;
     }
+    status(&app, None)
+}
+
+fn status(app: &App, console: Option<&str>) -> HttpResponse {
     app.sampled.sample(&app.metrics);
     HttpResponse::Ok()
         .insert_header((CONTENT_TYPE, "text/html; charset=utf-8"))
         .insert_header((CACHE_CONTROL, "no-store"))
         .insert_header((X_CONTENT_TYPE_OPTIONS, "nosniff"))
         .insert_header((CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'"))
-        .body(status_page::render(&app.metrics, app.health.as_ref()))
+        .body(status_page::render(&app.metrics, app.health.as_ref(), console))
 }
 
 fn asks_for_html(headers: &HeaderMap) -> bool {

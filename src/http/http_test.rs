@@ -281,3 +281,13 @@ async fn an_address_in_use_is_named() {
     assert!(error.to_string().starts_with(&wanted) && error.to_string().contains("another port"), "{error}");
     assert!(std::error::Error::source(&error).is_some());
 }
+
+#[actix_web::test]
+async fn the_root_of_the_api_leads_browsers_to_the_console_and_still_serves_scrapers() {
+    let service =
+        test::init_service(actix_web::App::new().app_data(app(Fixture::ready())).configure(configure_with_console)).await;
+    let get = |path: &str, accept: &str| TestRequest::get().uri(path).insert_header((ACCEPT, accept)).to_request();
+    assert_eq!(header(&test::call_service(&service, get("/", "text/html")).await, "location"), "console/");
+    assert_eq!(header(&test::call_service(&service, get("/", "*/*")).await, "content-type"), METRICS_CONTENT_TYPE);
+    assert!(text(test::call_service(&service, get("/status", "text/html")).await).await.contains("href=\"console/\""));
+}

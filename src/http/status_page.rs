@@ -2,6 +2,7 @@
 //! this file goes through [`Escaped`].
 
 use std::fmt::{self, Display, Formatter, Write};
+use std::sync::atomic::Ordering;
 
 use troupemq_cluster::Quorum;
 
@@ -11,15 +12,15 @@ use super::health_api;
 use crate::telemetry::utc::Utc;
 use crate::telemetry::{AddonCounter, IncomingPacket, Metrics, OutgoingPacket};
 
-/// Renders the page.
-pub(super) fn render(metrics: &Metrics, health: &dyn HealthSource) -> String {
+/// Renders the page. `console` is the console's address, if this listener serves it.
+pub(super) fn render(metrics: &Metrics, health: &dyn HealthSource, console: Option<&str>) -> String {
     let mut page = String::with_capacity(12 * 1024);
     // Writing to a string does not fail.
-    let _infallible = write_page(&mut page, metrics, health);
+    let _infallible = write_page(&mut page, metrics, health, console);
     page
 }
 
-fn write_page(page: &mut String, metrics: &Metrics, health: &dyn HealthSource) -> fmt::Result {
+fn write_page(page: &mut String, metrics: &Metrics, health: &dyn HealthSource, console: Option<&str>) -> fmt::Result {
     let mut cluster = health.cluster();
     cluster.nodes.sort_by(|a, b| name_order(&a.name).cmp(&name_order(&b.name)));
     cluster.groups.iter_mut().for_each(|group| group.voters.sort_by(|a, b| name_order(a).cmp(&name_order(b))));
@@ -32,6 +33,9 @@ fn write_page(page: &mut String, metrics: &Metrics, health: &dyn HealthSource) -
         env!("CARGO_PKG_VERSION"),
     )?;
     write_readiness(page, &cluster, health)?;
+    if let Some(console) = console {
+        write!(page, "<p><a href=\"{}\">Open the web console</a></p>", Escaped(console))?;
+    }
     page.push_str("</header>\n<main>\n");
     write_counters(page, metrics)?;
     write_listeners(page, &health.mqtt().listeners)?;
@@ -105,10 +109,10 @@ fn write_counters(page: &mut String, metrics: &Metrics) -> fmt::Result {
         ("PUBLISH out", metrics.sent_count(OutgoingPacket::Publish)),
         ("Dropped", metrics.addon_count(AddonCounter::Dropped)),
         ("Expired", metrics.addon_count(AddonCounter::Expired)),
-        ("Dead", metrics.addon_count(AddonCounter::Dead)),
+        ("Dead", metrics.dead_without_events.load(Ordering::Relaxed)),
     ];
-    let note = "Messages are counted since this node started. A dead message matched no subscription. That includes the \
-                broker's own events, such as those on $client-events, so it need not be a loss.";
+    let note = "Messages are counted since this node started. A dead message matched no subscription. The broker's own \
+                events, such as those on $client-events, are not counted here.";
     write_tiles(page, "This node", &of_node, note)?;
     let of_shards = [
         ("Sessions", hivemq.sessions_current.get()),
@@ -246,6 +250,10 @@ const STYLE: &str = include_str!("status_page.css");
 mod tests {
     use super::super::fixture::Fixture;
     use super::*;
+
+    fn render(metrics: &Metrics, health: &dyn HealthSource) -> String {
+        super::render(metrics, health, None)
+    }
 
     #[test]
     fn every_text_from_outside_is_escaped() {

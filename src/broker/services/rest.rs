@@ -17,6 +17,7 @@ use crate::broker::reachable;
 use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings};
 use crate::config::{Config, Settings};
 use crate::edge::admin::{Admin, AdminSettings};
+use crate::edge::console::{self, Sources};
 use crate::edge::rest::{self, Access, ApiServer, Listener, Monitoring};
 use crate::internal_client::InternalClient;
 use crate::service::{ServiceContext, StartError};
@@ -64,9 +65,9 @@ pub(super) async fn start(
     let secure = secure.map(|https| Listener { address: SocketAddr::new(https.bind_address, https.port), tls: Some(https.tls) });
     let listeners: Vec<Listener> = plain.chain(secure).collect();
     let access = Access::new(Arc::clone(&admin), api.access);
-    reload::start(context, Arc::clone(&access));
+    let settings = reload::start(context, Arc::clone(&access));
     let is_listening = !listeners.is_empty() || parts.console.is_some();
-    let console = crate::edge::console::start_with(context, is_listening, expiring);
+    let console = console::start_with(context, is_listening, Sources { expiring, settings, health: Some(parts.health.clone()) });
     let modules =
         vec![crate::edge::backup::start(context), rest::channel_routes(Arc::new(channels::KubeMq::new(context))), console];
     if !is_listening {

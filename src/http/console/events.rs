@@ -108,7 +108,7 @@ fn reason(end: Option<End>, node: &str, failover: Option<FailoverCause>) -> Stri
         (_, _, Some(FailoverCause::Drained)) => return format!("Its node {node} was drained."),
         (_, Some(code), None) => return format!("The broker closed the connection: {}.", code.name()),
         (Some(_), None, None) => "The network connection ended without DISCONNECT.",
-        (None, None, None) => return format!("Only {node} knew the reason, and it has stopped since. Its event.log has it."),
+        (None, None, None) => return format!("The reason is unknown, because {node} has not reported it."),
     };
     sentence.to_owned()
 }
@@ -131,7 +131,7 @@ mod tests {
             (taken_over, None, "SESSION_TAKEN_OVER", "Another connection"),
             (taken_over, Some(FailoverCause::Lost), "UNSPECIFIED", "Its node n1 was lost."),
             (None, Some(FailoverCause::Stopped), "UNSPECIFIED", "Its node n1 was stopped."),
-            (None, None, "UNSPECIFIED", "Only n1 knew the reason"),
+            (None, None, "UNSPECIFIED", "The reason is unknown"),
         ] {
             let connection = ConnectionRef { node: 1, incarnation: 1, connection: 1 };
             let record =

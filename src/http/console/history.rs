@@ -19,8 +19,8 @@ use crate::rest::{ApiError, Params};
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SampleQuery {
-    /// How far to go back.
-    #[param(minimum = 1, maximum = 3600, default = 300)]
+    /// How far to go back. Beyond one hour, the step is five minutes or more.
+    #[param(minimum = 1, maximum = 604_800, default = 300)]
     seconds: Option<u32>,
 }
 

@@ -2,18 +2,24 @@
 
 mod events;
 mod history;
+mod live;
 mod overview;
 mod pages;
 mod record;
 mod subscribe;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use actix_web::web::{Data, ServiceConfig};
 use tokio::sync::watch;
 use troupemq_server::service::ServiceContext;
 use utoipa::OpenApi;
 
+use crate::HealthSource;
 use crate::rest::Module;
 pub(crate) use overview::name_order;
+pub(crate) use pages::redirect;
 use record::Recorder;
 
 /// The JSON types of the console's routes.
@@ -32,21 +38,35 @@ pub mod model {
     history::list_samples,
     history::list_failovers,
     history::list_undelivered,
+    live::get_busiest,
+    live::get_node,
     events::list_client_events,
     subscribe::subscribe_to_topics
 ))]
 struct Document;
 
+/// What only the composition root knows of a node.
+#[doc(hidden)]
+pub struct Sources {
+    /// The warnings about expiring TLS files.
+    pub expiring: watch::Receiver<Vec<String>>,
+    /// The settings in effect, without secrets.
+    pub settings: watch::Receiver<BTreeMap<String, String>>,
+    /// Has the ports that the listeners are bound to.
+    pub health: Option<Arc<dyn HealthSource>>,
+}
+
 /// Starts the recorder and returns the routes. Without a listener, the node records nothing until
 /// it hears from a node that has one.
 pub fn start(context: &ServiceContext, is_listening: bool) -> Module {
-    start_with(context, is_listening, watch::channel(Vec::new()).1)
+    let sources = Sources { expiring: watch::channel(Vec::new()).1, settings: watch::channel(BTreeMap::new()).1, health: None };
+    start_with(context, is_listening, sources)
 }
 
-/// Like [`start`], and shows the warnings about expiring TLS files.
+/// Like [`start`], and also shows the data of `sources`.
 #[doc(hidden)]
-pub fn start_with(context: &ServiceContext, is_listening: bool, expiring: watch::Receiver<Vec<String>>) -> Module {
-    let recorder = Data::from(Recorder::start(context, is_listening, expiring));
+pub fn start_with(context: &ServiceContext, is_listening: bool, sources: Sources) -> Module {
+    let recorder = Data::from(Recorder::start(context, is_listening, sources));
     let streams = Data::new(subscribe::Streams::default());
     Module::new(Document::openapi(), move |routes: &mut ServiceConfig| {
         routes
@@ -56,6 +76,8 @@ pub fn start_with(context: &ServiceContext, is_listening: bool, expiring: watch:
             .service(history::list_samples)
             .service(history::list_failovers)
             .service(history::list_undelivered)
+            .service(live::get_busiest)
+            .service(live::get_node)
             .service(events::list_client_events)
             .service(subscribe::subscribe_to_topics)
             .configure(pages::configure);

@@ -1,16 +1,21 @@
 //! The state of the whole cluster in one answer, which costs the same for any number of clients.
 
+use std::collections::BTreeMap;
+
 use actix_web::get;
 use actix_web::web::{Data, Json};
 use serde::{Deserialize, Serialize};
 use troupemq_cluster::{Cluster, GroupStatus, MemberStatus};
 use troupemq_core::replica::{NodeId, ShardId, State};
+use troupemq_server::actor::flow::credits::LEVEL_MIN;
 use troupemq_server::actor::mailbox::clock;
 use utoipa::ToSchema;
 
-use super::record::attention::{self, Attention};
+use super::record::attention::{self, Attention, AttentionKind};
 use super::record::samples::{Rates, Reading};
+use super::record::timeline::{Failover, FailoverCause};
 use super::record::{Recorder, connections_by_node};
+use crate::admin::Admin;
 use crate::rest::ApiError;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -37,6 +42,8 @@ pub(super) struct OverviewResponse {
     overview: Overview,
     /// Most urgent first. `health` describes only the nodes, so it can be `HEALTHY` although this list has items.
     attention: Vec<Attention>,
+    /// The CPU use of each node that reports it. 100 is one core.
+    cpu_percent: BTreeMap<String, u64>,
     /// Nodes that have not reported recently. Rates, in-memory queues and `attention` lack their part.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     missing_nodes: Vec<String>,
@@ -140,9 +147,14 @@ pub struct OverviewGroup {
 /// Get the health, totals, rates, nodes and shards of the cluster
 #[utoipa::path(tag = "Monitoring", responses((status = 200, description = "The cluster as the answering node sees it", body = OverviewResponse)))]
 #[get("/api/v1/management/overview")]
-pub(super) async fn get_overview(recorder: Data<Recorder>) -> Result<Json<OverviewResponse>, ApiError> {
+pub(super) async fn get_overview(recorder: Data<Recorder>, admin: Data<Admin>) -> Result<Json<OverviewResponse>, ApiError> {
     let cluster = recorder.context.node().cluster().ok_or_else(|| ApiError::unavailable("The node is starting"))?;
-    Ok(Json(overview(&recorder, cluster)))
+    let findings = admin.recent_findings().await;
+    let mut response = overview(&recorder, cluster);
+    if let Some(message) = findings.sentence() {
+        response.attention.push(Attention { kind: AttentionKind::ClientFindings, message, names: findings.names });
+    }
+    Ok(Json(response))
 }
 
 fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
@@ -161,6 +173,10 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
         totals.queued += shard.queued;
     }
     let mut warnings = cluster.warnings();
+    // The summary names these nodes, and most of them return.
+    warnings.retain(|warning| !warning.starts_with("dead members:"));
+    let lost_counts = |it: &Failover| it.cause != FailoverCause::Drained && it.started_at.0 + attention::RECENT_MS > now_ms;
+    let has_lost_counts = recorder.timeline.lock().failovers().any(lost_counts);
     let samples = recorder.samples.lock();
     let (per_second, queued_in_memory) = samples.sums(now_ms);
     totals.queued += queued_in_memory;
@@ -185,7 +201,8 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let reporting = members.iter().zip(&nodes).filter(|(_, node)| node.reading.is_some());
     let reports: Vec<_> = reporting.filter_map(|(member, _)| Some((member.name.as_str(), conditions.get(&member.id)?))).collect();
     OverviewResponse {
-        attention: attention::list(&reports, &full_stored_queues),
+        attention: attention::list(&reports, &full_stored_queues, has_lost_counts || reports.len() < nodes.len()),
+        cpu_percent: reports.iter().filter_map(|(name, it)| Some(((*name).to_owned(), it.cpu_percent?))).collect(),
         missing_nodes: nodes.iter().filter(|node| node.reading.is_none()).map(|node| node.name.clone()).collect(),
         overview: Overview { node: status.node_name, health, summary, warnings, totals, per_second, nodes, groups },
     }
@@ -236,8 +253,9 @@ fn node_warnings(node: &OverviewNode) -> Vec<String> {
     } else if reading.disk_low {
         warnings.push(format!("{name} is low on disk space: free or add some before stored messages are refused"));
     }
-    if reading.overload_level > 0 {
-        warnings.push(format!("{name} is at overload level {} of 9 and slows its clients down", reading.overload_level));
+    let level = reading.overload_level;
+    if level >= LEVEL_MIN {
+        warnings.push(format!("{name} is at overload level {level} of 9, so the busiest clients may be slowed down"));
     }
     warnings
 }
@@ -274,6 +292,18 @@ fn assess(nodes: &[OverviewNode], groups: &[OverviewGroup], waiting_for: Option<
 mod tests {
     use super::*;
 
+    fn node(member: &MemberStatus) -> OverviewNode {
+        OverviewNode {
+            name: member.name.clone(),
+            address: String::new(),
+            state: NodeState::of(member),
+            version: None,
+            connections: 0,
+            leads: Vec::new(),
+            reading: None,
+        }
+    }
+
     /// Each letter is a node, and capitals are up. The first one leads.
     fn assessed(letters: &str) -> (Health, String) {
         let member = |(id, letter): (u64, char)| {
@@ -283,15 +313,6 @@ mod tests {
         let members: Vec<_> = (0..).zip(letters.chars()).map(member).collect();
         let voters = members.iter().map(|member| member.id).collect();
         let status = GroupStatus { name: "meta".to_owned(), leader: Some(0), voters, ..GroupStatus::default() };
-        let node = |member: &MemberStatus| OverviewNode {
-            name: member.name.clone(),
-            address: String::new(),
-            state: NodeState::of(member),
-            version: None,
-            connections: 0,
-            leads: Vec::new(),
-            reading: None,
-        };
         assess(&members.iter().map(node).collect::<Vec<_>>(), &[group(&status, &members)], None)
     }
 
@@ -312,6 +333,15 @@ mod tests {
         ] {
             assert_eq!(assessed(letters), (health, summary.to_owned()));
         }
+    }
+
+    #[test]
+    fn overload_is_a_warning_only_from_the_level_that_limits_clients() {
+        let warnings = |overload_level| {
+            let reading = Some(Reading { overload_level, ..Reading::default() });
+            node_warnings(&OverviewNode { reading, ..node(&MemberStatus::default()) }).len()
+        };
+        assert_eq!([1, 5, 6, 9].map(warnings), [0, 0, 1, 1]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Serves the console's page shell and its files. They hold no data, so they need no login.
 
 use std::collections::HashMap;
+use std::future::{Ready, ready};
 use std::io::Write;
 use std::sync::LazyLock;
 
@@ -17,32 +18,6 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
     trusted-types 'none'";
 
-/// The menu: each section with the names and titles of its pages. `main.js` maps names to modules.
-const NAVIGATION: [(&str, &[(&str, &str)]); 5] = [
-    (
-        "Cluster",
-        &[
-            ("overview", "Overview"),
-            ("nodes", "Nodes and shards"),
-            ("failovers", "Failover timeline"),
-            ("diagnostics", "Diagnostics"),
-            ("audit", "Audit log"),
-        ],
-    ),
-    ("Clients", &[("clients", "Clients"), ("subscriptions", "Subscriptions"), ("bans", "Bans"), ("traces", "Traces")]),
-    ("Access", &[("users", "Users"), ("roles", "Roles"), ("certificates", "Revoked certificates")]),
-    (
-        "Messages",
-        &[
-            ("undelivered", "Undelivered"),
-            ("retained", "Retained"),
-            ("shared", "Shared subscriptions"),
-            ("publish", "Publish and subscribe"),
-        ],
-    ),
-    ("Data", &[("connectors", "Connectors"), ("channels", "Channels"), ("backups", "Backups")]),
-];
-
 macro_rules! assets {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("assets/", $name)))),*] };
 }
@@ -51,7 +26,9 @@ const ASSETS: &[(&str, &str)] = assets![
     "access.js",
     "actions.js",
     "api.js",
+    "audit.js",
     "chart.js",
+    "connect.js",
     "console.css",
     "csv.js",
     "diagnosis.js",
@@ -60,11 +37,14 @@ const ASSETS: &[(&str, &str)] = assets![
     "health.js",
     "icon.svg",
     "main.js",
+    "menu.js",
     "table.js",
     "widgets.js",
+    "pages/abandoned.js",
     "pages/audit.js",
     "pages/backups.js",
     "pages/bans.js",
+    "pages/busiest.js",
     "pages/certificates.js",
     "pages/channels.js",
     "pages/client.js",
@@ -72,11 +52,14 @@ const ASSETS: &[(&str, &str)] = assets![
     "pages/connectors.js",
     "pages/diagnostics.js",
     "pages/failovers.js",
+    "pages/findings.js",
+    "pages/node.js",
     "pages/nodes.js",
     "pages/overview.js",
     "pages/publish.js",
     "pages/retained.js",
     "pages/roles.js",
+    "pages/search.js",
     "pages/shared.js",
     "pages/subscriptions.js",
     "pages/traces.js",
@@ -116,10 +99,13 @@ impl File {
 
 pub(super) fn configure(routes: &mut ServiceConfig) {
     let read = || web::route().guard(guard::Any(guard::Get()).or(guard::Head()));
-    // All addresses are relative, so that the console works under a reverse proxy's path prefix.
-    let redirect = || async { HttpResponse::Found().insert_header((header::LOCATION, "console/")).finish() };
     routes.service(web::resource("/console").route(read().to(redirect)));
     routes.service(web::resource("/console/{file:.*}").route(read().to(serve)));
+}
+
+/// All addresses are relative, so that the console works under a reverse proxy's path prefix.
+pub(crate) fn redirect() -> Ready<HttpResponse> {
+    ready(HttpResponse::Found().insert_header((header::LOCATION, "console/")).finish())
 }
 
 async fn serve(request: HttpRequest, path: Path<String>) -> HttpResponse {
@@ -161,7 +147,7 @@ fn shell() -> Markup {
                 link rel="icon" href="assets/icon.svg";
                 link rel="stylesheet" href="assets/console.css";
                 script type="module" src="assets/main.js" {}
-                @for module in ["api", "dom", "format", "health", "table", "widgets"] {
+                @for module in ["api", "dom", "format", "health", "menu", "table", "widgets"] {
                     link rel="modulepreload" href={ "assets/" (module) ".js" };
                 }
             }
@@ -170,19 +156,18 @@ fn shell() -> Markup {
                 header id="top" {
                     a id="brand" href="#/overview" { img src="assets/icon.svg" alt="" width="22" height="22"; "TroupeMQ" }
                     div id="health" {}
+                    form id="search" role="search" {
+                        input name="text" type="search" aria-label="Search" placeholder="Client id or topic" required
+                            autocomplete="off" autocapitalize="none" spellcheck="false";
+                    }
                     button id="menu" aria-expanded="false" aria-controls="side" { "Menu" }
                 }
                 div id="side" {
-                    nav id="navigation" aria-label="Console" {
-                        @for (section, pages) in NAVIGATION {
-                            p { (section) }
-                            ul { @for (name, title) in pages { li { a href={ "#/" (name) } { (title) } } } }
-                        }
-                    }
+                    nav id="navigation" aria-label="Console" {}
                     footer class="actions" {
                         div id="account" {}
                         button id="theme" { "Theme" }
-                        span { "Version " (env!("CARGO_PKG_VERSION")) ", " a href="../api/v1/openapi.json" { "API" } }
+                        span { "Version " (env!("CARGO_PKG_VERSION")) ", " a href="../api/v1/openapi.json" { "API" } ", " a href="../status" { "status" } }
                     }
                 }
                 main id="main" tabindex="-1" {
@@ -202,16 +187,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_import_and_every_menu_entry_is_served() {
+    fn every_import_is_served() {
         let import = regex::Regex::new(r#"(?m)(?:^import .* from |=> import\()"([^"]+)""#).unwrap();
         for (name, text) in ASSETS {
             for found in import.captures_iter(text) {
                 let target = url::Url::parse(&format!("http://console/assets/{name}")).unwrap().join(&found[1]).unwrap();
                 assert!(target.host_str() == Some("console") && FILES.contains_key(&target.path()[1..]), "{name}: {target}");
             }
-        }
-        for (name, _) in NAVIGATION.iter().flat_map(|(_, pages)| *pages) {
-            assert!(FILES.contains_key(&format!("assets/pages/{name}.js")), "{name}");
         }
     }
 

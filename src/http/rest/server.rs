@@ -18,7 +18,7 @@ use super::openapi::{self, Document};
 use super::{ApiError, Module, routes, tls};
 use crate::admin::Admin;
 use crate::http::{self, BACKLOG, REQUEST_TIMEOUT, SHUTDOWN_TIMEOUT_S};
-use crate::{HealthSource, HttpError, Surface};
+use crate::{HealthSource, HttpError};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -78,7 +78,7 @@ impl ApiServer {
                 .app_data(
                     PathConfig::default().error_handler(|error, request| ApiError::invalid_path(request.path(), error).into()),
                 )
-                .configure(|routes| http::configure(routes, &Surface::All))
+                .configure(http::configure_with_console)
                 .configure(|routes| modules.iter().for_each(|module| (module.routes)(routes)))
                 .service(openapi::get_openapi)
                 .default_service(web::to(openapi::no_route))

@@ -3,7 +3,7 @@
 use super::counters::{self, namespaces};
 use super::render::{Count, Counts, Property, Rendered, rendered, republish, timestamp};
 use super::settings::AddonSettings;
-use crate::mqtt::Origin;
+use crate::mqtt::{Message, Origin};
 use crate::replica::consumer;
 use crate::signal::Dead;
 use crate::signal::namespace::{Namespace, TOPIC_BYTES_MAX};
@@ -16,6 +16,11 @@ pub(super) fn render(dead: &Dead, settings: &AddonSettings, now_ms: u64) -> Rend
     }
     let outcome = republish(Namespace::Dead, &dead.message, dead.message.qos, properties(dead), settings, now_ms);
     rendered(outcome, counts, None)
+}
+
+/// Whether the broker made the message itself, so that nothing is lost if it has no subscriber.
+pub fn is_broker_event(message: &Message) -> bool {
+    !matches!(message.origin, Origin::Client(_)) && message.topic.starts_with('$')
 }
 
 /// The counts that apply whether or not a message is published.

@@ -21,6 +21,8 @@ mod settings;
 pub mod supervisor;
 
 pub use counters::on_enqueued;
+#[doc(hidden)]
+pub use dead::is_broker_event;
 pub use render::{Count, Rendered, Skipped, dead, record, record_rendered, render};
 pub use settings::AddonSettings;
 

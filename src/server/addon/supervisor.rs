@@ -7,12 +7,13 @@
 //! receiver gets each event once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use actix::{Actor, Context};
 use bytestring::ByteString;
 
-use super::dead::{fits, record_without_subscribers};
+use super::dead::{fits, is_broker_event, record_without_subscribers};
 use super::render::record_unpublished;
 use super::settings::AddonSettings;
 use super::{AddonCounter, lifecycle, on_enqueued, record, record_rendered, render};
@@ -254,6 +255,9 @@ impl Supervisor {
 
     fn handle_item(&self, item: BusItem) {
         let now_ms = crate::actor::mailbox::clock::wall_ms();
+        if matches!(&item, BusItem::Local(Signal::Dead(dead)) if !is_broker_event(&dead.message)) {
+            self.client.node().metrics.dead_without_events.fetch_add(1, Ordering::Relaxed);
+        }
         match item {
             BusItem::Local(signal) if !self.client.has_subscribers() && self.renderer.count_without_subscribers(&signal) => {
                 self.client.signal_handled(&signal);

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tokio::sync::watch;
+
 use crate::actor::ServerContext;
 use crate::config::settings::RestApiSettings;
 use crate::config::{self, Config};
@@ -11,13 +13,16 @@ use crate::edge::rest::Access;
 use crate::service::ServiceContext;
 
 /// The settings that a reload applies, as `config check` names them.
-const RELOADED: [&str; 3] = ["rest-api/auth/", "rest-api/allowed-hosts/", KEEP_ALIVE];
+const RELOADED: [&str; 3] = [API_AUTH, API_HOSTS, KEEP_ALIVE];
+const API_AUTH: &str = "rest-api/auth/";
+const API_HOSTS: &str = "rest-api/allowed-hosts/";
 const KEEP_ALIVE: &str = "mqtt/keep-alive/";
 
-pub(super) fn start(context: &ServiceContext, access: Arc<Access>) {
+/// Returns the settings that are in effect.
+pub(super) fn start(context: &ServiceContext, access: Arc<Access>) -> watch::Receiver<Values> {
     let (running, file): (_, Option<PathBuf>) = (Arc::clone(context.config()), context.config_file().map(Path::to_owned));
     let node = Arc::clone(context.node());
-    let mut keep_alive = keep_alive_values(&running.render());
+    let (in_effect, receiver) = watch::channel(values(&running.render(), ""));
     let mut reloads = context.reloads();
     actix_rt::spawn(context.stopping().run_until_cancelled_owned(async move {
         while reloads.changed().await.is_ok() {
@@ -25,21 +30,22 @@ pub(super) fn start(context: &ServiceContext, access: Arc<Access>) {
             troupemq_server::reload::request();
             if let Some(file) = file.clone() {
                 let (running, access, node) = (Arc::clone(&running), Arc::clone(&access), Arc::clone(&node));
-                let before = keep_alive.clone();
+                let before = in_effect.borrow().clone();
                 let reloading = actix_rt::task::spawn_blocking(move || reload(&file, &running, &access, &node, &before));
                 if let Ok(Some(now)) = reloading.await {
-                    keep_alive = now;
+                    in_effect.send_replace(now);
                 }
             }
         }
     }));
+    receiver
 }
 
 /// Setting names and their values, as `config check` prints them.
 type Values = BTreeMap<String, String>;
 
-/// Takes the Keep Alive settings that are in effect. Returns the new ones, or `None` if the file is invalid.
-fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, keep_alive: &Values) -> Option<Values> {
+/// Takes the settings that are in effect. Returns the new ones, or `None` if the file is invalid.
+fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, before: &Values) -> Option<Values> {
     let loaded = match crate::cli::sections::schema().load(file, config::process_env) {
         Ok(loaded) => loaded,
         Err(errors) => {
@@ -48,11 +54,19 @@ fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, 
             return None;
         }
     };
+    let mut in_effect = before.clone();
+    let mut apply = |prefix: &str| {
+        in_effect.retain(|name, _| !name.starts_with(prefix));
+        in_effect.extend(values(&loaded.render(), prefix));
+    };
     // Without its settings, a listener that is still open would serve loopback without a login.
     if loaded.section::<RestApiSettings>().is_some_and(|api| api.enabled && access.reload(api.access.clone())) {
         tracing::info!("reloaded the users, tokens and hosts of the REST API");
+        apply(API_AUTH);
+        apply(API_HOSTS);
     }
-    let keep_alive = reload_keep_alive(&loaded, node, keep_alive);
+    reload_keep_alive(&loaded, node, before);
+    apply(KEEP_ALIVE);
     let mut changed = changed_names(&running.render(), &loaded.render());
     // Secrets are masked in the text.
     let (before, now) = (&running.loaded.settings, &loaded.loaded.settings);
@@ -66,30 +80,29 @@ fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, 
     } else {
         tracing::warn!(settings = changed.join(", "), "reloaded the configuration; these changes need a restart");
     }
-    Some(keep_alive)
+    Some(in_effect)
 }
 
-/// Applies `<mqtt><keep-alive>` to new connections, logs the changes, and returns the new values.
-fn reload_keep_alive(config: &Config, node: &ServerContext, before: &Values) -> Values {
+/// Applies `<mqtt><keep-alive>` to new connections, and logs the changes.
+fn reload_keep_alive(config: &Config, node: &ServerContext, before: &Values) {
     // As at the start, a maximum that is out of range is replaced, and an unknown element is ignored.
     for warning in config.loaded.warnings.iter().filter(|warning| warning.path.starts_with("mqtt/keep-alive")) {
         tracing::warn!("{warning}");
     }
     node.set_keep_alive(&config.loaded.settings.mqtt.keep_alive);
-    let now = keep_alive_values(&config.render());
-    let names: BTreeSet<&String> = before.keys().chain(now.keys()).collect();
+    let now = values(&config.render(), KEEP_ALIVE);
+    let names: BTreeSet<&String> = before.keys().filter(|name| name.starts_with(KEEP_ALIVE)).chain(now.keys()).collect();
     for name in names {
         let [old, new] = [before, &now].map(|values| values.get(name).map_or("none", String::as_str));
         if old != new {
             tracing::info!("reloaded {name}: changed from {old} to {new} for new connections");
         }
     }
-    now
 }
 
-fn keep_alive_values(text: &str) -> Values {
-    let of_keep_alive = settings(text).into_iter().filter(|(name, _)| name.starts_with(KEEP_ALIVE));
-    of_keep_alive.map(|(name, values)| (name, values.join(", "))).collect()
+fn values(text: &str, prefix: &str) -> Values {
+    let selected = settings(text).into_iter().filter(|(name, _)| name.starts_with(prefix));
+    selected.map(|(name, values)| (name, values.join(", "))).collect()
 }
 
 /// The names of the settings that differ between two outputs of `config check`, and are not reloaded.

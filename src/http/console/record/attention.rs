@@ -11,6 +11,7 @@ use super::clip;
 
 /// Drops and failed logins are listed for this long.
 const RECENT_MINUTES: u64 = 5;
+pub const RECENT_MS: u64 = RECENT_MINUTES * 60_000;
 const NAMES_MAX: usize = 5;
 /// Longer names and errors are cut.
 pub const TEXT_BYTES_MAX: usize = 256;
@@ -35,6 +36,7 @@ pub enum AttentionKind {
     LoginsFailed,
     CertificateExpiring,
     StorageDamaged,
+    ClientFindings,
 }
 
 /// What only a node itself knows.
@@ -50,6 +52,8 @@ pub struct Conditions {
     /// A warning for each TLS file whose certificates or revocation lists have expired or will soon.
     pub expiring_files: Vec<String>,
     pub damage: Damage,
+    /// 100 is one core. It is here because the released `Reading` cannot gain a field.
+    pub cpu_percent: Option<u64>,
 }
 
 /// The damaged places in a node's data: those that remain, and those that were repaired or given up since it started.
@@ -105,7 +109,7 @@ impl RecentIncrease {
         if total > self.total {
             self.rises.push_back((mono_ms, std::mem::replace(&mut self.total, total)));
         }
-        while self.rises.front().is_some_and(|(at_ms, _)| at_ms + RECENT_MINUTES * 60_000 <= mono_ms) {
+        while self.rises.front().is_some_and(|(at_ms, _)| at_ms + RECENT_MS <= mono_ms) {
             self.rises.pop_front();
         }
         self.rises.front().map_or(0, |(_, before)| self.total - before)
@@ -113,7 +117,8 @@ impl RecentIncrease {
 }
 
 /// Describes the conditions of the named nodes and the full stored queues, most urgent first.
-pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names) -> Vec<Attention> {
+/// `is_partial` says that a node's counts are missing, or were lost in a restart.
+pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names, is_partial: bool) -> Vec<Attention> {
     let mut all = Vec::new();
     let mut add = |kind, message, names| all.push(Attention { kind, message, names });
     let conditions = || nodes.iter().map(|(_, conditions)| *conditions);
@@ -126,7 +131,7 @@ pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names) -> Vec<At
     for (node, conditions) in nodes.iter().filter(|(_, conditions)| conditions.damage != Damage::default()) {
         let Damage { remaining, repaired, lost } = conditions.damage;
         let (lost, outcome) = (count(lost, "message"), format!("{repaired} repaired, {remaining} not repaired yet"));
-        let message = format!("{node} found damaged data: {outcome}, {lost} lost. Check its disk, and see its log.");
+        let message = format!("{node} found damaged data: {outcome}, {lost} lost. Check its disk.");
         add(AttentionKind::StorageDamaged, message, Vec::new());
     }
     let slow = first_names(conditions().map(|it| &it.slow_receivers));
@@ -134,6 +139,7 @@ pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names) -> Vec<At
         let message = "Publishers are held back until these receivers catch up. Make them faster, or disconnect them.";
         add(AttentionKind::PublishersHeldBack, message.to_owned(), slow);
     }
+    let least = if is_partial { "At least " } else { "" };
     let full = || std::iter::once(full_stored_queues).chain(conditions().map(|it| &it.full_memory_queues));
     let queues: u64 = full().map(|names| names.count).sum();
     if queues > 0 {
@@ -143,14 +149,13 @@ pub fn list(nodes: &[(&str, &Conditions)], full_stored_queues: &Names) -> Vec<At
     }
     let drops: u64 = conditions().map(|it| it.recent_drops).sum();
     if drops > 0 {
-        let message = format!("The broker dropped {} in the last {RECENT_MINUTES} minutes.", count(drops, "message"));
+        let least = least.to_lowercase();
+        let message = format!("The broker dropped {least}{} in the last {RECENT_MINUTES} minutes.", count(drops, "message"));
         add(AttentionKind::MessagesDropped, message, Vec::new());
     }
-    let failed = nodes.iter().filter(|(_, it)| it.recent_failed_logins > 0);
-    let places: Vec<&str> = failed.map(|(node, _)| *node).collect();
-    if !places.is_empty() {
-        let (logins, places) = (count(conditions().map(|it| it.recent_failed_logins).sum(), "client login"), places.join(", "));
-        let message = format!("{logins} failed in the last {RECENT_MINUTES} minutes. See event.log on {places}.");
+    let logins: u64 = conditions().map(|it| it.recent_failed_logins).sum();
+    if logins > 0 {
+        let message = format!("{least}{} failed in the last {RECENT_MINUTES} minutes.", count(logins, "client login"));
         add(AttentionKind::LoginsFailed, message, Vec::new());
     }
     for (node, conditions) in nodes {
@@ -194,18 +199,20 @@ mod tests {
         };
         let other = Conditions { slow_receivers: one.slow_receivers.clone(), recent_drops: 2, ..Conditions::default() };
         assert!(serde_json::to_vec(&one).unwrap().len() < 2_000);
-        let all = list(&[("n1", &one), ("n2", &other)], &Names::from_iter(["stored"]));
+        let all = list(&[("n1", &one), ("n2", &other)], &Names::from_iter(["stored"]), false);
         let [slow, full, drops] = all.as_slice() else { panic!("{all:?}") };
         assert_eq!(slow.names, ["slow"]);
         assert!(full.message.starts_with("101 queues are") && full.names.len() == NAMES_MAX, "{full:?}");
         assert_eq!(drops.message, "The broker dropped 3 messages in the last 5 minutes.");
+        let partial = list(&[("n2", &other)], &Names::default(), true);
+        assert_eq!(partial[1].message, "The broker dropped at least 2 messages in the last 5 minutes.");
     }
 
     #[test]
     fn damage_is_listed_with_its_node_also_after_the_repair() {
         let node = Conditions { damage: Damage { remaining: 0, repaired: 2, lost: 1 }, ..Conditions::default() };
-        let all = list(&[("n1", &Conditions::default()), ("n2", &node)], &Names::default());
-        let expected = "n2 found damaged data: 2 repaired, 0 not repaired yet, 1 message lost. Check its disk, and see its log.";
+        let all = list(&[("n1", &Conditions::default()), ("n2", &node)], &Names::default(), false);
+        let expected = "n2 found damaged data: 2 repaired, 0 not repaired yet, 1 message lost. Check its disk.";
         assert_eq!(all, [Attention { kind: AttentionKind::StorageDamaged, message: expected.to_owned(), names: Vec::new() }]);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use prometheus::core::Collector;
+use rustix::time::{ClockId, clock_gettime};
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::session::{Queue, QueueHead};
 use troupemq_core::replica::{ShardId, State, consumer};
@@ -28,6 +29,7 @@ pub(super) struct QuickChecks {
     /// The receivers that publishers waited for at the previous check.
     waited_for: BTreeSet<String>,
     scan: QueueScan,
+    cpu: CpuUse,
 }
 
 impl QuickChecks {
@@ -56,7 +58,8 @@ impl QuickChecks {
             own.slow_receivers = self.waited_for.intersection(&before).collect();
             own.damage =
                 Damage { remaining: damage.waiting + damage.damaged_states, repaired: damage.repaired, lost: damage.lost };
-            own.expiring_files = recorder.expiring.borrow().iter().take(EXPIRING_FILES_MAX).cloned().collect();
+            own.expiring_files = recorder.sources.expiring.borrow().iter().take(EXPIRING_FILES_MAX).cloned().collect();
+            own.cpu_percent = self.cpu.percent();
             own.recent_drops = self.drops.sample(dropped, clock::now().mono_ms);
             own.recent_failed_logins = self.failed_logins.sample(node.metrics.own.login_failures(), clock::now().mono_ms);
         }
@@ -66,6 +69,22 @@ impl QuickChecks {
         {
             *recorder.full_stored_queues.lock() = full;
         }
+    }
+}
+
+#[derive(Default)]
+struct CpuUse {
+    /// The CPU time of the process and the monotonic time at the previous check, in ms.
+    before: Option<(u64, u64)>,
+}
+
+impl CpuUse {
+    fn percent(&mut self) -> Option<u64> {
+        let used = clock_gettime(ClockId::ProcessCPUTime);
+        let used_ms = u64::try_from(used.tv_sec).ok()? * 1000 + u64::try_from(used.tv_nsec).ok()? / 1_000_000;
+        let now_ms = clock::now().mono_ms;
+        let (used_before_ms, before_ms) = self.before.replace((used_ms, now_ms))?;
+        (used_ms.saturating_sub(used_before_ms) * 100).checked_div(now_ms.saturating_sub(before_ms))
     }
 }
 

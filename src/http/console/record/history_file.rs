@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::{Incarnation, NodeId};
 
@@ -71,16 +72,16 @@ impl HistoryFile {
     }
 }
 
-fn header(json: &[u8]) -> String {
+pub(super) fn header(magic: &str, json: &[u8]) -> String {
     let mut crc = flate2::Crc::new();
     crc.update(json);
-    format!("{MAGIC} {VERSION} {:08x}\n", crc.sum())
+    format!("{magic} {VERSION} {:08x}\n", crc.sum())
 }
 
 fn encode(mut history: History) -> io::Result<Vec<u8>> {
     loop {
         let json = serde_json::to_vec(&history)?;
-        let bytes = [header(&json).into_bytes(), json].concat();
+        let bytes = [header(MAGIC, &json).into_bytes(), json].concat();
         if bytes.len() <= BYTES_MAX {
             return Ok(bytes);
         }
@@ -92,13 +93,18 @@ fn encode(mut history: History) -> io::Result<Vec<u8>> {
 }
 
 fn decode(bytes: &[u8]) -> Result<History, &'static str> {
+    decode_as(MAGIC, bytes)
+}
+
+/// Checks the first line, and parses the rest.
+pub(super) fn decode_as<T: DeserializeOwned>(magic: &str, bytes: &[u8]) -> Result<T, &'static str> {
     const DAMAGED: &str = "the file is damaged";
     let (first, json) = str::from_utf8(bytes).ok().and_then(|text| text.split_once('\n')).ok_or(DAMAGED)?;
-    let version = first.strip_prefix(MAGIC).and_then(|rest| rest.split_whitespace().next()?.parse::<u32>().ok());
+    let version = first.strip_prefix(magic).and_then(|rest| rest.split_whitespace().next()?.parse::<u32>().ok());
     if version.is_some_and(|version| version > VERSION) {
         return Err("a newer release wrote the file");
     }
-    if header(json.as_bytes()).trim_end() != first {
+    if header(magic, json.as_bytes()).trim_end() != first {
         return Err(DAMAGED);
     }
     serde_json::from_str(json).map_err(|_| DAMAGED)

@@ -1,13 +1,16 @@
 //! Records what only the console needs: failovers, chart samples, connections and lost messages.
 //!
 //! The records are bounded. A node starts to record when it has an API listener, or hears from a
-//! node that has one. A node that starts loads its timeline and loss counts from a file, and copies
-//! the timeline and the samples of its peers.
+//! node that has one. A node that starts loads its timeline, loss counts and charts from files, and
+//! copies the timeline and the samples of its peers.
 
 pub mod attention;
+pub mod busiest;
+mod charts_file;
 mod checks;
 pub mod connections;
 mod history_file;
+pub mod node;
 mod peers;
 mod persistence;
 pub mod samples;
@@ -22,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::watch::Receiver;
 use troupemq_config::settings::PersistenceMode;
 use troupemq_core::replica::{ConnectionRef, Event, NodeId, ShardId, consumer};
 use troupemq_core::signal::removal::Removal;
@@ -33,8 +35,11 @@ use troupemq_server::actor::findings::{Incident, Kind};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::ServiceContext;
 
+use super::Sources;
 use crate::rest::model::Timestamp;
 use attention::{Conditions, Names};
+use busiest::Sampler;
+use charts_file::ChartsFile;
 use connections::{Connections, End};
 use history_file::HistoryFile;
 use samples::Samples;
@@ -52,10 +57,11 @@ pub struct Recorder {
     /// The last report of each node, including this one.
     pub conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     pub full_stored_queues: Mutex<Names>,
-    /// The warnings about expiring TLS files.
-    expiring: Receiver<Vec<String>>,
-    /// `None` in the persistence mode `in-memory`.
+    sources: Sources,
+    sampler: Sampler,
+    /// The files are `None` in the persistence mode `in-memory`.
     file: Option<HistoryFile>,
+    charts_file: Option<ChartsFile>,
     connections: Mutex<Connections>,
     losses: Mutex<Losses>,
     changes: Mutex<Changes>,
@@ -83,7 +89,7 @@ struct Changes {
 }
 
 impl Recorder {
-    pub fn start(context: &ServiceContext, is_listening: bool, expiring: Receiver<Vec<String>>) -> Arc<Self> {
+    pub fn start(context: &ServiceContext, is_listening: bool, sources: Sources) -> Arc<Self> {
         let now = clock::now();
         let is_persistent = context.config().loaded.settings.persistence == PersistenceMode::File;
         let recorder = Arc::new(Self {
@@ -92,7 +98,9 @@ impl Recorder {
             timeline: Mutex::default(),
             conditions: Mutex::default(),
             full_stored_queues: Mutex::default(),
-            expiring,
+            sources,
+            sampler: Sampler::default(),
+            charts_file: is_persistent.then(|| ChartsFile::new(context.data())),
             file: is_persistent.then(|| HistoryFile::new(context.data())),
             connections: Mutex::default(),
             losses: Mutex::default(),
@@ -104,6 +112,9 @@ impl Recorder {
             started_ms: now.wall_ms,
             started_mono_ms: now.mono_ms,
         });
+        if let Some(file) = &recorder.charts_file {
+            recorder.samples.lock().adopt_week(file.load());
+        }
         // Even a node that does not record keeps its file current, or this run would later look like an outage.
         if let Some(previous) = recorder.restore() {
             recorder.persist(Some(previous));
@@ -119,6 +130,7 @@ impl Recorder {
         if !self.context.stopping().is_cancelled() && !self.is_recording.swap(true, Ordering::AcqRel) {
             self.context.node().observers.add_recorder(Arc::<Self>::clone(self));
             self.context.spawn(watch::run(Arc::clone(self)));
+            self.context.spawn(persistence::keep_charts(Arc::clone(self)));
             self.persist(None);
         }
     }

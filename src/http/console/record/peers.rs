@@ -12,8 +12,10 @@ use troupemq_server::actor::mailbox::clock;
 
 use super::Recorder;
 use super::attention::Conditions;
+use super::busiest::{self, Busiest};
 use super::connections::{self, Connection};
-use super::samples::{Reading, Sample};
+use super::node::NodeDetails;
+use super::samples::{Reading, Sample, Step};
 use super::timeline::{self, Failover};
 use super::undelivered::{self, UndeliveredReason};
 
@@ -22,13 +24,17 @@ const RECORDS: &str = "console.records";
 /// Short, because the console matters most while a node is frozen.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Requests and responses are JSON, so that later releases can add fields.
+/// Requests and responses are JSON, so that later releases can add fields. A node answers a request
+/// that it does not know with an error, and then counts as missing.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
     Failovers,
     Samples,
     Connections { client: String },
     Undelivered,
+    Week,
+    Busiest,
+    Details,
 }
 
 /// What a node sends to its peers every second.
@@ -48,6 +54,9 @@ struct Records {
     uptime_ms: u64,
     failovers: Vec<Failover>,
     samples: Vec<Sample>,
+    week: Vec<Step>,
+    busiest: Option<Busiest>,
+    details: Option<NodeDetails>,
     connections: Vec<Connection>,
     local_losses: Vec<UndeliveredReason>,
     replicated_losses: Vec<UndeliveredReason>,
@@ -70,7 +79,8 @@ pub(super) fn serve(recorder: &Arc<Recorder>) {
         let recorder = Arc::clone(&answerer);
         // Encoding takes too long for the cluster's threads.
         let answering = answerer.context.runtime().spawn(async move {
-            serde_json::from_slice(&body).and_then(|request| serde_json::to_vec(&recorder.records(&request)))
+            let request = serde_json::from_slice(&body)?;
+            serde_json::to_vec(&recorder.records(&request).await)
         });
         async move { answering.await.map_err(|error| error.to_string())?.map(Bytes::from).map_err(|error| error.to_string()) }
     });
@@ -101,6 +111,20 @@ impl Recorder {
         (undelivered::merge(local.concat(), replicated.concat()), missing)
     }
 
+    pub async fn busiest(&self) -> Busiest {
+        let (all, missing) = self.gather(&Request::Busiest).await;
+        Busiest::merge(&all.into_iter().filter_map(|records| records.busiest).collect::<Vec<_>>(), missing)
+    }
+
+    pub async fn details(&self, node: NodeId) -> Option<NodeDetails> {
+        if node == self.context.node().id() { Some(self.own_details()) } else { self.ask(node, &Request::Details).await?.details }
+    }
+
+    pub(super) async fn adopt_week(&self) {
+        let (all, _) = self.gather(&Request::Week).await;
+        all.into_iter().for_each(|records| self.samples.lock().adopt_week(records.week));
+    }
+
     /// Copies the history from before this node started, so that it survives a rolling restart.
     pub(super) async fn adopt_history(&self) {
         let (failovers, _) = self.failovers().await;
@@ -127,8 +151,8 @@ impl Recorder {
         let node = self.context.node();
         let mut peers = node.cluster().map(troupemq_cluster::Cluster::members).unwrap_or_default();
         peers.retain(|member| member.alive && member.id != node.id());
-        let answers = join_all(peers.iter().map(|peer| self.ask(peer.id, request))).await;
-        let (mut all, mut missing) = (vec![self.records(request)], Vec::new());
+        let (own, answers) = tokio::join!(self.records(request), join_all(peers.iter().map(|peer| self.ask(peer.id, request))));
+        let (mut all, mut missing) = (vec![own], Vec::new());
         for (peer, answer) in peers.into_iter().zip(answers) {
             match answer {
                 Some(records) => all.push(records),
@@ -142,15 +166,19 @@ impl Recorder {
 
     async fn ask(&self, peer: NodeId, request: &Request) -> Option<Records> {
         let body = serde_json::to_vec(request).ok()?;
-        serde_json::from_slice(&self.context.node().call(peer, RECORDS, body.into(), TIMEOUT).await.ok()?).ok()
+        let timeout = if matches!(request, Request::Busiest) { busiest::WINDOW + TIMEOUT } else { TIMEOUT };
+        serde_json::from_slice(&self.context.node().call(peer, RECORDS, body.into(), timeout).await.ok()?).ok()
     }
 
-    fn records(&self, request: &Request) -> Records {
+    async fn records(&self, request: &Request) -> Records {
         let mut records = Records { uptime_ms: self.uptime_ms(), ..Records::default() };
         match request {
             Request::Failovers => records.failovers = self.timeline.lock().failovers().cloned().collect(),
             Request::Samples => records.samples = self.samples.lock().history().iter().cloned().collect(),
             Request::Connections { client } => records.connections = self.connections.lock().of(client),
+            Request::Week => records.week = self.samples.lock().week(),
+            Request::Busiest => records.busiest = Some(self.sampler.sample(&self.context.node().tap).await),
+            Request::Details => records.details = Some(self.own_details()),
             Request::Undelivered => {
                 let losses = self.losses.lock();
                 (records.local_losses, records.replicated_losses) = (losses.local.reasons(), losses.replicated.reasons());

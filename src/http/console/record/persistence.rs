@@ -1,4 +1,4 @@
-//! Restores the timeline and the loss counts when a node starts, and saves them while it runs.
+//! Restores the timeline and the loss counts when a node starts, and saves them and the charts while it runs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ const READY_POLL: Duration = Duration::from_millis(50);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The interval at which changed counts are saved, or else the file is touched.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
+const SAVE_CHARTS_EVERY: Duration = Duration::from_secs(300);
 
 static CANNOT_SAVE: RateLimited = RateLimited::new(Duration::from_secs(600));
 
@@ -46,9 +47,7 @@ impl Recorder {
 pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) {
     let (Some(cluster), stopping) = (recorder.context.node().cluster(), recorder.context.stopping()) else { return };
     let completing = async {
-        while !cluster.has_been_ready() {
-            tokio::time::sleep(READY_POLL).await;
-        }
+        ready(cluster).await;
         let ready_ms = clock::wall_ms();
         recorder.adopt_history().await;
         if let Some(previous) = previous {
@@ -71,6 +70,29 @@ pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) 
             return;
         }
         stopping.run_until_cancelled(tokio::time::sleep(CHECK_EVERY)).await;
+    }
+}
+
+/// Fills the gaps in the week of the charts from the peers, and then keeps its file up to date.
+pub(super) async fn keep_charts(recorder: Arc<Recorder>) {
+    let Some(cluster) = recorder.context.node().cluster() else { return };
+    let stopping = recorder.context.stopping();
+    stopping.run_until_cancelled(ready(cluster)).await;
+    stopping.run_until_cancelled(recorder.adopt_week()).await;
+    let Some(file) = &recorder.charts_file else { return };
+    while !stopping.is_cancelled() {
+        stopping.run_until_cancelled(tokio::time::sleep(SAVE_CHARTS_EVERY)).await;
+        let file = file.clone();
+        let week = recorder.samples.lock().week();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || file.save(&week)).await {
+            warn_limited!(CANNOT_SAVE, %error, "cannot save the console's charts; retrying");
+        }
+    }
+}
+
+async fn ready(cluster: &Cluster) {
+    while !cluster.has_been_ready() {
+        tokio::time::sleep(READY_POLL).await;
     }
 }
 

@@ -10,8 +10,12 @@ use utoipa::ToSchema;
 
 use troupemq_core::replica::NodeId;
 
-/// The length of the history. There is one sample a second.
-pub const SECONDS_MAX: u32 = 3_600;
+/// The length of the history.
+pub const SECONDS_MAX: u32 = 7 * 24 * HOUR_SECONDS;
+/// The last hour has one sample a second.
+const HOUR_SECONDS: u32 = 3_600;
+const WEEK_STEP_SECONDS: u32 = 300;
+const WEEK_STEPS_MAX: usize = (SECONDS_MAX / WEEK_STEP_SECONDS) as usize;
 /// Longer ranges are averaged down to about this many points.
 const POINTS_MAX: u32 = 300;
 /// An older reading no longer counts.
@@ -91,6 +95,42 @@ pub struct Sample {
     pub connections: Vec<(NodeId, u64)>,
 }
 
+/// The sums of the samples of a period. Its JSON is a data format.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Step {
+    at_ms: u64,
+    samples: u32,
+    rates: Rates,
+    queued: u64,
+    connections: Vec<(NodeId, u64)>,
+}
+
+impl Step {
+    fn of(Sample { at_ms, rates, queued, connections }: Sample) -> Self {
+        Self { at_ms, samples: 1, rates, queued, connections }
+    }
+
+    /// Adds this step to the one of `seconds` that it falls into.
+    fn add_to(&self, steps: &mut BTreeMap<u64, Self>, seconds: u32) {
+        let at_ms = self.at_ms - self.at_ms % (u64::from(seconds) * 1000);
+        let sums = steps.entry(at_ms).or_insert_with(|| Self { at_ms, ..Self::default() });
+        sums.samples += self.samples;
+        sums.rates.add(&self.rates);
+        sums.queued += self.queued;
+        for (node, count) in &self.connections {
+            match sums.connections.iter_mut().find(|(of, _)| of == node) {
+                Some((_, sum)) => *sum += count,
+                None => sums.connections.push((*node, *count)),
+            }
+        }
+    }
+
+    fn connections_of(&self, node: NodeId) -> Option<u64> {
+        self.connections.iter().find(|(of, _)| *of == node).map(|(_, count)| *count)
+    }
+}
+
 /// Chart data in columns of equal length, oldest value first. Rates are per second.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -116,6 +156,8 @@ pub struct Series {
 #[derive(Debug, Default)]
 pub struct Samples {
     history: VecDeque<Sample>,
+    /// By the start of each step.
+    week: BTreeMap<u64, Step>,
     /// Each node's last reading, and when it arrived.
     readings: BTreeMap<NodeId, (Reading, u64)>,
 }
@@ -150,12 +192,34 @@ impl Samples {
         while self.history.back().is_some_and(|last| last.at_ms > now_ms) {
             self.history.pop_back();
         }
-        if self.history.len() >= SECONDS_MAX as usize {
+        if self.history.len() >= HOUR_SECONDS as usize {
             self.history.pop_front();
         }
         let (rates, queued) = self.sums(now_ms);
         let connections = connections.into_iter().filter_map(|(node, count)| Some((node, count?))).collect();
-        self.history.push_back(Sample { at_ms: now_ms, rates, queued: stored + queued, connections });
+        let sample = Sample { at_ms: now_ms, rates, queued: stored + queued, connections };
+        Step::of(sample.clone()).add_to(&mut self.week, WEEK_STEP_SECONDS);
+        self.history.push_back(sample);
+        // The week is limited by count, so that a clock that is wrong for a moment does not erase it.
+        while self.week.len() > WEEK_STEPS_MAX
+            && let Some(farthest) = self.week.keys().copied().max_by_key(|at_ms| at_ms.abs_diff(now_ms))
+        {
+            self.week.remove(&farthest);
+        }
+    }
+
+    /// Oldest first.
+    pub fn week(&self) -> Vec<Step> {
+        self.week.values().cloned().collect()
+    }
+
+    /// Takes over the steps of which a file or another node has more samples.
+    pub fn adopt_week(&mut self, steps: Vec<Step>) {
+        for step in steps {
+            if step.samples > self.week.get(&step.at_ms).map_or(0, |own| own.samples) {
+                self.week.insert(step.at_ms, step);
+            }
+        }
     }
 
     pub fn history(&self) -> &VecDeque<Sample> {
@@ -165,42 +229,45 @@ impl Samples {
     /// Takes over another node's samples from before this node's first one.
     pub fn adopt(&mut self, samples: Vec<Sample>) {
         for sample in samples.into_iter().rev() {
-            if self.history.len() < SECONDS_MAX as usize && self.history.front().is_none_or(|first| sample.at_ms < first.at_ms) {
+            if self.history.len() < HOUR_SECONDS as usize && self.history.front().is_none_or(|first| sample.at_ms < first.at_ms) {
                 self.history.push_front(sample);
             }
         }
     }
 
     pub fn series(&self, seconds: u32, names: &BTreeMap<NodeId, String>, now_ms: u64) -> Series {
-        let step_seconds = seconds.div_ceil(POINTS_MAX).max(1);
-        let step_of = |sample: &Sample| sample.at_ms / 1000 / u64::from(step_seconds);
+        let unit = if seconds > HOUR_SECONDS { WEEK_STEP_SECONDS } else { 1 };
+        let step_seconds = seconds.div_ceil(POINTS_MAX * unit).max(1) * unit;
         let since_ms = now_ms.saturating_sub(u64::from(seconds) * 1000);
-        let samples: Vec<&Sample> = self.history.iter().filter(|sample| sample.at_ms >= since_ms).collect();
-        let steps: Vec<&[&Sample]> = samples.chunk_by(|a, b| step_of(a) == step_of(b)).collect();
-        let column = |value: &dyn Fn(&Sample) -> f64| -> Vec<f64> {
-            steps.iter().map(|step| rounded(step.iter().map(|sample| value(sample)).sum::<f64>() / step.len() as f64)).collect()
+        let mut steps = BTreeMap::new();
+        if seconds > HOUR_SECONDS {
+            self.week.range(since_ms..=now_ms).for_each(|(_, step)| step.add_to(&mut steps, step_seconds));
+        } else {
+            let recent = self.history.iter().filter(|sample| sample.at_ms >= since_ms);
+            recent.for_each(|sample| Step::of(sample.clone()).add_to(&mut steps, step_seconds));
+        }
+        // With four decimals, a single message still shows in the longest step.
+        let column = |sum: &dyn Fn(&Step) -> f64| -> Vec<f64> {
+            steps.values().map(|step| (sum(step) / f64::from(step.samples) * 1e4).round() / 1e4).collect()
         };
-        let connections = |node: NodeId| {
-            column(&|sample| sample.connections.iter().find(|(of, _)| *of == node).map_or(0.0, |(_, count)| *count as f64))
-        };
-        let time_of = |step: &&[&Sample]| step_of(step[0]) * u64::from(step_seconds);
+        let connections = |node: NodeId| column(&|step| step.connections_of(node).unwrap_or(0) as f64);
+        let time_of = |step: &Step| step.at_ms / 1000;
         let unknown = |(node, name): (&NodeId, &String)| {
-            let is_known = |sample: &&Sample| sample.connections.iter().any(|(of, _)| of == node);
-            let times: Vec<u64> = steps.iter().filter(|step| !step.iter().any(is_known)).map(time_of).collect();
+            let times: Vec<u64> = steps.values().filter(|step| step.connections_of(*node).is_none()).map(time_of).collect();
             (!times.is_empty()).then(|| (name.clone(), times))
         };
         Series {
             step_seconds,
-            times: steps.iter().map(time_of).collect(),
+            times: steps.values().map(time_of).collect(),
             unknown_connections: names.iter().filter_map(unknown).collect(),
-            messages_in: column(&|sample| sample.rates.messages_in),
-            messages_out: column(&|sample| sample.rates.messages_out),
-            bytes_in: column(&|sample| sample.rates.bytes_in.round()),
-            bytes_out: column(&|sample| sample.rates.bytes_out.round()),
-            dropped: column(&|sample| sample.rates.dropped),
-            expired: column(&|sample| sample.rates.expired),
-            dead: column(&|sample| sample.rates.dead),
-            queued: column(&|sample| sample.queued as f64),
+            messages_in: column(&|step| step.rates.messages_in),
+            messages_out: column(&|step| step.rates.messages_out),
+            bytes_in: column(&|step| step.rates.bytes_in.round()),
+            bytes_out: column(&|step| step.rates.bytes_out.round()),
+            dropped: column(&|step| step.rates.dropped),
+            expired: column(&|step| step.rates.expired),
+            dead: column(&|step| step.rates.dead),
+            queued: column(&|step| step.queued as f64),
             connections: names.iter().map(|(node, name)| (name.clone(), connections(*node))).collect(),
         }
     }
@@ -242,7 +309,7 @@ mod tests {
         let mut samples = Samples::default();
         (0..7_200).for_each(|second| samples.take(vec![(1, Some(second % 2))], 0, second * 1_000));
         assert_eq!(samples.history().len(), 3_600);
-        let series = samples.series(SECONDS_MAX, &names(), 7_199_000);
+        let series = samples.series(HOUR_SECONDS, &names(), 7_199_000);
         assert_eq!((series.step_seconds, series.times.len(), series.connections["a"][0]), (12, 300, 0.5));
     }
 
@@ -253,6 +320,26 @@ mod tests {
         [3_500, 9_000, 5_000].into_iter().for_each(|at_ms| new.take(Vec::new(), 0, at_ms));
         new.adopt(old.history().iter().cloned().collect());
         assert_eq!(new.history().iter().map(|sample| sample.at_ms).collect::<Vec<_>>(), [1_000, 2_000, 3_000, 3_500, 5_000]);
+    }
+
+    #[test]
+    fn a_week_is_kept_in_coarse_steps_and_survives_a_wrong_clock() {
+        let mut samples = Samples::default();
+        (0..4_200).for_each(|half| samples.take(vec![(1, Some(half % 2))], 3, half * 150_000));
+        samples.take(Vec::new(), 0, u64::MAX / 2);
+        assert_eq!(samples.week().len(), 2_016);
+        let series = samples.series(SECONDS_MAX, &names(), 4_200 * 150_000);
+        assert_eq!((series.step_seconds, series.times.len()), (2_100, 288));
+        assert_eq!((series.connections["a"][0], series.queued[287]), (0.5, 3.0));
+    }
+
+    #[test]
+    fn a_peer_fills_the_gaps_of_the_week() {
+        let [mut own, mut peer] = [Samples::default(), Samples::default()];
+        [0, 1, 600].into_iter().for_each(|second| own.take(Vec::new(), 1, second * 1_000));
+        [0, 300, 600, 601].into_iter().for_each(|second| peer.take(Vec::new(), 2, second * 1_000));
+        own.adopt_week(peer.week());
+        assert_eq!(own.series(86_400, &names(), 700_000).queued, [1.0, 2.0, 2.0]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use troupemq_core::signal::removal::Removal;
 use troupemq_core::signal::{Dropped, Expired, Receiver, Signal};
 use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::findings::{Findings, Incident, Kind};
+use troupemq_server::addon::is_broker_event;
 
 pub const EXAMPLES_MAX: usize = 20;
 /// An example keeps this much of its payload, and of each name.
@@ -226,8 +227,7 @@ impl Undelivered {
 const UNHEARD_EVENT: &str = "Broker Event Without Subscriber";
 
 fn dead_reason(message: &Message) -> &'static str {
-    let is_event = message.topic.starts_with('$') && !matches!(message.origin, Origin::Client(_));
-    if is_event { UNHEARD_EVENT } else { "No Matching Subscription" }
+    if is_broker_event(message) { UNHEARD_EVENT } else { "No Matching Subscription" }
 }
 
 fn expiry_reason(receiver: &Receiver) -> &'static str {

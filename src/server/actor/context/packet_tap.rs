@@ -1,5 +1,5 @@
-//! The hook through which trace recordings see packets. Without a recording, a packet costs one
-//! relaxed load of a flag that nothing writes.
+//! The hook through which trace recordings and traffic samples see packets. Without either, a packet
+//! costs one relaxed load of a flag that nothing writes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,18 +27,33 @@ pub trait PacketObserver: Send + Sync {
     fn packet(&self, packet: &TappedPacket<'_>);
 }
 
-/// Passes a node's packets to at most one observer.
+/// Passes a node's packets to at most one trace recorder and one sampler.
 #[derive(Default)]
 pub struct PacketTap {
     is_on: AtomicBool,
-    observer: RwLock<Option<Arc<dyn PacketObserver>>>,
+    slots: RwLock<Slots>,
+}
+
+#[derive(Default)]
+struct Slots {
+    recorder: Option<Arc<dyn PacketObserver>>,
+    sampler: Option<Arc<dyn PacketObserver>>,
 }
 
 impl PacketTap {
     pub fn set(&self, observer: Option<Arc<dyn PacketObserver>>) {
-        let mut current = self.observer.write();
-        self.is_on.store(observer.is_some(), Ordering::Relaxed);
-        *current = observer;
+        self.change(|slots| slots.recorder = observer);
+    }
+
+    #[doc(hidden)]
+    pub fn set_sampler(&self, observer: Option<Arc<dyn PacketObserver>>) {
+        self.change(|slots| slots.sampler = observer);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Slots)) {
+        let mut slots = self.slots.write();
+        change(&mut slots);
+        self.is_on.store(slots.recorder.is_some() || slots.sampler.is_some(), Ordering::Relaxed);
     }
 
     #[inline]
@@ -47,7 +62,8 @@ impl PacketTap {
     }
 
     pub(crate) fn pass(&self, packet: &TappedPacket<'_>) {
-        if let Some(observer) = &*self.observer.read() {
+        let slots = self.slots.read();
+        for observer in slots.recorder.iter().chain(&slots.sampler) {
             observer.packet(packet);
         }
     }
