@@ -17,7 +17,7 @@ export function loadAccess(path, query) {
 }
 
 export function accessIsOff() {
-  return card("Built-in users are off", empty("Add ", h("code", {}, "<built-in/>"), " to ", h("code", {}, "<security><authentication>"), " in config.xml, and restart the nodes. If you have no such file, ", h("code", {}, "troupemq init"), " writes one."));
+  return card("Built-in users are off", empty("Add ", h("code", {}, "<built-in/>"), " to ", h("code", {}, "<security><authentication>"), " in config.xml, and restart the nodes. If you have no such file, ", h("code", {}, "troupemq init"), " writes one, and its secured form has users."));
 }
 
 /** @param {Permission} permission */

@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { h } from "./dom.js";
 import * as format from "./format.js";
 import { table } from "./table.js";
-import { action, card, choice, code, dim, field, href, pager, payload, size, time } from "./widgets.js";
+import { action, card, choice, code, field, href, pager, payload, size, time } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { List, Message } from "./model.js" */
@@ -117,17 +117,17 @@ export function queueCard(context, { page, path, owner, length, list, ifEmpty, t
     run: async () => `Removed ${format.count((await api.send("DELETE", path)).removed, "message")}.`,
     then,
   });
-  const part = length > messages.length && messages.length > 0 && dim(`${isFirst ? "The oldest" : "Another"} ${messages.length} of ${format.number(length)}`);
-  const shown = messageTable(messages, isFirst || length === 0 ? ifEmpty : "No further messages are waiting.", path);
-  return card("Queue", [shown, pager(page, context.query, list && api.nextCursor(list))], part, length > 0 && purge);
+  const shown = messageTable(messages, isFirst || length === 0 ? ifEmpty : "No further messages are waiting.", path, length);
+  return card("Queue", [shown, pager(page, context.query, list && api.nextCursor(list))], length > 0 && purge);
 }
 
 /**
  * @param {Message[]} messages
  * @param {Child} ifEmpty
  * @param {string} path
+ * @param {number} total
  */
-function messageTable(messages, ifEmpty, path) {
+function messageTable(messages, ifEmpty, path, total) {
   return table(messages, (message, index) => `${message.receivedAt} ${index}`, [
     ["Topic", (message) => code(message.topic)],
     ["Payload", payload, "wide"],
@@ -135,7 +135,7 @@ function messageTable(messages, ifEmpty, path) {
     ["QoS", (message) => message.qos, "number"],
     ["Received", (message) => time(message.receivedAt)],
     ["Expires", (message) => time(message.expiresAt)],
-  ], ifEmpty, { name: "queue", path });
+  ], ifEmpty, { name: "queue", path, total });
 }
 
 /** @param {string} id `$share/<name>/<filter>` */

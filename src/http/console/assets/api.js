@@ -9,6 +9,13 @@ export const EMPTY = { toString: () => "" };
 
 /** @typedef {Record<string, string | number | boolean | null | undefined | typeof EMPTY>} Query */
 
+/** @type {Record<string, string>} The key in `mqtt/totals` of each list that has one. */
+const TOTAL_KEYS = { "mqtt/clients": "sessions", "mqtt/subscriptions": "subscriptions", "mqtt/retained": "retained", "mqtt/shared-subscriptions": "sharedSubscriptions", "access/users": "users" };
+const NOT_FILTERS = ["limit", "cursor", "details", "findings"];
+
+/** @type {WeakMap<readonly unknown[], number | undefined>} The length of the whole list, by the items of a page. */
+const totals = new WeakMap();
+
 /** How far the broker's clock is ahead of the browser's. */
 let skewMs = 0;
 
@@ -127,5 +134,24 @@ export async function page(path, query) {
     items.push(...answer.items);
     next = nextCursor(answer);
   } while (next && items.length === 0);
+  totals.set(items, next || query.cursor ? await loadTotal(path, query) : items.length);
   return { items, next };
+}
+
+/**
+ * @param {string} path
+ * @param {Query} query
+ * @returns {Promise<number | undefined>}
+ */
+async function loadTotal(path, query) {
+  const isSearch = Object.entries(query).some(([name, value]) => value && !NOT_FILTERS.includes(name));
+  return isSearch || !TOTAL_KEYS[path] ? undefined : get("mqtt/totals").then((all) => all[TOTAL_KEYS[path]], () => undefined);
+}
+
+/**
+ * The length of the list that `page` took these items from. It is unknown for a search with several pages.
+ * @param {readonly unknown[]} items
+ */
+export function totalOf(items) {
+  return totals.get(items);
 }

@@ -4,16 +4,18 @@ import { h, patch, svg } from "./dom.js";
 import * as format from "./format.js";
 
 /** @typedef {{name: string, values: (number | null)[]}} Line A value is `null` if it is unknown. */
+/** @typedef {[time: number, value: number]} Point */
 /**
  * Times are in seconds since the Unix epoch. A mark is an event to point out.
  * @typedef {{from: number, to: number, step: number, times: number[], lines: Line[], marks: {at: number, text: string}[]}} Data
  */
 
-const HEIGHT = 150;
+const HEIGHT = 170;
 const LEFT = 52;
 const TOP = 14;
 const BOTTOM = HEIGHT - 20;
 const COLOURS = 6;
+const DAY_SECONDS = 86_400;
 
 /**
  * @param {string} title
@@ -32,37 +34,39 @@ export function chart(title, signal, unit) {
     if (!data || plot.clientWidth === 0) return;
     const { from, to, step, times, lines, marks } = data;
     const right = plot.clientWidth - 4;
-    const top = ceiling(Math.max(2, ...lines.flatMap((line) => line.values.map(Number))));
+    const levels = ticks(Math.max(...lines.flatMap((line) => line.values.map(Number)), 0) || 4);
+    const top = levels[levels.length - 1];
     const x = (/** @type {number} */ time) => Math.round(LEFT + (Math.max(time - from, 0) / (to - from)) * (right - LEFT));
     const y = (/** @type {number} */ value) => Math.round(10 * (BOTTOM - (value / top) * (BOTTOM - TOP))) / 10;
     const index = selected === undefined ? times.length - 1 : nearest(times, selected);
     const rule = (/** @type {number} */ time, /** @type {string} */ style) =>
       svg("line", { class: style, x1: x(time), x2: x(time), y1: TOP, y2: BOTTOM });
-    // A gap in the samples or an unknown value is a gap in the line.
-    const points = (/** @type {Line} */ { values }) =>
-      values.map((value, n) => {
-        const continues = n > 0 && values[n - 1] !== null && times[n] - times[n - 1] <= 3 * step;
-        return value === null ? "" : `${continues ? "L" : "M"}${x(times[n])} ${y(value)}`;
-      }).join("");
+    const corners = (/** @type {Point[]} */ run) => run.map(([time, value]) => `${x(time)} ${y(value)}`).join("L");
+    // "h0" makes a single sample a dot.
+    const stroke = (/** @type {Line} */ line) => runs(times, line, step).map((run) => `M${corners(run)}h0`).join("");
+    const area = (/** @type {Line} */ line) => runs(times, line, step).map((run) => `M${corners(run)}V${BOTTOM}H${x(run[0][0])}z`).join("");
+    const labels = right > 440 ? 5 : 3;
     const visible = marks.filter((mark) => mark.at >= from);
     patch(
       plot,
       svg(
         "svg",
         { width: plot.clientWidth, height: HEIGHT, "aria-hidden": "true" },
-        [0, top / 2, top].map((value) => [
+        levels.map((value) => [
           svg("line", { class: "grid", x1: LEFT, x2: right, y1: y(value), y2: y(value) }),
           svg("text", { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" }, (unit ?? format.compact)(value)),
         ]),
-        ["start", "middle", "end"].map((anchor, n) => {
-          const time = from + ((to - from) * n) / 2;
-          return svg("text", { x: x(time), y: HEIGHT - 3, "text-anchor": anchor }, new Date(time * 1000).toLocaleTimeString("en-GB"));
+        Array.from({ length: labels }, (_, n) => {
+          const time = from + ((to - from) * n) / (labels - 1);
+          const anchor = n === 0 ? "start" : n === labels - 1 ? "end" : "middle";
+          return svg("text", { x: x(time), y: HEIGHT - 3, "text-anchor": anchor }, timeLabel(time, to - from));
         }),
         visible.map((mark) => rule(mark.at, "mark")),
         visible.slice(0, 1).map(({ at, text }) => {
           return svg("text", { class: "mark", x: x(at), y: TOP - 4, "text-anchor": x(at) > right - 90 ? "end" : "start" }, text);
         }),
-        lines.map((line, n) => svg("path", { class: `line colour${n % COLOURS}`, d: points(line) })).reverse(),
+        lines.map((line, n) => svg("path", { class: `area colour${n % COLOURS}`, d: area(line) })),
+        lines.map((line, n) => svg("path", { class: `line colour${n % COLOURS}`, d: stroke(line) })).reverse(),
         selected !== undefined && index >= 0 && rule(times[index], "cursor"),
       ),
     );
@@ -105,12 +109,39 @@ export function chart(title, signal, unit) {
 }
 
 /**
- * The next round number whose half is also round.
- * @param {number} value
+ * Up to seven round values, from 0 to the first one that is at least `highest`.
+ * @param {number} highest
  */
-function ceiling(value) {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * ([1, 2, 4, 6, 8].find((factor) => factor * power >= value) ?? 10);
+function ticks(highest) {
+  const power = 10 ** Math.floor(Math.log10(highest / 6));
+  const distance = power * ([1, 2, 5].find((factor) => factor * power * 6 >= highest) ?? 10);
+  return Array.from({ length: Math.ceil(highest / distance) + 1 }, (_, n) => n * distance);
+}
+
+/**
+ * Splits a line at each gap in the samples and at each unknown value.
+ * @param {number[]} times
+ * @param {Line} line
+ * @param {number} step
+ */
+function runs(times, { values }, step) {
+  /** @type {Point[][]} */
+  const all = [];
+  for (const [n, value] of values.entries()) {
+    if (value === null) continue;
+    if (n === 0 || values[n - 1] === null || times[n] - times[n - 1] > step + 2) all.push([]);
+    all[all.length - 1].push([times[n], value]);
+  }
+  return all;
+}
+
+/**
+ * @param {number} time
+ * @param {number} range In seconds.
+ */
+function timeLabel(time, range) {
+  const weekday = range >= DAY_SECONDS ? "short" : undefined;
+  return new Date(time * 1000).toLocaleString("en-GB", { weekday, hour: "2-digit", minute: "2-digit", second: range < 3600 ? "2-digit" : undefined });
 }
 
 /**

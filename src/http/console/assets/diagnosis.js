@@ -9,15 +9,34 @@ import { badge, card, choice, code, dim, field, form, missing, notice, tiles, ti
 
 /** @import { Diagnosis } from "./model.js" */
 
+/** @type {Record<string, string>} */
+const KIND_NAMES = { "qos0-subscription": "QoS 0 subscription", "keep-alive-timeout": "Keep Alive timeout" };
+/** These can be intended. */
+const MILD_KINDS = ["taken-over", "disconnected", "qos0-subscription", "keep-alive-timeout"];
+
+/** @param {string} kind */
+export function kindName(kind) {
+  return KIND_NAMES[kind] ?? format.words(kind);
+}
+
+/** @param {string} kind */
+export function findingBadge(kind) {
+  return badge(MILD_KINDS.includes(kind) ? "warn" : "bad", kindName(kind));
+}
+
+/** @param {number} clients */
+export function evictedNote(clients) {
+  return clients > 0 && h("p", { class: "dim" }, `The findings of ${format.count(clients, "client id")} made room for newer ones, so some may be missing.`);
+}
+
 /** @param {Diagnosis} diagnosis */
 export function findingsCard({ findings, missingNodes, evictedClients }) {
   const list = table(findings, (finding, index) => `${finding.kind} ${index}`, [
-    ["Finding", (finding) => badge(finding.kind === "taken-over" ? "warn" : "bad", format.words(finding.kind))],
+    ["Finding", (finding) => findingBadge(finding.kind)],
     ["What happened, and what to do", ({ detail, remedy }) => [h("p", { class: "sentence" }, format.visible(detail)), h("p", { class: "dim" }, remedy)], "widest"],
     ["Last", (finding) => time(finding.lastAt)],
-  ], "No problem is known since the nodes started. If messages are missing, check their topic above.");
-  const evicted = evictedClients > 0 && h("p", { class: "dim" }, `The findings of ${format.count(evictedClients, "client id")} made room for newer ones, so some may be missing.`);
-  return [missing(missingNodes), card("Findings", [list, evicted])];
+  ], "No problem is known since the nodes started. If messages are missing, check their topic below.");
+  return [missing(missingNodes), card("Findings", [list, evictedNote(evictedClients)])];
 }
 
 /** @param {Diagnosis} diagnosis */
@@ -46,12 +65,10 @@ export function checkCard(clientId) {
   /** @param {Record<string, string>} values */
   async function check(values) {
     patch(result);
-    /** @type {{allowed: boolean, known: boolean, detail: string, matchingSubscriptions: string[]}} */
-    const { allowed, known, detail, matchingSubscriptions } = await api.send("POST", "access/check", { body: { clientId, ...values } });
-    const matches = matchingSubscriptions.length > 0 ? ["Matching subscriptions: ", ...matchingSubscriptions.flatMap((filter) => [code(filter), " "])] : "None of the client's subscriptions matches.";
-    const otherwise = known ? "Not allowed. " : "Unknown. ";
-    const isGood = allowed && (values.activity === "PUBLISH" || matchingSubscriptions.length > 0);
-    patch(result, notice(isGood ? "good" : "warn", h("span", {}, h("b", {}, allowed ? "Allowed. " : otherwise), format.visible(detail), " ", matches)));
+    /** @type {{answer: string, succeeds: boolean | null, explanation: string}} */
+    const { answer, succeeds, explanation } = await api.send("POST", "access/check", { body: { clientId, ...values } });
+    const tone = succeeds === null ? "warn" : succeeds ? "good" : "bad";
+    patch(result, notice(tone, h("span", {}, h("b", {}, `${answer}. `), format.visible(explanation))));
   }
   return card("Check a topic", form(
     { class: "fields", role: "search" },

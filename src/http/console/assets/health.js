@@ -13,8 +13,14 @@ import { badge, clientLink, code, dim, href, notice, size } from "./widgets.js";
 /** @type {Record<Overview["health"] | ClusterNode["state"], Tone>} */
 const TONES = { HEALTHY: "good", DEGRADED: "warn", DOWN: "bad", UP: "good", DRAINING: "warn", STARTING: "warn", UNREACHABLE: "bad" };
 
-/** @type {Record<string, [page: string, text: string]>} The page that has the details of each condition. */
-const DETAILS = { CONNECTOR_FAILING: ["connectors", "Connectors"], QUEUES_FULL: ["clients", "Fullest queues"], MESSAGES_DROPPED: ["undelivered", "Undelivered messages"] };
+/** @type {Record<string, [address: string, text: string]>} The page that has the details of each condition. */
+const DETAILS = {
+  CONNECTOR_FAILING: [href("connectors"), "Connectors"],
+  QUEUES_FULL: [href("clients"), "Fullest queues"],
+  MESSAGES_DROPPED: [href("undelivered"), "Undelivered messages"],
+  LOGINS_FAILED: [href("findings", { kind: "refused-connect" }), "Refused clients"],
+  CLIENT_FINDINGS: [href("findings"), "Findings"],
+};
 
 /** @param {Overview["health"]} health */
 export function healthTone(health) {
@@ -24,18 +30,17 @@ export function healthTone(health) {
 /** @param {Overview} overview */
 export function banner({ health, summary, warnings, attention = [], nodes }) {
   const link = nodes.some((node) => node.state !== "UP") && h("a", { href: href("failovers") }, "Failover timeline");
-  const isOnlyNodesHealthy = health === "HEALTHY" && warnings.length + attention.length > 0;
-  const title = isOnlyNodesHealthy ? "Needs attention" : format.words(health);
-  const state = notice(isOnlyNodesHealthy ? "warn" : TONES[health], h("span", {}, h("b", {}, `${title}. `), summary), link);
+  const state = notice(TONES[health], h("span", {}, h("b", {}, health === "HEALTHY" ? "Nodes healthy. " : `${format.words(health)}. `), summary), link);
   const items = [...warnings.map((warning) => h("li", {}, sentence(warning))), ...attention.map(condition)];
-  return h("div", { class: "stack" }, state, items.length > 0 && h("ul", { class: "card attention", "aria-label": "Needs attention" }, items));
+  const list = items.length > 0 && h("div", { class: "card attention", "data-key": "attention" }, h("h2", {}, "Needs attention"), h("ul", { "aria-label": "Needs attention" }, items));
+  return h("div", { class: "stack" }, state, list);
 }
 
 /** @param {Attention} attention */
 function condition({ kind, message, names }) {
   const link = (/** @type {string} */ id) => (id.startsWith("$share/") ? h("a", { href: href("shared", { id }) }, code(id)) : clientLink(id));
-  const [page, text] = DETAILS[kind] ?? [];
-  return h("li", {}, h("span", {}, format.visible(message), names.map((name, index) => [index > 0 ? ", " : " ", link(name)])), page && h("a", { href: href(page) }, text));
+  const [address, text] = DETAILS[kind] ?? [];
+  return h("li", {}, h("span", {}, format.visible(message), names.map((name, index) => [index > 0 ? ", " : " ", link(name)])), address && h("a", { href: address }, text));
 }
 
 /**
@@ -46,9 +51,17 @@ export function isSilent({ state }) {
   return state === "UNREACHABLE" || state === "DOWN";
 }
 
+/**
+ * @param {Overview} overview
+ * @param {string} node
+ */
+export function cpu({ cpuPercent = {} }, node) {
+  return Object.hasOwn(cpuPercent, node) ? h("data", { value: cpuPercent[node], title: "100 % is one core" }, `${cpuPercent[node]} %`) : dim("unknown");
+}
+
 /** @param {string} warning It may begin with a node's name, and has commands in backticks. */
 function sentence(warning) {
-  const parts = warning.replace(/^(dead|setting|traffic)\b/, format.words).split("`");
+  const parts = warning.replace(/^(setting|traffic)\b/, format.words).split("`");
   return h("span", {}, parts.map((part, index) => (index % 2 === 1 ? code(part) : part)), ".");
 }
 
@@ -60,12 +73,13 @@ export function nodeTable(overview, ...more) {
   /** @type {(value: (reading: NonNullable<ClusterNode["reading"]>) => Child) => (node: ClusterNode) => Child} */
   const measured = (value) => (node) => (node.reading ? value(node.reading) : dim("unknown"));
   return table(overview.nodes, (node) => node.name, [
-    ["Node", (node) => [h("b", {}, node.name), node.name === overview.node && dim(" (this)")]],
+    ["Node", (node) => [h("a", { href: href("node", { name: node.name }) }, h("b", {}, node.name)), node.name === overview.node && dim(" (this)")]],
     ["State", (node) => badge(TONES[node.state], format.words(node.state))],
     ["Leads", (node) => format.groups(node.leads) || dim("–")],
     ["Clients", (node) => (isSilent(node) ? dim("unknown") : h("a", { href: href("clients", { node: node.name }) }, format.number(node.connections))), "number"],
     ["In/s", measured((reading) => format.number(reading.perSecond.messagesIn)), "number"],
     ["Out/s", measured((reading) => format.number(reading.perSecond.messagesOut)), "number"],
+    ["CPU", (node) => cpu(overview, node.name), "number"],
     ["Memory", measured((reading) => (reading.memoryBytes ? size(reading.memoryBytes) : "–")), "number"],
     ["Disk free", measured((reading) => (reading.diskSizeBytes ? size(reading.diskFreeBytes) : "–")), "number"],
     ["Uptime", measured((reading) => h("data", { value: reading.uptimeSeconds }, format.duration(Math.max(reading.uptimeSeconds, 1) * 1000))), "number"],

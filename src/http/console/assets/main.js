@@ -4,6 +4,7 @@ import * as api from "./api.js";
 import { byId, h, patch } from "./dom.js";
 import * as format from "./format.js";
 import { healthTone } from "./health.js";
+import { menu } from "./menu.js";
 import { badge, field, form, heading, href, messageOf, notice } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
@@ -14,6 +15,11 @@ import { badge, field, form, heading, href, messageOf, notice } from "./widgets.
 const PAGES = {
   overview: { load: () => import("./pages/overview.js") },
   nodes: { load: () => import("./pages/nodes.js") },
+  node: { load: () => import("./pages/node.js"), under: "nodes" },
+  search: { load: () => import("./pages/search.js") },
+  findings: { load: () => import("./pages/findings.js") },
+  abandoned: { load: () => import("./pages/abandoned.js") },
+  busiest: { load: () => import("./pages/busiest.js") },
   failovers: { load: () => import("./pages/failovers.js") },
   diagnostics: { load: () => import("./pages/diagnostics.js") },
   audit: { load: () => import("./pages/audit.js") },
@@ -60,7 +66,7 @@ async function navigate() {
   const [, name = "", search = ""] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? [];
   const id = name || "overview";
   const page = Object.hasOwn(PAGES, id) ? PAGES[id] : undefined;
-  for (const link of byId("navigation").querySelectorAll("a")) link.ariaCurrent = link.hash === href(page?.under ?? id) ? "page" : null;
+  patch(byId("navigation"), menu(page?.under ?? id));
   byId("menu").ariaExpanded = "false";
   if (!page) return show(heading("No such page", "Choose a page from the menu."));
   try {
@@ -123,10 +129,11 @@ async function showHealth() {
   let open = 0;
   try {
     /** @type {Overview} */
-    const { health, nodes, warnings, attention = [] } = await api.get("management/overview");
+    const { health, nodes, groups, warnings, attention = [] } = await api.get("management/overview");
     open = warnings.length + attention.length;
     const up = nodes.filter((node) => node.state === "UP").length;
-    state = badge(healthTone(health), `${up} of ${format.count(nodes.length, "node")} up`);
+    const outage = nodes.length === 0 ? "Starting" : groups.some((group) => group.margin < 0) ? "No majority" : "Electing a leader";
+    state = badge(healthTone(health), health === "DOWN" ? outage : `${up} of ${format.count(nodes.length, "node")} up`);
   } catch {
     state = badge("bad", "No answer");
   }
@@ -155,6 +162,12 @@ function storedTheme() {
 
 setTheme(storedTheme() ?? "auto");
 byId("menu").onclick = () => (byId("menu").ariaExpanded = String(byId("menu").ariaExpanded !== "true"));
+byId("search").onsubmit = (event) => {
+  event.preventDefault();
+  const search = /** @type {HTMLFormElement} */ (event.currentTarget);
+  location.hash = href("search", { text: String(new FormData(search).get("text")) });
+  search.reset();
+};
 byId("skip").onclick = (event) => {
   event.preventDefault();
   main.focus();

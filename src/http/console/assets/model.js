@@ -16,6 +16,7 @@
  * @property {Attention[]} [attention] Older releases send none.
  * @property {string[]} [missingNodes]
  * @property {Record<"connections" | "sessions" | "subscriptions" | "retained" | "queued", number>} totals
+ * @property {Record<string, number>} [cpuPercent]
  * @property {Rates} perSecond
  * @property {ClusterNode[]} nodes
  * @property {Group[]} groups
@@ -23,7 +24,7 @@
 /**
  * @typedef {{name: string, address: string, state: "UP" | "DRAINING" | "STARTING" | "UNREACHABLE" | "DOWN", version?: string,
  *   connections: number, leads: string[], reading?: {perSecond: Rates, uptimeSeconds: number, memoryBytes: number,
- *   diskSizeBytes: number, diskFreeBytes: number}}} ClusterNode
+ *   diskSizeBytes: number, diskFreeBytes: number, overloadLevel: number}}} ClusterNode
  */
 /**
  * @typedef {{name: string, leader?: string, term: number, margin: number, voters: string[], learners: string[],
@@ -43,11 +44,12 @@
  */
 /**
  * @typedef {{id: string, connected: boolean, node?: string, username?: string, sourceIp?: string, mqttVersion?: string,
- *   connectedAt?: string, messageQueueSize: number, subscriptionCount: number}} ClientItem
+ *   connectedAt?: string, messageQueueSize: number, subscriptionCount: number, findings?: string[]}} ClientItem
  */
 /**
  * @typedef {{id: string, connected: boolean, sessionExpiryInterval: number, connectedAt?: string, messageQueueSize: number,
  *   willPresent: boolean, holdingPublishers?: boolean,
+ *   lastConnection?: {username?: string, sourceIp?: string, mqttVersion: string, connectedAt: string, disconnectedAt?: string},
  *   restrictions?: {maxMessageSize?: number, maxQueueSize: number, queuedMessageStrategy: string},
  *   connection?: {keepAlive?: number, mqttVersion: string, connectedListenerId?: string, connectedNodeId: string,
  *   username?: string, cleanStart?: boolean, sourceIp?: string, tlsInformation?: {cipherSuite: string, tlsVersion: string,
@@ -93,7 +95,8 @@
  */
 /**
  * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,
- *   backlogMax: number, oldestAgeMs?: number, lastError?: string, delivered: number, rejected: number, failures: number}} Connector
+ *   backlogMax: number, oldestAgeMs?: number, lastError?: string, delivered: number, rejected: number, failures: number,
+ *   destination?: string | null, topics?: string[], canReplay?: boolean}} Connector
  */
 /**
  * @typedef {{type: string, name: string, active: boolean, lastActivityAt: string, incomingMessages: number,
@@ -113,10 +116,25 @@
 /** @typedef {{sha256: string, revokedAt: string, revokedBy: string, note?: string}} RevokedCertificate */
 /** @typedef {{state: string, startedAt: string, users: number, done: number, warnings?: string[], failReason?: string}} Import */
 /**
- * @typedef {{findings: {kind: string, count: number, lastAt: string, detail: string, remedy: string}[],
+ * @typedef {{findings: Finding[],
  *   counters: {received: number, sent: number, inFlight: number, maxInFlight: number, lastPacketAt: string | null},
  *   permissions: {detail: string, rules: (Permission & {role: string})[]}, certificateSha256?: string, evictedClients: number,
  *   missingNodes?: string[]}} Diagnosis
  */
+/** @typedef {{kind: string, count: number, lastAt: string, detail: string, remedy: string}} Finding */
+/** @typedef {{clientId: string, connected: boolean, exactId: boolean, findings: Finding[]}} ClientFindings */
+/**
+ * @typedef {List<ClientFindings> & {total: number, kinds: {kind: string, clients: number, count: number}[], truncated: boolean,
+ *   evictedClients: number}} FindingList
+ */
+/**
+ * @typedef {{items: {clientId: string, username?: string, disconnectedAt?: string, messageQueueSize: number}[]} &
+ *   Record<"total" | "messages" | "reconnected" | "undated", number>} Abandoned
+ */
+/** @typedef {{name: string, messagesPerSecond: number, bytesPerSecond: number}} BusiestRow */
+/** @typedef {Record<"topics" | "publishers" | "subscribers", BusiestRow[]> & {missingNodes: string[]}} Busiest */
+/** @typedef {{name: string, scheme: string, bindAddress: string, port: number, path: string, needsCertificate: boolean}} Listener */
+/** @typedef {{listeners: Listener[], checksLogins: boolean, settings: Record<string, string>}} NodeDetails */
+/** @typedef {{intervalSeconds: number, keep: number, nextAt: string, overdue: boolean, lastGoodAt?: string, failReason?: string}} Schedule */
 
 export {};

@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { h, patch } from "./dom.js";
 import * as format from "./format.js";
-import { empty, messageOf, toast } from "./widgets.js";
+import { dim, empty, messageOf, toast } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
 /**
@@ -13,7 +13,7 @@ import { empty, messageOf, toast } from "./widgets.js";
  */
 /**
  * `name` is that of the file. With `path`, the export reads all pages of that list instead of the rows that are shown.
- * @typedef {{name: string, path?: string, query?: api.Query}} Export
+ * @typedef {{name: string, path?: string, query?: api.Query, total?: number}} Export
  */
 
 const EXPORTED_ROWS_MAX = 100_000;
@@ -60,10 +60,20 @@ export function table(rows, key, columns, ifEmpty, file) {
     if (order) lines.sort((a, b) => order.direction * compare(valueOf(a.cells[order.column]), valueOf(b.cells[order.column])));
     const save = file && h("button", { class: "export", onclick: (event) => exportRows(event.currentTarget, rows, shown, file) }, "Export CSV");
     const isBrief = shown.some(([, , style]) => style?.startsWith("minor"));
-    return [h("table", { class: isBrief ? "brief" : "blocks" }, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, lines)), save];
+    const tools = file && h("div", { class: "tools" }, dim(amount(rows.length, file.total ?? api.totalOf(rows))), save);
+    return [tools, h("table", { class: isBrief ? "brief" : "blocks" }, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, lines))];
   }
 
   return h("div", { class: "table" }, content());
+}
+
+/**
+ * @param {number} shown
+ * @param {number | undefined} total
+ */
+function amount(shown, total) {
+  if (total === undefined) return `${format.number(shown)} shown`;
+  return total > shown ? `${format.number(shown)} of ${format.number(total)}` : `${format.number(shown)} in total`;
 }
 
 /**

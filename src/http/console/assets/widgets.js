@@ -121,6 +121,11 @@ export function code(text) {
   return text == null ? dim("–") : h("code", {}, format.visible(text));
 }
 
+/** @param {boolean} connected */
+export function connectionBadge(connected) {
+  return connected ? badge("good", "Connected") : badge("plain", "Offline");
+}
+
 /** @param {...Child} content */
 export function dim(...content) {
   return h("span", { class: "dim" }, ...content);

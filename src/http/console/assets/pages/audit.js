@@ -1,30 +1,45 @@
 // The latest entries of all nodes' audit logs.
 
 import * as api from "../api.js";
+import { describe, isRoutine } from "../audit.js";
 import { h } from "../dom.js";
+import * as format from "../format.js";
 import { table } from "../table.js";
-import { badge, card, code, dim, empty, heading, live, missing, time } from "../widgets.js";
+import { badge, card, code, dim, empty, heading, href, live, missing, time } from "../widgets.js";
 
 /** @import { AuditEntry, List } from "../model.js" */
 
-const ENTRIES = 200;
+const ENTRIES = 500;
 
 /** @param {import("../widgets.js").Context} context */
 export default function audit(context) {
-  const description = `The latest ${ENTRIES} changes, downloads and logins on all nodes, newest first.`;
+  const description = `Who changed or downloaded what, from the latest ${ENTRIES} entries of all nodes.`;
+  const showsAll = context.query.has("logins");
   if (!context.operator) return [heading("Audit log", description), card("Entries", empty("The audit log needs the role operator. Log in as an operator."))];
   // Each read adds an entry, so the list is loaded only on request.
   const region = live(context, () => api.get("management/audit-log", { limit: ENTRIES }), (/** @type {List<AuditEntry>} */ { items, missingNodes }) => [
     missing(missingNodes),
-    card("Entries", table(items, (_, index) => index, [
-      ["Request", (entry) => code(`${entry.method} ${entry.path}`), "wide"],
+    card("Entries", table(items.filter((entry) => showsAll || !isRoutine(entry)), (_, index) => index, [
       ["Time", (entry) => time(entry.time)],
-      ["User", (entry) => code(entry.user)],
+      ["Action", sentence, "widest"],
+      ["Result", result],
       ["Address", (entry) => entry.address ?? dim("–")],
       ["Node", (entry) => entry.node],
-      ["Status", ({ status }) => (status === null ? dim("unknown") : badge(status < 400 ? "good" : "warn", String(status)))],
-      ["Details", (entry) => code(entry.detail)],
-    ], "There are no entries yet, or security/rest-api-audit-log is turned off.", { name: "audit-log" })),
+    ], "There are no recent changes, or security/rest-api-audit-log is turned off.", { name: "audit-log" })),
   ], 0);
-  return [heading("Audit log", description, h("button", { onclick: region.refresh }, "Reload")), region.element];
+  const toggle = h("a", { class: "button", href: href("audit", { logins: showsAll ? null : "true" }) }, showsAll ? "Hide logins" : "Show logins");
+  return [heading("Audit log", description, toggle, h("button", { onclick: region.refresh }, "Reload")), region.element];
+}
+
+/** @param {AuditEntry} entry It opens to show the request. */
+function sentence(entry) {
+  const summary = h("summary", {}, h("b", {}, format.visible(entry.user)), " ", describe(entry).map((part, index) => (index % 2 === 1 ? code(part) : format.visible(part))));
+  const request = format.visible(`${entry.method} ${entry.path} ${entry.detail ?? ""}`.trim());
+  return h("data", { value: `${summary.textContent}: ${request}` }, h("details", { class: "sentence" }, summary, h("pre", {}, request)));
+}
+
+/** @param {AuditEntry} entry */
+function result({ status }) {
+  if (status === null) return badge("plain", "Unknown");
+  return status < 400 ? badge("good", "Done") : badge("warn", `${status < 500 ? "Refused" : "Failed"} (${status})`);
 }

@@ -4,9 +4,9 @@ import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, badge, card, code, dim, download, field, heading, href, live, missing, size, time } from "../widgets.js";
+import { action, badge, card, code, dim, download, field, heading, href, live, missing, notice, size, time } from "../widgets.js";
 
-/** @import { Backup, Contents, LeftOut, List } from "../model.js" */
+/** @import { Backup, Contents, LeftOut, List, Schedule } from "../model.js" */
 
 /** @param {import("../widgets.js").Context} context */
 export default function backups(context) {
@@ -51,8 +51,9 @@ export default function backups(context) {
     });
     return [state !== "FAILED" && [download(context, api.path`management/files/backups/${id}`), restore], remove];
   };
-  const region = live(context, () => api.get("management/backups"), (/** @type {List<Backup>} */ { items, missingNodes }) => [
+  const region = live(context, () => api.get("management/backups"), (/** @type {List<Backup> & {schedule?: Schedule}} */ { items, missingNodes, schedule }) => [
     missing(missingNodes),
+    scheduleNotice(schedule),
     card("Files", table(items, (backup) => backup.id, [
       ["Id", (backup) => code(backup.id)],
       ["State", state],
@@ -66,6 +67,21 @@ export default function backups(context) {
   return [heading("Backups", "Sessions, subscriptions, queues, retained messages, wills, channels, users and bans.", upload, create), region.element];
 }
 
+/** @param {Schedule | undefined} schedule */
+function scheduleNotice(schedule) {
+  if (!schedule) return notice("plain", h("span", {}, "No backups are scheduled. To schedule them, add ", code("<scheduled-backups/>"), " to config.xml."));
+  const { intervalSeconds, keep, nextAt, overdue, lastGoodAt, failReason } = schedule;
+  return notice(overdue ? "bad" : failReason ? "warn" : "good", h(
+    "span",
+    {},
+    overdue && h("b", {}, "Overdue. "),
+    failReason && `The last attempt failed: ${format.visible(failReason)}. `,
+    `The schedule makes a backup every ${format.duration(intervalSeconds * 1000)} and keeps ${keep}. `,
+    lastGoodAt && ["The last good one is from ", time(lastGoodAt), ". "],
+    Date.parse(nextAt) > api.now() ? ["The next is at ", time(nextAt), "."] : "The next is due now.",
+  ));
+}
+
 /** @param {Backup} backup */
 function state({ state, progress, leftOut }) {
   if (progress) return [h("progress", { value: progress.percent, max: 100, "aria-label": "Progress" }), `${format.words(progress.phase)}, ${progress.percent} %`];
@@ -74,7 +90,7 @@ function state({ state, progress, leftOut }) {
 }
 
 /** @param {Backup} backup */
-function describe({ node, failReason, contents, restored, restoredUsers, skipped, leftOut = [] }) {
+function describe({ failReason, contents, restored, restoredUsers, skipped, leftOut = [] }) {
   const list = (/** @type {Contents} */ { sessions, queuedMessages, retainedMessages, channels, channelMessages, accessItems }) =>
     `${format.count(sessions, "session")}, ${format.number(queuedMessages)} queued, ${format.number(retainedMessages)} retained` +
     (channels + channelMessages > 0 ? `, ${format.count(channels, "channel")}, ${format.count(channelMessages, "channel message")}` : "") +
@@ -83,19 +99,16 @@ function describe({ node, failReason, contents, restored, restoredUsers, skipped
     contents ? list(contents) : !failReason && dim("–"),
     restored && h("div", {}, dim(`Restored: ${list(restored)}`)),
     skipped && h("div", {}, dim(`Already present or expired: ${list(skipped)}`)),
-    restoredUsers && describeUsers(restoredUsers, node),
+    restoredUsers && describeUsers(restoredUsers),
     failReason && h("div", {}, failReason),
     leftOut.map(describeLeftOut),
   ];
 }
 
-/**
- * @param {{count: number, names: string[]}} users
- * @param {string} node
- */
-function describeUsers({ count, names }, node) {
+/** @param {{count: number, names: string[]}} users */
+function describeUsers({ count, names }) {
   const links = names.map((name, index) => [index > 0 && ", ", h("a", { href: href("users", { search: name }) }, code(name))]);
-  return h("div", {}, `Added ${format.count(count, "user")} that the cluster did not have, or had deleted: `, links, count > names.length && `. The log of ${node} names the others.`);
+  return h("div", {}, `Added ${format.count(count, "user")} that the cluster did not have, or had deleted: `, links, count > names.length && ` and ${format.number(count - names.length)} more`);
 }
 
 /** @param {LeftOut} group */

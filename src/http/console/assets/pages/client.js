@@ -1,4 +1,4 @@
-// One client: its findings, connection, permissions, subscriptions, queue and recent events.
+// One client: its state, findings, permissions, subscriptions, queue and recent events.
 
 import { banAction, loadQueue, queueCard, revokeAction, sharedLink, traceAction } from "../actions.js";
 import * as api from "../api.js";
@@ -6,7 +6,7 @@ import { checkCard, counterTiles, findingsCard, permissionsCard } from "../diagn
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, badge, card, choice, code, dim, facts, field, heading, href, live, messageOf, notice, time } from "../widgets.js";
+import { action, badge, card, choice, code, connectionBadge, dim, facts, field, heading, href, live, messageOf, notice, time } from "../widgets.js";
 
 /** @import { Client, ClientEvent, Diagnosis, List, Message, Subscription } from "../model.js" */
 
@@ -69,42 +69,53 @@ export default function client(context) {
     then,
   });
 
+  // The form between the two parts is not refreshed, so that it keeps its answer.
+  const lower = h("div", { class: "stack" });
   const region = live(context, load, ([diagnosis, session]) => {
-    if (typeof session === "string") return [notice("bad", session), findingsCard(diagnosis), counterTiles(diagnosis), permissionsCard(diagnosis)];
+    if (typeof session === "string") {
+      patch(lower, permissionsCard(diagnosis));
+      return [notice("bad", session), findingsCard(diagnosis), counterTiles(diagnosis)];
+    }
     const [found, subscriptions, queue, events] = session;
     const client = found?.client;
     const revoke = diagnosis.certificateSha256 && revokeAction(context, then, diagnosis.certificateSha256);
     patch(buttons, traceAction(context, () => (location.hash = href("traces")), id), banAction(context, then, id), revoke, client && remove(), client?.connected && disconnect());
     const history = card("Recent events", eventTable(events.items));
-    if (!client) return [findingsCard(diagnosis), notice("plain", "This client id has no session. It was never accepted, or its session has ended."), history];
+    if (!client) {
+      patch(lower, history);
+      return [notice("plain", h("span", {}, h("b", {}, "No session. "), "This client id was never accepted, or its session has ended.")), findingsCard(diagnosis)];
+    }
     const ifEmpty = client.messageQueueSize > 0 ? "The queued messages are in memory and cannot be shown." : "No messages are waiting for this client.";
     const all = subscriptions?.items ?? [];
     const part = all.length > SUBSCRIPTIONS_SHOWN && dim(`The first ${SUBSCRIPTIONS_SHOWN} of ${format.number(all.length)}`);
-    return [
-      findingsCard(diagnosis),
+    patch(
+      lower,
       counterTiles(diagnosis),
-      card("Session", details(client), client.connected ? badge("good", "Connected") : badge("plain", "Offline")),
       card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN), context.operator && unsubscribe), part, subscribe()),
       permissionsCard(diagnosis),
       history,
       queueCard(context, { page: "client", path: `${path}/queue`, owner: id, length: client.messageQueueSize, list: queue, ifEmpty, then }),
-    ];
+    );
+    return [card("Session", details(client)), findingsCard(diagnosis)];
   });
-  return [heading(code(id), h("a", { href: href("clients") }, "All clients"), buttons), checkCard(id), region.element];
+  return [heading(code(id), h("a", { href: href("clients") }, "All clients"), buttons), region.element, checkCard(id), lower];
 }
 
 /** @param {Client} client */
-function details({ connection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions, holdingPublishers }) {
+function details({ connected, connection, lastConnection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions, holdingPublishers }) {
+  const latest = connection ?? lastConnection;
   const tls = connection?.tlsInformation;
   const certificate = tls?.certificateInformation;
   const seconds = (/** @type {number} */ value) => format.duration(value * 1000);
   const expiry = sessionExpiryInterval === 0 ? "On disconnect" : `${seconds(sessionExpiryInterval)} after disconnect`;
   return facts([
+    ["State", connectionBadge(connected)],
+    lastConnection?.disconnectedAt != null && ["Offline since", time(lastConnection.disconnectedAt)],
     ["Node", connection?.connectedNodeId],
-    ["Connected at", connectedAt && time(connectedAt)],
-    ["Address", connection?.sourceIp],
-    connection && ["User", code(connection.username)],
-    ["Protocol", connection?.mqttVersion.replace("MQTTv", "MQTT ").replaceAll("_", ".")],
+    lastConnection ? ["Last connected at", time(lastConnection.connectedAt)] : ["Connected at", connectedAt && time(connectedAt)],
+    ["Address", latest?.sourceIp],
+    latest && ["User", code(latest.username)],
+    ["Protocol", latest?.mqttVersion.replace("MQTTv", "MQTT ").replaceAll("_", ".")],
     ["Listener", connection?.connectedListenerId],
     connection?.keepAlive != null && ["Keep Alive", connection.keepAlive === 0 ? "Off" : seconds(connection.keepAlive)],
     connection?.cleanStart != null && ["Clean Start", connection.cleanStart ? "Yes" : "No"],
@@ -150,5 +161,5 @@ function eventTable(events) {
     ["Event", (event) => badge(tone(event), format.words(event.type))],
     ["Node", (event) => event.node],
     ["Details", describe, "widest"],
-  ], "No connects or disconnects of this client id are remembered. event.log has older ones.");
+  ], "No connects or disconnects of this client id are remembered.");
 }

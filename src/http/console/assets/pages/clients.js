@@ -2,10 +2,11 @@
 
 import { sharedLink } from "../actions.js";
 import * as api from "../api.js";
+import { findingBadge } from "../diagnosis.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { badge, card, choice, clientLink, code, dim, field, form, heading, href, live, meter, pager, size, time } from "../widgets.js";
+import { card, choice, clientLink, code, connectionBadge, dim, field, form, heading, href, live, meter, pager, size, time } from "../widgets.js";
 
 /** @import { ClientItem, List, Queue } from "../model.js" */
 
@@ -34,9 +35,9 @@ export default function clients(context) {
   const none = isSearch
     ? ["No session matches. Remove a condition", id ? [", or see ", h("a", { href: href("client", { id }) }, "why this client id has none")] : "", "."].flat()
     : "There are no sessions. Connect an MQTT client, and it appears here.";
-  const load = () => api.page("mqtt/clients", { ...search, details: true, limit: 50, cursor: query.get("cursor") });
+  const load = () => api.page("mqtt/clients", { ...search, details: true, findings: true, limit: 50, cursor: query.get("cursor") });
   // A search may read all sessions, so it is repeated less often.
-  const list = live(context, load, ({ items, next }) => card("Sessions", [clientTable(items, none, { ...search, details: true }), pager("clients", query, next)]), isSearch ? 10_000 : 3000);
+  const list = live(context, load, ({ items, next }) => card("Sessions", [clientTable(items, none, { ...search, details: true, findings: true }), pager("clients", query, next)]), isSearch ? 10_000 : 3000);
   const queues = !isSearch && !query.has("cursor") && live(context, () => api.get("mqtt/queues", { limit: 5 }), fullest, 10_000);
   return [heading("Clients", "Connected clients and offline sessions of the whole cluster."), controls, queues && queues.element, list.element];
 }
@@ -44,19 +45,19 @@ export default function clients(context) {
 /**
  * @param {ClientItem[]} clients
  * @param {import("../dom.js").Child} none
- * @param {api.Query} query
+ * @param {api.Query} [query] That of the export, if there is one.
  */
-function clientTable(clients, none, query) {
+export function clientTable(clients, none, query) {
   return table(clients, (client) => client.id, [
     ["Client id", (client) => clientLink(client.id)],
-    ["State", (client) => (client.connected ? badge("good", "Connected") : badge("plain", "Offline"))],
+    ["State", (client) => [connectionBadge(client.connected), (client.findings ?? []).map((kind) => [" ", findingBadge(kind)])]],
     ["Node", (client) => client.node ?? dim("–"), "minor"],
     ["User", (client) => code(client.username), "minor"],
     ["Address", (client) => client.sourceIp ?? dim("–"), "minor"],
     ["Last connect", (client) => time(client.connectedAt), "minor"],
     ["Subscriptions", (client) => format.number(client.subscriptionCount), "minor number"],
     ["Queued", (client) => format.number(client.messageQueueSize), "number"],
-  ], none, { name: "clients", path: "mqtt/clients", query });
+  ], none, query && { name: "clients", path: "mqtt/clients", query });
 }
 
 /** @param {List<Queue>} queues */

@@ -26,14 +26,54 @@ export default function connectors(context) {
       run: async () => `Removed ${format.count((await api.send("DELETE", api.path`connectors/${name}/queue`)).removed, "message")}.`,
       then,
     });
+  const replay = (/** @type {string} */ name) =>
+    action(context, {
+      label: "Replay dead letters",
+      title: ["Replay the dead letters of ", code(name), "?"],
+      harmless: true,
+      body: () => h("p", {}, "The messages that the database refused are written again. Those that it still refuses stay dead letters."),
+      run: () => replayAll(name, context.signal),
+      then,
+    });
+  const connectorCard = (/** @type {Connector} */ it) =>
+    card(it.name, details(it), it.canReplay && replay(it.name), it.backlog > 0 && [messages(it.name), purge(it.name)], badge(TONES[it.state] ?? "plain", format.words(it.state)));
   const none = "There are no connectors. Configure Kafka, MongoDB, PostgreSQL, a webhook or an MQTT bridge, and its state and backlog appear here.";
   const region = live(context, () => api.get("connectors"), (/** @type {List<Connector>} */ { items, missingNodes }) => [
     missing(missingNodes),
-    items.length === 0
-      ? card("No connectors", empty(none))
-      : items.map((it) => card(it.name, details(it), it.backlog > 0 && [messages(it.name), purge(it.name)], badge(TONES[it.state] ?? "plain", format.words(it.state)))),
+    items.every(isBuiltIn) ? card("No connectors", empty(none)) : items.filter((it) => !isBuiltIn(it)).map(connectorCard),
+    items.filter((it) => isBuiltIn(it) && (it.state === "FAILING" || it.backlog > 0)).map(connectorCard),
   ]);
   return [heading("Connectors", "Each connector runs on one node at a time. Its queue is replicated."), region.element];
+}
+
+/**
+ * Nobody configures this one, so it is shown only if it has work or trouble.
+ * @param {Connector} connector
+ */
+function isBuiltIn({ name }) {
+  return name === "kubemq-wills";
+}
+
+/**
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+async function replayAll(name, signal) {
+  let replayed = 0;
+  let refused = 0;
+  let lastError = "";
+  let cursor = null;
+  do {
+    /** @type {{replayed: number, refused: number, lastError: string | null, cursor: string | null}} */
+    const part = await api.send("POST", api.path`connectors/${name}/dead-letters/replay`, { query: { cursor } });
+    replayed += part.replayed;
+    refused += part.refused;
+    lastError = part.lastError ?? lastError;
+    cursor = part.cursor;
+  } while (cursor && !signal.aborted);
+  const done = `Replayed ${format.count(replayed, "dead letter")}${cursor ? ", and stopped before the end" : ""}.`;
+  if (refused > 0) throw new Error(`${done} The database refused ${format.number(refused)} again: ${format.visible(lastError)}`);
+  return done;
 }
 
 /**
@@ -55,13 +95,14 @@ function backlog(context, name) {
 }
 
 /** @param {Connector} connector */
-function details({ kind, node, state, since, backlog, backlogBytes, backlogMax, oldestAgeMs, lastError, delivered, rejected, failures }) {
+function details({ destination, topics = [], kind, node, state, since, backlog, backlogBytes, backlogMax, oldestAgeMs, lastError, delivered, rejected, failures }) {
   const error = lastError && format.visible(lastError);
   return h(
     "div",
     { class: "stack" },
     state === "FAILING" && notice("bad", `It keeps retrying: ${error}`),
     state === "UNCONFIGURED" && notice("warn", "This queue has no configuration. Configure the connector again, or purge the queue."),
+    h("div", { class: "route" }, facts([topics.length > 0 && ["Topics", topics.map((topic, index) => [index > 0 && ", ", code(topic)])], destination != null && ["Destination", code(destination)]])),
     facts([
       ["Kind", kind || dim("–")],
       ["Node", node],

@@ -2,15 +2,16 @@
 
 import * as api from "../api.js";
 import { chart } from "../chart.js";
+import { howToConnect } from "../connect.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { banner, isSilent, nodeTable } from "../health.js";
 import { card, heading, href, live, tiles } from "../widgets.js";
 
-/** @import { Failover, List, Overview, Series } from "../model.js" */
+/** @import { Failover, List, NodeDetails, Overview, Series } from "../model.js" */
 
 /** @type {[number, string][]} */
-const RANGES = [[60, "1 min"], [300, "5 min"], [900, "15 min"], [3600, "1 hour"]];
+const RANGES = [[60, "1 min"], [300, "5 min"], [3600, "1 hour"], [21_600, "6 hours"], [86_400, "1 day"], [604_800, "7 days"]];
 
 /** @param {import("../widgets.js").Context} context */
 export default function overview(context) {
@@ -27,16 +28,22 @@ export default function overview(context) {
   /** @type {Failover[]} */
   let failovers = [];
   let turn = 0;
+  /** @type {NodeDetails | undefined} */
+  let details;
+  const plots = h("div", { class: "columns charts", hidden: true }, charts.map(({ element }) => element));
 
   /** @returns {Promise<[Overview, Series]>} */
-  function load() {
+  async function load() {
     // This asks all nodes, so the charts do not wait for it. Without it they only lack their marks.
     if (turn++ % 3 === 0) api.get("management/failovers", { limit: 20 }).then((/** @type {List<Failover>} */ list) => (failovers = list.items), () => {});
+    details ??= await api.get("management/node").catch(() => undefined);
     return Promise.all([api.get("management/overview"), api.get("management/samples", { seconds })]);
   }
 
   const state = live(context, load, ([overview, series]) => {
-    const to = series.times.at(-1) ?? api.now() / 1000;
+    const isUnused = overview.totals.sessions === 0 && [series.messagesIn, series.queued, ...Object.values(series.connections)].flat().every((value) => value === 0);
+    plots.hidden = isUnused && !context.query.has("seconds");
+    const to = (seconds <= 3600 && series.times.at(-1)) || api.now() / 1000;
     const marks = failovers.map(({ node, cause, startedAt }) => ({ at: Date.parse(startedAt) / 1000, text: `${node} ${cause.toLowerCase()}` }));
     for (const { lines, update } of charts) {
       const named = Object.entries(lines(series)).map(([name, values]) => ({ name, values }));
@@ -51,6 +58,7 @@ export default function overview(context) {
     const stale = groups.some((group) => group.margin < 0) ? "Last known value" : undefined;
     return [
       banner(overview),
+      isUnused && details && card("Connect a client", howToConnect(details, details.checksLogins ? {} : { topic: "test" }), details.checksLogins && h("a", { href: href("users") }, "Users")),
       tiles([
         tile("Connections", format.number(totals.connections), silent, format.count(totals.sessions, "session")),
         tile("Messages in", `${format.number(perSecond.messagesIn)}/s`, missingNodes, `${format.bytes(perSecond.bytesIn)}/s`),
@@ -64,7 +72,7 @@ export default function overview(context) {
   const ranges = RANGES.map(([range, text]) =>
     h("a", { class: "button", href: href("overview", { seconds: String(range) }), "aria-current": range === seconds && "true" }, text),
   );
-  return [heading("Overview", null, ranges), state.element, h("div", { class: "columns charts" }, charts.map(({ element }) => element)), nodes];
+  return [heading("Overview", null, h("nav", { class: "segments", "aria-label": "Range" }, ranges)), state.element, plots, nodes];
 }
 
 /** @param {Series} series */

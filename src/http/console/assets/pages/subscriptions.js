@@ -5,7 +5,7 @@ import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { badge, card, clientLink, code, field, form, heading, href, live, pager } from "../widgets.js";
+import { card, clientLink, code, connectionBadge, field, form, heading, href, live, pager } from "../widgets.js";
 
 /** @typedef {import("../model.js").Subscription & {clientId: string, connected: boolean}} Row */
 
@@ -25,7 +25,7 @@ export default function subscriptions(context) {
     table(rows, (row) => JSON.stringify([row.clientId, row.topicFilter]), [
       ["Topic filter", ({ topicFilter }) => (topicFilter.startsWith("$share/") ? sharedLink(topicFilter) : code(topicFilter))],
       ["Client id", (row) => clientLink(row.clientId)],
-      ["State", (row) => (row.connected ? badge("good", "Connected") : badge("plain", "Offline")), "minor"],
+      ["State", (row) => connectionBadge(row.connected), "minor"],
       ["QoS", (row) => format.qos(row.qos), "minor number"],
     ], filter ? "No subscription matches a topic of this filter." : "No client has a subscription.", { name: "subscriptions", path: PATH, query: { filter } });
   const load = () => api.page(PATH, { filter, limit: 50, cursor: context.query.get("cursor") });

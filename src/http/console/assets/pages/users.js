@@ -2,22 +2,30 @@
 
 import { accessIsOff, loadAccess } from "../access.js";
 import * as api from "../api.js";
+import { howToConnect } from "../connect.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import { action, badge, card, choice, code, dim, field, form, heading, href, live, notice, pager } from "../widgets.js";
 
-/** @import { Import, Role, User } from "../model.js" */
+/** @import { Import, NodeDetails, Role, User } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
 /** A dialog offers this many roles. */
 const ROLES_OFFERED = 200;
 const PROGRESS_EVERY_MS = 1000;
+const PASSWORD_CHARS_MIN = 8;
+/** 32 characters that are hard to confuse, so 24 of them have 120 bits. */
+const ALPHABET = "abcdefghijkmnpqrstuvwxyz23456789";
+const GENERATED_CHARS = 24;
+
+/** @typedef {{username: string, password?: string, roles: string[], clientIds: string[]}} Login `password` is set if it was generated. */
 
 /** @param {Context} context */
 export default function users(context) {
   const search = context.query.get("search");
   const buttons = h("div", { class: "actions" });
+  const connect = h("div", { class: "problem" });
   /** @returns {unknown} */
   const then = () => region.refresh();
   /** @returns {Promise<[{items: User[], next: string | null} | null, {items: Role[]} | null]>} */
@@ -25,16 +33,21 @@ export default function users(context) {
   const region = live(context, load, ([list, roles]) => {
     if (!list) return accessIsOff();
     const ids = (roles?.items ?? []).map((role) => role.id);
-    patch(buttons, importAction(context, ids, then), editAction(context, null, ids, then));
+    const show = async (/** @type {Login} */ login) => {
+      const details = await api.get("management/node").catch(() => ({ listeners: [] }));
+      connect.replaceChildren(connectCard(details, login, roles?.items ?? [], () => patch(connect)));
+      connect.scrollIntoView({ block: "nearest" });
+    };
+    patch(buttons, importAction(context, ids, then), editAction(context, null, ids, then, show));
     const none = search ? "No user name contains this text." : ["There are no users. ", h("a", { href: href("roles") }, "Add a role"), " first, then add or import users."];
     return card("Users", [
       table(list.items, (user) => user.name, [
         ["User name", (user) => h("a", { href: href("clients", { username: user.name }), title: "Its clients" }, code(user.name))],
-        ["State", (user) => (user.enabled ? badge("good", "Enabled") : badge("warn", "Disabled"))],
-        ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–"))],
-        ["Client ids", (user) => (user.clientIds ? code(user.clientIds.join(", ")) : dim("Any"))],
-        ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ") || "Certificate or token"],
-        context.operator && ["Actions", (user) => [editAction(context, user, ids, then), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
+        ["State", (user) => (user.enabled ? badge("good", "Enabled") : badge("warn", "Disabled")), context.operator ? "minor" : undefined],
+        ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–")), "minor"],
+        ["Client ids", (user) => (user.clientIds ? code(user.clientIds.join(", ")) : dim("Any")), "minor"],
+        ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ") || "Certificate or token", "minor"],
+        context.operator && ["Actions", (user) => [editAction(context, user, ids, then, show), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
       ], none, { name: "users", path: "access/users", query: { search } }),
       pager("users", context.query, list.next),
     ]);
@@ -47,7 +60,7 @@ export default function users(context) {
     search && h("a", { class: "button", href: href("users") }, "Clear"),
   );
   const lastImport = live(context, findImport, importNotice, 2 * PROGRESS_EVERY_MS);
-  return [heading("Users", "The logins of devices and applications. A change holds on all nodes at once.", buttons), controls, lastImport.element, region.element];
+  return [heading("Users", "The logins of devices and applications. A change holds on all nodes at once.", buttons), connect, controls, lastImport.element, region.element];
 }
 
 /** @returns {Promise<Import | null>} */
@@ -70,8 +83,9 @@ function importNotice(last) {
  * @param {User | null} user `null` adds one.
  * @param {string[]} ids
  * @param {() => unknown} then
+ * @param {(login: Login) => Promise<void>} show Shows how a device connects.
  */
-function editAction(context, user, ids, then) {
+function editAction(context, user, ids, then, show) {
   const offered = [...new Set([...ids, ...(user?.roles ?? [])])];
   const shownIds = (user?.clientIds ?? []).join("\n");
   const box = (/** @type {string} */ id) => field(format.visible(id), "role", { type: "checkbox", value: id, checked: user ? user.roles.includes(id) : ids.length === 1 });
@@ -81,22 +95,67 @@ function editAction(context, user, ids, then) {
     harmless: true,
     body: () => [
       !user && field("User name", "name", { required: true }),
-      field(user ? "New password (optional; closes its connections)" : "Password", "password", { type: "password", autocomplete: "new-password" }),
+      passwordField(user ? "New password (optional; closes its connections)" : "Password"),
       h("fieldset", {}, h("legend", {}, "Roles"), offered.map(box), offered.length === 0 && dim("There are none yet. Without a role, a user can connect, but not publish or subscribe.")),
       h("label", {}, "Client ids (optional; one per line)", h("textarea", { name: "clientIds", rows: 3, autocapitalize: "none", spellcheck: "false" }, shownIds)),
       h("p", {}, dim("With an empty list, the user may use any client id. ", code("${{username}}"), " stands for its name, and a final ", code("*"), " for any text.")),
     ],
-    run: async ({ name = user?.name ?? "", password, clientIds: typedIds }, data) => {
+    run: async ({ name = user?.name ?? "", password, generated, clientIds: typedIds }, data) => {
       const path = api.path`access/users/${name}`;
       if (!user && (await api.find(path))) throw new Error("This user exists. Change it in the list.");
       const lines = typedIds.split(/\r?\n/);
       // An unchanged list is not sent, so that it cannot undo another operator's change.
       const clientIds = lines.join("\n") === shownIds ? undefined : lines.filter((line) => line.trim());
       await api.send("PUT", path, { body: { password: password || undefined, roles: data.getAll("role"), clientIds } });
+      const isGenerated = password !== "" && password === generated;
+      if (isGenerated || (!user && password)) {
+        await show({ username: name, password: isGenerated ? password : undefined, roles: data.getAll("role").map(String), clientIds: clientIds ?? user?.clientIds ?? [] });
+      }
       return `${user ? "Changed" : "Added"} ${name}.`;
     },
     then,
   });
+}
+
+/** @param {string} label */
+function passwordField(label) {
+  const input = h("input", { name: "password", type: "password", autocomplete: "new-password", spellcheck: "false", minlength: PASSWORD_CHARS_MIN });
+  const generated = h("input", { name: "generated", type: "hidden" });
+  const toggle = h("button", { type: "button", onclick: () => reveal(input.type === "password") }, "Show");
+  /** @param {boolean} isShown */
+  function reveal(isShown) {
+    input.type = isShown ? "text" : "password";
+    toggle.textContent = isShown ? "Hide" : "Show";
+  }
+  function generate() {
+    input.value = Array.from(crypto.getRandomValues(new Uint8Array(GENERATED_CHARS)), (byte) => ALPHABET[byte % ALPHABET.length]).join("");
+    generated.value = input.value;
+    reveal(true);
+  }
+  return h("div", { class: "fields" }, h("label", {}, label, input), generated, toggle, h("button", { type: "button", onclick: generate }, "Generate"));
+}
+
+/**
+ * A command with a client id and a topic that the user may use.
+ * @param {NodeDetails} node
+ * @param {Login} login
+ * @param {Role[]} allRoles
+ * @param {() => void} close
+ */
+function connectCard(node, { username, password, roles, clientIds }, allRoles, close) {
+  const clientId = clientIds[0]?.replace(/\*$/, "1").replaceAll("${{username}}", () => username) ?? username;
+  const permissions = allRoles.filter((role) => roles.includes(role.id)).flatMap((role) => role.permissions);
+  const permission = permissions.find(({ activity }) => activity !== "SUBSCRIBE") ?? permissions.at(0);
+  const subscribes = permission?.activity === "SUBSCRIBE";
+  const pattern = subscribes ? permission.topic : permission?.topic.replaceAll(/[+#]/g, "test");
+  const topic = pattern?.replaceAll(/\$\{\{(username|clientid)\}\}/g, (_, name) => (name === "username" ? username : clientId));
+  return card("Connect the device", h(
+    "div",
+    { class: "stack" },
+    password && notice("warn", h("span", {}, "The password of ", code(username), " is ", code(password), ". Save it now, because it cannot be shown again.")),
+    roles.length === 0 && notice("warn", "Without a role, the user cannot publish or subscribe."),
+    howToConnect({ ...node, checksLogins: true }, { topic, username, password, clientId, subscribes }),
+  ), h("button", { onclick: close }, "Close"));
 }
 
 /**
