@@ -51,7 +51,7 @@ async fn an_expired_certificate_failed_logins_and_a_slow_receiver_are_listed() {
     wait::until("the logins are listed, and the new certificate is not", SOON, || {
         node.signal(Signal::HUP);
         let logins = listed("LOGINS_FAILED")?["message"].take();
-        let is_current = logins == "2 client logins failed in the last 5 minutes. See event.log on node1.";
+        let is_current = logins == "2 client logins failed in the last 5 minutes.";
         (is_current && listed("CERTIFICATE_EXPIRING").is_none()).then_some(())
     });
 

@@ -3,6 +3,7 @@
 mod attention;
 mod browser;
 mod commands;
+mod live;
 mod quick_start;
 mod records;
 

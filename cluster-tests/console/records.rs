@@ -41,6 +41,7 @@ async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() 
     wait::until("all nodes report", SOON, || {
         get(api, "management/overview")["nodes"].as_array()?.iter().all(|node| node["reading"].is_object()).then_some(())
     });
+    assert_eq!(get(api, "management/node?node=node2")["listeners"][0]["port"], trio.mqtt(1).port());
     let _silent = Client::connect(trio.mqtt(1), &Options::v3("silent").keep_alive(1)).await;
     Client::connect(trio.mqtt(2), &Options::v5("reset")).await.reset();
     let mut offline = Client::connect(trio.mqtt(1), &Options::v5("offline").persistent().username("ann")).await;
@@ -131,11 +132,16 @@ async fn a_stop_saves_the_history_and_a_node_starts_if_it_is_damaged_or_cannot_b
     Client::connect(node.mqtt(), &Options::v5("publisher")).await.publish("nobody", b"private", QoS::AtLeastOnce).await;
     let dead = || get(api, "mqtt/undelivered")["items"][0]["count"].as_u64();
     wait::until("the message is counted", SOON, dead);
+    let is_charted = || {
+        get(api, "management/samples?seconds=604800")["dead"].as_array()?.iter().any(|it| it.as_f64() > Some(0.0)).then_some(())
+    };
+    wait::until("the charts have the message", SOON, is_charted);
     node.stop();
     let saved = fs::read_to_string(history_file(&node)).unwrap();
     assert!(!saved.contains("private"), "{saved}");
     node.start();
     assert_eq!(dead(), Some(1));
+    assert!(is_charted().is_some(), "the charts survive the stop");
     assert_eq!(failover(api, "node1", "the stop is listed", |_| true)["cause"], "STOPPED");
 
     node.kill();
@@ -171,6 +177,7 @@ async fn the_timeline_distinguishes_a_frozen_node_from_a_stopped_one_and_outlive
     assert!(meta.is_some_and(|change| change["to"] == "node1" || change["to"] == "node2"), "{lost}");
     let overview = get(apis[0], "management/overview");
     assert_eq!((&overview["health"], &overview["groups"][0]["margin"]), (&json!("DEGRADED"), &json!(0)), "{overview}");
+    assert!(!overview["warnings"].to_string().contains("cluster forget"), "{overview}");
     let (_, page) = http::get_as(trio.nodes[0].http(), "/", "text/html").unwrap();
     assert!(page.contains("DEGRADED") && page.contains("No margin"), "{page}");
     ended(apis[0], "frozen", "Its node node3 was lost.");
@@ -211,7 +218,7 @@ fn bad_parameters_are_refused_with_their_cause() {
     let api = add_api(&mut config, "");
     let _node = Node::ready(config);
     for (path, cause) in [
-        ("management/samples?seconds=3601", "from 1 to 3600"),
+        ("management/samples?seconds=604801", "from 1 to 604800"),
         ("management/samples?seconds=x", "'seconds' is invalid"),
         ("management/failovers?limit=0", "from 1 to 100"),
         ("mqtt/subscriptions?filter=a/%23/b", "'filter' is invalid"),

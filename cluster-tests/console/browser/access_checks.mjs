@@ -32,29 +32,32 @@ async function firstDevice() {
   await sees("devices/${{username}}/#", region("Roles"));
   await inspect("roles");
   await open("Users");
-  await submit("Add user", { "User name": "car-7", Password: "secret" });
+  await submit("Add user", { "User name": "car-7", Password: "long secret" });
+  await sees("-u car-7 -P PASSWORD -i car-7 -t devices/car-7/test");
   await button("Import").click();
   await importFile("username;password;roles\nbus-1;pw;driver\n");
   await sees("On line 2: a role does not exist", dialog);
-  await importFile(`username;password;roles\nbus-1;pw;device\n${MARKUP};pw;\n`);
-  await sees("Imported 2 users.", page.locator("#toast"));
+  await importFile(`username;password;roles\nbus-1;pw;device\nbus-2;pw;device\n${MARKUP};pw;\n`);
+  await sees("Imported 3 users.", page.locator("#toast"));
   await sees(MARKUP, region("Users"));
   await inspect("users");
 }
 
 async function diagnose() {
   await assert.rejects(connect("typo"), { code: 0x87 });
-  await page.goto(`${origin}/console/#/client?id=car-7`);
+  await open("Overview");
+  await main.getByRole("link", { name: "Refused clients" }).click();
+  await region("Clients with findings").getByRole("link", { name: "car-7" }).click();
   await sees("wrong password for user car-7", region("Findings"));
   await inspect("refused-client");
-  const car = await connect("secret");
+  const car = await connect("long secret");
   await assert.rejects(car.subscribeAsync(MARKUP));
   await sees(MARKUP, region("Findings"));
   await sees("devices/${{username}}/#", region("Permissions"));
   await submit("Subscribe", { "Topic filter": "devices/car-7/command" });
   await main.getByLabel("Topic", { exact: true }).fill("devices/car-7/command");
   await button("Check").click();
-  await sees("Matching subscriptions: devices/car-7/command", region("Check a topic"));
+  await sees("Would receive it.", region("Check a topic"));
   await inspect("diagnosis");
   await confirm("Unsubscribe");
   await sees("The client has no subscriptions.");
@@ -71,12 +74,17 @@ async function diagnose() {
 
 async function bindClientIds() {
   const row = main.getByRole("row", { name: "bus-1" });
-  const connectAs = async (clientId) => (await mqtt.connectAsync(brokers[0], { protocolVersion: 5, clientId, username: "bus-1", password: "new", reconnectPeriod: 0 })).endAsync();
+  const connectAs = async (clientId) => (await mqtt.connectAsync(brokers[0], { protocolVersion: 5, clientId, username: "bus-1", password, reconnectPeriod: 0 })).endAsync();
   await open("Users");
   await submit("Change", { "Client ids": "gateway\n\n${{username}}-*\n" }, row);
   await sees("${{username}}-*", row);
   await inspect("client-ids");
-  await submit("Change", { "New password": "new" }, row);
+  await button("Change", row).click();
+  await button("Generate", dialog).click();
+  const password = await dialog.getByLabel("New password").inputValue();
+  await button("Change", dialog).click();
+  await sees(`-u bus-1 -P ${password} -i `, region("Connect the device"));
+  await inspect("generated-password");
   await connectAs("bus-1-door");
   await assert.rejects(connectAs("other"), /Connection refused/);
   await submit("Change", { "Client ids": "" }, row);
@@ -101,9 +109,31 @@ async function restoreDeletedUser() {
   await inspect("restored-users");
 }
 
+async function deleteAbandonedSession() {
+  const sensor = { clientId: "sensor-1", username: "bus-2", password: "pw", clean: false, reconnectPeriod: 0 };
+  await (await mqtt.connectAsync(brokers[0], sensor)).endAsync();
+  const path = `${origin}/api/v1/mqtt/abandoned-sessions?offlineSeconds=0`;
+  while ((await (await page.request.get(path)).json()).total === 0) await page.waitForTimeout(50);
+  await page.goto(`${origin}/console/#/abandoned?days=0&clientId=sensor-*`);
+  await confirm("Delete all");
+  await sees("Deleted 1 session", page.locator("#toast"));
+}
+
+async function everyChangeHasAnAuditSentence() {
+  const lacking = await page.evaluate(async () => {
+    const { describe } = await import(new URL("assets/audit.js", document.baseURI));
+    const { paths } = await (await fetch("../api/v1/openapi.json")).json();
+    const requests = Object.entries(paths).flatMap(([path, item]) => Object.keys(item).map((method) => ({ method: method.toUpperCase(), path, status: 200 })));
+    return requests.filter((request) => request.method !== "GET" && describe(request)[0] === "sent ").map(({ path }) => path);
+  });
+  assert.deepEqual(lacking, ["/api/v1/access/check"]);
+}
+
 await run(async () => {
   await firstDevice();
   await diagnose();
   await bindClientIds();
   await restoreDeletedUser();
+  await deleteAbandonedSession();
+  await everyChangeHasAnAuditSentence();
 });

@@ -12,12 +12,12 @@ async function firstLoad() {
   // Bodies count uncompressed, so the limit also holds for a client without gzip.
   const measure = (response) => sizes.push(response.body().then((body) => body.length + JSON.stringify(response.headers()).length, () => 0));
   page.on("response", measure);
-  await page.goto(`${origin}/console`);
+  await page.goto(origin);
   await logIn("ann", "wrong");
   await main.getByRole("alert").getByText(/password/i).waitFor();
   await logIn("ann", "ann's password");
   await sees("All 3 nodes are up");
-  await main.locator("svg path").first().waitFor({ state: "attached" });
+  await sees(`mosquitto_pub -h 127.0.0.1 -p ${new URL(brokers[0]).port}`);
   page.off("response", measure);
   const bytes = (await Promise.all(sizes)).reduce((sum, size) => sum + size);
   assert.ok(bytes > 20_000 && bytes < FIRST_LOAD_BYTES_MAX, `${bytes} bytes`);
@@ -27,7 +27,7 @@ async function firstLoad() {
 async function emptyPages() {
   for (const [name, advice] of [
     ["Failover timeline", "No node has left"],
-    ["Clients", "Connect an MQTT client"],
+    ["All clients", "Connect an MQTT client"],
     ["Subscriptions", "No client has a subscription"],
     ["Bans", "Nothing is banned"],
     ["Users", "<built-in/>"],
@@ -39,7 +39,7 @@ async function emptyPages() {
     ["Backups", "There are no backups"],
   ]) {
     await open(name);
-    await main.getByRole("heading", { level: 1, name }).waitFor();
+    await main.getByRole("heading", { level: 1, name: name.replace("All ", "") }).waitFor();
     await sees(advice, main.locator(".empty"));
     if (name === "Channels") await inspect("channels");
   }
@@ -48,7 +48,6 @@ async function emptyPages() {
 async function attention() {
   await open("Overview");
   const list = main.getByRole("list", { name: "Needs attention" });
-  await sees("Needs attention. All 3 nodes are up.");
   await sees("The broker dropped 7 messages", list);
   await list.getByRole("link", { name: "tablet-warehouse" }).waitFor();
   await sees(/Connector webhook-erp is failing on node\d with 57 messages waiting/, list);
@@ -56,14 +55,15 @@ async function attention() {
   await inspect("attention");
   await list.getByRole("link", { name: "Connectors" }).click();
   await sees("It keeps retrying");
+  await sees("orders/#", region("webhook-erp"));
   await inspect("connectors");
   await main.getByRole("link", { name: "Messages" }).click();
-  await sees("The oldest 20 of 57");
+  await sees("20 of 57");
   await inspect("backlog");
 }
 
 async function sortAndExport() {
-  await open("Clients");
+  await open("All clients");
   const sessions = region("Sessions");
   const first = sessions.locator("tbody tr:first-child");
   await button("Queued", sessions).click();
@@ -76,7 +76,7 @@ async function sortAndExport() {
   assert.match(lines[2], /^"'=1\+1;'@SUM\(1\)""","Connected","node1","' -2","127.0.0.1","20[^"]+Z",1,0$/);
 
   await open("Subscriptions");
-  await main.getByRole("link", { name: "Next page" }).waitFor();
+  await sees(`50 of ${2 * MACHINES + 9}`);
   assert.equal((await exported(main)).length, 1 + 2 * MACHINES + 9, "the export has all pages");
   await inspect("subscriptions");
   await page.getByLabel("Topic or topic filter").fill("fleet/#");
@@ -97,19 +97,19 @@ async function diagnostics() {
   await region("Diagnostic archives").getByRole("link", { name: "Download" }).waitFor();
   await inspect("diagnostics");
   await open("Audit log");
-  await sees("PUT /api/v1/management/log-level");
+  await sees("ann banned forklift-7");
+  assert.doesNotMatch(await main.innerText(), /logged in|\/api\//);
   await inspect("audit");
 }
 
 async function findAndDisconnect(plant) {
-  await open("Clients");
+  await open("All clients");
   await sees(MARKUP);
   await sees("tablet-warehouse", region("Fullest queues"));
   await inspect("clients");
-  await page.getByLabel("Client id contains").fill("forklift");
+  await page.getByRole("searchbox").fill("forklift");
   await page.keyboard.press("Enter");
-  await main.getByRole("link", { name: "Clear" }).waitFor();
-  await main.getByRole("link", { name: "forklift-7" }).click();
+  await region("Clients").getByRole("link", { name: "forklift-7" }).click();
   await sees("fleet/forklift-7/orders", region("Subscriptions"));
 
   const successor = await plant.connect("forklift-7", 2);
@@ -142,9 +142,9 @@ async function findAndDisconnect(plant) {
   await inspect("trace-lines");
 
   await page.goto(`${origin}/console/#/client?id=tablet-warehouse`);
-  await sees("The oldest 20 of 50");
+  await sees("20 of 50");
   await inspect("queue");
-  for (const part of ["Another 20 of 50", "Another 10 of 50"]) {
+  for (const part of ["orders/4125", "10 of 50"]) {
     await main.getByRole("link", { name: "Next page" }).click();
     await sees(part);
   }

@@ -6,37 +6,29 @@
 
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
-import { createRequire } from "node:module";
 import path from "node:path";
 import readline from "node:readline";
 
-const { chromium } = createRequire(import.meta.url)("playwright-core");
+import { openPage } from "./chromium.mjs";
 
 export const [origin, ...brokers] = process.argv.slice(2);
-const { TROUPEMQ_CHROMIUM = "/usr/bin/chromium", TROUPEMQ_SCREENSHOTS, TROUPEMQ_CONSOLE_ASSETS } = process.env;
+const { TROUPEMQ_SCREENSHOTS } = process.env;
 const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 375, height: 740 };
 
 const answers = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-const browser = await chromium.launch({
-  executablePath: TROUPEMQ_CHROMIUM,
-  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
-});
-export const page = await browser.newPage({ viewport: DESKTOP });
-page.setDefaultTimeout(30_000);
+export const { browser, page } = await openPage(DESKTOP);
 const problems = [];
 page.on("pageerror", (error) => problems.push(error.stack));
 page.on("console", (message) => message.type() === "error" && !message.text().startsWith("Failed to load") && problems.push(message.text()));
 page.on("request", (request) => request.url().startsWith(`${origin}/`) || problems.push(`loaded ${request.url()}`));
-if (TROUPEMQ_CONSOLE_ASSETS) {
-  await page.route("**/console/assets/**", (route) => route.fulfill({ path: path.join(TROUPEMQ_CONSOLE_ASSETS, route.request().url().split("/assets/")[1]) }));
-}
 
 export const main = page.getByRole("main");
 export const sees = (text, within = main) => within.getByText(text).first().waitFor();
 export const button = (name, within = main) => within.getByRole("button", { name, exact: true });
 export const region = (name) => main.getByRole("region", { name, exact: true });
-export const open = (name) => page.getByRole("navigation", { name: "Console" }).getByRole("link", { name, exact: true }).click();
+/** Follows a link of the menu, also if its section is closed. */
+export const open = (name) => page.locator("#navigation").getByText(name, { exact: true }).dispatchEvent("click");
 
 export async function ask(request) {
   console.log(request);
@@ -59,10 +51,10 @@ export async function exported(within) {
 /** Checks that the current page fits a phone and ran no client's text, and takes its pictures. */
 export async function inspect(name) {
   const picture = (variant) => TROUPEMQ_SCREENSHOTS && page.screenshot({ path: path.join(TROUPEMQ_SCREENSHOTS, `${name}-${variant}.png`), fullPage: true });
-  await picture("light");
-  await page.emulateMedia({ colorScheme: "dark" });
-  await picture("dark");
-  await page.emulateMedia({ colorScheme: "light" });
+  for (const colorScheme of TROUPEMQ_SCREENSHOTS ? ["dark", "light"] : []) {
+    await page.emulateMedia({ colorScheme });
+    await picture(colorScheme);
+  }
   await page.setViewportSize(PHONE);
   const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
   await picture("phone");
