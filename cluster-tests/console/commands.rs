@@ -76,9 +76,9 @@ async fn users_roles_and_certificates_are_managed() {
     has(&["client", "subscribe", "c", "news/#"], "subscribed c");
     has(
         &["client", "check", "c", "news/a"],
-        "allowed: The permission news/# of the role device allows it.\nMATCHING SUBSCRIPTION\nnews/#",
+        "Would receive it. The subscription news/# matches. The permission news/# of the role device allows it.\nMATCHING SUBSCRIPTION\nnews/#",
     );
-    has(&["client", "check", "c", "news/a", "--publish"], "not allowed");
+    has(&["client", "check", "c", "news/a", "--publish"], "May not publish it");
     has(&["client", "unsubscribe", "c", "news/#"], "unsubscribed c");
     has(&["client", "why", "c"], "No problem is known");
     cli.fails(&["user", "disable", "cra"], 1, "not found");

@@ -10,7 +10,7 @@ use crate::rest::model::PayloadEncoding;
 use troupemq_core::replica::OutboxEvent;
 use troupemq_core::signal::removal::Removal;
 use troupemq_core::signal::{Dropped, Expired, Receiver, Signal};
-use troupemq_mqtt::{Message, Origin, QoS};
+use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::findings::{Findings, Incident, Kind};
 use troupemq_server::addon::is_broker_event;
 
@@ -285,6 +285,8 @@ pub fn merge(local: Vec<UndeliveredReason>, mut replicated: Vec<UndeliveredReaso
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    use troupemq_mqtt::Origin;
 
     use super::*;
     use troupemq_core::signal::Dead;
