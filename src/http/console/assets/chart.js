@@ -113,7 +113,7 @@ export function chart(title, signal, unit) {
  * @param {number} highest
  */
 function ticks(highest) {
-  const power = 10 ** Math.floor(Math.log10(highest / 6));
+  const power = 10 ** Math.floor(Math.log10(highest < 1 ? highest / 6 : Math.max(highest / 6, 1)));
   const distance = power * ([1, 2, 5].find((factor) => factor * power * 6 >= highest) ?? 10);
   return Array.from({ length: Math.ceil(highest / distance) + 1 }, (_, n) => n * distance);
 }

@@ -33,7 +33,7 @@ export function banner({ health, summary, warnings, attention = [], nodes }) {
   const state = notice(TONES[health], h("span", {}, h("b", {}, health === "HEALTHY" ? "Nodes healthy. " : `${format.words(health)}. `), summary), link);
   const items = [...warnings.map((warning) => h("li", {}, sentence(warning))), ...attention.map(condition)];
   const list = items.length > 0 && h("div", { class: "card attention", "data-key": "attention" }, h("h2", {}, "Needs attention"), h("ul", { "aria-label": "Needs attention" }, items));
-  return h("div", { class: "stack" }, state, list);
+  return h("div", { class: "stack" }, health === "HEALTHY" ? [list, state] : [state, list]);
 }
 
 /** @param {Attention} attention */
