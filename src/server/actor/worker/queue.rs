@@ -145,7 +145,7 @@ pub struct Queue {
     waiting: MemoryQueue,
     /// The size of the retained feed, as last counted in the node's memory.
     retained_bytes: usize,
-    /// Set while live messages wait for a pending SUBSCRIBE.
+    /// Set while live messages wait for a pending SUBSCRIBE, or retained values for its retained messages.
     live_hold: Option<Box<LiveHold>>,
     /// The position in the replicated queue up to which entries were passed to the client actor.
     cursor: u64,
@@ -173,6 +173,16 @@ impl Queue {
     /// Starts a connection's queue actor on the current arbiter.
     pub(crate) fn start_for(local: Rc<Local>, connection: u64, client: ClientMailbox, grant: Option<Grant>) -> Rc<QueueMailbox> {
         tracing::trace!(connection, "queue starts");
+        let queue = Self::new(local, connection, client);
+        let mailbox = Rc::clone(&queue.own);
+        queue.start();
+        if let Some(grant) = grant {
+            mailbox.post(QueueItem::Grant(grant));
+        }
+        mailbox
+    }
+
+    fn new(local: Rc<Local>, connection: u64, client: ClientMailbox) -> Self {
         let inbox = Arc::new(Inbox::default());
         let mailbox = Rc::new(QueueMailbox {
             mailbox: Mailbox::new(Arc::clone(&inbox)),
@@ -183,7 +193,7 @@ impl Queue {
             presence: RefCell::default(),
             requests: RefCell::default(),
         });
-        let queue = Self {
+        Self {
             local,
             client,
             inbox,
@@ -196,7 +206,7 @@ impl Queue {
             sent_seq: 0,
             may_have_entries: false,
             fetched: Fetched::default(),
-            own: Rc::clone(&mailbox),
+            own: mailbox,
             writable: true,
             batch_pending: false,
             connection,
@@ -204,12 +214,7 @@ impl Queue {
             births: None,
             is_presence_first: false,
             ticking: false,
-        };
-        queue.start();
-        if let Some(grant) = grant {
-            mailbox.post(QueueItem::Grant(grant));
         }
-        mailbox
     }
 
     fn handle_item(&mut self, item: QueueItem, ctx: &mut Context<Self>) {
@@ -267,7 +272,7 @@ impl Queue {
             in_flight: self.own.fast_path.in_flight(),
             window: self.window(),
         };
-        self.hold_if_subscribing(&delivery.message);
+        self.hold_if_subscribing(&delivery);
         let dropped = raise_dropped(&self.local, self.grant.as_ref());
         if self.is_retained_feed_full() {
             return dropped(&delivery, DropReason::ClientMessageQueueFull);

@@ -1,5 +1,7 @@
 //! The queue actor's part in sending retained messages. See `worker::retained`.
 
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,10 +30,20 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(10);
 const LIVE_HOLD_MS: u64 = 2_000;
 
 /// A subscription takes effect before its retained messages are read. The live messages of that period wait.
+#[derive(Default)]
 pub(super) struct LiveHold {
-    /// The arrival number of the first of them.
-    from: u64,
+    /// The arrival number of the first of them. `None` once no SUBSCRIBE is pending.
+    from: Option<u64>,
     until_ms: u64,
+    /// The arrival numbers and topic hashes of the waiting QoS 0 messages with the RETAIN flag, oldest first.
+    /// The limits of the queue bound them.
+    values: VecDeque<(u64, u64)>,
+    /// The messages before this arrival number would have been sent by now, if nothing held them.
+    due_before: u64,
+}
+
+fn topic_hash(message: &Message) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(&*message.topic)
 }
 
 /// How to go on with an entry of the replicated queue.
@@ -75,10 +87,22 @@ impl Queue {
     }
 
     /// Call this before a live message is added to the in-memory queue.
-    pub(super) fn hold_if_subscribing(&mut self, live: &Message) {
-        if self.live_hold.is_none() && self.local.retained_watches.matches(self.connection, &live.topic) {
-            let until_ms = clock::now().mono_ms + LIVE_HOLD_MS;
-            self.live_hold = Some(Box::new(LiveHold { from: self.waiting.queue().next_number(), until_ms }));
+    pub(super) fn hold_if_subscribing(&mut self, live: &Delivery) {
+        let number = self.waiting.queue().next_number();
+        if self.live_hold.as_ref().is_none_or(|hold| hold.from.is_none())
+            && self.local.retained_watches.matches(self.connection, &live.message.topic)
+        {
+            let hold = self.live_hold.get_or_insert_default();
+            hold.from = Some(number);
+            hold.until_ms = clock::now().mono_ms + LIVE_HOLD_MS;
+        }
+        if live.message.retain && live.qos == QoS::AtMostOnce && (self.live_hold.is_some() || self.has_retained()) {
+            let first = self.waiting.queue().first_qos0().unwrap_or(u64::MAX);
+            let values = &mut self.live_hold.get_or_insert_default().values;
+            values.drain(..values.partition_point(|(sent, _)| *sent < first));
+            // A message that the queue refused has not used its number.
+            values.pop_back_if(|(refused, _)| *refused == number);
+            values.push_back((number, topic_hash(&live.message)));
         }
     }
 
@@ -86,7 +110,7 @@ impl Queue {
     fn held_from(&self) -> u64 {
         let hold =
             self.live_hold.as_ref().filter(|hold| clock::now().mono_ms < hold.until_ms && !self.waiting.is_filling(&self.local));
-        hold.map_or(u64::MAX, |hold| hold.from)
+        hold.and_then(|hold| hold.from).unwrap_or(u64::MAX)
     }
 
     /// Notes a live message that the in-memory queue has accepted.
@@ -102,12 +126,19 @@ impl Queue {
         let mut slot = self.own.retained.borrow_mut();
         if let Some(feed) = slot.as_mut() {
             let next_number = self.waiting.queue().next_number();
-            feed.live_from.get_or_insert(self.live_hold.as_ref().map_or(next_number, |hold| hold.from));
+            feed.live_from.get_or_insert(self.live_hold.as_ref().and_then(|hold| hold.from).unwrap_or(next_number));
             feed.place_updated(next_number, None);
             self.may_have_entries = feed.may_have_entries(self.may_have_entries);
         }
-        self.live_hold.take_if(|_| !self.local.retained_watches.has_filters(self.connection));
         slot.take_if(|feed| feed.is_finished());
+        if let Some(hold) = &mut self.live_hold
+            && !self.local.retained_watches.has_filters(self.connection)
+        {
+            hold.from = None;
+            // The values that were due still precede later entries, until they are sent.
+            let first = self.waiting.queue().first_qos0().unwrap_or(u64::MAX);
+            self.live_hold.take_if(|hold| hold.values.back().is_none_or(|(last, _)| *last < first));
+        }
         let bytes = slot.as_ref().map_or(0, |feed| feed.size_bytes());
         if bytes != self.retained_bytes {
             self.local.ledger.change(self.local.node().memory(), bytes.cast_signed() - self.retained_bytes.cast_signed());
@@ -118,6 +149,9 @@ impl Queue {
     /// Takes the next message from memory, retained or live. QoS 1 and 2 need `quota` if they are
     /// retained, and `live_quota` otherwise.
     pub(super) fn pop_with_retained(&mut self, quota: usize, live_quota: usize, now_ms: u64, ctx: &mut Context<Self>) -> Pop {
+        if let Some(hold) = &mut self.live_hold {
+            hold.due_before = self.waiting.queue().next_number();
+        }
         let order = self.birth_order();
         let held_from = self.held_from();
         let may_go = |number: u64, live: &Delivery| number < held_from && order.allows(number, live);
@@ -209,20 +243,18 @@ impl Queue {
             return EntryStep::Wait;
         }
         if !entry.retained_origin {
+            if message.retain && !self.send_held_values(message, batch) {
+                return EntryStep::Wait;
+            }
             self.local.note_live(self.connection, message);
         }
         let mut slot = self.own.retained.borrow_mut();
         let Some(feed) = slot.as_mut() else { return EntryStep::Send };
         let node = &**self.local.node();
         if !entry.retained_origin {
-            for delivery in feed.on_live_entry(entry.seq, message, node) {
-                if delivery.qos != QoS::AtMostOnce {
-                    self.own.fast_path.handed_out();
-                }
-                batch.add(Some(&delivery.message));
-                self.waiting.handed_out(&self.local, &delivery.message);
-                self.client.post(ClientItem::Deliver(Box::new(delivery)));
-            }
+            let ahead = feed.on_live_entry(entry.seq, message, node);
+            drop(slot);
+            self.send_ahead(ahead, batch);
             return EntryStep::Send;
         }
         let is_skipped = entry.seq > self.sent_seq && feed.is_superseded(&message.topic);
@@ -236,4 +268,47 @@ impl Queue {
         feed.on_retained_entry(&message.topic);
         if is_skipped { EntryStep::Skip } else { EntryStep::Send }
     }
+
+    /// Sends the held QoS 0 messages up to the last older value of `newer`'s topic, which would otherwise replace
+    /// `newer` at the client. Returns false if the rest must wait for the next batch.
+    fn send_held_values(&mut self, newer: &Message, batch: &mut Batch) -> bool {
+        let Some(hold) = &self.live_hold else { return true };
+        let topic = topic_hash(newer);
+        let older = hold.values.iter().rfind(|(number, hash)| *number < hold.due_before && *hash == topic);
+        let Some(&(last, _)) = older else { return true };
+        let now_ms = clock::wall_ms();
+        while let Some(number) = self.waiting.queue().first_qos0().filter(|first| *first <= last) {
+            if batch.is_full() || self.holds_expired(self.waiting.queue().next_expiry_ms()) {
+                return false;
+            }
+            let order = self.birth_order();
+            match self.waiting.pop(&self.local, 0, now_ms, |number, live| order.allows(number, live)) {
+                Pop::Deliver(live) => {
+                    let ahead = self.own.retained.borrow_mut().as_mut().map(|feed| feed.take_ahead_of(number, &live.message));
+                    self.send_ahead(ahead.unwrap_or_default(), batch);
+                    batch.add(Some(&live.message));
+                    self.client.post(ClientItem::Deliver(live));
+                }
+                Pop::Expired(live) => self.raise_expired(&live, now_ms),
+                Pop::Empty => break,
+            }
+        }
+        true
+    }
+
+    /// Sends retained messages that the feed has given up, because a live message cannot wait for them.
+    fn send_ahead(&mut self, retained: Vec<Delivery>, batch: &mut Batch) {
+        for delivery in retained {
+            if delivery.qos != QoS::AtMostOnce {
+                self.own.fast_path.handed_out();
+            }
+            batch.add(Some(&delivery.message));
+            self.waiting.handed_out(&self.local, &delivery.message);
+            self.client.post(ClientItem::Deliver(Box::new(delivery)));
+        }
+    }
 }
+
+#[cfg(test)]
+#[path = "retained_test.rs"]
+mod tests;

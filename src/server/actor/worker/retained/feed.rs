@@ -416,8 +416,13 @@ impl RetainedFeed {
             return Vec::new();
         }
         self.on_live(live, source);
+        self.take_ahead_of(u64::MAX, live)
+    }
+
+    /// Takes the messages to send before the live message with this arrival number, if it cannot wait any longer.
+    pub(crate) fn take_ahead_of(&mut self, number: u64, live: &Message) -> Vec<Delivery> {
         let mut ahead = take_topic(&mut self.ready, &live.topic);
-        let updated = self.updated.extract_if(.., |updated| updated.delivery.message.topic == live.topic);
+        let updated = self.updated.extract_if(.., |it| it.before <= Some(number) && it.delivery.message.topic == live.topic);
         ahead.extend(updated.map(|updated| updated.delivery));
         for behind in take_topic(&mut self.stored, &live.topic) {
             self.superseded.push(behind.message.topic.clone());
