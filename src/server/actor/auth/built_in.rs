@@ -42,7 +42,8 @@ impl CustomSection for BuiltInSettings {
         ];
         let intro = "Users, roles and revoked certificates that are managed at run time. See [users.md](users.md).";
         Section::new("security/authentication/built-in", "Built-in users", intro).rules(rules).examples(
-            "<security>\n  <authentication>\n    <built-in>\n      <enabled>true</enabled>\n    </built-in>\n  </authentication>\n</security>",
+            "<security>\n  <authentication>\n    <built-in>\n      <enabled>true</enabled>\n    </built-in>\n  </authentication>\n</security>\n\
+             <rest-api>\n  <enabled>true</enabled>\n  <listeners><http><port>8888</port></http></listeners>\n</rest-api>",
             &[],
         )
     }
