@@ -9,7 +9,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::Cluster;
 use crate::mqtt::{QoS, ReasonCode};
-use crate::replica::{Command, ShardId, State};
+use crate::replica::{Command, ConnectionRef, ShardId, State};
 use crate::signal::Initiator;
 
 /// Called when a replica was loaded, at startup or from a snapshot.
@@ -35,6 +35,7 @@ fn disconnect_subscribers(node: &ServerContext, cluster: &Cluster) {
             let Some(local) = state.connection.filter(|connection| !state.persistent && node.is_local(*connection)) else {
                 continue;
             };
+            let local = ConnectionRef::from_key(local);
             let subscriptions = node.routing.subscriptions_of(&client);
             if !subscriptions.iter().any(|(filter, options, _)| filter.share.is_none() && options.qos != QoS::AtMostOnce) {
                 continue;
@@ -42,7 +43,7 @@ fn disconnect_subscribers(node: &ServerContext, cluster: &Cluster) {
             let reason_code = ReasonCode::ServerBusy;
             let end = Command::Disconnect {
                 client,
-                connection: node.connection_ref(local.2),
+                connection: local,
                 initiator: Initiator::Server,
                 reason_code: Some(reason_code.byte()),
                 will: true,
@@ -51,8 +52,8 @@ fn disconnect_subscribers(node: &ServerContext, cluster: &Cluster) {
             };
             // The end of a connection is accepted even by an overloaded shard.
             let _ = cluster.submit_nowait(shard, end);
-            if let Some(hub) = node.hub_of(local.2) {
-                hub.post(HubItem::Close { connection: local.2, reason_code });
+            if let Some(hub) = node.hub_of(local.connection) {
+                hub.post(HubItem::Close { connection: local.connection, reason_code });
             }
             clients += 1;
         }

@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::QoS;
 use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Session;
-use crate::replica::{ShardId, State};
+use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::Member;
 
 use super::{MEMBER_WINDOW, SharedSubscription};
@@ -16,7 +16,7 @@ impl SharedSubscription {
     pub(super) fn set_members(&mut self, all: Vec<Member>) {
         let suspected = self.node.cluster().map_or_else(Vec::new, Cluster::suspected_peers);
         let connected = all.into_iter().filter_map(|member| Some((member.route.state().connection?, member)));
-        let connected: Vec<_> = connected.filter(|((node, _, _), _)| !suspected.contains(node)).collect();
+        let connected: Vec<_> = connected.filter(|(key, _)| !suspected.contains(&ConnectionRef::from_key(*key).node)).collect();
         let is_known = |(key, member): &(_, Member)| {
             self.members.get(key).is_some_and(|known| known.options == member.options && known.identifier == member.identifier)
         };
