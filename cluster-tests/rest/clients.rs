@@ -63,7 +63,10 @@ async fn any_node_shows_and_manages_a_client_of_another() {
     assert_eq!(api.json(&format!("{path}/connection")).await, json!({"connection": {"connected": false}}));
     let offline =
         json!({"id": id, "connected": false, "sessionExpiryInterval": 3600, "messageQueueSize": 0, "willPresent": false});
-    assert_eq!(api.json(&path).await["client"], offline);
+    let mut shown = api.json(&path).await;
+    let last = shown["client"].as_object_mut().unwrap().remove("lastConnection").unwrap();
+    assert!(last["username"] == "ann" && last["disconnectedAt"].is_string(), "{last}");
+    assert_eq!(shown["client"], offline);
     assert_eq!(api.delete(&format!("{path}/connection")).await.0, 204);
 
     let mut client = Client::connect(trio.mqtt(2), &options.will("wills/a", "deleted", 600)).await;

@@ -3,6 +3,7 @@
 mod access;
 pub mod api;
 mod clients;
+mod findings;
 mod management;
 mod messages;
 mod openapi;

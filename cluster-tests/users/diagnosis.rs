@@ -78,6 +78,13 @@ async fn each_ordinary_cause_of_missing_messages_is_named() {
     ] {
         finding(&api, id, expected).await;
     }
+    let list = api.json("mqtt/findings").await;
+    for (kind, clients, count) in
+        [("refused-connect", 3, 4), ("dropped", 2, 4), ("queue-full", 1, 20), ("not-acknowledging", 1, 5), ("taken-over", 1, 1)]
+    {
+        assert!(list["kinds"].as_array().unwrap().contains(&json!({"kind": kind, "clients": clients, "count": count})), "{list}");
+    }
+    assert_eq!(api.json("mqtt/totals").await["users"], 1);
     let diagnosis = api.json("mqtt/clients/healthy/diagnosis").await;
     assert_eq!((&diagnosis["findings"], &diagnosis["counters"]["sent"]), (&json!([]), &json!(1)), "{diagnosis}");
     assert_eq!(diagnosis["permissions"]["rules"][0]["topic"], "to/#");

@@ -42,7 +42,7 @@ pub use limits::settings;
 
 pub use effect::{AckOutcome, Effect, End, Registered, Registration, Subscription, Ticket, TooLarge, WillRegistration};
 #[doc(hidden)]
-pub use interface::activity::{Activity, Denial};
+pub use interface::activity::{Activity, Denial, Fault, FaultKind, Reports};
 pub use interface::auth_input::{AuthInput, Stage};
 pub use lazy_box::LazyBox;
 pub use limits::alias_memory::AliasMemory;

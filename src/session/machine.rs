@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use bytestring::ByteString;
 
 use super::lazy_box::LazyBox;
 use crate::auth::{Principal, Refusal, Verdict};
@@ -12,7 +13,7 @@ use crate::connection::closing::{Cause, Closing};
 use crate::connection::connected::{Connected, DENIALS_MAX, Next};
 use crate::connection::end;
 use crate::handshake::connect::{self, Negotiated};
-use crate::interface::activity::{Activity, Denial};
+use crate::interface::activity::{Activity, Reports};
 use crate::interface::effect::{Effect, End, Registered, Ticket};
 use crate::kubemq::Grammar;
 use crate::limits::error::Violation;
@@ -43,8 +44,8 @@ pub struct Machine {
     state: State,
     /// Inputs that cannot be processed yet, in order.
     backlog: LazyBox<VecDeque<Input>>,
-    /// Kept outside `state`, because a denial may end the connection.
-    denials: LazyBox<VecDeque<Denial>>,
+    /// Kept outside `state`, because they are read after the connection has ended.
+    reports: LazyBox<Reports>,
     acknowledges_before_close: bool,
     refusal: Option<PublishRefusal>,
     grammar: Option<Grammar>,
@@ -84,7 +85,7 @@ impl Machine {
             protocol: None,
             state: State::AwaitConnect { deadline_ms },
             backlog: LazyBox::default(),
-            denials: LazyBox::default(),
+            reports: LazyBox::default(),
             acknowledges_before_close: false,
             refusal: None,
             grammar: None,
@@ -142,10 +143,10 @@ impl Machine {
         self.refusal.take()
     }
 
-    /// The operations that were denied since the last call, if there are any.
+    /// The denials and the fault since the last call, if there are any.
     #[doc(hidden)]
-    pub fn take_denials(&mut self) -> Option<VecDeque<Denial>> {
-        self.denials.get().is_some().then(|| self.denials.take())
+    pub fn take_reports(&mut self) -> Option<Reports> {
+        self.reports.get().is_some().then(|| self.reports.take())
     }
 
     /// `None` unless connected.
@@ -153,6 +154,13 @@ impl Machine {
     pub fn activity(&self) -> Option<Activity> {
         let State::Connected(connected) = &self.state else { return None };
         Some(connected.counters.activity(connected.outbound.window(), connected.outbound.send_quota()))
+    }
+
+    /// The topic that the client has set for a Topic Alias.
+    #[doc(hidden)]
+    pub fn aliased_topic(&self, alias: u16) -> Option<ByteString> {
+        let State::Connected(connected) = &self.state else { return None };
+        connected.inbound.aliases.get(alias)
     }
 
     /// Replaces the permissions of a connected client, for the packets that follow.
@@ -329,7 +337,7 @@ impl Machine {
             closing @ State::Closing(_) => self.state = closing,
             other => {
                 self.state = other;
-                self.answer(now, out, |connected, out| connected.authenticated(verdict, now, out));
+                self.answer("AUTH", now, out, |connected, out| connected.authenticated(verdict, now, out));
             }
         }
     }
@@ -355,6 +363,7 @@ impl Machine {
         if !connect::accept(&negotiated.peer, registered.session_present, connack, out) {
             // CONNACK exceeds the client's Maximum Packet Size, so the client could never learn
             // that it is connected.
+            self.report(None, Violation::ConnackTooLarge);
             return self.finish(end::by_server(ReasonCode::PacketTooLarge), out);
         }
         // [MQTT-3.2.2-4]: without a session there is nothing to resume.
@@ -376,12 +385,12 @@ impl Machine {
     /// leave in the order the messages came [MQTT-4.6.0-2]. A failure ends a connection of MQTT 3,
     /// and NotAuthorized that of any version.
     pub fn handle_published(&mut self, ticket: Ticket, code: ReasonCode, now: Now, out: &mut Vec<Effect>) {
-        self.answer(now, out, |connected, out| connected.publish_answered(ticket, code, out));
+        self.answer("PUBLISH", now, out, |connected, out| connected.publish_answered(ticket, code, out));
     }
 
     /// Answer to `Effect::Release`.
     pub fn handle_released(&mut self, ticket: Ticket, now: Now, out: &mut Vec<Effect>) {
-        self.answer(now, out, |connected, out| {
+        self.answer("PUBREL", now, out, |connected, out| {
             connected.release_answered(ticket, out);
             Ok(())
         });
@@ -390,12 +399,12 @@ impl Machine {
     /// Answer to `Effect::Subscribe`: one code for each subscription of the effect (a granted QoS
     /// or a failure).
     pub fn handle_subscribed(&mut self, ticket: Ticket, codes: &[ReasonCode], now: Now, out: &mut Vec<Effect>) {
-        self.answer(now, out, |connected, out| connected.subscribe_answered(ticket, codes, out));
+        self.answer("SUBSCRIBE", now, out, |connected, out| connected.subscribe_answered(ticket, codes, out));
     }
 
     /// Answer to `Effect::Unsubscribe`: whether each filter had a subscription.
     pub fn handle_unsubscribed(&mut self, ticket: Ticket, existed: &[bool], now: Now, out: &mut Vec<Effect>) {
-        self.answer(now, out, |connected, out| {
+        self.answer("UNSUBSCRIBE", now, out, |connected, out| {
             connected.unsubscribe_answered(ticket, existed, out);
             Ok(())
         });
@@ -505,6 +514,7 @@ impl Machine {
                     return;
                 };
                 if violation == Violation::KeepAliveTimeout && !connected.keep_alive.sends_disconnect() {
+                    self.report(None, violation);
                     self.fail_silently(violation.reason_code(), out);
                 } else {
                     self.fail(violation, now, out);
@@ -537,8 +547,12 @@ impl Machine {
                 self.state = State::Authenticating(Box::new(authentication));
             }
             // MQTT 3 has no return code for a malformed CONNECT [MQTT-3.1.4-1].
-            Err(Violation::WillTopicInvalid) if !peer.protocol.is_v5() => self.close(out),
+            Err(violation @ Violation::WillTopicInvalid) if !peer.protocol.is_v5() => {
+                self.report(None, violation);
+                self.close(out);
+            }
             Err(violation) => {
+                self.report(None, violation);
                 self.state = State::Closed;
                 let refusal = self.settings.redirect_connect(violation.reason_code());
                 connect::refuse_with_reference(&peer, refusal, &violation.to_string(), out);
@@ -654,14 +668,14 @@ impl Machine {
                 let next = connected.handle(packet, is_bridged, now, out);
                 self.refusal = connected.inbound.refusal.take().or(self.refusal);
                 if connected.denials.get().is_some() {
-                    let denials = self.denials.get_mut();
+                    let denials = &mut self.reports.get_mut().denials;
                     denials.extend(connected.denials.take());
                     denials.truncate(DENIALS_MAX);
                 }
                 match next {
                     Ok(Next::Continue) => {}
                     Ok(Next::End(end)) => self.finish(end, out),
-                    Err(violation) => self.fail(violation, now, out),
+                    Err((violation, packet)) => self.fail_on(Some(packet), violation, now, out),
                 }
             }
             Input::StreamEnded => self.finish(end::lost(), out),
@@ -675,9 +689,10 @@ impl Machine {
         }
     }
 
-    /// Handles a response from the caller, then the input that waited for it.
+    /// Handles the caller's response to a packet of this type, then the input that waited for it.
     fn answer(
         &mut self,
+        packet: &str,
         now: Now,
         out: &mut Vec<Effect>,
         take: impl FnOnce(&mut Connected, &mut Vec<Effect>) -> Result<(), Violation>,
@@ -691,7 +706,7 @@ impl Machine {
         let State::Connected(connected) = &mut self.state else { return };
         match take(connected, out) {
             Ok(()) => self.drain_backlog(now, out),
-            Err(violation) => self.fail(violation, now, out),
+            Err(violation) => self.fail_on(Some(packet), violation, now, out),
         }
         if !wanted_input && self.wants_input() {
             // The client's silence does not count while the broker was not reading.
@@ -700,7 +715,17 @@ impl Machine {
     }
 
     fn fail(&mut self, violation: Violation, now: Now, out: &mut Vec<Effect>) {
+        self.fail_on(None, violation, now, out);
+    }
+
+    #[cold]
+    fn fail_on(&mut self, packet: Option<&str>, violation: Violation, now: Now, out: &mut Vec<Effect>) {
+        self.report(packet, violation);
         self.disconnect(violation.reason_code(), &violation.to_string(), true, now, out);
+    }
+
+    fn report(&mut self, packet: Option<&str>, violation: Violation) {
+        self.reports.get_mut().fault = Some(violation.fault(packet));
     }
 
     /// Ends an established connection without a DISCONNECT, but still records the code.

@@ -2,15 +2,17 @@
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Error;
+use super::abandoned::Abandoned;
 use super::api::{Api, CommonArgs, parse, segment};
-use super::diagnosis::{self, Check};
+use super::diagnosis::{Check, Why};
 use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
 use crate::edge::console::model::{ClientEvent, ClientEventType};
-use crate::edge::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
+use crate::edge::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription, Timestamp};
 
 /// `show` prints this many queued messages.
 const PEEKED: usize = 10;
@@ -35,13 +37,9 @@ enum ClientCommand {
         #[arg(value_name = "ID")]
         id: String,
     },
-    /// Show why a client gets no messages, also for an id that never got in
-    Why {
-        /// The client id
-        #[arg(value_name = "ID")]
-        id: String,
-    },
-    /// Show whether a client may use a topic, and which of its subscriptions match
+    /// Show why a client gets no messages, or list all clients that have trouble
+    Why(Why),
+    /// Show whether a client would receive a message on a topic, or may publish one
     Check(Check),
     /// Add a subscription to a client's session
     Subscribe {
@@ -57,6 +55,8 @@ enum ClientCommand {
     Disconnect(Ending),
     /// Close a client's connection, and delete its session with all subscriptions and queued messages
     Delete(Ending),
+    /// List or delete the sessions that have been offline for a long time
+    Abandoned(Abandoned),
     /// Show a client's queued messages, which stay in the queue
     Peek {
         /// The client id
@@ -127,14 +127,32 @@ struct Ending {
     prevent_will: bool,
 }
 
+#[derive(Deserialize)]
+struct ListedClient {
+    #[serde(flatten)]
+    client: ClientItem,
+    #[serde(default)]
+    findings: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LastConnection {
+    username: Option<String>,
+    source_ip: Option<String>,
+    disconnected_at: Option<Timestamp>,
+}
+
 const EXAMPLES: &str = "\
 Examples:
   troupemq client list --url https://broker.example:8443 --user ann
   troupemq client list --topic plant/7/temperature --json | jq -r '.items[].id'
   troupemq client show pump-7
+  troupemq client why
   troupemq client why pump-7
   troupemq client check pump-7 plant/7/command
   troupemq client disconnect pump-7
+  troupemq client abandoned --offline-for 30d --client-id 'test-*'
 
 Exit status: 0 success, 1 no such client, refused or no response, 2 usage error.";
 
@@ -143,7 +161,8 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
     match &arguments.command {
         ClientCommand::List(search) => list(&api, search, json),
         ClientCommand::Show { id } => show(&api, id, json),
-        ClientCommand::Why { id } => diagnosis::why(&api, id, json),
+        ClientCommand::Why(why) => why.run(&api, json),
+        ClientCommand::Abandoned(abandoned) => abandoned.run(&api, json),
         ClientCommand::Check(check) => check.run(&api, json),
         ClientCommand::Subscribe { subscription: it, qos } => {
             let request = api.request(Method::POST, &it.path()?).json(&json!({ "topicFilter": it.filter, "qos": qos }));
@@ -176,12 +195,13 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
         ("node", search.node.clone()),
         ("connected", (search.connected || search.offline).then(|| search.connected.to_string())),
         ("details", Some("true".to_owned())),
+        ("findings", Some("true".to_owned())),
         ("limit", Some(search.limit.unwrap_or(usize::MAX).clamp(50, 2500).to_string())),
     ];
     let query: Vec<_> = conditions.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let found = api.list("mqtt/clients", &query, search.limit)?;
     output::print(json, &found, || {
-        let row = |client: ClientItem| {
+        let row = |ListedClient { client, findings }| {
             [
                 client.id,
                 state(client.connected == Some(true)),
@@ -191,9 +211,10 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
                 or_dash(client.connected_at.map(time)),
                 or_dash(client.subscription_count),
                 or_dash(client.message_queue_size),
+                findings.join(", "),
             ]
         };
-        let titles = ["CLIENT", "STATE", "NODE", "USER", "ADDRESS", "LAST CONNECT", ">SUBSCRIPTIONS", ">QUEUED"];
+        let titles = ["CLIENT", "STATE", "NODE", "USER", "ADDRESS", "LAST CONNECT", ">SUBSCRIPTIONS", ">QUEUED", "FINDINGS"];
         Ok(table(titles, parse::<Vec<_>>(&found["items"])?.into_iter().map(row), "no clients"))
     })
 }
@@ -212,8 +233,9 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
         let subscriptions =
             parse::<Vec<Subscription>>(&all["subscriptions"])?.into_iter().map(|it| [it.topic_filter, qos(it.qos)]);
         let queued = |message: &MessageView| [message.topic.clone(), time(message.received_at), output::payload(message)];
+        let last: Option<LastConnection> = parse(&all["client"]["lastConnection"])?;
         let parts = [
-            details(parse(&all["client"])?, all["client"]["holdingPublishers"] == true),
+            details(parse(&all["client"])?, last.unwrap_or_default(), all["client"]["holdingPublishers"] == true),
             table(["SUBSCRIPTION", "QOS"], subscriptions, "no subscriptions"),
             table(["OLDEST QUEUED", "RECEIVED", "PAYLOAD"], parse::<Vec<_>>(&all["queue"])?.iter().map(queued), ""),
             table(["TIME", "EVENT", "NODE", "DETAILS"], parse::<Vec<_>>(&all["events"])?.into_iter().map(event), ""),
@@ -222,7 +244,7 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
     })
 }
 
-fn details(client: ClientDetails, is_holding_publishers: bool) -> String {
+fn details(client: ClientDetails, last: LastConnection, is_holding_publishers: bool) -> String {
     let connection = client.connection.as_ref();
     let limit = client.restrictions.as_ref().map(|limits| format!(" of {}", limits.max_queue_size)).unwrap_or_default();
     let expiry = match client.session_expiry_interval {
@@ -234,9 +256,9 @@ fn details(client: ClientDetails, is_holding_publishers: bool) -> String {
         ("client", Some(client.id)),
         ("state", Some(state(client.connected))),
         ("node", connection.map(|it| it.connected_node_id.clone())),
-        ("since", client.connected_at.map(time)),
-        ("address", connection.and_then(|it| it.source_ip.clone())),
-        ("user", connection.and_then(|it| it.username.clone())),
+        ("since", client.connected_at.or(last.disconnected_at).map(time)),
+        ("address", connection.and_then(|it| it.source_ip.clone()).or(last.source_ip)),
+        ("user", connection.and_then(|it| it.username.clone()).or(last.username)),
         ("protocol", connection.map(|it| it.mqtt_version.replace("MQTTv", "MQTT ").replace('_', "."))),
         ("listener", connection.and_then(|it| it.connected_listener_id.clone())),
         (

@@ -5,10 +5,10 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Error;
 use super::api::{Api, parse, segment};
 use super::output::{self, table, time, visible};
 use super::users::{RULE_TITLES, rule_row};
+use super::{Error, period};
 use crate::edge::rest::model::Timestamp;
 
 #[derive(Deserialize)]
@@ -28,6 +28,7 @@ struct Diagnosis {
 #[serde(rename_all = "camelCase")]
 struct Finding {
     kind: String,
+    count: u64,
     last_at: Timestamp,
     detail: String,
     remedy: String,
@@ -49,9 +50,100 @@ struct Permissions {
     rules: Vec<Value>,
 }
 
-pub(super) fn why(api: &Api, id: &str, json: bool) -> Result<(), Error> {
-    let answer = api.get(&format!("mqtt/clients/{}/diagnosis", segment(id)?))?;
-    output::print(json, &answer, || parse(&answer).map(describe))
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct List {
+    items: Vec<Listed>,
+    total: usize,
+    kinds: Vec<KindCount>,
+    truncated: bool,
+    evicted_clients: u64,
+    #[serde(default)]
+    missing_nodes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Listed {
+    client_id: String,
+    findings: Vec<Finding>,
+}
+
+#[derive(Deserialize)]
+struct KindCount {
+    kind: String,
+    clients: u64,
+    count: u64,
+}
+
+// No doc comment: clap would use it as the description of the command.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(super) struct Why {
+    /// The client id, also one that never got in; without it, all clients with findings are listed
+    #[arg(value_name = "ID", conflicts_with_all = ["kind", "client_id", "within", "limit"])]
+    id: Option<String>,
+    /// List only findings of this kind, such as refused-connect
+    #[arg(long, value_name = "KIND")]
+    kind: Option<String>,
+    /// List only ids that contain this text
+    #[arg(long, value_name = "TEXT")]
+    client_id: Option<String>,
+    /// List only findings that occurred within this period, such as 10m or 2h
+    #[arg(long, value_name = "PERIOD", value_parser = period::seconds)]
+    within: Option<u32>,
+    /// List this many clients
+    #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=2500))]
+    limit: u32,
+}
+
+impl Why {
+    pub(super) fn run(&self, api: &Api, json: bool) -> Result<(), Error> {
+        if let Some(id) = &self.id {
+            let answer = api.get(&format!("mqtt/clients/{}/diagnosis", segment(id)?))?;
+            return output::print(json, &answer, || parse(&answer).map(describe));
+        }
+        let request = api.request(Method::GET, "mqtt/findings").query(&[("kind", &self.kind), ("clientId", &self.client_id)]);
+        let answer = api.json(request.query(&[("withinSeconds", self.within), ("limit", Some(self.limit))]))?;
+        output::print(json, &answer, || parse(&answer).map(describe_list))
+    }
+}
+
+fn describe_list(list: List) -> String {
+    let kinds = list.kinds.into_iter().map(|it| [it.kind, it.clients.to_string(), it.count.to_string()]);
+    let rows = list.items.iter().flat_map(|client| {
+        client
+            .findings
+            .iter()
+            .map(|it| [client.client_id.clone(), it.kind.clone(), it.count.to_string(), time(it.last_at), it.detail.clone()])
+    });
+    let mut parts = vec![
+        table(["KIND", ">CLIENTS", ">COUNT"], kinds, ""),
+        table(["CLIENT", "KIND", ">COUNT", "LAST", "DETAIL"], rows, "no findings"),
+    ];
+    if list.total > list.items.len() {
+        parts.push(format!("These are the latest {} of {} clients. See --limit and --kind.", list.items.len(), list.total));
+    }
+    if list.truncated {
+        parts.push("Not all findings could be read, so the numbers are lower bounds. See --client-id and --within.".to_owned());
+    }
+    parts.extend(gaps(&list.missing_nodes, list.evicted_clients));
+    if list.total > 0 {
+        parts.push("`troupemq client why ID` says what to do.".to_owned());
+    }
+    parts.join("\n\n").trim_start().to_owned()
+}
+
+/// The reasons why findings may be missing.
+fn gaps(missing_nodes: &[String], evicted_clients: u64) -> Vec<String> {
+    let mut gaps = Vec::new();
+    if !missing_nodes.is_empty() {
+        gaps.push(visible(&format!("No answer from {}, so findings may be missing.", missing_nodes.join(", "))));
+    }
+    if evicted_clients > 0 {
+        gaps.push(format!("The findings of {evicted_clients} client ids made room for newer ones, so some may be missing."));
+    }
+    gaps
 }
 
 fn describe(it: Diagnosis) -> String {
@@ -64,13 +156,7 @@ fn describe(it: Diagnosis) -> String {
             "No problem is known for this client id. `troupemq client check` tells whether it subscribes to a topic.".to_owned(),
         );
     }
-    if !it.missing_nodes.is_empty() {
-        parts.push(visible(&format!("No answer from {}, so findings may be missing.", it.missing_nodes.join(", "))));
-    }
-    if it.evicted_clients > 0 {
-        parts
-            .push(format!("The findings of {} client ids made room for newer ones, so some may be missing.", it.evicted_clients));
-    }
+    parts.extend(gaps(&it.missing_nodes, it.evicted_clients));
     let Counters { received, sent, in_flight, max_in_flight, last_packet_at } = it.counters;
     parts.push(match last_packet_at {
         Some(at) => {
@@ -117,15 +203,13 @@ impl Check {
             json!({ "clientId": id, "username": username, "topic": topic, "activity": activity, "qos": qos, "retain": retain });
         let answer = api.json(api.request(Method::POST, "access/check").json(&body))?;
         output::print(json, &answer, || {
-            let otherwise = if answer["known"] == true { "not allowed" } else { "unknown" };
-            let (verdict, detail) =
-                (if answer["allowed"] == true { "allowed" } else { otherwise }, parse::<String>(&answer["detail"])?);
             let filters = parse::<Vec<String>>(&answer["matchingSubscriptions"])?.into_iter().map(|filter| [filter]);
-            Ok(format!(
-                "{verdict}: {}\n{}",
-                visible(&detail),
-                table(["MATCHING SUBSCRIPTION"], filters, "no subscription matches")
-            ))
+            let (verdict, if_empty) = match answer["answer"].as_str() {
+                Some(verdict) => (format!("{verdict}. {}", parse::<String>(&answer["explanation"])?), ""),
+                // A node of release 0.2.0 checks only the permission.
+                None => (parse(&answer["detail"])?, "no subscription matches"),
+            };
+            Ok(format!("{}\n{}", visible(&verdict), table(["MATCHING SUBSCRIPTION"], filters, if_empty)).trim_end().to_owned())
         })
     }
 }

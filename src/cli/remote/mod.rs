@@ -1,5 +1,6 @@
 //! The commands that use the REST API, and so work from any machine.
 
+mod abandoned;
 mod api;
 mod backup;
 mod channel;
@@ -10,6 +11,7 @@ mod download;
 mod management;
 mod messages;
 mod output;
+mod period;
 mod queue;
 mod released;
 mod retained;

@@ -139,6 +139,9 @@ fn frame(url: &str, State { overview, failovers, attention, missing_nodes }: &St
     for Attention { message, names } in attention {
         lines.push(format!("attention: {message} {}", names.join(", ")).trim_end().to_owned());
     }
+    if !attention.is_empty() {
+        lines.push("`troupemq client why` lists the clients that have trouble".to_owned());
+    }
     if !missing_nodes.is_empty() {
         lines.push(format!("no report from {}: the figures below are incomplete", missing_nodes.join(", ")));
     }

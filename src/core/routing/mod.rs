@@ -5,6 +5,7 @@
 
 mod collect;
 mod filter_node;
+mod last_members;
 mod route;
 mod small_set;
 pub mod table;

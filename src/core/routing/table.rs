@@ -19,6 +19,7 @@ use parking_lot::RwLock;
 
 use super::collect::{MatchedNodes, Matches, collect};
 use super::filter_node::{FilterNode, Group, Inserted, Keeper, Removed, Subscriber};
+use super::last_members::LastMembers;
 use super::route::{ClientRoute, RouteKey, RouteState};
 use super::small_set::SmallSet;
 use super::trie::Trie;
@@ -47,6 +48,7 @@ pub struct Table {
     wildcard_filters: AtomicUsize,
     /// With the `generation` at which each was added.
     groups: RwLock<BTreeMap<GroupId, u64>>,
+    last_members: RwLock<LastMembers>,
     subscriptions: AtomicUsize,
     /// Number of subscriptions and declared groups whose filter may match an add-on topic.
     dollar: AtomicUsize,
@@ -193,6 +195,12 @@ impl Table {
             .unwrap_or_default();
         members.sort_unstable_by(|a, b| a.route.client.cmp(&b.route.client));
         members
+    }
+
+    /// The client that most recently left a shared subscription without members, unless it is forgotten.
+    #[doc(hidden)]
+    pub fn last_member(&self, share: &str, filter: &str) -> Option<String> {
+        self.last_members.read().get(share, filter).cloned()
     }
 
     /// Chooses one of a group's `members`, round-robin. Each group has its own turn.
@@ -367,6 +375,11 @@ impl Table {
             if existed {
                 self.subscriptions.fetch_sub(1, Ordering::Relaxed);
                 self.count_of(&key.filter).map(|count| count.fetch_sub(1, Ordering::AcqRel));
+            }
+            if let Some(share) = &key.share
+                && node.group(share).is_none_or(|group| group.members().next().is_none())
+            {
+                self.last_members.write().insert(share, &key.filter, &route.0.client);
             }
             if let Some(group) = group_gone {
                 self.groups.write().remove(&group);

@@ -43,7 +43,7 @@ impl BanTarget {
         }
     }
 
-    fn key(&self) -> String {
+    pub(super) fn key(&self) -> String {
         match self {
             Self::ClientId(id) => format!("{PREFIX}client/{id}"),
             Self::Address(address) => format!("{PREFIX}address/{address}"),
@@ -163,13 +163,6 @@ impl Admin {
             return Err(ApiError::not_found(client_id.or(address).unwrap_or_default()));
         }
         self.commit_records().await
-    }
-
-    /// Removes an operator's ban without waiting. The other nodes follow within a second.
-    pub fn remove_operator_ban(&self, target: &BanTarget) -> bool {
-        let removed = self.records.remove(&target.key());
-        self.apply_records();
-        removed
     }
 
     /// Adds the bans of a backup whose targets have none, and disconnects their clients. Returns their number.

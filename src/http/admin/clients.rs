@@ -20,8 +20,8 @@ use super::scan::{CHUNK_MAX, Chunk, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
 use crate::rest::model::{
-    CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, ProxyInformation, QueuedMessageStrategy, Restrictions,
-    Subscription, Timestamp, TlsInformation, Tlv,
+    CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, LastConnection, ProxyInformation,
+    QueuedMessageStrategy, Restrictions, Subscription, Timestamp, TlsInformation, Tlv,
 };
 
 /// HiveMQ does not page subscriptions, so a page is large enough for all but extreme clients.
@@ -112,6 +112,16 @@ pub(super) fn is_from(session: &Session, network: Network) -> bool {
     session.facts.client_ip.as_ref().and_then(|ip| ip.parse().ok()).is_some_and(|ip| network.contains(ip))
 }
 
+/// When an offline session lost its connection. A session from a backup or an older release has no such time, so
+/// it is derived from the session's expiry, if there is one.
+pub(super) fn disconnected_at(state: &State, session: &Session) -> Option<Timestamp> {
+    let from_expiry = || {
+        let in_shard_time = session.expires_at_ms?.checked_sub(u64::from(session.session_expiry_interval_s) * 1000)?;
+        in_shard_time.saturating_add(state.last_at_local_ms()).checked_sub(state.last_at_ms())
+    };
+    state.presence_of(&session.client).map(|it| it.since_ms).filter(|ms| *ms > 0).or_else(from_expiry).map(Timestamp)
+}
+
 /// Parses an address or a network.
 pub fn parse_network(text: &str) -> Result<Network, &'static str> {
     text.parse().map_err(|()| "expected an IP address such as 192.0.2.7, or a network such as 192.0.2.0/24")
@@ -184,7 +194,7 @@ impl Admin {
     }
 
     /// The user name, unless it is a credential.
-    fn username(&self, facts: &ConnectionFacts) -> Option<String> {
+    pub(super) fn username(&self, facts: &ConnectionFacts) -> Option<String> {
         facts.username.as_deref().filter(|name| !troupemq_session::auth::jwt::is_token(name)).map(str::to_owned)
     }
 
@@ -237,6 +247,21 @@ impl Admin {
             ..local.map(|local| local.details).unwrap_or_default()
         });
         Ok(client)
+    }
+
+    /// `None` unless the client has an offline session.
+    pub(crate) fn last_connection(&self, id: &str) -> Result<Option<LastConnection>, ApiError> {
+        let found = self.read(self.node.shard_of(id), |state| {
+            let session = state.session(id).filter(|session| session.connection.is_none())?;
+            Some((Arc::clone(&session.facts), disconnected_at(state, session)))
+        })?;
+        Ok(found.map(|(facts, disconnected_at)| LastConnection {
+            username: self.username(&facts),
+            source_ip: facts.client_ip.as_deref().map(str::to_owned),
+            mqtt_version: facts.protocol.name(),
+            connected_at: Timestamp(facts.connected_at_ms),
+            disconnected_at,
+        }))
     }
 
     /// Whether publishers on any node that answers wait for the client.

@@ -5,9 +5,11 @@
 //! locked for long. What only one node knows is requested from that node (`peers`). Bans, trace
 //! recordings and logins are kept outside the shards, in `records`.
 
+mod abandoned;
 mod audit;
 pub(crate) mod bans;
 mod clients;
+mod compat;
 mod connectors;
 mod control;
 mod cursor;
@@ -23,6 +25,7 @@ mod retained;
 mod scan;
 mod shared;
 mod subscriptions;
+mod totals;
 mod traces;
 pub(crate) mod users;
 
@@ -43,10 +46,12 @@ use troupemq_server::actor::context::ServerContext;
 use troupemq_server::internal_client::InternalClient;
 use troupemq_telemetry::event_log::{EventLogFiles, Files};
 
+pub(crate) use abandoned::AbandonedSearch;
 pub use bans::BanTarget;
 pub use clients::{ClientSearch, parse_network};
 pub use control::{ClusterCommand, NodeControl};
 pub use cursor::Cursor;
+pub(crate) use diagnosis::list::{FindingSearch, RecentFindings};
 pub use queues::QueueOwner;
 pub use scan::Listing;
 
@@ -94,6 +99,9 @@ pub struct Admin {
     /// The last import of users on this node.
     import: Mutex<Option<Import>>,
     passes: users::Passes,
+    surveys: diagnosis::survey::Surveys,
+    /// The last result of `recent_findings`, with its time.
+    recent_findings: Mutex<Option<(tokio::time::Instant, RecentFindings)>>,
 }
 
 impl Admin {
@@ -120,6 +128,8 @@ impl Admin {
             zipping: tokio::sync::Mutex::default(),
             import: Mutex::default(),
             passes: users::Passes::default(),
+            surveys: diagnosis::survey::Surveys::default(),
+            recent_findings: Mutex::default(),
             runtime: Handle::current(),
             client,
             node,
@@ -173,7 +183,11 @@ impl Admin {
                 let _ = self.tick_import().await;
             }
         };
-        stopping.run_until_cancelled(async { tokio::join!(share, trace, import, self.run_offline_checks()) }).await;
+        stopping
+            .run_until_cancelled(async {
+                tokio::join!(share, trace, import, self.run_offline_checks(), Box::pin(self.run_surveys()))
+            })
+            .await;
         self.save_detected_bans(&mut saved_bans).await;
         self.node.tap.set(None);
         self.flush_traces().await;

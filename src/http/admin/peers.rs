@@ -15,7 +15,7 @@ use troupemq_server::actor::context::calls::CallError;
 
 use super::files::AdminFile;
 use super::records::Entry;
-use super::{Admin, BanTarget, ClusterCommand};
+use super::{Admin, BanTarget, ClusterCommand, FindingSearch};
 use crate::rest::ApiError;
 use crate::rest::model::{Ban, CheckRequest, Page};
 
@@ -63,6 +63,10 @@ pub(super) enum Request {
         filter: SubscriptionFilter,
         qos: QoS,
     },
+    Findings(FindingSearch),
+    FindingKinds(Vec<String>),
+    /// With the connected clients that have the fullest stored queues.
+    Conditions(Vec<String>),
 }
 
 /// Sends a request to this node's service, for a caller that does not have it.
@@ -129,6 +133,9 @@ impl Admin {
             Request::RestoreBans(bans) => json(&self.restore_bans(bans).await),
             Request::LastImport => json(&Ok(self.import.lock().clone())),
             Request::Diagnosis(id) => json(&Ok(self.local_diagnosis(&id).await)),
+            Request::Findings(search) => json(&Ok(self.local_findings(&search))),
+            Request::FindingKinds(ids) => json(&Ok(self.local_finding_kinds(&ids))),
+            Request::Conditions(ids) => json(&Ok(self.local_conditions(ids).await)),
             Request::CheckPermission(connection, request) => json(&self.check_local_permission(connection, &request).await),
             Request::PrepareSubscription { connection, filter, qos } => {
                 json(&self.prepare_subscription(connection, filter, qos).await)
@@ -171,12 +178,16 @@ impl Admin {
     }
 
     pub(super) async fn ask_all<T: DeserializeOwned>(&self, request: &Request) -> Answers<T> {
+        self.ask_all_within(request, TIMEOUT).await
+    }
+
+    pub(super) async fn ask_all_within<T: DeserializeOwned>(&self, request: &Request, timeout: Duration) -> Answers<T> {
         let own = self.cluster.node();
         let peers = self.cluster.members().into_iter().filter(|member| member.id != own);
         let mut nodes: Vec<(String, NodeId)> = peers.map(|member| (member.name, member.id)).collect();
         nodes.push((self.name.clone(), own));
         nodes.sort_unstable();
-        let responses = join_all(nodes.iter().map(|(_, id)| self.ask(*id, request, TIMEOUT))).await;
+        let responses = join_all(nodes.iter().map(|(_, id)| self.ask(*id, request, timeout))).await;
         let mut all = Answers { answers: Vec::new(), missing: Vec::new() };
         for ((name, id), response) in nodes.into_iter().zip(responses) {
             match response {

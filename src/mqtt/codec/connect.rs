@@ -29,6 +29,21 @@ pub fn connect_version(packet: &[u8]) -> Option<ProtocolVersion> {
     })
 }
 
+/// The client id of a CONNECT that cannot be decoded, if the packet can be read that far.
+pub fn connect_client_id(packet: &[u8]) -> Option<bytestring::ByteString> {
+    let version = connect_version(packet)?;
+    let mut reader = Reader::new(bytes::Bytes::copy_from_slice(packet.get(1..)?));
+    reader.var_int().ok()?;
+    read_version(&mut reader).ok()?;
+    // The flags and the Keep Alive.
+    reader.take(3).ok()?;
+    if version.is_v5() {
+        let properties_len = reader.var_int().ok()?;
+        reader.take(properties_len as usize).ok()?;
+    }
+    reader.string().ok()
+}
+
 /// Reads a CONNECT of any supported version.
 pub(super) fn read(reader: &mut Reader) -> Result<Packet, DecodeError> {
     let (protocol, level) = read_version(reader)?;

@@ -30,6 +30,8 @@ mod v5_test;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+#[doc(hidden)]
+pub use connect::connect_client_id;
 pub use connect::connect_version;
 #[doc(hidden)]
 pub use copy::copy_packet;

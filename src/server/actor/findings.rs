@@ -1,26 +1,30 @@
 //! What has gone wrong for each client id on this node, for the diagnosis of a client.
 //!
-//! A healthy client has no entry. Ids that were only refused have a table of their own, so that a flood of
-//! them evicts nothing about the clients that got in. Ids are stored as hashes, because some are tokens.
+//! A healthy client has no entry. Refused connects have a table of their own, and so have disconnects that can hit all
+//! clients at once, so that a flood of either evicts no other finding. An id that is a token is stored only as a hash.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ahash::{AHashMap, RandomState};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// The limit of each of the two tables.
+use crate::auth::jwt::is_token;
+
+/// The limit of each of the three tables.
 const TABLE_BYTES_MAX: usize = 8 * 1024 * 1024;
 const FINDINGS_PER_CLIENT_MAX: usize = 16;
 const SUBJECTS_MAX: usize = 5;
 const TEXT_BYTES_MAX: usize = 256;
 /// The approximate memory of a client's entry, of a finding, and of a text beyond its bytes.
-const CLIENT_BYTES: usize = 96;
+const CLIENT_BYTES: usize = 160;
 const FINDING_BYTES: usize = 160;
 const TEXT_BYTES: usize = 32;
 
+/// It is exhaustive, so that a new kind cannot be left without a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Kind {
     RefusedConnect,
     Banned,
@@ -31,6 +35,26 @@ pub enum Kind {
     TakenOver,
     /// The connection was closed, because its login is no longer valid.
     Revoked,
+    KeepAliveTimeout,
+    ClosedForProtocolError,
+    ClosedAtLimit,
+    ClosedForPermission,
+    ClosedByOperator,
+    /// The node was drained, or could not serve the client.
+    ClosedByNode,
+    /// A packet was refused, which need not end the connection.
+    RefusedAtLimit,
+    RefusedAsInvalid,
+    /// A kind that only a newer node knows.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Kind {
+    /// Release 0.2.0 cannot decode a list of findings that has any other kind.
+    pub fn is_known_to_all_releases(self) -> bool {
+        self <= Self::Revoked
+    }
 }
 
 /// One event. An empty text stands for none.
@@ -78,10 +102,42 @@ pub struct Finding {
     pub subjects: Vec<String>,
 }
 
+/// A client id as a list shows it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShownId {
+    pub text: String,
+    /// False if the id is empty, a token, or too long.
+    pub is_exact: bool,
+}
+
+impl ShownId {
+    pub fn of(client_id: &str) -> Self {
+        let text = match client_id {
+            "" => "(no client id)".to_owned(),
+            _ if is_token(client_id) => "(a token, not shown)".to_owned(),
+            _ if client_id.len() > TEXT_BYTES_MAX => format!("{}…", clip(client_id)),
+            _ => client_id.to_owned(),
+        };
+        Self { is_exact: text == client_id, text }
+    }
+}
+
+/// The latest findings of each kind on one node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Latest {
+    pub findings: Vec<(ShownId, Finding)>,
+    /// Older findings did not fit.
+    pub is_truncated: bool,
+    pub evicted: u64,
+}
+
 #[derive(Debug, Default)]
 pub struct Findings {
     keys: RandomState,
     refused: Mutex<Table>,
+    disconnected: Mutex<Table>,
     admitted: Mutex<Table>,
     evicted: AtomicU64,
 }
@@ -89,16 +145,26 @@ pub struct Findings {
 /// When `recent` has half of the limit, it replaces `older`.
 #[derive(Debug, Default)]
 struct Table {
-    recent: AHashMap<u64, Vec<Finding>>,
+    recent: AHashMap<u64, Entry>,
     recent_bytes: usize,
-    older: AHashMap<u64, Vec<Finding>>,
+    older: AHashMap<u64, Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    id: ShownId,
+    findings: Vec<Finding>,
 }
 
 impl Findings {
     pub fn record(&self, client_id: &str, incident: Incident<'_>) {
-        let table = if matches!(incident.kind, Kind::RefusedConnect | Kind::Banned) { &self.refused } else { &self.admitted };
+        let table = match incident.kind {
+            Kind::RefusedConnect | Kind::Banned => &self.refused,
+            Kind::KeepAliveTimeout | Kind::ClosedByNode => &self.disconnected,
+            _ => &self.admitted,
+        };
         // Freed after the lock is released.
-        let evicted = table.lock().record(self.keys.hash_one(client_id), incident);
+        let evicted = table.lock().record(self.keys.hash_one(client_id), client_id, incident);
         if let Some(evicted) = evicted {
             self.evicted.fetch_add(evicted.len() as u64, Ordering::Relaxed);
         }
@@ -108,9 +174,42 @@ impl Findings {
         let key = self.keys.hash_one(client_id);
         let of = |table: &Mutex<Table>| {
             let table = table.lock();
-            table.recent.get(&key).or_else(|| table.older.get(&key)).cloned().unwrap_or_default()
+            table.recent.get(&key).or_else(|| table.older.get(&key)).map(|entry| entry.findings.clone()).unwrap_or_default()
         };
-        [of(&self.refused), of(&self.admitted)].concat()
+        self.tables().map(of).concat()
+    }
+
+    /// The latest of the wanted findings, in about `bytes_max`. The kinds of a table get equal parts, so that a
+    /// frequent kind hides no other.
+    pub fn latest(&self, bytes_max: usize, is_wanted: impl Fn(&str, &Finding) -> bool) -> Latest {
+        let mut latest = Latest { evicted: self.evicted(), ..Latest::default() };
+        for table in self.tables() {
+            let table = table.lock();
+            let mut by_kind: BTreeMap<Kind, Vec<(u64, &ShownId, &Finding)>> = BTreeMap::new();
+            for Entry { id, findings } in table.recent.values().chain(table.older.values()) {
+                for finding in findings.iter().filter(|finding| is_wanted(&id.text, finding)) {
+                    by_kind.entry(finding.kind).or_default().push((finding.last_at_ms, id, finding));
+                }
+            }
+            let part_bytes = bytes_max / self.tables().len() / by_kind.len().max(1);
+            for mut found in by_kind.into_values() {
+                found.sort_unstable_by_key(|(at_ms, ..)| Reverse(*at_ms));
+                let mut bytes = 0;
+                for (_, id, finding) in found {
+                    if bytes >= part_bytes {
+                        latest.is_truncated = true;
+                        break;
+                    }
+                    bytes += id.text.len() + finding_bytes(finding);
+                    latest.findings.push((id.clone(), finding.clone()));
+                }
+            }
+        }
+        latest
+    }
+
+    fn tables(&self) -> [&Mutex<Table>; 3] {
+        [&self.refused, &self.disconnected, &self.admitted]
     }
 
     /// The client ids whose findings made room for newer ones.
@@ -121,12 +220,13 @@ impl Findings {
 
 impl Table {
     /// Returns the clients that it evicts.
-    fn record(&mut self, key: u64, incident: Incident<'_>) -> Option<AHashMap<u64, Vec<Finding>>> {
+    fn record(&mut self, key: u64, client_id: &str, incident: Incident<'_>) -> Option<AHashMap<u64, Entry>> {
         let mut before = None;
-        let findings = self.recent.entry(key).and_modify(|findings| before = Some(bytes(findings)));
-        let findings = findings.or_insert_with(|| self.older.remove(&key).unwrap_or_default());
-        add(findings, incident);
-        self.recent_bytes = self.recent_bytes + bytes(findings) - before.unwrap_or(0);
+        let new = || Entry { id: ShownId::of(client_id), findings: Vec::new() };
+        let entry = self.recent.entry(key).and_modify(|entry| before = Some(entry_bytes(entry)));
+        let entry = entry.or_insert_with(|| self.older.remove(&key).unwrap_or_else(new));
+        add(&mut entry.findings, incident);
+        self.recent_bytes = self.recent_bytes + entry_bytes(entry) - before.unwrap_or(0);
         (self.recent_bytes >= TABLE_BYTES_MAX / 2).then(|| {
             self.recent_bytes = 0;
             std::mem::replace(&mut self.older, std::mem::take(&mut self.recent))
@@ -136,7 +236,7 @@ impl Table {
 
 /// Keeps the latest finding first.
 fn add(findings: &mut Vec<Finding>, Incident { kind, at_ms, cause, subject, is_replicated, count }: Incident<'_>) {
-    let [cause, subject] = [cause, subject].map(|text| text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default());
+    let [cause, subject] = [cause, subject].map(clip);
     let is_same = |known: &Finding| known.kind == kind && known.is_replicated == is_replicated && known.cause == cause;
     let new = || Finding { kind, cause: cause.to_owned(), is_replicated, count: 0, last_at_ms: 0, subjects: Vec::new() };
     let finding = move_to_front(findings, FINDINGS_PER_CLIENT_MAX, is_same, new);
@@ -157,16 +257,22 @@ fn move_to_front<T>(list: &mut Vec<T>, max: usize, is_same: impl Fn(&T) -> bool,
     &mut list[0]
 }
 
-fn bytes(findings: &[Finding]) -> usize {
-    let of =
-        |finding: &Finding| finding.subjects.iter().chain([&finding.cause]).map(|text| TEXT_BYTES + text.len()).sum::<usize>();
-    CLIENT_BYTES + findings.iter().map(|finding| FINDING_BYTES + of(finding)).sum::<usize>()
+fn clip(text: &str) -> &str {
+    text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default()
+}
+
+fn entry_bytes(entry: &Entry) -> usize {
+    CLIENT_BYTES + entry.id.text.len() + entry.findings.iter().map(finding_bytes).sum::<usize>()
+}
+
+fn finding_bytes(finding: &Finding) -> usize {
+    FINDING_BYTES + finding.subjects.iter().chain([&finding.cause]).map(|text| TEXT_BYTES + text.len()).sum::<usize>()
 }
 
 /// Combines the findings of all nodes, latest first. Of those that every node sees, the highest count stands,
 /// because a node misses those of its own downtime.
 pub fn merge(mut all: Vec<Finding>) -> Vec<Finding> {
-    all.sort_by_key(|finding| std::cmp::Reverse(finding.last_at_ms));
+    all.sort_by_key(|finding| Reverse(finding.last_at_ms));
     // With the count of the replicated incidents.
     let mut merged: Vec<(Finding, u64)> = Vec::new();
     for finding in all {
@@ -192,6 +298,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_frequent_kind_hides_no_other_in_a_bounded_list() {
+        let findings = Findings::default();
+        findings.record("twin", Incident::new(Kind::TakenOver, "", "", 0));
+        (1..=100).for_each(|at_ms| findings.record(&at_ms.to_string(), Incident::new(Kind::Expired, "", "", at_ms)));
+        let latest = findings.latest(12 * FINDING_BYTES, |id, _| id != "99");
+        assert_eq!(latest.findings.iter().map(|(id, _)| &id.text).collect::<Vec<_>>(), ["100", "98", "twin"]);
+        assert!(latest.is_truncated);
+    }
+
+    #[test]
+    fn tokens_and_long_ids_are_not_stored() {
+        for id in ["", "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2lnbmF0dXJl", &"é".repeat(30_000)] {
+            let shown = ShownId::of(id);
+            assert!(!shown.is_exact && !shown.text.contains("eyJ") && shown.text.len() < 300, "{shown:?}");
+        }
+    }
+
+    #[test]
     fn incidents_are_counted_by_cause_with_their_latest_subjects() {
         let findings = Findings::default();
         for (at_ms, topic) in (1..).zip(["a", "b", "c", "d", "e", "f", "c"]) {
@@ -211,8 +335,8 @@ mod tests {
             findings.record("retrying", Incident::new(Kind::RefusedConnect, "wrong password", "u", 1));
         }
         let table = findings.refused.lock();
-        let held: usize = table.recent.values().chain(table.older.values()).map(|findings| bytes(findings)).sum();
-        assert!(held <= TABLE_BYTES_MAX + 1024, "{held}");
+        let held: usize = table.recent.values().chain(table.older.values()).map(entry_bytes).sum();
+        assert!(held <= TABLE_BYTES_MAX + 2048, "{held}");
         assert_eq!(findings.evicted() as usize + table.recent.len() + table.older.len(), 50_001);
         drop(table);
         assert_eq!((findings.of("0").len(), findings.of("admitted").len(), findings.of("retrying")[0].count), (0, 1, 50_000));

@@ -120,35 +120,37 @@ impl Connected {
     /// Handles one packet. `is_bridged`: a bridge names its `$` topic.
     ///
     /// # Errors
-    /// The violation that ends the connection.
+    /// The violation that ends the connection, and the type of the packet.
     pub(crate) fn handle(
         &mut self,
         packet: Packet,
         is_bridged: bool,
         now: Now,
         out: &mut Vec<Effect>,
-    ) -> Result<Next, Violation> {
+    ) -> Result<Next, (Violation, &'static str)> {
+        let of = |packet: &'static str| move |violation| (violation, packet);
         self.counters.packet(matches!(packet, Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)), now.mono_ms);
         match packet {
             Packet::Publish(publish) => {
                 self.counters.received += 1;
-                self.published(*publish, is_bridged, now, out)?;
+                self.published(*publish, is_bridged, now, out).map_err(of("PUBLISH"))?;
             }
             Packet::Pubrel(ack) => self.pubrel(ack.packet_id, out),
-            Packet::Puback(ack) => self.outbound.puback(&ack, out)?,
-            Packet::Pubrec(ack) => self.outbound.pubrec(&ack, &self.peer, out)?,
-            Packet::Pubcomp(ack) => self.outbound.pubcomp(&ack, out)?,
-            Packet::Subscribe(subscribe) => self.subscribe(*subscribe, out)?,
-            Packet::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe, out)?,
+            Packet::Puback(ack) => self.outbound.puback(&ack, out).map_err(of("PUBACK"))?,
+            Packet::Pubrec(ack) => self.outbound.pubrec(&ack, &self.peer, out).map_err(of("PUBREC"))?,
+            Packet::Pubcomp(ack) => self.outbound.pubcomp(&ack, out).map_err(of("PUBCOMP"))?,
+            Packet::Subscribe(subscribe) => self.subscribe(*subscribe, out).map_err(of("SUBSCRIBE"))?,
+            Packet::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe, out).map_err(of("UNSUBSCRIBE"))?,
             // [MQTT-3.12.4-1]
             Packet::Pingreq => _ = self.peer.send(Packet::Pingresp, out),
-            Packet::Disconnect(disconnect) => return self.disconnected(&disconnect).map(Next::End),
-            Packet::Auth(auth) => self.auth(*auth, now, out)?,
+            Packet::Disconnect(disconnect) => return self.disconnected(&disconnect).map(Next::End).map_err(of("DISCONNECT")),
+            Packet::Auth(auth) => self.auth(*auth, now, out).map_err(of("AUTH"))?,
             // [MQTT-3.1.0-2]
-            Packet::Connect(_) => return Err(Violation::SecondConnect),
-            Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => {
-                return Err(Violation::ServerPacket);
-            }
+            Packet::Connect(_) => return Err((Violation::SecondConnect, "CONNECT")),
+            Packet::Connack(_) => return Err((Violation::ServerPacket, "CONNACK")),
+            Packet::Suback(_) => return Err((Violation::ServerPacket, "SUBACK")),
+            Packet::Unsuback(_) => return Err((Violation::ServerPacket, "UNSUBACK")),
+            Packet::Pingresp => return Err((Violation::ServerPacket, "PINGRESP")),
         }
         Ok(Next::Continue)
     }

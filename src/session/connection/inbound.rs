@@ -31,7 +31,7 @@ pub(crate) struct Inbound {
     acks: LazyBox<VecDeque<PendingAck>>,
     /// QoS 2 identifiers in use.
     exchanges: LazyBox<BTreeMap<PacketId, Exchange>>,
-    aliases: TopicAliases,
+    pub(crate) aliases: TopicAliases,
     /// Messages that count against the server's Receive Maximum.
     unacknowledged: u32,
     /// A verdict that ends the connection waits behind earlier acknowledgements.

@@ -30,6 +30,10 @@ impl TopicAliases {
         Self { max, memory: memory.clone(), set: None }
     }
 
+    pub(crate) fn get(&self, alias: u16) -> Option<ByteString> {
+        self.set.as_ref()?.topics.get(&alias).cloned()
+    }
+
     /// Resolves the topic of a PUBLISH. If it has both a topic and an alias, binds the alias.
     ///
     /// # Errors
@@ -48,8 +52,7 @@ impl TopicAliases {
             return Err(Violation::TopicAliasTooLarge);
         }
         if topic.is_empty() {
-            let topic = self.set.as_ref().and_then(|set| set.topics.get(&alias).cloned());
-            return topic.ok_or(Violation::TopicAliasUnknown);
+            return self.get(alias).ok_or(Violation::TopicAliasUnknown);
         }
         let set = self.set.get_or_insert_with(|| Box::new(Set { topics: BTreeMap::new(), held: self.memory.hold() }));
         // Copy the topic, so that it does not keep the read buffer in memory.

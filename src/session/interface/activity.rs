@@ -1,5 +1,7 @@
 //! What a connection has done, and what it was denied, for the diagnosis of a client.
 
+use std::collections::VecDeque;
+
 use bytestring::ByteString;
 
 use crate::mqtt::QoS;
@@ -28,6 +30,37 @@ pub struct Denial {
     /// The topic, or the filter as the client wrote it.
     pub topic: ByteString,
     pub qos: QoS,
+}
+
+/// What the machine has refused since the caller last asked.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Reports {
+    pub denials: VecDeque<Denial>,
+    pub fault: Option<Fault>,
+}
+
+/// Why the machine ended a connection. The caller already knows a decode error, and its own reasons.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fault {
+    pub kind: FaultKind,
+    /// The broken rule, after the type of the packet if one caused it.
+    pub text: String,
+}
+
+/// It is exhaustive, so that a new kind cannot be left without a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultKind {
+    KeepAlive,
+    /// A packet broke a rule of MQTT.
+    Protocol,
+    /// A packet exceeded a limit, or used a feature that is turned off.
+    Limit,
+    Login,
+    Permission,
+    /// The broker could not serve the client.
+    Unavailable,
 }
 
 /// The part of [`Activity`] that a connection stores. Times are in tenths of a second, to keep it small.

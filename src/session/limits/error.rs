@@ -1,5 +1,6 @@
 //! The errors that end a connection, and the Reason Code for each.
 
+use crate::interface::activity::{Fault, FaultKind};
 use crate::kubemq::Refusal;
 use crate::mqtt::{PublishRefusal, ReasonCode};
 
@@ -44,6 +45,8 @@ pub(crate) enum Violation {
     AnotherUser,
     #[error("AUTH exceeds the client's maximum packet size")]
     AuthTooLarge,
+    #[error("CONNACK exceeds the client's maximum packet size")]
+    ConnackTooLarge,
     /// A re-authentication failed.
     #[error("authentication failed")]
     NotAuthenticated(ReasonCode),
@@ -116,6 +119,67 @@ pub(crate) enum Violation {
 }
 
 impl Violation {
+    /// The report for the client's findings. `packet` is the type of the packet that caused it.
+    pub(crate) fn fault(self, packet: Option<&str>) -> Fault {
+        let kind = match self {
+            Self::KeepAliveTimeout => FaultKind::KeepAlive,
+            Self::ClientIdEmpty
+            | Self::WillTopicInvalid
+            | Self::WillTopicReserved
+            | Self::WillPayloadFormatInvalid
+            | Self::WillGrammar(_)
+            | Self::Discouraged(_)
+            | Self::AuthenticationMethodChanged
+            | Self::PacketBeforeConnack
+            | Self::SecondConnect
+            | Self::ServerPacket
+            | Self::UnexpectedAuth
+            | Self::TopicInvalid
+            | Self::TopicReserved
+            | Self::TopicMissing
+            | Self::TopicAliasZero
+            | Self::TopicAliasTooLarge
+            | Self::TopicAliasUnknown
+            | Self::SubscriptionIdentifierInPublish
+            | Self::PayloadFormatInvalid
+            | Self::WrongAcknowledgement
+            | Self::FilterInvalid
+            | Self::NoLocalShared
+            | Self::SessionExpiryRaised
+            | Self::DisconnectCode => FaultKind::Protocol,
+            Self::ClientIdTooLong
+            | Self::WillTopicTooLong
+            | Self::WillQoSNotSupported
+            | Self::WillRetainNotSupported
+            | Self::KeepAliveRefused
+            | Self::VersionRefused
+            | Self::AuthTooLarge
+            | Self::ConnackTooLarge
+            | Self::TopicTooLong
+            | Self::TopicAliasMemory
+            | Self::QoSNotSupported
+            | Self::RetainNotSupported
+            | Self::ReceiveMaximumExceeded
+            | Self::FilterTooLong
+            | Self::WildcardSubscription
+            | Self::SharedSubscription
+            | Self::SubscriptionIdentifier
+            | Self::BacklogFull => FaultKind::Limit,
+            Self::AuthenticationTimeout | Self::AnotherUser | Self::NotAuthenticated(_) | Self::CredentialsExpired => {
+                FaultKind::Login
+            }
+            Self::WillNotAuthorized => FaultKind::Permission,
+            Self::Moved | Self::AuthenticationOverload => FaultKind::Unavailable,
+            Self::Refused(ReasonCode::NotAuthorized) => FaultKind::Permission,
+            Self::Refused(ReasonCode::QuotaExceeded) => FaultKind::Limit,
+            Self::Refused(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable | ReasonCode::UnspecifiedError) => {
+                FaultKind::Unavailable
+            }
+            Self::Refused(_) => FaultKind::Protocol,
+        };
+        Fault { kind, text: packet.map_or_else(|| self.to_string(), |packet| format!("{packet}: {self}")) }
+    }
+
     /// The refusal to count if a PUBLISH caused the violation.
     pub(crate) fn refusal(self) -> PublishRefusal {
         match self {
@@ -146,7 +210,7 @@ impl Violation {
             Self::AuthenticationMethodChanged => ReasonCode::BadAuthenticationMethod,
             Self::AuthenticationTimeout | Self::AnotherUser | Self::WillNotAuthorized => ReasonCode::NotAuthorized,
             Self::AuthenticationOverload => ReasonCode::ServerBusy,
-            Self::AuthTooLarge => ReasonCode::PacketTooLarge,
+            Self::AuthTooLarge | Self::ConnackTooLarge => ReasonCode::PacketTooLarge,
             Self::NotAuthenticated(code) => code,
             Self::SecondConnect
             | Self::ServerPacket

@@ -2,8 +2,12 @@
 //!
 //! It needs no majority, because it is used most while the cluster is in trouble.
 
+mod condition;
+pub(super) mod list;
 mod permissions;
+pub(super) mod survey;
 mod text;
+mod topic_check;
 
 use std::time::Duration;
 
@@ -16,8 +20,8 @@ use troupemq_server::actor::worker::inspection::{self, ClientView};
 use super::Admin;
 use super::clients::is_internal;
 use super::peers::Request;
-use super::queues::stored;
-use crate::rest::model::{ClientCounters, ClientFinding, ClientPermissions, Diagnosis, FindingKind, QueueKind, Timestamp};
+use crate::rest::model::{ClientCounters, ClientFinding, ClientPermissions, Diagnosis, FindingKind, Timestamp};
+use condition::Condition;
 
 /// How long a message must stay in flight, with no acknowledgement at all, for a finding.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -26,6 +30,9 @@ const SILENCE: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct NodeDiagnosis {
     findings: Vec<Finding>,
+    /// Those of kinds that release 0.2.0 cannot decode.
+    #[serde(default)]
+    newer_findings: Vec<Finding>,
     evicted: u64,
     is_holding_publishers: bool,
     /// Set by the node that has the connection.
@@ -42,6 +49,12 @@ struct LiveClient {
     certificate_sha256: Option<String>,
 }
 
+impl LiveClient {
+    fn silence(&self) -> Option<Condition> {
+        self.is_silent.then_some(Condition::NotAcknowledging(self.counters))
+    }
+}
+
 impl Admin {
     pub(crate) async fn diagnosis(&self, id: &str) -> Diagnosis {
         let shard = self.node.shard_of(id);
@@ -50,44 +63,41 @@ impl Admin {
         let all = self.ask_all::<NodeDiagnosis>(&Request::Diagnosis(id.to_owned())).await;
         let mut nodes: Vec<NodeDiagnosis> = all.answers.into_iter().map(|(_, _, node)| node).collect();
         let live = nodes.iter_mut().find_map(|node| node.connection.take());
-        let mut past = findings::merge(nodes.iter_mut().flat_map(|node| std::mem::take(&mut node.findings)).collect());
+        let mut past = findings::merge(
+            nodes.iter_mut().flat_map(|node| node.findings.drain(..).chain(node.newer_findings.drain(..))).collect(),
+        );
         let read = |state: &State| {
             let session = state.session(id).filter(|_| !is_internal(id))?;
-            let queue = stored(state, id, QueueKind::Session, &session.queue, &session.queue_head);
-            Some((session.facts.clone(), session.connection.is_some(), queue))
+            let conditions = [Condition::of_stored_queue(state, session), Condition::of_subscriptions(session)];
+            Some((Some(session.facts.clone()), session.connection.is_some(), session.queue.entries.len(), conditions))
         };
-        let (facts, connected, queue) = self
-            .cluster
-            .read(shard, read)
-            .flatten()
-            .map_or((None, false, None), |(facts, is_on, queue)| (Some(facts), is_on, queue));
+        let (facts, connected, stored, [full_queue, qos0]) = self.cluster.read(shard, read).flatten().unwrap_or_default();
 
         let mut found = Vec::new();
-        let mut present = |kind, count: usize, (detail, remedy)| {
-            found.push(ClientFinding { kind, count: count as u64, last_at: Timestamp::now(), detail, remedy });
-        };
         let refusals = past.iter().position(|finding| finding.kind == Kind::Banned);
         let refused_from = refusals.map(|at| past[at].subjects.clone()).unwrap_or_default();
         let own = facts.as_ref().and_then(|facts| facts.client_ip.as_deref());
         let mut addresses = refused_from.iter().map(|address| Some(address.as_str())).chain([own]);
         if let Some(reason) = addresses.find_map(|address| self.node.guard.ban_reason(id, address)) {
             let refused = refusals.map_or(0, |at| past.remove(at).count);
-            present(FindingKind::Banned, usize::try_from(refused.max(1)).unwrap_or(usize::MAX), text::banned(&reason, refused));
+            let (detail, remedy) = text::banned(&reason, refused);
+            found.push(ClientFinding {
+                kind: FindingKind::Banned,
+                count: refused.max(1),
+                last_at: Timestamp::now(),
+                detail,
+                remedy,
+            });
         }
-        if let Some(LiveClient { counters, is_silent: true, .. }) = &live {
-            present(FindingKind::NotAcknowledging, counters.in_flight, text::not_acknowledging(counters));
-        }
-        let limit = u64::from(self.node.settings.queue.max_queue_size);
-        let in_memory = live.as_ref().map(|live| (live.queued, limit)).filter(|(queued, _)| *queued as u64 >= limit);
-        let waiting = queue.as_ref().map_or(0, |queue| queue.messages) + live.as_ref().map_or(0, |live| live.queued);
-        if let Some((messages, limit)) =
-            queue.filter(|queue| queue.percent >= 100).map(|it| (it.messages, it.max_messages)).or(in_memory)
-        {
-            present(FindingKind::QueueFull, messages, text::queue_full(messages, limit, connected));
-        }
-        if nodes.iter().any(|node| node.is_holding_publishers) {
-            present(FindingKind::HoldingPublishers, waiting.max(1), text::holding_publishers());
-        }
+        let in_memory = live.as_ref().map_or(0, |live| live.queued);
+        let is_holding = nodes.iter().any(|node| node.is_holding_publishers);
+        let conditions = [
+            live.as_ref().and_then(LiveClient::silence),
+            full_queue.or_else(|| Condition::of_memory_queue(&self.node, in_memory)),
+            is_holding.then_some(Condition::HoldingPublishers { messages: stored + in_memory }),
+            qos0,
+        ];
+        found.extend(conditions.iter().flatten().map(|condition| text::of_present(condition, Timestamp::now())));
         found.extend(past.iter().filter_map(text::of_past));
 
         let user = facts.as_ref().and_then(|facts| facts.username.as_deref());
@@ -108,16 +118,25 @@ impl Admin {
     }
 
     pub(super) async fn local_diagnosis(&self, id: &str) -> NodeDiagnosis {
-        let connection = self.cluster.read(self.node.shard_of(id), |state| state.session(id)?.connection).flatten();
-        let connection = match connection {
-            Some(connection) => self.live_client(connection).await,
-            None => None,
-        };
-        let (findings, evicted) = (self.node.findings.of(id), self.node.findings.evicted());
-        NodeDiagnosis { findings, evicted, is_holding_publishers: self.node.is_holding_publishers(id), connection }
+        let connection = self.live_client(id).await;
+        let (findings, newer_findings) = self.node.findings.of(id).into_iter().partition(|it| it.kind.is_known_to_all_releases());
+        let evicted = self.node.findings.evicted();
+        NodeDiagnosis {
+            findings,
+            newer_findings,
+            evicted,
+            is_holding_publishers: self.node.is_holding_publishers(id),
+            connection,
+        }
     }
 
-    async fn live_client(&self, connection: ConnectionRef) -> Option<LiveClient> {
+    fn connection_of(&self, id: &str) -> Option<ConnectionRef> {
+        self.cluster.read(self.node.shard_of(id), |state| state.session(id)?.connection).flatten()
+    }
+
+    /// `None` unless the client is connected to this node.
+    async fn live_client(&self, id: &str) -> Option<LiveClient> {
+        let connection = self.connection_of(id)?;
         let mut view = self.inspect(connection).await?;
         let first = view.activity;
         let is_recent = |at_ms: u64| u128::from(clock::now().mono_ms.saturating_sub(at_ms)) < SILENCE.as_millis();

@@ -7,6 +7,8 @@ use troupemq_session::auth::principal::Rule;
 use troupemq_session::auth::{Principal, Request as Login};
 use troupemq_session::kubemq;
 
+use super::condition::Condition;
+use super::topic_check::{self, Situation};
 use crate::admin::Admin;
 use crate::admin::clients::is_internal;
 use crate::admin::peers::{Request, TIMEOUT};
@@ -64,7 +66,7 @@ fn decide(principal: Option<&Principal>, request: &CheckRequest) -> Result<Check
         known: principal.is_some(),
         rule,
         detail: detail.to_owned(),
-        matching_subscriptions: Vec::new(),
+        ..CheckResponse::default()
     };
     let Some(principal) = principal else { return Ok(answer(false, None, &format!("{UNKNOWN} Name a user to check it."))) };
     let is_allowed = |qos: &QoS| match is_publish {
@@ -99,17 +101,24 @@ impl Admin {
         self.catch_up([self.node.shard_of(id), troupemq_core::replica::access::SHARD]).await?;
         let session = self.read(self.node.shard_of(id), |state| {
             let session = state.session(id).filter(|_| !is_internal(id))?;
-            let filters = session
+            let matching = session
                 .subscriptions
-                .keys()
-                .filter(|it| !kubemq::is_marker(it) && topic_filter::overlap(&asked.filter, &it.filter));
-            Some((
-                session.connection,
-                session.facts.username.clone(),
-                filters.take(MATCHES_MAX).map(|it| it.full().to_string()).collect(),
-            ))
+                .iter()
+                .filter(|(it, _)| !kubemq::is_marker(it) && topic_filter::overlap(&asked.filter, &it.filter));
+            let situation = Situation {
+                has_session: true,
+                is_connected: session.connection.is_some(),
+                refuses_messages: !session.queue_head.discard_oldest && Condition::of_stored_queue(state, session).is_some(),
+                is_prevented: false,
+                matching: matching.take(MATCHES_MAX).map(|(filter, record)| (filter.clone(), record.options.qos)).collect(),
+            };
+            Some((session.connection, session.facts.username.clone(), situation))
         })?;
-        let (connection, own_user, matching_subscriptions) = session.unwrap_or_default();
+        let (connection, own_user, mut situation) = session.unwrap_or_default();
+        situation.is_prevented = match request.activity {
+            CheckedActivity::Publish => self.node.settings.prevented.is_inbound(&asked.filter, id),
+            CheckedActivity::Subscribe => self.node.settings.prevented.is_outbound(&asked.filter, id),
+        };
         let user = request.username.as_deref().filter(|name| !name.is_empty()).or(own_user.as_deref());
         let live = match connection.filter(|_| user == own_user.as_deref()) {
             Some(connection) => {
@@ -118,7 +127,7 @@ impl Admin {
             None => None,
         };
         let answer = live.map_or_else(|| decide(self.stored_principal(id, user).as_ref(), request), Ok)?;
-        Ok(CheckResponse { matching_subscriptions, ..answer })
+        Ok(topic_check::complete(request, &situation, answer))
     }
 
     /// `None` if the connection has ended.

@@ -1,17 +1,23 @@
 //! The sentences of a diagnosis: what has happened, and what to do.
 
+use serde::Deserialize;
+use serde::de::value::{self, U32Deserializer};
 use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
 use troupemq_server::actor::auth::explain::{DISABLED_USER, NO_VERIFIER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
 use troupemq_server::actor::findings::{Finding, Kind};
 
+use super::condition::Condition;
 use crate::rest::model::{ClientCounters, ClientFinding, FindingKind, Timestamp};
 
 type Text = (String, &'static str);
 
 const QUEUE_REMEDY: &str = "Bring the client online, make it read faster, or raise mqtt/queued-messages/max-queue-size.";
+const PROTOCOL_REMEDY: &str = "Correct the client, or update its MQTT library. A trace shows the packets that it sends.";
+const LIMIT_REMEDY: &str = "Make the client stay within the limit, or change the setting.";
+const AUDIT_REMEDY: &str = "`troupemq audit` and the console's audit log show who did it.";
 
-fn counted(count: u64, one: &str, many: &str) -> String {
+pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
@@ -21,7 +27,24 @@ pub(super) fn banned(reason: &str, refused: u64) -> Text {
     (format!("The client id or its address is {reason}.{refused}"), "Remove the ban, or wait until it ends.")
 }
 
-pub(super) fn not_acknowledging(&ClientCounters { in_flight, max_in_flight, .. }: &ClientCounters) -> Text {
+pub(super) fn of_present(condition: &Condition, last_at: Timestamp) -> ClientFinding {
+    let (count, (detail, remedy)) = match condition {
+        Condition::NotAcknowledging(counters) => (counters.in_flight, not_acknowledging(counters)),
+        Condition::QueueFull { messages, limit, is_connected } => (*messages, queue_full(*messages, *limit, *is_connected)),
+        Condition::HoldingPublishers { messages } => (*messages, holding_publishers()),
+        Condition::Qos0Subscriptions { count, first } => (*count, qos0_subscriptions(*count, first)),
+    };
+    ClientFinding { kind: condition.kind(), count: count.max(1) as u64, last_at, detail, remedy }
+}
+
+fn qos0_subscriptions(count: usize, first: &str) -> Text {
+    let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+    let detail =
+        format!("The client subscribes to {first}{others} with QoS 0, so those messages are not queued while it is offline.");
+    (detail, "Subscribe with QoS 1, if the client should get them when it returns.")
+}
+
+fn not_acknowledging(&ClientCounters { in_flight, max_in_flight, .. }: &ClientCounters) -> Text {
     let then = if in_flight >= max_in_flight { ", so it gets no further ones" } else { "" };
     let detail = format!(
         "The client does not acknowledge its messages: {in_flight} of at most {max_in_flight} (Receive Maximum) are in flight{then}."
@@ -29,7 +52,7 @@ pub(super) fn not_acknowledging(&ClientCounters { in_flight, max_in_flight, .. }
     (detail, "Make the client send PUBACK or PUBCOMP. Look for a message handler that blocks, or for manual acknowledgements.")
 }
 
-pub(super) fn queue_full(messages: usize, limit: u64, is_connected: bool) -> Text {
+fn queue_full(messages: usize, limit: u64, is_connected: bool) -> Text {
     let full = if messages as u64 >= limit { format!("{messages} of {limit} messages") } else { "its limit in bytes".to_owned() };
     let (offline, remedy) = match is_connected {
         true => ("", "Make the client read faster, or raise mqtt/queued-messages/max-queue-size."),
@@ -38,56 +61,64 @@ pub(super) fn queue_full(messages: usize, limit: u64, is_connected: bool) -> Tex
     (format!("{offline}Its queue is full with {full}, so messages are dropped or refused."), remedy)
 }
 
-pub(super) fn holding_publishers() -> Text {
+fn holding_publishers() -> Text {
     let remedy = "Make the client read faster, share its subscription among more clients, or disconnect it.";
     ("Publishers wait for this client, because its queue is full.".to_owned(), remedy)
 }
 
 /// `None` for a kind that only a newer node knows.
+pub(super) fn kind_of(kind: Kind) -> Option<FindingKind> {
+    Some(match kind {
+        Kind::RefusedConnect => FindingKind::RefusedConnect,
+        Kind::Banned => FindingKind::Banned,
+        Kind::DeniedSubscribe => FindingKind::DeniedSubscribe,
+        Kind::DeniedPublish => FindingKind::DeniedPublish,
+        Kind::Dropped => FindingKind::Dropped,
+        Kind::Expired => FindingKind::Expired,
+        Kind::TakenOver => FindingKind::TakenOver,
+        Kind::Revoked => FindingKind::Revoked,
+        Kind::KeepAliveTimeout => FindingKind::KeepAliveTimeout,
+        Kind::ClosedForProtocolError | Kind::RefusedAsInvalid => FindingKind::ProtocolError,
+        Kind::ClosedAtLimit | Kind::RefusedAtLimit => FindingKind::LimitExceeded,
+        Kind::ClosedForPermission | Kind::ClosedByOperator | Kind::ClosedByNode => FindingKind::Disconnected,
+        Kind::Unknown => return None,
+    })
+}
+
 pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
     let (count, cause, subjects) = (finding.count, finding.cause.as_str(), finding.subjects.join(", "));
     let with = |words: &str| if subjects.is_empty() { String::new() } else { format!("{words} {subjects}") };
     let (messages, connects) = (counted(count, "message", "messages"), counted(count, "connect was", "connects were"));
-    let (kind, (detail, remedy)) = match finding.kind {
+    let closed = format!("The broker closed {}", counted(count, "connection", "connections"));
+    let refused = format!("The broker refused {}", counted(count, "packet", "packets"));
+    let (detail, remedy) = match finding.kind {
         Kind::RefusedConnect => {
             let user =
                 with(if matches!(cause, UNKNOWN_USER | DISABLED_USER | WRONG_PASSWORD_OR_USER) { "" } else { " for user" });
-            (
-                FindingKind::RefusedConnect,
-                (format!("{connects} refused: {}{user}.", cause.trim_end_matches('.')), refusal_remedy(cause)),
-            )
+            (format!("{connects} refused: {}{user}.", cause.trim_end_matches('.')), refusal_remedy(cause))
         }
-        Kind::Banned => (
-            FindingKind::Banned,
-            (format!("{connects} refused while the client was banned."), "The ban has ended. Connect again."),
-        ),
+        Kind::Banned => (format!("{connects} refused while the client was banned."), "The ban has ended. Connect again."),
         Kind::DeniedSubscribe => {
             let why = if cause.is_empty() { "no permission covers the filter" } else { cause };
             let detail =
                 format!("{} denied, because {why}{}.", counted(count, "subscription was", "subscriptions were"), with(":"));
-            (
-                FindingKind::DeniedSubscribe,
-                (detail, "Add a permission to one of the user's roles, and make the client subscribe again."),
-            )
+            (detail, "Add a permission to one of the user's roles, and make the client subscribe again.")
         }
         Kind::DeniedPublish => {
             // The cause is the user's name, which ends with a clean session.
             let who = if cause.is_empty() { "it".to_owned() } else { format!("the user {cause}") };
             let detail =
                 format!("The client was denied {messages}, because no permission allows {who} to publish{}.", with(" to"));
-            (FindingKind::DeniedPublish, (detail, "Add a permission to one of the user's roles, or correct the client's topic."))
+            (detail, "Add a permission to one of the user's roles, or correct the client's topic.")
         }
         Kind::Dropped => {
             let (why, remedy) = drop_cause(cause);
             let were = if count == 1 { "was" } else { "were" };
-            (FindingKind::Dropped, (format!("{messages}{} {were} dropped, because {why}.", with(" on")), remedy))
+            (format!("{messages}{} {were} dropped, because {why}.", with(" on")), remedy)
         }
         Kind::Expired => {
             let detail = format!("{messages}{} expired in the queue before the client took delivery.", with(" on"));
-            (
-                FindingKind::Expired,
-                (detail, "Make the client connect and read sooner, or raise the publisher's Message Expiry Interval."),
-            )
+            (detail, "Make the client connect and read sooner, or raise the publisher's Message Expiry Interval.")
         }
         Kind::TakenOver => {
             let detail = format!(
@@ -95,18 +126,32 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
                 with(" from"),
                 counted(count, "time", "times")
             );
-            (
-                FindingKind::TakenOver,
-                (detail, "Give each device its own client id. Now and then, this is a reconnect after a broken link."),
-            )
+            (detail, "Give each device its own client id. Now and then, this is a reconnect after a broken link.")
         }
         Kind::Revoked => {
             let detail = format!("The broker closed the connection{}, because {cause}.", with(" of user"));
-            (FindingKind::Revoked, (detail, "If the device should have access, give it a valid login and make it connect again."))
+            (detail, "If the device should have access, give it a valid login and make it connect again.")
         }
-        _ => return None,
+        Kind::KeepAliveTimeout => (
+            format!("{closed}, because the client stayed silent beyond its Keep Alive of {cause}."),
+            "Make the client send PINGREQ in time, or raise its Keep Alive. Look for a blocked event loop or a broken link.",
+        ),
+        Kind::ClosedForProtocolError => (format!("{closed} for a protocol error ({cause})."), PROTOCOL_REMEDY),
+        Kind::RefusedAsInvalid => (format!("{refused} as invalid ({cause})."), PROTOCOL_REMEDY),
+        Kind::ClosedAtLimit => (format!("{closed} at a limit ({cause})."), LIMIT_REMEDY),
+        Kind::RefusedAtLimit => (format!("{refused} at a limit ({cause})."), LIMIT_REMEDY),
+        Kind::ClosedForPermission => (
+            format!("{closed} for a missing permission ({cause})."),
+            "Add a permission to one of the user's roles, or correct the client's topic.",
+        ),
+        Kind::ClosedByOperator => (format!("{closed}, because {cause}."), AUDIT_REMEDY),
+        Kind::ClosedByNode => (
+            format!("{closed} that it could not serve ({cause})."),
+            "Let the client reconnect, also to another node. If it happens again, check the cluster's state.",
+        ),
+        Kind::Unknown => return None,
     };
-    Some(ClientFinding { kind, count, last_at: Timestamp(finding.last_at_ms), detail, remedy })
+    Some(ClientFinding { kind: kind_of(finding.kind)?, count, last_at: Timestamp(finding.last_at_ms), detail, remedy })
 }
 
 fn refusal_remedy(cause: &str) -> &'static str {
@@ -121,56 +166,79 @@ fn refusal_remedy(cause: &str) -> &'static str {
         _ if cause.contains("revoked") => "Give the device a new certificate, or remove the revocation.",
         _ if cause.contains("will") => "Allow the user to publish the Will's topic, or change that topic.",
         _ if cause.contains("too many failed") => "Correct the cause of the earlier refusals, and wait a few seconds.",
-        _ if ["available", "busy", "moment"].iter().any(|word| cause.to_lowercase().contains(word)) => {
+        _ if ["available", "busy", "moment", "the node was"].iter().any(|word| cause.to_lowercase().contains(word)) => {
             "The broker could not serve the client then. Check the cluster's state, and let the client try again."
         }
         _ => "Correct the client's CONNECT or its credentials, or the broker's setting that the reason names.",
     }
 }
 
-fn drop_cause(reason: &str) -> (&str, &'static str) {
-    use DropReason::{
-        ClientMessageQueueFull, ExtensionPreventedOutbound, MaximumPacketSizeExceeded, Qos0ChannelNotWritable, Qos0MemoryExceeded,
-    };
+/// A clause that follows "because", and a remedy.
+type Cause = (&'static str, &'static str);
+
+/// Findings name a reason by its text, which all releases share.
+fn drop_cause(text: &str) -> Cause {
+    let by_index = |index| DropReason::deserialize(U32Deserializer::<value::Error>::new(index)).ok();
+    let dropped = (0..).map_while(by_index).find(|reason| reason.text() == text).map(of_drop);
+    let removed = || RemovalReason::ALL.iter().copied().find(|reason| reason.text() == text).and_then(of_removal);
+    dropped.or_else(removed).unwrap_or(("of a reason that this node does not know", "`troupemq undelivered` names it."))
+}
+
+fn of_drop(reason: DropReason) -> Cause {
     let slow = "Make the client read faster, or subscribe with QoS 1.";
-    let known = [
-        (ClientMessageQueueFull, "the client's queue was full", QUEUE_REMEDY),
-        (
-            MaximumPacketSizeExceeded,
+    match reason {
+        DropReason::ClientMessageQueueFull => ("the client's queue was full", QUEUE_REMEDY),
+        DropReason::MaximumPacketSizeExceeded => (
             "the size was above the client's Maximum Packet Size",
             "Raise the Maximum Packet Size in the client's CONNECT, or publish smaller messages.",
         ),
-        (Qos0ChannelNotWritable, "the client did not read its socket fast enough for QoS 0", slow),
-        (Qos0MemoryExceeded, "the memory for waiting QoS 0 messages was used up", slow),
-        (
-            ExtensionPreventedOutbound,
-            "a rule of <prevented-messages> matched",
-            "Change that rule, if the client should get them.",
-        ),
-    ];
-    let removed = [
-        (
-            RemovalReason::PermissionWithdrawn,
-            "the client had no permission to read",
-            "Add a permission to subscribe, if the client should get them.",
-        ),
-        (RemovalReason::SessionExpired, "the session expired", "Connect sooner, or raise the client's Session Expiry Interval."),
-        (
-            RemovalReason::CleanStart,
-            "the client connected with Clean Start",
-            "Connect without Clean Start to resume the session.",
-        ),
-        (
-            RemovalReason::SessionEnded,
-            "the session ended with its connection",
-            "Use a persistent session, if the client should get them later.",
-        ),
-        (RemovalReason::SessionDeleted, "an operator deleted the session", "The audit log shows who did it."),
-        (RemovalReason::Purged, "an operator purged the queue", "The audit log shows who did it."),
-        (RemovalReason::Damaged, "every stored copy was damaged", "Check the disks of the nodes. Their logs have the details."),
-    ];
-    let known = known.into_iter().map(|(known, why, remedy)| (known.text(), why, remedy));
-    let found = known.chain(removed.map(|(known, why, remedy)| (known.text(), why, remedy))).find(|(known, ..)| *known == reason);
-    found
-        .map_or(("of an internal error", "Look for the cause in the log of the client's node."), |(_, why, remedy)| (why, remedy))
+        DropReason::Qos0ChannelNotWritable => ("the client did not read its socket fast enough for QoS 0", slow),
+        DropReason::Qos0MemoryExceeded => ("the memory for waiting QoS 0 messages was used up", slow),
+        DropReason::ExtensionPreventedOutbound => {
+            ("a rule of <prevented-messages> matched", "Change that rule, if the client should get them.")
+        }
+        DropReason::ExtensionPreventedInbound => {
+            ("an inbound rule of <prevented-messages> matched", "Change that rule, if the client should publish them.")
+        }
+        DropReason::RetainedMessageLimitReached => {
+            ("a limit of retained messages was reached", "Delete retained messages, or raise their limits.")
+        }
+        DropReason::InternalError => {
+            ("of an internal error", "Check the cluster's state. If it is healthy, report this with a diagnostic archive.")
+        }
+    }
 }
+
+const fn of_removal(reason: RemovalReason) -> Option<Cause> {
+    Some(match reason {
+        RemovalReason::GroupEnded => (
+            "the shared subscription ended after this client, its last member, had left",
+            "Give the members persistent sessions, or declare the shared subscription.",
+        ),
+        RemovalReason::PermissionWithdrawn => {
+            ("the client had no permission to read", "Add a permission to subscribe, if the client should get them.")
+        }
+        RemovalReason::SessionExpired => {
+            ("the session expired", "Connect sooner, or raise the client's Session Expiry Interval.")
+        }
+        RemovalReason::CleanStart => {
+            ("the client connected with Clean Start", "Connect without Clean Start to resume the session.")
+        }
+        RemovalReason::SessionEnded => {
+            ("the session ended with its connection", "Use a persistent session, if the client should get them later.")
+        }
+        RemovalReason::SessionDeleted => ("an operator deleted the session", AUDIT_REMEDY),
+        RemovalReason::Purged => ("an operator purged the queue", AUDIT_REMEDY),
+        RemovalReason::Damaged => ("every stored copy was damaged", "Check the disks of the nodes."),
+        _ => return None,
+    })
+}
+
+// A match on `RemovalReason` cannot be exhaustive outside its crate, so this makes the compiler check it.
+const _: () = {
+    let mut reasons = RemovalReason::ALL;
+    while let [reason, rest @ ..] = reasons {
+        assert!(of_removal(*reason).is_some(), "each reason for a removal needs a text");
+        reasons = rest;
+    }
+};

@@ -1,13 +1,15 @@
 //! Users.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
-use troupemq_core::replica::since;
+use troupemq_core::replica::{access, since};
 use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client_id_pattern};
 use troupemq_session::auth::password::PASSWORD_LEN_MAX;
 use troupemq_session::auth::scram::Mechanism;
 
 use super::check_name;
+use crate::admin::scan::CHUNK_MAX;
 use crate::admin::{Admin, Cursor, Listing, blocking};
 use crate::rest::ApiError;
 use crate::rest::model::{User, UserRequest};
@@ -139,6 +141,23 @@ fn view(name: &str, text: &str) -> User {
 impl Admin {
     pub(crate) async fn users(&self, search: &str, cursor: Option<&Cursor>, limit: usize) -> Result<Listing<User>, ApiError> {
         self.access_records((USER, search), cursor, limit, view).await
+    }
+
+    /// `None` if built-in users are off.
+    pub(in crate::admin) async fn user_count(&self) -> Result<Option<usize>, ApiError> {
+        if self.built_in().is_err() {
+            return Ok(None);
+        }
+        let mut count = 0;
+        let mut after = Some(Arc::<str>::from(USER));
+        while let Some(start) = after {
+            tokio::task::yield_now().await;
+            after = self.read(access::SHARD, |state| {
+                let keys = state.access().after(&start).map(|(key, _)| key).take_while(|key| key.starts_with(USER));
+                keys.take(CHUNK_MAX).inspect(|_| count += 1).last().cloned()
+            })?;
+        }
+        Ok(Some(count))
     }
 
     pub(crate) async fn user(&self, name: &str) -> Result<User, ApiError> {

@@ -5,7 +5,7 @@ use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
 use utoipa::ToSchema;
 
-use super::Timestamp;
+use super::{FindingKind, Timestamp};
 
 /// A client in a list. It has only `id`, unless the request has `details=true`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -35,6 +35,58 @@ pub struct ClientItem {
     pub subscription_count: Option<usize>,
 }
 
+// The released `ClientItem` cannot gain a field.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct ListedClient {
+    #[serde(flatten)]
+    pub(crate) client: ClientItem,
+    /// With `findings=true`, the kinds of its present findings and of those of the last hour.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) findings: Vec<FindingKind>,
+}
+
+/// The lengths of the lists without a search.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListTotals {
+    pub(crate) sessions: usize,
+    pub(crate) connected: usize,
+    pub(crate) subscriptions: usize,
+    pub(crate) retained: usize,
+    pub(crate) shared_subscriptions: usize,
+    /// Absent if built-in users are off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) users: Option<usize>,
+}
+
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AbandonedSessions {
+    /// The first sessions by client id, up to `limit`.
+    pub(crate) items: Vec<AbandonedSession>,
+    /// All sessions that match, or that were deleted.
+    pub(crate) total: usize,
+    /// The messages in their queues.
+    pub(crate) messages: usize,
+    /// True if nothing was changed.
+    pub(crate) dry_run: bool,
+    /// Sessions that are not counted as deleted, because their clients connected during the request.
+    pub(crate) reconnected: usize,
+    /// Sessions that are left out, because the time of their disconnect is unknown. `offlineSeconds=0` includes them.
+    pub(crate) undated: usize,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AbandonedSession {
+    pub(crate) client_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) username: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disconnected_at: Option<Timestamp>,
+    pub(crate) message_queue_size: usize,
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct ClientResponse {
     pub client: ClientDetails,
@@ -56,6 +108,23 @@ pub(crate) struct ClientStatus {
     /// Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding_publishers: Option<bool>,
+    /// Present while the client is offline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_connection: Option<LastConnection>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LastConnection {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) username: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_ip: Option<String>,
+    pub(crate) mqtt_version: &'static str,
+    pub(crate) connected_at: Timestamp,
+    /// It can be unknown for a session from a backup or from an older release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disconnected_at: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

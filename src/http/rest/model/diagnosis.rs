@@ -1,5 +1,7 @@
 //! Why a client gets no messages, and what it may do.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -25,16 +27,52 @@ pub(crate) struct Diagnosis {
 
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
+pub(crate) struct FindingList {
+    /// The client with the latest finding comes first.
+    pub(crate) items: Vec<ClientWithFindings>,
+    /// The clients that match, whatever the `limit`.
+    pub(crate) total: usize,
+    /// The numbers of all kinds, whatever the `kind`.
+    pub(crate) kinds: Vec<KindCount>,
+    /// There are too many findings to read them all, so `total` and `kinds` are lower bounds.
+    pub(crate) truncated: bool,
+    /// The client ids whose findings were discarded to make room.
+    pub(crate) evicted_clients: u64,
+    /// Nodes that did not answer, or are not upgraded. Their findings are missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_nodes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClientWithFindings {
+    pub(crate) client_id: String,
+    /// False if `clientId` stands for an id that is empty, a token, or longer than 256 bytes.
+    pub(crate) exact_id: bool,
+    pub(crate) connected: bool,
+    pub(crate) findings: Vec<ClientFinding>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+pub(crate) struct KindCount {
+    pub(crate) kind: FindingKind,
+    pub(crate) clients: usize,
+    /// The sum of their findings' counts.
+    pub(crate) count: u64,
+}
+
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct ClientFinding {
     pub(crate) kind: FindingKind,
-    /// How often it happened. For a present condition, the messages that it concerns.
+    /// How often it happened. For a present condition, the messages or subscriptions that it concerns.
     pub(crate) count: u64,
     pub(crate) last_at: Timestamp,
     pub(crate) detail: String,
     pub(crate) remedy: &'static str,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum FindingKind {
     RefusedConnect,
@@ -48,6 +86,17 @@ pub(crate) enum FindingKind {
     HoldingPublishers,
     TakenOver,
     Revoked,
+    KeepAliveTimeout,
+    ProtocolError,
+    LimitExceeded,
+    Disconnected,
+    Qos0Subscription,
+}
+
+impl fmt::Display for FindingKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 /// Of the current connection. They are 0 without one.
@@ -107,9 +156,17 @@ pub(crate) enum CheckedActivity {
     Subscribe,
 }
 
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CheckResponse {
+    /// `Would receive it`, `Would not receive it`, `May publish it`, `May not publish it` or `Not known`.
+    #[serde(default)]
+    pub(crate) answer: String,
+    /// The answer for a program. Null if it is not known.
+    pub(crate) succeeds: Option<bool>,
+    /// The reasons for the answer.
+    #[serde(default)]
+    pub(crate) explanation: String,
     /// False also if the permissions are not known.
     pub(crate) allowed: bool,
     /// Whether the permissions are known.

@@ -7,10 +7,10 @@ use utoipa::IntoParams;
 
 use super::paging::{After, LIMIT_MAX, Limit, page, within};
 use super::{Answer, module, no_content};
-use crate::admin::{Admin, ClientSearch, Listing, parse_network};
+use crate::admin::{Admin, ClientSearch, FindingSearch, Listing, parse_network};
 use crate::rest::model::{
-    CheckRequest, CheckResponse, ClientItem, ClientStatus, ClientStatusResponse, ClientSubscription, ConnectionResponse,
-    ConnectionState, Diagnosis, Links, NewSubscription, Page, Subscription,
+    CheckRequest, CheckResponse, ClientStatus, ClientStatusResponse, ClientSubscription, ConnectionResponse, ConnectionState,
+    Diagnosis, FindingKind, FindingList, Links, ListTotals, ListedClient, NewSubscription, Page, Subscription,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 
@@ -28,6 +28,8 @@ pub(super) fn routes() -> Module {
         add_subscription,
         remove_subscription,
         search_subscriptions,
+        get_totals,
+        list_findings,
         diagnose_client,
         check_permission
     )
@@ -55,6 +57,21 @@ struct ClientQuery {
     node: Option<String>,
     /// Whether the items have more than the id.
     details: Option<bool>,
+    /// Whether the items have the kinds of their findings. That asks all nodes, and can take a second.
+    findings: Option<bool>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+struct FindingQuery {
+    #[param(inline)]
+    kind: Option<FindingKind>,
+    /// A part of the client id.
+    client_id: Option<String>,
+    /// Leaves out the findings that have not occurred for this long.
+    #[param(format = Int64, maximum = 4294967295u32)]
+    within_seconds: Option<u32>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -88,7 +105,7 @@ struct FilterQuery {
 #[utoipa::path(
     tag = "Clients",
     params(ClientQuery, After),
-    responses((status = 200, description = "A page.", body = Page<ClientItem>))
+    responses((status = 200, description = "A page.", body = Page<ListedClient>))
 )]
 #[get("/api/v1/mqtt/clients")]
 async fn list_clients(
@@ -96,8 +113,8 @@ async fn list_clients(
     admin: Data<Admin>,
     query: Params<ClientQuery>,
     after: Params<After>,
-) -> Answer<Page<ClientItem>> {
-    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, details } = query.0;
+) -> Answer<Page<ListedClient>> {
+    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, details, findings } = query.0;
     let limit = within("limit", limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MIN..=LIMIT_MAX)?;
     // A form sends its empty fields too.
     let [client_id, username, address, topic, node] =
@@ -107,7 +124,30 @@ async fn list_clients(
         super::retained::check_filter("topic", topic)?;
     }
     let search = ClientSearch { client_id, username, address, topic, connected, node };
-    Ok(page(&request, limit, admin.clients(&search, after.get()?.as_ref(), limit, details.unwrap_or(false)).await?))
+    let Listing { items, next } = admin.clients(&search, after.get()?.as_ref(), limit, details.unwrap_or(false)).await?;
+    let mut items: Vec<_> = items.into_iter().map(|client| ListedClient { client, findings: Vec::new() }).collect();
+    if findings == Some(true) {
+        admin.mark_findings(&mut items).await;
+    }
+    Ok(page(&request, limit, Listing { items, next }))
+}
+
+/// Count the sessions, subscriptions, retained messages and users
+#[utoipa::path(tag = "Clients", responses((status = 200, description = "The numbers.", body = ListTotals)))]
+#[get("/api/v1/mqtt/totals")]
+async fn get_totals(admin: Data<Admin>) -> Answer<ListTotals> {
+    admin.list_totals().await.map(Json)
+}
+
+/// List the clients that have findings
+///
+/// It includes ids that were refused, and answers without a majority.
+#[utoipa::path(tag = "Clients", params(FindingQuery, Limit), responses((status = 200, description = "The clients.", body = FindingList)))]
+#[get("/api/v1/mqtt/findings")]
+async fn list_findings(admin: Data<Admin>, query: Params<FindingQuery>, limit: Params<Limit>) -> Answer<FindingList> {
+    let FindingQuery { kind, client_id, within_seconds } = query.0;
+    let search = FindingSearch { client_id: client_id.unwrap_or_default(), within_s: within_seconds, is_for_overview: false };
+    Ok(Json(admin.finding_list(search, kind, limit.get()?).await))
 }
 
 /// Show a client
@@ -116,7 +156,8 @@ async fn list_clients(
 async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientStatusResponse> {
     let details = admin.client(&id).await?;
     let holding_publishers = (details.connected && admin.is_holding_publishers(&id).await).then_some(true);
-    Ok(Json(ClientStatusResponse { client: ClientStatus { details, holding_publishers } }))
+    let last_connection = if details.connected { None } else { admin.last_connection(&id)? };
+    Ok(Json(ClientStatusResponse { client: ClientStatus { details, holding_publishers, last_connection } }))
 }
 
 /// Delete a client's session

@@ -3,6 +3,7 @@
 
 #![allow(unused_qualifications, reason = "utoipa expands `params(..)` to qualified paths")]
 
+mod abandoned;
 mod auth;
 mod bans;
 pub(super) mod channels;
@@ -42,6 +43,7 @@ pub(super) fn modules() -> Vec<Module> {
     vec![
         auth::routes(),
         clients::routes(),
+        abandoned::routes(),
         queues::routes(),
         retained::routes(),
         users::routes(),

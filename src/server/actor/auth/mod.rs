@@ -463,6 +463,7 @@ impl Login {
     /// Records that the authentication timed out. It failed only if it was the client's turn.
     pub fn timed_out(&self) {
         if self.exchange.is_none() {
+            self.service.note_refusal(&self.subject, Refusal::BUSY.reason);
             return self.service.metrics.own.login_failed(LoginFailure::Busy);
         }
         self.service.metrics.own.login_failed(LoginFailure::Timeout);

@@ -1,12 +1,13 @@
-//! Records a client's refusals and denials, and shows its counters and permissions to the admin service.
+//! Records a client's findings, and shows its counters and permissions to the admin service.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::actor::findings::{Incident, Kind};
 use crate::actor::worker::inspection::{ClientRequest, ClientView};
-use crate::mqtt::{Packet, QoS};
-use crate::session::Effect;
+use crate::mqtt::codec::{self, DecodeError};
+use crate::mqtt::{Packet, PublishRefusal, QoS};
+use crate::session::{Effect, Fault, FaultKind, Reports};
 use crate::telemetry::RateLimited;
 
 use super::Client;
@@ -14,15 +15,38 @@ use super::Client;
 /// A flood of denials must not rotate all other lines out of `event.log`.
 static DENIAL_LINES: RateLimited = RateLimited::with_burst(Duration::from_millis(10), 10_000);
 
+/// By the upper four bits of the first byte.
+const PACKET_TYPES: [&str; 16] = [
+    "packet type 0",
+    "CONNECT",
+    "CONNACK",
+    "PUBLISH",
+    "PUBACK",
+    "PUBREC",
+    "PUBREL",
+    "PUBCOMP",
+    "SUBSCRIBE",
+    "SUBACK",
+    "UNSUBSCRIBE",
+    "UNSUBACK",
+    "PINGREQ",
+    "PINGRESP",
+    "DISCONNECT",
+    "AUTH",
+];
+
 impl Client {
     pub(super) fn note_finding(&self, client_id: &str, kind: Kind, cause: &str, subject: &str) {
         self.local.node().findings.record(client_id, Incident::new(kind, cause, subject, self.now.wall_ms));
     }
 
     /// Records the refusal, if the machine has just closed a connection that was never accepted.
-    pub(super) fn note_if_refused(&self, client_id: &str) {
+    pub(super) fn note_if_refused(&mut self, client_id: &str) {
         if !self.machine.is_closed() {
             return;
+        }
+        if let Some(fault) = self.machine.take_reports().and_then(|reports| reports.fault) {
+            return self.note_finding(client_id, Kind::RefusedConnect, &fault.text, "");
         }
         let cause = self.effects.iter().find_map(|effect| match effect {
             Effect::Send(Packet::Connack(connack)) => {
@@ -31,6 +55,82 @@ impl Client {
             _ => None,
         });
         self.note_finding(client_id, Kind::RefusedConnect, cause.unwrap_or("the CONNECT is invalid"), "");
+    }
+
+    /// Records a finding of this connection. Before its login has ended, every finding is a refused connect.
+    #[cold]
+    pub(super) fn note_own(&self, kind: Kind, cause: &str) {
+        if let Some(identity) = &self.identity {
+            let user = identity.facts.username.as_deref().filter(|_| kind == Kind::Revoked);
+            self.note_finding(identity.client(), kind, cause, user.unwrap_or_default());
+        } else if let Some(login) = self.connecting.login() {
+            self.note_finding(login.client_id(), Kind::RefusedConnect, cause, "");
+        }
+    }
+
+    #[cold]
+    pub(super) fn note_reports(&self, Reports { denials, fault, .. }: Reports) {
+        if let Some(Fault { kind, text, .. }) = fault {
+            match kind {
+                FaultKind::KeepAlive => {
+                    let seconds = self.local.negotiated.borrow().keep_alive_s(self.connection.connection);
+                    self.note_own(Kind::KeepAliveTimeout, &format!("{seconds} s"));
+                }
+                FaultKind::Protocol => self.note_own(Kind::ClosedForProtocolError, &text),
+                FaultKind::Limit => self.note_own(Kind::ClosedAtLimit, &text),
+                FaultKind::Login => self.note_own(Kind::Revoked, &format!("the login is no longer valid ({text})")),
+                FaultKind::Permission => self.note_own(Kind::ClosedForPermission, &text),
+                FaultKind::Unavailable => self.note_own(Kind::ClosedByNode, &text),
+            }
+        }
+        denials.iter().for_each(|denial| self.note_denial(denial.is_publish, &denial.topic, denial.qos));
+    }
+
+    /// Call it before the machine gets the error. `bytes` is the start of the packet, or all of a CONNECT.
+    #[cold]
+    pub(super) fn note_decode_error(&self, error: &DecodeError, bytes: &[u8]) {
+        if self.has_ended() {
+            return;
+        }
+        let (kind, rule) = match error {
+            DecodeError::Malformed(rule) | DecodeError::Protocol(rule) | DecodeError::Code(_, rule) => {
+                (Kind::ClosedForProtocolError, (*rule).to_owned())
+            }
+            DecodeError::RemainingLength | DecodeError::Carrier => (Kind::ClosedForProtocolError, error.to_string()),
+            // Without the size, so that all such packets count as one finding.
+            DecodeError::PacketTooLarge { max, .. } => {
+                (Kind::ClosedAtLimit, format!("larger than the maximum packet size of {max} bytes"))
+            }
+            // The client id of a first CONNECT cannot be read, and the machine reports a second one.
+            DecodeError::UnsupportedProtocolVersion { .. } => return,
+        };
+        if self.machine.protocol().is_some() {
+            let packet = bytes.first().and_then(|byte| PACKET_TYPES.get(usize::from(byte >> 4)));
+            self.note_own(kind, &format!("{}: {rule}", packet.unwrap_or(&"WebSocket")));
+        } else if let Some(client_id) = codec::connect_client_id(bytes) {
+            self.note_finding(&client_id, Kind::RefusedConnect, &rule, "");
+        }
+    }
+
+    /// Records a refused PUBLISH, unless the end of the connection already stands for it.
+    #[cold]
+    pub(super) fn note_refused_publish(&self, refusal: PublishRefusal) {
+        match refusal {
+            _ if self.has_ended() => {}
+            // These are recorded as a denial, a dropped message and a disconnect.
+            PublishRefusal::NotAuthorized | PublishRefusal::Prevented | PublishRefusal::NotStored => {}
+            PublishRefusal::RetainedLimit => {
+                self.note_own(Kind::RefusedAtLimit, "PUBLISH: a limit of retained messages is reached")
+            }
+            PublishRefusal::QuotaExceeded => {
+                self.note_own(Kind::RefusedAtLimit, "PUBLISH: a queue, the memory or a disk is full")
+            }
+            other => self.note_own(Kind::RefusedAsInvalid, &format!("PUBLISH: {}", other.label().replace('-', " "))),
+        }
+    }
+
+    pub(super) fn note_too_many_subscriptions(&self) {
+        self.note_own(Kind::RefusedAtLimit, "SUBSCRIBE: more subscriptions than max-subscriptions allows");
     }
 
     #[cold]

@@ -21,9 +21,7 @@ impl Client {
             if let Some(refusal) = self.machine.take_refusal() {
                 self.count_refusal(refusal);
             }
-            if let Some(denials) = self.machine.take_denials() {
-                denials.iter().for_each(|denial| self.note_denial(denial.is_publish, &denial.topic, denial.qos));
-            }
+            self.take_reports();
             while !self.effects.is_empty() {
                 // Most packets have one effect, which needs no second list.
                 if self.effects.len() == 1
@@ -42,6 +40,13 @@ impl Client {
             if self.effects.is_empty() {
                 break;
             }
+        }
+    }
+
+    #[inline]
+    fn take_reports(&mut self) {
+        if let Some(reports) = self.machine.take_reports() {
+            self.note_reports(reports);
         }
     }
 
@@ -85,7 +90,11 @@ impl Client {
                 self.route_held();
                 self.end(end);
             }
-            Effect::Close => self.begin_closing(),
+            Effect::Close => {
+                // An earlier effect of this run may have caused the close.
+                self.take_reports();
+                self.begin_closing();
+            }
         }
     }
 }

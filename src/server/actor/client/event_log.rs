@@ -56,8 +56,19 @@ impl Client {
 
     #[cold]
     fn trace(&self, packet: &Packet, received: bool) {
+        let resolved = if received { self.with_aliased_topic(packet) } else { None };
+        let packet = resolved.as_ref().unwrap_or(packet);
         let (connection, client_id, peer) = (self.connection.connection, self.info().client_id, self.accepted.peer());
         self.local.node().tap.pass(&TappedPacket { connection, client_id, peer, received, packet });
+    }
+
+    /// A PUBLISH with the topic of its alias, which the client may have set before the tap was turned on.
+    fn with_aliased_topic(&self, packet: &Packet) -> Option<Packet> {
+        let Packet::Publish(publish) = packet else { return None };
+        let topic = self.machine.aliased_topic(publish.properties.topic_alias.filter(|_| publish.topic.is_empty())?)?;
+        let mut resolved = publish.clone();
+        resolved.topic = topic;
+        Some(Packet::Publish(resolved))
     }
 
     /// Logs a packet other than PUBLISH that exceeded the client's Maximum Packet Size.

@@ -70,11 +70,8 @@ impl Client {
             Refreshed::Changed(_) => "the will may not be published any more",
             Refreshed::UserRemoved => service.revocation(&self.principal),
         };
-        if let Some(identity) = &self.identity {
-            self.note_finding(identity.client(), Kind::Revoked, reason, identity.facts.username.as_deref().unwrap_or_default());
-        }
         self.lifecycle.revoke_will();
-        self.machine.disconnect(ReasonCode::NotAuthorized, reason, true, self.now, &mut self.effects);
+        self.disconnect(Kind::Revoked, ReasonCode::NotAuthorized, reason);
     }
 
     fn is_will_allowed(&self, principal: &Principal) -> bool {

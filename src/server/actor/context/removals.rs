@@ -2,6 +2,9 @@
 
 use super::ServerContext;
 use super::observers::Seen;
+use crate::actor::findings::{Incident, Kind};
+use crate::mqtt::SubscriptionFilter;
+use crate::signal::Receiver;
 use crate::signal::removal::{Removal, RemovalReason};
 
 impl ServerContext {
@@ -13,6 +16,7 @@ impl ServerContext {
     pub(crate) fn report_removal(&self, removal: &Removal, seen: Seen) {
         if seen.is_counted_here {
             self.metrics.removed(removal);
+            self.note_for_last_member(removal);
         }
         if removal.reason == RemovalReason::Damaged {
             tracing::error!(
@@ -22,5 +26,17 @@ impl ServerContext {
             );
         }
         self.observers.removed(removal, seen);
+    }
+
+    /// Only the node that has ended a group is sure to have seen all its members leave.
+    fn note_for_last_member(&self, removal: &Removal) {
+        if removal.reason == RemovalReason::GroupEnded
+            && let Receiver::SharedSubscription(group) = &removal.receiver
+            && let Ok(SubscriptionFilter { share: Some(share), filter }) = SubscriptionFilter::parse(group)
+            && let Some(client) = self.routing.last_member(&share, &filter)
+        {
+            let incident = Incident::new(Kind::Dropped, removal.reason.text(), group, removal.at_ms);
+            self.findings.record(&client, incident.times(removal.messages));
+        }
     }
 }

@@ -190,6 +190,10 @@ impl Negotiated {
         }
     }
 
+    pub(crate) fn keep_alive_s(&self, connection: u64) -> u16 {
+        self.connections.get(&connection).map_or(0, |entry| entry.keep_alive_s)
+    }
+
     pub(crate) fn take_requests(&mut self, connection: u64) -> Vec<ClientRequest> {
         self.requests.extract_if(.., |(to, _)| *to == connection).map(|(_, request)| request).collect()
     }

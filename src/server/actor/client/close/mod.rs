@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use actix::Context;
 
+use crate::actor::findings::Kind;
 use crate::mqtt::ReasonCode;
 use crate::signal::Initiator;
 
@@ -130,6 +131,9 @@ impl Client {
 
     fn disconnect_for_drain(&mut self) {
         let reason_code = ReasonCode::ServerShuttingDown;
+        if !self.has_ended() {
+            self.note_own(Kind::ClosedByNode, "the node was drained or rebalanced");
+        }
         self.lifecycle.node_stopping = true;
         if self.identity.is_some() {
             self.machine.registration_unknown(&mut self.effects);
@@ -142,6 +146,7 @@ impl Client {
     /// Ends the connection on the order of its shard or its node.
     pub(super) fn close(&mut self, reason_code: ReasonCode, tell_shard: bool, ctx: &mut Context<Self>) {
         if !self.has_ended() {
+            self.note_ordered_close(reason_code);
             self.lifecycle.node_stopping = reason_code == ReasonCode::ServerShuttingDown;
             if reason_code == ReasonCode::SessionTakenOver {
                 self.lifecycle.ended = (Initiator::SessionTakenOver, Some(reason_code));
@@ -162,22 +167,39 @@ impl Client {
         self.run_effects(ctx);
     }
 
+    fn note_ordered_close(&self, reason_code: ReasonCode) {
+        match reason_code {
+            // Every node records a takeover from the log, and a node that stops forgets its findings.
+            ReasonCode::SessionTakenOver | ReasonCode::ServerShuttingDown => {}
+            ReasonCode::AdministrativeAction => {
+                self.note_own(Kind::ClosedByOperator, "an operator disconnected, deleted or banned the client")
+            }
+            ReasonCode::QuotaExceeded => self.note_own(Kind::ClosedAtLimit, "the client read $presence too slowly"),
+            ReasonCode::ServerBusy => {
+                self.note_own(Kind::ClosedByNode, "the node was overloaded, lagging or cut off from the others")
+            }
+            other => self.note_own(Kind::ClosedByNode, other.name()),
+        }
+    }
+
+    /// Ends the connection for a reason that this actor has found, and records it as a finding of this kind.
+    pub(super) fn disconnect(&mut self, kind: Kind, code: ReasonCode, reason: &str) {
+        if !self.has_ended() {
+            self.note_own(kind, reason);
+        }
+        self.machine.disconnect(code, reason, true, self.now, &mut self.effects);
+    }
+
     /// Disconnects a banned client. Banned (0x8A) is valid only in CONNACK (MQTT 5 section
     /// 3.14.2.1).
     pub(super) fn ban(&mut self, reason: &str) {
-        self.machine.disconnect(ReasonCode::AdministrativeAction, reason, true, self.now, &mut self.effects);
+        self.disconnect(Kind::ClosedAtLimit, ReasonCode::AdministrativeAction, reason);
     }
 
     /// Disconnects because the shard is unreachable. The client can resume its session on another
     /// node.
     pub(super) fn unavailable(&mut self) {
-        self.machine.disconnect(
-            ReasonCode::ServerBusy,
-            "the session's shard has no reachable leader",
-            true,
-            self.now,
-            &mut self.effects,
-        );
+        self.disconnect(Kind::ClosedByNode, ReasonCode::ServerBusy, "the session's shard has no reachable leader");
     }
 
     /// The peer closed the connection, or the socket failed.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use actix::Context;
 
 use crate::actor::client::{Client, reauthorize};
+use crate::actor::findings::Kind;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::cluster::Cluster;
@@ -86,7 +87,7 @@ impl Client {
         let is_deep = registration.will.as_ref().is_some_and(|will| self.rules().limits.has_too_many_levels(&will.message.topic));
         if is_deep {
             self.machine.disconnect(ReasonCode::TopicNameInvalid, TOO_MANY_LEVELS, false, self.now, &mut self.effects);
-            self.note_if_refused(&registration.client_id);
+            self.note_finding(&registration.client_id, Kind::RefusedConnect, TOO_MANY_LEVELS, "");
         }
         is_deep
     }
@@ -197,7 +198,10 @@ impl Client {
             Ok(registered) => self.machine.handle_registered(Ok(registered), self.now, &mut self.effects),
             Err(NotRegistered::Refused(ReasonCode::NotAuthorized)) => self.refuse_foreign_session(&identity),
             Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
-            Err(NotRegistered::Unknown) => self.machine.registration_unknown(&mut self.effects),
+            Err(NotRegistered::Unknown) => {
+                self.note_finding(identity.client(), Kind::RefusedConnect, "the session's shard was unavailable", "");
+                self.machine.registration_unknown(&mut self.effects);
+            }
         }
         // The effects may send messages of shared subscriptions that came early, which lowers the quota.
         let window = u16::try_from(self.machine.send_quota()).unwrap_or(u16::MAX);

@@ -85,6 +85,7 @@ impl Client {
         let has_room = |count: usize| count < max && limits.allows_subscriptions(count + 1);
         let is_full = |known: &Subscriptions| !has_room(known.len()) && known.get(&subscribed.written).is_none();
         if self.grammar_state().is_some_and(|state| is_full(&state.subscriptions)) {
+            self.note_too_many_subscriptions();
             return Err(Refusal::TooManySubscriptions);
         }
         Ok(subscribed)

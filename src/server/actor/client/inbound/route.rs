@@ -46,6 +46,7 @@ impl Client {
 
     pub(in crate::actor::client) fn count_refusal(&self, refusal: PublishRefusal) {
         self.local.node().metrics.own.publish_refused(refusal);
+        self.note_refused_publish(refusal);
     }
 
     /// Routes or refuses a message, or returns what it must wait for. It waits only with a `position`: whether

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use crate::actor::client::Client;
+use crate::actor::findings::Kind;
 use crate::actor::mailbox::patterns;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter};
@@ -116,7 +117,7 @@ impl Client {
         let must_end = groups.iter().any(is_forbidden);
         if must_end {
             let reason = "a shared subscription is not allowed any more";
-            self.machine.disconnect(ReasonCode::ServerBusy, reason, true, self.now, &mut self.effects);
+            self.disconnect(Kind::ClosedForPermission, ReasonCode::ServerBusy, reason);
         }
         must_end
     }

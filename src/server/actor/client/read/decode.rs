@@ -6,6 +6,7 @@ use actix::Context;
 
 use crate::actor::client::Client;
 use crate::actor::client::connect::{TOO_MANY_LEVELS, assigned_client_id};
+use crate::actor::findings::Kind;
 use crate::mqtt::{Packet, PublishRefusal, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
@@ -68,7 +69,7 @@ impl Client {
         );
         self.reader.partial.take_all();
         let reason = "the node's memory limit for incomplete packets is reached";
-        self.machine.disconnect(ReasonCode::QuotaExceeded, reason, true, self.now, &mut self.effects);
+        self.disconnect(Kind::ClosedAtLimit, ReasonCode::QuotaExceeded, reason);
         self.run_effects(ctx);
     }
 
@@ -180,6 +181,7 @@ impl Client {
         tracing::debug!(peer = ?self.accepted.peer(), %error, "received an invalid packet");
         self.count_if_publish(bytes.first().copied(), error.reason_code().map_or(PublishRefusal::Malformed, PublishRefusal::of));
         let version = if self.machine.protocol().is_none() { codec::connect_version(bytes) } else { None };
+        self.note_decode_error(error, bytes);
         self.machine.handle_decode_error(error, version, self.now, &mut self.effects);
         self.run_effects(ctx);
     }
@@ -188,7 +190,7 @@ impl Client {
     fn count_if_publish(&self, first_byte: Option<u8>, refusal: PublishRefusal) {
         const PUBLISH: u8 = 3;
         if self.acceptance.is_accepted() && first_byte.is_some_and(|byte| byte >> 4 == PUBLISH) {
-            self.count_refusal(refusal);
+            self.local.node().metrics.own.publish_refused(refusal);
         }
     }
 
@@ -196,6 +198,7 @@ impl Client {
     /// counts as a disconnect by the broker.
     pub(super) fn on_bad_frame(&mut self, ctx: &mut Context<Self>) {
         if !self.lifecycle.is_closing() {
+            self.note_decode_error(&codec::DecodeError::Carrier, &[]);
             self.machine.handle_decode_error(&codec::DecodeError::Carrier, None, self.now, &mut self.effects);
             self.run_effects(ctx);
         }
@@ -206,7 +209,7 @@ impl Client {
         let limits = self.rules().limits;
         let code = match packet {
             Packet::Publish(publish) if limits.has_too_many_levels(&publish.topic) => {
-                self.count_refusal(PublishRefusal::TopicInvalid);
+                self.local.node().metrics.own.publish_refused(PublishRefusal::TopicInvalid);
                 ReasonCode::TopicNameInvalid
             }
             Packet::Subscribe(subscribe) if subscribe.filters.iter().any(|it| limits.has_too_many_levels(&it.filter)) => {
@@ -214,7 +217,7 @@ impl Client {
             }
             _ => return false,
         };
-        self.machine.disconnect(code, TOO_MANY_LEVELS, true, self.now, &mut self.effects);
+        self.disconnect(Kind::ClosedAtLimit, code, TOO_MANY_LEVELS);
         true
     }
 }

@@ -30,6 +30,7 @@ impl Client {
             }
             let client_id = client.identity.as_ref().map(|it| crate::actor::auth::loggable_id(it.client()));
             crate::warn_limited!(AT_LIMIT, ?client_id, "refused a SUBSCRIBE beyond restrictions/per-client/max-subscriptions");
+            client.note_too_many_subscriptions();
             let codes = vec![ReasonCode::QuotaExceeded; subscriptions.len()];
             client.machine.handle_subscribed(ticket, &codes, client.now, &mut client.effects);
             client.run_effects(ctx);
