@@ -130,6 +130,12 @@ impl State {
         }
     }
 
+    pub(super) fn remove_abandoned(&mut self, scope: &mut Scope, client: &ByteString, connected_at_ms: u64) {
+        if self.sessions.get(client).is_some_and(|it| it.connection.is_none() && it.facts.connected_at_ms == connected_at_ms) {
+            self.remove_session(scope, client, RemovalReason::SessionDeleted);
+        }
+    }
+
     pub(super) fn cancel_will(&mut self, client: &ByteString, connected_at_ms: u64) {
         if self.sessions.get(client).is_some_and(|session| session.facts.connected_at_ms == connected_at_ms) {
             self.sessions.take_will(client, &mut self.due, &mut self.dirty);

@@ -228,6 +228,7 @@ impl State {
                 self.withhold(scope, seqs, |state, scope, steps| state.acknowledge_shared(scope, group, steps));
             }
             Extension::CancelWill { client, connected_at_ms } => self.cancel_will(client, *connected_at_ms),
+            Extension::RemoveAbandoned { client, connected_at_ms } => self.remove_abandoned(scope, client, *connected_at_ms),
         }
     }
 

@@ -28,6 +28,23 @@ fn removals(bench: &mut Bench) -> Vec<(Receiver, RemovalReason, u64)> {
 }
 
 #[test]
+fn an_abandoned_session_is_kept_if_its_client_has_connected_since() {
+    let mut bench = Bench::new();
+    let remove = |connected_at_ms| Extension::RemoveAbandoned { client: "c".into(), connected_at_ms };
+    assert_eq!(encode(&remove(2)), [1, 10, 1, b'c', 2]);
+    let mut again = connect("c", on(1, 1, 1));
+    Arc::make_mut(&mut again.facts).connected_at_ms = 2;
+    bench.connect(again);
+    bench.enqueue("c", &message("t"));
+    bench.run(remove(2).into());
+    bench.run(disconnect("c", on(1, 1, 1), false));
+    bench.run(remove(1).into());
+    assert!(bench.state.session("c").is_some());
+    bench.run(remove(2).into());
+    assert_eq!(removals(&mut bench), [(Receiver::Client("c".into()), RemovalReason::SessionDeleted, 1)]);
+}
+
+#[test]
 fn each_end_of_a_session_counts_its_messages_but_not_one_that_was_received() {
     let leave = || disconnect("c", on(1, 1, 1), false);
     let again = |clean_start| Command::Connect(Arc::new(ConnectCommand { clean_start, ..connect("c", on(1, 1, 2)) }));

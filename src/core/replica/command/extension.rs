@@ -40,4 +40,7 @@ pub enum Extension {
     WithholdShared { group: GroupId, seqs: Vec<u64> },
     /// Discards a Will that waits for its delay, if it is from the connection that began at this time.
     CancelWill { client: ByteString, connected_at_ms: u64 },
+    /// Deletes a session if it is offline, and its last connection began at this time. A Will that waits for its
+    /// delay is published.
+    RemoveAbandoned { client: ByteString, connected_at_ms: u64 },
 }
