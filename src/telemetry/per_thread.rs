@@ -32,6 +32,17 @@ impl<const N: usize> PerThread<N> {
         self.0.iter().filter_map(|Counts(counts)| counts.get(index)).map(|counter| counter.load(Ordering::Relaxed)).sum()
     }
 
+    /// All sums, in one pass over the threads.
+    pub(super) fn sums(&self) -> [u64; N] {
+        let mut sums = [0; N];
+        for Counts(counts) in &self.0 {
+            for (sum, counter) in sums.iter_mut().zip(counts) {
+                *sum += counter.load(Ordering::Relaxed);
+            }
+        }
+        sums
+    }
+
     /// The sum as a gauge value, saturating.
     pub(super) fn signed_sum(&self, index: usize) -> i64 {
         i64::try_from(self.sum(index)).unwrap_or(i64::MAX)

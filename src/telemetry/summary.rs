@@ -147,7 +147,7 @@ impl Sizes {
     }
 
     fn counts(&self) -> Vec<u64> {
-        (0..BUCKETS).map(|bucket| self.buckets.sum(bucket)).collect()
+        self.buckets.sums().to_vec()
     }
 
     /// The summary of these sizes, merged with `others` if given.
