@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, Args, Command};
 
-use super::bench::FlowArgs;
+use super::bench::{FlowArgs, ServerArgs};
 use super::program::definition;
 use super::remote::ApiArgs;
 use super::write_line;
@@ -37,9 +37,10 @@ fn command_line() -> AddedChapter {
 }
 
 /// The options that many commands share. Each group is listed once, under its name.
-fn option_groups() -> [Command; 2] {
+fn option_groups() -> [Command; 3] {
     [
         ApiArgs::augment_args(Command::new("REST API options")).about("Options of the commands that use the REST API"),
+        ServerArgs::augment_args(Command::new("Scenario options")),
         FlowArgs::augment_args(Command::new("Publishing options")),
     ]
 }
