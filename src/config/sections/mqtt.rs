@@ -113,7 +113,7 @@ fn limit_rules() -> Vec<Rule> {
             "session-expiry/max-interval",
             0..=U32_MAX,
             "Caps the Session Expiry Interval. 4,294,967,295 allows sessions that never expire. Lowering it deletes nothing: \
-             a stored session keeps its interval until its client connects again.",
+             a stored session keeps its interval until its client connects again. `troupemq client abandoned` deletes such sessions.",
         )
         .default(U32_MAX)
         .clamped(|value| value.clamp(0, U32_MAX))
@@ -122,7 +122,8 @@ fn limit_rules() -> Vec<Rule> {
         Rule::number(
             "message-expiry/max-interval",
             1..=MESSAGE_EXPIRY_UNLIMITED,
-            "Caps the Message Expiry Interval, also for messages that have none. The default means no limit.",
+            "Caps the Message Expiry Interval, also for messages that have none. The default means no limit. A lower value \
+             does not apply to messages that are already stored.",
         )
         .default(MESSAGE_EXPIRY_UNLIMITED)
         .clamped(|_| MESSAGE_EXPIRY_UNLIMITED)
