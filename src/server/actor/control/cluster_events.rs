@@ -43,7 +43,8 @@ impl Hooks for NodeHooks {
             for record in session.subscriptions.values() {
                 routing.subscribe(shard.0, &session.client, &record.filter, record.options, record.identifier);
             }
-            let state = RouteState { connection: session.connection.map(triple), persistent: session.is_persistent() };
+            let state =
+                RouteState { connection: session.connection.map(ConnectionRef::key), persistent: session.is_persistent() };
             routing.set_state(shard.0, &session.client, state);
         }
         for client in routing.clients_of(shard.0) {
@@ -155,7 +156,11 @@ impl Hooks for NodeHooks {
                 match connection.filter(|c| self.0.is_local(*c)) {
                     Some(c) => {
                         let given = publish::delivery(&message, qos, retain, subscription_ids);
-                        publish::enqueue_local(&self.0, c.2, Delivery { source: Source::Member { group }, ..given });
+                        publish::enqueue_local(
+                            &self.0,
+                            ConnectionRef::from_key(c).connection,
+                            Delivery { source: Source::Member { group }, ..given },
+                        );
                     }
                     None => tracing::trace!(%client, "the chosen member of a shared subscription is gone"),
                 }
@@ -231,7 +236,7 @@ impl NodeHooks {
                 if !consumer::is_internal(client) {
                     node.guard.connected(node, facts, *connection, *took_over, *at_ms, leads);
                 }
-                let state = RouteState { connection: Some(triple(*connection)), persistent: *persistent };
+                let state = RouteState { connection: Some(connection.key()), persistent: *persistent };
                 node.routing.set_state(shard.0, client, state);
                 if *persistent {
                     backpressure::reconnected(node, client);
@@ -251,7 +256,7 @@ impl NodeHooks {
                 node.groups.notify(&groups);
             }
             Event::Close { connection, reason_code, .. } => {
-                if node.is_local(triple(*connection)) {
+                if node.is_local(connection.key()) {
                     match node.hub_of(connection.connection) {
                         Some(hub) => hub.post(HubItem::Close { connection: connection.connection, reason_code: *reason_code }),
                         None => node.live.interrupt(Some(connection.connection)),
@@ -304,15 +309,12 @@ impl NodeHooks {
     fn queued(&self, client: &str) {
         let connection = self.0.routing.client(client).and_then(|route| route.state().connection);
         if let Some(connection) = connection.filter(|c| self.0.is_local(*c))
-            && let Some(hub) = self.0.hub_of(connection.2)
+            && let ConnectionRef { connection, .. } = ConnectionRef::from_key(connection)
+            && let Some(hub) = self.0.hub_of(connection)
         {
-            hub.post(HubItem::Queued { connection: connection.2 });
+            hub.post(HubItem::Queued { connection });
         }
     }
-}
-
-fn triple(connection: ConnectionRef) -> (u64, u64, u64) {
-    (connection.node, connection.incarnation, connection.connection)
 }
 
 #[cfg(test)]
