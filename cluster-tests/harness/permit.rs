@@ -16,7 +16,7 @@ pub enum Weight {
     Node = 1,
     /// Three nodes.
     Cluster = 2,
-    /// The test saturates the CPU or asserts a latency, and runs alone. nextest runs those of the group `pairs` two at a time.
+    /// The test saturates the CPU or asserts a latency, and runs alone.
     Whole = CAPACITY as isize,
 }
 
@@ -36,7 +36,7 @@ pub struct Permit(usize);
 /// Waits for a share, first come, first served.
 pub fn acquire(weight: Weight) -> Permit {
     if let (Weight::Whole, Ok(group)) = (weight, env::var("NEXTEST_TEST_GROUP")) {
-        assert!(matches!(group.as_str(), "alone" | "pairs"), "add this test to the group `alone` in .config/nextest.toml");
+        assert_eq!(group, "alone", "add this test to the group `alone` in .config/nextest.toml");
     }
     let wanted = weight as usize;
     let mut state = STATE.lock().expect("the lock is not poisoned");
