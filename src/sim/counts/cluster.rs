@@ -13,6 +13,8 @@ use crate::sim::{Options, Scenario};
 
 /// Long enough for the state to be written.
 const SETTLE_MS: u64 = 2_000;
+/// A multiple of the intervals of the periodic tasks.
+const PERIOD_MS: u64 = 5_000;
 /// No scenario takes longer.
 const END_MS: u64 = 120_000;
 
@@ -101,6 +103,9 @@ impl Counted {
             took_ms = cluster.world.now_ms - began_ms;
             cluster.run_for(SETTLE_MS);
         });
+        // Both measurements start at the same point of the period, so that they include the same periodic work.
+        let apart_ms = took_ms + 2 * SETTLE_MS;
+        self.run_for(apart_ms.next_multiple_of(PERIOD_MS) - apart_ms);
         subtract(&mut counts, &self.count_all(|cluster| cluster.run_for(took_ms + SETTLE_MS)));
         counts.insert("milliseconds", took_ms);
         counts
