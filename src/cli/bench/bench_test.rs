@@ -132,7 +132,7 @@ fn a_report_names_its_runs_and_never_replaces_a_result_file() {
     std::fs::write(&saved, &json).unwrap();
     let table: [(&[&str], u8, &str); 7] = [
         (&[&saved, &saved], 0, "saved #2"),
-        (&[&saved, &saved, "--label", "a", "--label", "b", "--html", "-"], 0, "<h1>MQTT benchmark: a, b</h1>"),
+        (&[&saved, &saved, "--label", "a", "--label", "b", "--html", "-"], 0, "<h1>MQTT benchmark: a vs. b</h1>"),
         (&[&saved, &saved, "--label", "a"], 2, "once for each file"),
         (&[saved.as_str(); 9], 2, "at most 8 runs"),
         (&[&saved, "--html", &saved], 2, "its own file"),

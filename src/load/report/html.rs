@@ -24,7 +24,7 @@ tbody th { font-weight: normal; color: #4b5563; padding-left: 0; min-width: 7rem
 pub fn html_report(runs: &[RunResult]) -> String {
     let title = match runs {
         [RunResult { label: Some(label), scene, .. }] => format!("MQTT benchmark: {scene}, {label}"),
-        _ => format!("MQTT benchmark: {}", runs.iter().map(RunResult::name).collect::<Vec<_>>().join(", ")),
+        _ => format!("MQTT benchmark: {}", runs.iter().map(RunResult::name).collect::<Vec<_>>().join(" vs. ")),
     };
     let options = tables::options(runs);
     let page = html! {
@@ -41,13 +41,15 @@ pub fn html_report(runs: &[RunResult]) -> String {
                 (table(&tables::summary(runs), false))
                 @for fault in tables::remarks(runs, |run| run.faults.iter()) { p.fault { strong { "Failed: " } (fault) } }
                 @for note in tables::remarks(runs, RunResult::all_notes) { p.note { strong { "Note: " } (note) } }
-                (section(&tables::figures(runs)))
                 h2 { "Over time" }
                 (charts(runs))
+                (section(&tables::figures(runs)))
                 (section(&tables::percentiles(runs)))
                 (section(&tables::failures(runs)))
                 h2 { (options.title) }
-                @if options.rows.iter().any(|(_, cells)| differ(cells)) { p { "The highlighted options differ between the runs." } }
+                @if options.rows.iter().any(|(_, cells)| differ(cells)) {
+                    p { "The highlighted options differ. A dash marks an option that a run did not use or record." }
+                }
                 (table(&options, true))
             }
         }
@@ -98,8 +100,6 @@ fn table(content: &Table, marks_differences: bool) -> Markup {
     } } }
 }
 
-/// An option that an earlier release did not record is no difference.
 fn differ(cells: &[String]) -> bool {
-    let mut recorded = cells.iter().filter(|cell| *cell != tables::MISSING);
-    recorded.next().is_some_and(|first| recorded.any(|cell| cell != first))
+    cells.iter().any(|cell| Some(cell) != cells.first())
 }

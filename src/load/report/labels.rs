@@ -81,7 +81,7 @@ pub(super) fn times_position(key: &str) -> usize {
 pub(super) fn setting(key: &str) -> (String, &str) {
     let (name, unit) = key.rsplit_once('_').filter(|(_, unit)| ["s", "ms", "bytes"].contains(unit)).unwrap_or((key, ""));
     let words = name.split('_').map(|word| match word {
-        "mqtt" => "MQTT",
+        "mqtt" => "protocol",
         "tls" => "TLS",
         "qos" => "QoS",
         "websocket" => "WebSocket",

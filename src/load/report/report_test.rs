@@ -91,6 +91,7 @@ fn runs_of_different_releases_and_scenarios_are_shown_side_by_side() {
     let parts = ["started not recorded 1970", "clients connected 20 -", "per second - 47,600", "FAILED: failover: 2 ack"];
     assert_contains(&text_report(&runs), &parts);
     assert_contains(&html_report(&runs), &[r#"<tr class="differs"><th scope="row">TLS</th><td>no</td><td>yes</td>"#]);
+    assert_contains(&html_report(&runs), &[r#"<tr class="differs"><th scope="row">QoS</th><td>-</td><td>1</td>"#]);
 }
 
 #[test]

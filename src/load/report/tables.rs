@@ -9,7 +9,7 @@ use super::labels;
 use crate::measure::units::show;
 
 /// The cell of a run that lacks the row.
-pub(super) const MISSING: &str = "-";
+const MISSING: &str = "-";
 const NOT_RECORDED: &str = "not recorded";
 
 /// A label and its value in one run.

@@ -339,8 +339,9 @@ impl<P> WorkerPool<P> {
                     }
                     done @ Report::Done(_) => return Ok(Some(done)),
                 },
-                _ = self.ticks.tick() => self.tick(),
                 () = tokio::time::sleep_until(until.into()) => return Ok(None),
+                // Last, so that ticks that take longer than their interval cannot delay the deadline.
+                _ = self.ticks.tick() => self.tick(),
             }
         }
     }
