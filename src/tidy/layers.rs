@@ -51,7 +51,7 @@ fn actor_folders_import_only_from_lower_layers() {
 #[test]
 fn client_actor_folders_import_only_from_lower_layers() {
     let layers = [
-        "buffers timer",
+        "assigned_id buffers timer",
         "diagnosis event_log reauthorize",
         "write",
         "deferred inbound",

@@ -24,6 +24,8 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::actor::client::Client;
+use crate::actor::findings::{Incident, Kind};
+use crate::actor::mailbox::clock;
 use crate::actor::mailbox::transport::ListenerName;
 use crate::actor::worker::hub::Local;
 use crate::config::TopicGrammar;
@@ -230,6 +232,8 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
                     local.node().metrics.own.tls_handshakes_failed_total.inc();
                     let (listener, address) = (&endpoint.listener.name, failed.peer.unwrap_or(peer));
                     crate::warn_limited!(HANDSHAKE, %listener, %address, %error, "refused a client");
+                    let cause = error.to_string();
+                    local.node().findings.record("", Incident::new(Kind::RefusedConnect, &cause, "", clock::wall_ms()));
                 }
                 None => tracing::debug!(%peer, %error, "a connection ended before MQTT began"),
             },

@@ -164,6 +164,9 @@ fn refusal_remedy(cause: &str) -> &'static str {
             "Check the device's user name and password against the password file or the authentication service."
         }
         _ if cause.contains("revoked") => "Give the device a new certificate, or remove the revocation.",
+        _ if cause.starts_with("TLS") => {
+            "Check that the device uses TLS, trusts the CA, and has a valid certificate if it needs one."
+        }
         _ if cause.contains("will") => "Allow the user to publish the Will's topic, or change that topic.",
         _ if cause.contains("too many failed") => "Correct the cause of the earlier refusals, and wait a few seconds.",
         _ if ["available", "busy", "moment", "the node was"].iter().any(|word| cause.to_lowercase().contains(word)) => {

@@ -114,6 +114,7 @@ pub struct Login {
 struct Subject {
     address: Option<bytestring::ByteString>,
     client_id: bytestring::ByteString,
+    is_id_assigned: bool,
     user_name: Option<bytestring::ByteString>,
     address_key: u64,
     /// Set if the client presents credentials that could be guessed by repeated attempts.
@@ -368,6 +369,7 @@ impl AuthService {
         let subject = Subject {
             address: address.map(|address| address.to_canonical().to_string().into()),
             client_id: request.client_id.clone(),
+            is_id_assigned: false,
             user_name: user_name.cloned(),
             address_key: self.keys.hash_one(network),
             user_key,
@@ -397,7 +399,8 @@ impl AuthService {
 
     fn note_refusal(&self, subject: &Subject, cause: &str) {
         let user = subject.user_name.as_deref().unwrap_or_default();
-        self.findings.record(&subject.client_id, Incident::new(Kind::RefusedConnect, cause, user, clock::wall_ms()));
+        let client_id: &str = if subject.is_id_assigned { "" } else { &subject.client_id };
+        self.findings.record(client_id, Incident::new(Kind::RefusedConnect, cause, user, clock::wall_ms()));
     }
 
     /// Records a refusal, and returns how long to delay the response.
@@ -421,6 +424,11 @@ impl Login {
     pub(crate) fn with_certificate(mut self, sha256: Option<Arc<str>>) -> Self {
         self.subject.certificate = sha256;
         self
+    }
+
+    /// Lists a refusal under no client id, because each attempt of this client gets another one.
+    pub(crate) fn mark_id_as_assigned(&mut self) {
+        self.subject.is_id_assigned = true;
     }
 
     /// Starts to authenticate a CONNECT or a re-authentication.

@@ -11,6 +11,7 @@ use crate::session::{Effect, Fault, FaultKind, Reports};
 use crate::telemetry::RateLimited;
 
 use super::Client;
+use super::assigned_id::is_assigned;
 
 /// A flood of denials must not rotate all other lines out of `event.log`.
 static DENIAL_LINES: RateLimited = RateLimited::with_burst(Duration::from_millis(10), 10_000);
@@ -37,6 +38,9 @@ const PACKET_TYPES: [&str; 16] = [
 
 impl Client {
     pub(super) fn note_finding(&self, client_id: &str, kind: Kind, cause: &str, subject: &str) {
+        // A refused client never learns its assigned id, and gets another one at each attempt.
+        let is_refused = matches!(kind, Kind::RefusedConnect | Kind::Banned) && self.identity.is_none();
+        let client_id = if is_refused && is_assigned(client_id, self.connection) { "" } else { client_id };
         self.local.node().findings.record(client_id, Incident::new(kind, cause, subject, self.now.wall_ms));
     }
 
@@ -101,13 +105,17 @@ impl Client {
             DecodeError::PacketTooLarge { max, .. } => {
                 (Kind::ClosedAtLimit, format!("larger than the maximum packet size of {max} bytes"))
             }
-            // The client id of a first CONNECT cannot be read, and the machine reports a second one.
+            DecodeError::UnsupportedProtocolVersion { .. } if self.machine.protocol().is_none() => {
+                (Kind::RefusedConnect, "the protocol name or version is not supported".to_owned())
+            }
+            // The machine reports a second CONNECT.
             DecodeError::UnsupportedProtocolVersion { .. } => return,
         };
         if self.machine.protocol().is_some() {
             let packet = bytes.first().and_then(|byte| PACKET_TYPES.get(usize::from(byte >> 4)));
             self.note_own(kind, &format!("{}: {rule}", packet.unwrap_or(&"WebSocket")));
-        } else if let Some(client_id) = codec::connect_client_id(bytes) {
+        } else {
+            let client_id = codec::connect_client_id(bytes).unwrap_or_default();
             self.note_finding(&client_id, Kind::RefusedConnect, &rule, "");
         }
     }

@@ -15,6 +15,7 @@
 //! | `close` | Ends the connection and closes the socket. |
 //! | `grammar` | Replaces some of these steps on a listener with KubeMQ's topic grammar. |
 
+mod assigned_id;
 mod buffers;
 mod close;
 mod connect;

@@ -8,6 +8,7 @@ use bytestring::ByteString;
 
 use crate::actor::auth::{Outcome, Reply, log_refusal};
 use crate::actor::client::Client;
+use crate::actor::client::assigned_id::is_assigned;
 use crate::actor::findings::Kind;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::mailbox::transport::PeerCertificate;
@@ -70,6 +71,9 @@ impl Client {
                     self.note_finding(&request.client_id, Kind::RefusedConnect, Refusal::BUSY.reason, "");
                     return self.apply_verdict(Verdict::Refuse(Refusal::BUSY));
                 };
+                if self.identity.is_none() && is_assigned(&request.client_id, self.connection) {
+                    login.mark_id_as_assigned();
+                }
                 let reply = login.begin(request);
                 self.connecting.login = Some(Box::new(login));
                 reply

@@ -15,7 +15,6 @@ mod startup;
 pub mod takeover;
 
 use crate::actor::auth::Login;
-use crate::replica::ConnectionRef;
 
 pub(super) use login::unrestricted;
 
@@ -65,11 +64,6 @@ impl Acceptance {
         }
         first
     }
-}
-
-/// The client id for a client that sent none. It is unique because the connection reference is.
-pub(super) fn assigned_client_id(connection: ConnectionRef) -> String {
-    format!("tmq_{:x}_{:x}_{:x}", connection.node & 0xFFFF_FFFF, connection.incarnation, connection.connection)
 }
 
 #[cfg(test)]

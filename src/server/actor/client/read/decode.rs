@@ -5,7 +5,8 @@ use std::time::Duration;
 use actix::Context;
 
 use crate::actor::client::Client;
-use crate::actor::client::connect::{TOO_MANY_LEVELS, assigned_client_id};
+use crate::actor::client::assigned_id::assigned_client_id;
+use crate::actor::client::connect::TOO_MANY_LEVELS;
 use crate::actor::findings::Kind;
 use crate::mqtt::{Packet, PublishRefusal, ReasonCode, codec};
 use crate::telemetry::RateLimited;
