@@ -107,7 +107,7 @@ fn write_counters(page: &mut String, metrics: &Metrics) -> fmt::Result {
         ("Connections", hivemq.connections_current.get()),
         ("PUBLISH in", metrics.received_count(IncomingPacket::Publish)),
         ("PUBLISH out", metrics.sent_count(OutgoingPacket::Publish)),
-        ("Dropped", metrics.addon_count(AddonCounter::Dropped)),
+        ("Dropped", metrics.addon_count(AddonCounter::Dropped) + metrics.removed_in_bulk.load(Ordering::Relaxed)),
         ("Expired", metrics.addon_count(AddonCounter::Expired)),
         ("Dead", metrics.dead_without_events.load(Ordering::Relaxed)),
     ];

@@ -40,6 +40,9 @@ pub struct Metrics {
     /// Dead messages without the broker's own events, as the console counts them. Only the status page shows it.
     #[doc(hidden)]
     pub dead_without_events: std::sync::atomic::AtomicI64,
+    /// Messages that were removed together from a queue. `dropped.count` does not include them.
+    #[doc(hidden)]
+    pub removed_in_bulk: std::sync::atomic::AtomicI64,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -83,6 +86,7 @@ impl Metrics {
             disk: DiskMetrics::register(&registry)?,
             damage: DamageMetrics::register(&registry)?,
             dead_without_events: 0.into(),
+            removed_in_bulk: 0.into(),
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),
@@ -217,6 +221,7 @@ impl Metrics {
     #[doc(hidden)]
     pub fn removed(&self, removal: &Removal) {
         self.count_removed(removal.reason, removal.messages);
+        self.removed_in_bulk.fetch_add(i64::try_from(removal.messages).unwrap_or(0), std::sync::atomic::Ordering::Relaxed);
     }
 
     #[doc(hidden)]
