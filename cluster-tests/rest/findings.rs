@@ -3,6 +3,8 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::api::{self, Api, refused};
@@ -60,6 +62,9 @@ async fn closed_connections_and_discarded_messages_are_listed_with_their_causes(
     listed(&api, "sleeper", "qos0-subscription", 1, "to a with QoS 0").await;
     assert!(client_command(&api, "check sleeper a").starts_with("Would not receive it. The subscription a matches, but"));
 
+    assert!(client_command(&api, "check sleeper $SYS/broker/uptime").contains("does not turn this topic on"));
+    assert!(client_command(&api, "check sleeper $queue/t").contains("No client can publish"));
+
     let mut first = connect(Options::v5("first").manual_ack()).await;
     let mut worker = connect(Options::v5("worker").manual_ack()).await;
     first.subscribe("$share/g/jobs", AtLeastOnce).await;
@@ -77,6 +82,23 @@ async fn closed_connections_and_discarded_messages_are_listed_with_their_causes(
     let marked = api.all("mqtt/clients?findings=true").await;
     assert!(marked.contains(&json!({"id": "first"})), "{marked:?}");
     assert!(client_command(&api, "list").contains("limit-exceeded, disconnected, qos0-subscription"));
+}
+
+#[tokio::test]
+async fn refusals_of_clients_without_an_id_share_one_row() {
+    let _permit = acquire(Weight::Node);
+    let node = api::node("");
+    let api = Api::of(&node);
+    // An unknown authentication method, and an unknown protocol version.
+    let with_method = &b"\x10\x11\0\x04MQTT\x05\x02\0\0\x04\x15\0\x01x\0\0"[..];
+    for connect in [with_method, with_method, b"\x10\x0C\0\x04MQTT\x09\x02\0\0\0\0"] {
+        let mut socket = TcpStream::connect(node.mqtt()).await.unwrap();
+        socket.write_all(connect).await.unwrap();
+        socket.read_to_end(&mut Vec::new()).await.unwrap();
+    }
+    let rows = api.all("mqtt/findings").await;
+    assert!(rows.len() == 1 && rows[0].to_string().contains("(no client id)"), "{rows:?}");
+    assert_eq!(rows[0]["findings"].as_array().unwrap().iter().filter_map(|it| it["count"].as_u64()).sum::<u64>(), 3);
 }
 
 #[tokio::test]

@@ -39,6 +39,12 @@ pub trait NodeControl: Send + Sync + 'static {
     /// The names and contents of this node's files in a diagnostic archive, without secrets. It
     /// may block.
     fn diagnostics(&self) -> Vec<(String, String)>;
+
+    /// Whether the configuration turns off the broker's own topics with this first level.
+    #[doc(hidden)]
+    fn is_topic_off(&self, _level: &str) -> bool {
+        false
+    }
 }
 
 impl Admin {

@@ -43,6 +43,13 @@ pub struct SysTopicsSettings {
     interval_s: u32,
 }
 
+impl SysTopicsSettings {
+    #[doc(hidden)]
+    pub fn is_enabled(&self) -> bool {
+        self.interval_s > 0
+    }
+}
+
 impl CustomSection for SysTopicsSettings {
     fn section() -> Section {
         let rules = [
@@ -62,7 +69,7 @@ impl CustomSection for SysTopicsSettings {
 
 /// Answers the publisher's requests, and publishes whenever this node leads the first shard.
 pub fn start(context: &ServiceContext, settings: SysTopicsSettings) {
-    if settings.interval_s == 0 {
+    if !settings.is_enabled() {
         return;
     }
     let (node, started_ms) = (Arc::clone(context.node()), clock::now().mono_ms);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::actor::ServerContext;
+use crate::addon::sections::{PresenceSettings, SparkplugSettings};
 use crate::admin::report::StatusReport;
 use crate::admin::{Answer, Command, Handler, handler};
 use crate::broker::admin::NodeAdmin;
@@ -13,6 +14,7 @@ use crate::broker::services::Parts;
 use crate::config::Config;
 use crate::edge::admin::{ClusterCommand, NodeControl};
 use crate::edge::rest::model::{ClusterWithZones, CommandResponse};
+use crate::sys_topics::SysTopicsSettings;
 use crate::telemetry::Metrics;
 
 /// Files about the process and its machine. None holds arguments or environment variables.
@@ -35,6 +37,22 @@ impl Control {
 impl NodeControl for Control {
     fn status(&self) -> StatusReport {
         self.admin.status()
+    }
+
+    fn is_topic_off(&self, level: &str) -> bool {
+        let Some(config) = &self.config else { return false };
+        let addons = &config.loaded.settings.addons;
+        let is_on = match level {
+            "$SYS" => config.section().is_some_and(SysTopicsSettings::is_enabled),
+            "$presence" => config.section().is_some_and(|presence: &PresenceSettings| presence.enabled),
+            "$sparkplug" => config.section().is_some_and(|sparkplug: &SparkplugSettings| sparkplug.enabled),
+            "$client-events" => addons.lifecycle.enabled,
+            "$dropped" => addons.dropped,
+            "$expired" => addons.expired,
+            "$dead" => addons.dead,
+            _ => true,
+        };
+        !is_on
     }
 
     fn run(&self, command: ClusterCommand) -> BoxFuture<'static, Result<CommandResponse, String>> {

@@ -3,6 +3,8 @@
 use bytestring::ByteString;
 use troupemq_core::replica::ConnectionRef;
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
+use troupemq_server::actor::context::bridged_topics::is_brokers_own;
+use troupemq_server::actor::worker::inspection;
 use troupemq_session::auth::principal::Rule;
 use troupemq_session::auth::{Principal, Request as Login};
 use troupemq_session::kubemq;
@@ -110,6 +112,7 @@ impl Admin {
                 is_connected: session.connection.is_some(),
                 refuses_messages: !session.queue_head.discard_oldest && Condition::of_stored_queue(state, session).is_some(),
                 is_prevented: false,
+                refusal: None,
                 matching: matching.take(MATCHES_MAX).map(|(filter, record)| (filter.clone(), record.options.qos)).collect(),
             };
             Some((session.connection, session.facts.username.clone(), situation))
@@ -119,23 +122,50 @@ impl Admin {
             CheckedActivity::Publish => self.node.settings.prevented.is_inbound(&asked.filter, id),
             CheckedActivity::Subscribe => self.node.settings.prevented.is_outbound(&asked.filter, id),
         };
+        situation.refusal = self.refusal_of(request, &asked.filter);
         let user = request.username.as_deref().filter(|name| !name.is_empty()).or(own_user.as_deref());
-        let live = match connection.filter(|_| user == own_user.as_deref()) {
+        let live: Option<CheckResponse> = match connection.filter(|_| user == own_user.as_deref()) {
             Some(connection) => {
                 self.ask(connection.node, &Request::CheckPermission(connection, request.clone()), TIMEOUT).await?
             }
             None => None,
         };
+        situation.refuses_messages |= live.as_ref().is_some_and(|live| live.succeeds == Some(false));
         let answer = live.map_or_else(|| decide(self.stored_principal(id, user).as_ref(), request), Ok)?;
         Ok(topic_check::complete(request, &situation, answer))
     }
 
-    /// `None` if the connection has ended.
+    /// Why the broker accepts no such message, whatever the permissions are.
+    fn refusal_of(&self, request: &CheckRequest, topic: &str) -> Option<&'static str> {
+        let settings = &self.node.settings.session;
+        let is_reserved = topic_name::is_reserved(topic) && !self.node.bridged_topics.contains(topic);
+        if request.activity == CheckedActivity::Subscribe {
+            if is_reserved && topic.split('/').next().is_some_and(|level| self.control.is_topic_off(level)) {
+                return Some("The broker publishes nothing there, because its configuration does not turn this topic on.");
+            }
+            let is_own = is_brokers_own(topic) || ["$presence", "$sparkplug/"].iter().any(|prefix| topic.starts_with(prefix));
+            (is_reserved && !is_own && topic_name::is_valid(topic))
+                .then_some("No client can publish to this topic, because it begins with $.")
+        } else if is_reserved && !topic.starts_with("$reply/") {
+            Some("Topics that begin with $ are reserved for the broker.")
+        } else if topic.len() > usize::from(settings.max_topic_length) {
+            Some("The topic is longer than restrictions/max-topic-length.")
+        } else if request.retain && !settings.retained_messages {
+            Some("Retained messages are turned off.")
+        } else {
+            None
+        }
+    }
+
+    /// `None` if the connection has ended. `succeeds` is false if its in-memory queue refuses messages.
     pub(in crate::admin) async fn check_local_permission(
         &self,
         connection: ConnectionRef,
         request: &CheckRequest,
     ) -> Result<Option<CheckResponse>, ApiError> {
-        self.inspect(connection).await.map(|view| decide(Some(&view.principal), request)).transpose()
+        let Some(view) = self.inspect(connection).await else { return Ok(None) };
+        let queued = inspection::queue(&self.node, connection.connection, 0, false).await.len;
+        let is_full = !self.node.settings.queue.discard_oldest && Condition::of_memory_queue(&self.node, queued).is_some();
+        Ok(Some(CheckResponse { succeeds: is_full.then_some(false), ..decide(Some(&view.principal), request)? }))
     }
 }

@@ -110,7 +110,8 @@ impl Admin {
         }
     }
 
-    /// Adds the conditions that the replicas show. Returns the connected clients with the longest stored queues.
+    /// Adds the conditions that the replicas show. Returns the connected clients with the longest stored queues, and then
+    /// subscribers with in-memory queues, because a node does not list such a queue while all its messages are in flight.
     async fn survey_sessions(&self, survey: &mut Survey) -> Vec<String> {
         let now = Timestamp::now();
         let read = |state: &State, after: Option<&str>| {
@@ -121,16 +122,21 @@ impl Admin {
                 let qos0 =
                     qos0.map(|it| (it, disconnected_at(state, session).unwrap_or(Timestamp(session.facts.connected_at_ms))));
                 let backlog = session.connection.map_or(0, |_| session.queue.entries.len());
-                (backlog > 0 || full.is_some() || qos0.is_some()).then_some((backlog, [full, qos0]))
+                let is_in_memory = !session.is_persistent() && session.subscriptions.values().next().is_some();
+                (backlog > 0 || is_in_memory || full.is_some() || qos0.is_some()).then_some((backlog, is_in_memory, [full, qos0]))
             })
         };
         let mut backlogged = Vec::new();
+        let mut in_memory = Vec::new();
         let mut scan = Scan::new(self, str::cmp, None, read);
         // A replica is unavailable only while the node starts or stops.
         while let Ok(Some(found)) = scan.next().await {
-            for (client, (backlog, conditions)) in found {
+            for (client, (backlog, is_in_memory, conditions)) in found {
                 let id = ShownId::of(&client);
                 conditions.iter().flatten().for_each(|(condition, at)| survey.add(id.clone(), condition, *at));
+                if is_in_memory && id.is_exact && in_memory.len() < INSPECTED_MAX {
+                    in_memory.push(id.text.clone());
+                }
                 backlogged.extend((backlog > 0 && id.is_exact).then_some((Reverse(backlog), id.text)));
             }
             if backlogged.len() > INSPECTED_MAX {
@@ -139,7 +145,7 @@ impl Admin {
                 survey.mark_truncated(FindingKind::NotAcknowledging);
             }
         }
-        backlogged.into_iter().map(|(_, id)| id).collect()
+        backlogged.into_iter().map(|(_, id)| id).chain(in_memory).take(INSPECTED_MAX).collect()
     }
 
     /// The conditions that only this node knows, of the given clients and of those with the fullest in-memory queues.

@@ -9,17 +9,21 @@ use crate::rest::model::{CheckRequest, CheckResponse, CheckedActivity};
 pub(super) struct Situation {
     pub(super) has_session: bool,
     pub(super) is_connected: bool,
-    /// The stored queue is full, and keeps its oldest messages.
+    /// The queue is full, and keeps its oldest messages.
     pub(super) refuses_messages: bool,
     /// A rule of `<prevented-messages>` matches.
     pub(super) is_prevented: bool,
+    /// Why the broker accepts no such message from anyone.
+    pub(super) refusal: Option<&'static str>,
     pub(super) matching: Vec<(SubscriptionFilter, QoS)>,
 }
 
 /// Adds the answer to the result of the permission check.
 pub(super) fn complete(request: &CheckRequest, situation: &Situation, permission: CheckResponse) -> CheckResponse {
     let is_publish = request.activity == CheckedActivity::Publish;
-    let outcome = if situation.is_prevented {
+    let outcome = if let Some(refusal) = situation.refusal {
+        Err(refusal.to_owned())
+    } else if situation.is_prevented {
         Err("A rule of <prevented-messages> discards it.".to_owned())
     } else if is_publish {
         Ok(String::new())
@@ -100,6 +104,7 @@ mod tests {
             (Situation { refuses_messages: true, ..stored() }, Some(true), Some(false), "queue is full"),
             (Situation { is_prevented: true, ..stored() }, Some(true), Some(false), "prevented-messages"),
             (stored(), Some(true), Some(true), "a/# matches. The client is offline"),
+            (Situation { refusal: Some("Too long."), ..stored() }, Some(true), Some(false), "Too long."),
             (stored(), Some(false), Some(false), "Detail."),
             (stored(), None, None, "Detail."),
         ] {
