@@ -175,7 +175,13 @@ fn announce(broker: &Broker, config: &Config, began: Instant) {
     if let Some(listener) = broker.listeners().iter().find(|listener| listener.kind == "TCP Listener") {
         let address = reachable(listener.address);
         let user = if config.has_authenticator() { " -u NAME -P PASSWORD" } else { "" };
-        let topic = if config.loaded.settings.addons.lifecycle.enabled { "$client-events/#" } else { "#" };
+        let topic = if config.has_authenticator() {
+            "TOPIC"
+        } else if config.loaded.settings.addons.lifecycle.enabled {
+            "$client-events/#"
+        } else {
+            "#"
+        };
         println!("Try: mosquitto_sub -h {} -p {}{user} -V 5 -t '{topic}' -v", address.ip(), address.port());
     }
 }

@@ -153,7 +153,8 @@ fn describe(it: Diagnosis) -> String {
     let mut parts: Vec<String> = it.findings.iter().map(finding).collect();
     if parts.is_empty() {
         parts.push(
-            "No problem is known for this client id. `troupemq client check` tells whether it subscribes to a topic.".to_owned(),
+            "No problem is known for this client id. `troupemq client check` tells whether it would receive a message."
+                .to_owned(),
         );
     }
     parts.extend(gaps(&it.missing_nodes, it.evicted_clients));

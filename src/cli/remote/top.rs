@@ -134,6 +134,8 @@ fn frame(url: &str, State { overview, failovers, attention, missing_nodes }: &St
         Health::Degraded => "DEGRADED",
         Health::Down => "DOWN",
     };
+    let is_healthy = matches!(overview.health, Health::Healthy);
+    let summary = attention.first().filter(|_| is_healthy).map_or(summary, |first| &first.message);
     let mut lines = vec![format!("{node} at {url}, {}", time(Timestamp::now())), format!("{health}: {summary}")];
     lines.extend(overview.warnings.iter().map(|warning| format!("warning: {warning}")));
     for Attention { message, names } in attention {
