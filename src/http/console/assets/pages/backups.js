@@ -76,7 +76,7 @@ function scheduleNotice(schedule) {
     {},
     overdue && h("b", {}, "Overdue. "),
     failReason && `The last attempt failed: ${format.visible(failReason)}. `,
-    `The schedule makes a backup every ${format.duration(intervalSeconds * 1000)} and keeps ${keep}. `,
+    `The schedule makes a backup every ${intervalSeconds === 86_400 ? "day" : format.duration(intervalSeconds * 1000)} and keeps ${keep}. `,
     lastGoodAt && ["The last good one is from ", time(lastGoodAt), ". "],
     Date.parse(nextAt) > api.now() ? ["The next is at ", time(nextAt), "."] : "The next is due now.",
   ));

@@ -18,7 +18,7 @@ export default function node(context) {
     if (!found?.reading) return found && tiles([["State", format.words(found.state), "It does not report its load"]]);
     const { uptimeSeconds, memoryBytes, diskFreeBytes, diskSizeBytes, overloadLevel } = found.reading;
     return tiles([
-      ["State", format.words(found.state), `Started ${format.duration(uptimeSeconds * 1000)} ago`],
+      ["State", format.words(found.state), `Uptime ${format.duration(uptimeSeconds * 1000)}`],
       ["Clients", h("a", { href: href("clients", { node: name }) }, format.number(found.connections))],
       ["CPU", cpu(overview, name), "100 % is one core"],
       ["Memory", memoryBytes ? format.bytes(memoryBytes) : "–"],

@@ -46,7 +46,7 @@ export default function users(context) {
         ["State", (user) => (user.enabled ? badge("good", "Enabled") : badge("warn", "Disabled")), context.operator ? "minor" : undefined],
         ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–")), "minor"],
         ["Client ids", (user) => (user.clientIds ? code(user.clientIds.join(", ")) : dim("Any")), "minor"],
-        ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ") || "Certificate or token", "minor"],
+        ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ").replace("256, SCRAM-SHA-512", "256/512") || "Certificate or token", "minor"],
         context.operator && ["Actions", (user) => [editAction(context, user, ids, then, show), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
       ], none, { name: "users", path: "access/users", query: { search } }),
       pager("users", context.query, list.next),
