@@ -391,7 +391,14 @@ fn old_program() -> PathBuf {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_cluster_of_the_release_before_is_rolled_under_load() {
-    roll_under_load(&mut Trio::new(Weight::Cluster, |_| {}), async |_| {}).await;
+    roll_under_load(&mut Trio::new(Weight::Cluster, |_| {}), async |_| {}, 0).await;
+}
+
+/// For releases from node protocol 7 on.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
+async fn a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed() {
+    roll_under_load(&mut Trio::new(Weight::Cluster, |_| {}), async |_| {}, 6).await;
 }
 
 /// For releases from node protocol 6 on.
@@ -406,7 +413,7 @@ async fn a_cluster_with_connectors_and_channels_is_rolled_under_load() {
         upgrade_services::fill_first_half(trio).await;
         upgrade_services::fill_second_half(trio).await;
     };
-    roll_under_load(&mut trio, fill).await;
+    roll_under_load(&mut trio, fill, 0).await;
     receiver.listen();
     upgrade_records::served(&trio, 0).await;
     upgrade_services::served(&trio, &receiver).await;
@@ -414,7 +421,8 @@ async fn a_cluster_with_connectors_and_channels_is_rolled_under_load() {
 
 /// Upgrades a cluster of a release node by node under load, which continues until the cluster
 /// version has risen. `make test-upgrade` builds the releases and runs the tests that call this.
-async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio)) {
+/// The nodes are killed in turn, `kills` times with one new node and `kills` times with two.
+async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), kills: usize) {
     let old = old_program();
     trio.nodes.iter_mut().for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
@@ -457,6 +465,14 @@ async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio)) {
         node.launch();
         trio.wait_ready_one(index);
         println!("node {index} rolled");
+        let is_mixed = trio.nodes.iter().any(|node| node.program.is_some());
+        for victim in (0..trio.nodes.len()).cycle().take(if is_mixed { kills } else { 0 }) {
+            trio.nodes[victim].kill();
+            wait_traffic(&format!("while node {victim} is down"));
+            trio.nodes[victim].launch();
+            trio.wait_ready_one(victim);
+            wait_traffic(&format!("after node {victim} has returned"));
+        }
     }
     wait::until("the cluster version is raised", VERSION_RAISED, || {
         trio.nodes.iter().any(|node| node.stderr().contains("raising the cluster version")).then_some(())

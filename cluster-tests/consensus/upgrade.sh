@@ -57,8 +57,11 @@ for release in "$@"; do
         build "$commit" "$program"
     fi
     echo "Upgrading from $release"
+    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
+        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
+            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed
     # A release with the fixture of node protocol 6 has connectors and KubeMQ's patterns.
-    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-6" 2>/dev/null; then
+    elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-6" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load
     else
         run "$program" cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load \
