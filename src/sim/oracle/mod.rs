@@ -287,6 +287,9 @@ impl Oracle {
     pub fn node_is_stale(&mut self, node: usize, now_ms: u64) {
         self.stale_ms[node] = now_ms;
         self.wills.node_is_stale(node, now_ms);
+        if let Some(check) = &mut self.responsiveness {
+            check.paused(node, now_ms);
+        }
     }
 
     /// Records that a node reads from its clients in the step that began at `since_ms`.

@@ -9,6 +9,8 @@ const PROMPT_MS_MAX: u64 = 1_000;
 /// A node is paused after 2 s, and closes its clients about 5 s later. If it catches up in between, that
 /// time begins anew, which a request may see once.
 const OWN_CLIENT_MS_MAX: u64 = 9_000;
+/// A node that keeps up as a follower while its own commands wait is paused later. It has this long from then.
+const PAUSED_MS_MAX: u64 = 6_000;
 
 /// A request that has no response yet.
 #[derive(Debug, Clone, Copy)]
@@ -26,11 +28,19 @@ pub(super) struct Responsiveness {
     delayed_ms: Option<u64>,
     /// When a slow node last served again after a pause.
     resumed_ms: u64,
+    /// When a slow node was first paused.
+    paused_ms: Option<u64>,
 }
 
 impl Responsiveness {
     pub(super) fn new(slow: Vec<usize>, since_ms: u64) -> Self {
-        Self { slow, since_ms, delayed_ms: None, resumed_ms: 0 }
+        Self { slow, since_ms, delayed_ms: None, resumed_ms: 0, paused_ms: None }
+    }
+
+    pub(super) fn paused(&mut self, node: usize, now_ms: u64) {
+        if self.slow.contains(&node) {
+            self.paused_ms.get_or_insert(now_ms);
+        }
     }
 
     pub(super) fn resumed(&mut self, node: usize, now_ms: u64) {
@@ -45,7 +55,8 @@ impl Responsiveness {
         let waits = || format!("a {} has waited {waited_ms} ms on node {node}", request.packet);
         let slow = &self.slow;
         if slow.contains(&node) {
-            if now_ms - self.resumed_ms.clamp(began_ms, began_ms + OWN_CLIENT_MS_MAX) > OWN_CLIENT_MS_MAX {
+            let is_due = self.paused_ms.is_none_or(|paused_ms| now_ms > paused_ms + PAUSED_MS_MAX);
+            if is_due && now_ms - self.resumed_ms.clamp(began_ms, began_ms + OWN_CLIENT_MS_MAX) > OWN_CLIENT_MS_MAX {
                 return Err(format!("{}, which stays behind but does not close its clients", waits()));
             }
         } else if waited_ms > PROMPT_MS_MAX {
@@ -90,6 +101,8 @@ mod tests {
         let mut check = Responsiveness::new(vec![2], 10_000);
         assert!(waits(&mut check, 2, 10_100, 18_000) && !waits(&mut check, 2, 10_100, 19_200));
         assert!(check.closed_by(2).is_ok());
+        check.paused(2, 14_500);
+        assert!(waits(&mut check, 2, 10_100, 20_400) && !waits(&mut check, 2, 10_100, 20_600), "a late pause");
         check.resumed(2, 15_000);
         assert!(waits(&mut check, 2, 10_100, 23_900) && !waits(&mut check, 2, 10_100, 24_100));
         check.resumed(2, 23_000);
