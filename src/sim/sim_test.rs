@@ -106,8 +106,7 @@ macro_rules! injected_fault_tests {
 injected_fault_tests! {
     power_cuts_expose_unflushed_entries_and_votes: PowerCuts finds AcknowledgeBeforeFlush, VoteNotPersisted;
     isolation_exposes_early_acknowledgements_and_wrong_wills: Isolation finds PubackBeforeStored, NodeDownNotProposed, WillStaysDue;
-    transfers_expose_events_that_are_consumed_twice: Transfers finds TakePositionNotChecked;
-    short_cuts_expose_resends_that_take_effect_twice: ShortCuts finds ResendAppliedAgain;
+    transfers_expose_events_and_resends_that_take_effect_twice: Transfers finds TakePositionNotChecked, ResendAppliedAgain;
     snapshots_expose_messages_missing_from_queues: Snapshots finds SnapshotWithoutQueues, ExpiryNotTold;
     a_lagging_node_exposes_early_subacks_and_qos_2_duplicates: LaggingNode finds SubackNotVisible, Qos2IdentifierNotStored;
 }
