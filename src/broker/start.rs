@@ -156,7 +156,7 @@ impl<'a> Startup<'a> {
         node.connect_cluster(cluster.clone());
         // Repeat the leadership events that fired before the cluster handle was connected.
         for shard in (0..cluster.shards()).map(ShardId) {
-            hooks.leadership(shard, cluster.leads(shard));
+            report_leadership(|| cluster.leads(shard), |leads| hooks.leadership(shard, leads));
         }
         Ok(cluster)
     }
@@ -204,6 +204,18 @@ impl<'a> Startup<'a> {
         health.set_listeners(broker.listeners.clone());
         broker.admin = open_admin(&broker.runtime, self.data.to_owned(), Arc::clone(admin)).await?;
         Ok(())
+    }
+}
+
+/// The cluster's thread may report a change meanwhile. The older value must not be the last one reported, because the
+/// shard's dispatchers and outbox consumer would then stay stopped on its leader.
+fn report_leadership(leads: impl Fn() -> bool, mut report: impl FnMut(bool)) {
+    loop {
+        let reported = leads();
+        report(reported);
+        if leads() == reported {
+            return;
+        }
     }
 }
 
@@ -345,4 +357,23 @@ async fn on_arbiter<T: Send + 'static>(
     let arbiter = arbiters.get(number % arbiters.len().max(1)).ok_or(BrokerError::Stopped)?;
     arbiter.spawn_fn(move || drop(sender.send(make())));
     receiver.await.map_err(|_| BrokerError::Stopped)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn an_election_during_the_report_of_leadership_is_reported_last() {
+        let leads = Cell::new(false);
+        let mut reports = Vec::new();
+        let win_and_report = |reported| {
+            leads.set(true);
+            reports.push(reported);
+        };
+        report_leadership(|| leads.get(), win_and_report);
+        assert_eq!(reports, [false, true]);
+    }
 }
