@@ -50,7 +50,7 @@ pub(crate) fn restrict(data: &Path) {
 fn is_storage(name: &str) -> bool {
     let names =
         [file_log::DIRECTORY, crate::wal::DIRECTORY, "state", identity::FILE_NAME, flushed_mark::FILE_NAME, ballast::FILE_NAME];
-    names.contains(&name) || name == LOCK_FILE || name.starts_with(ASIDE_PREFIX)
+    names.contains(&name) || [LOCK_FILE, crate::wal::SUMMARY_FILE].contains(&name) || name.starts_with(ASIDE_PREFIX)
 }
 
 /// Returns whether `path` is closed to others, which also protects everything below it.
