@@ -75,15 +75,16 @@ fn topics(shard: u16) -> impl Iterator<Item = (usize, String)> {
     topics.filter(move |(_, topic)| ShardId::of(topic, SHARDS) == ShardId(shard)).take(200)
 }
 
-/// The table with a retained message of the shard, and its offset.
-fn find_in_table(node: &Node, shard: u16) -> Option<(PathBuf, u64)> {
-    let (number, _) = topics(shard).nth(30)?;
+/// The tables with a retained message of the shard, and its offsets. Some of them may be obsolete.
+fn find_in_tables(node: &Node, shard: u16) -> Vec<(PathBuf, u64)> {
+    let (number, _) = topics(shard).nth(30).unwrap();
     let tables =
         tree(&node.data().join("state")).into_iter().filter(|path| path.parent().is_some_and(|it| it.ends_with("tables")));
-    tables.into_iter().find_map(|path| {
+    let find = |path: PathBuf| {
         let at = memchr::memmem::find(&fs::read(&path).ok()?, &payload(number, 16))?;
         Some((path, at as u64))
-    })
+    };
+    tables.filter_map(find).collect()
 }
 
 #[tokio::test]
@@ -96,12 +97,14 @@ async fn damaged_state_in_different_shards_of_two_nodes_is_refilled() {
     }
     client.disconnect().await;
     for (node, shard) in trio.nodes[1..].iter().zip(0..) {
-        wait::until("the idle node has written a table", 3 * SOON, || find_in_table(node, shard));
+        wait::until("the idle node has written a table", 3 * SOON, || find_in_tables(node, shard).pop());
     }
     for (node, shard) in trio.nodes[1..].iter_mut().zip(0..) {
-        node.kill();
-        let (table, at) = find_in_table(node, shard).unwrap();
-        fs::File::options().write(true).open(table).unwrap().write_all_at(b"x", at).unwrap();
+        // After a kill, the next start would delete a table that was still being written.
+        assert!(node.stop().success());
+        for (table, at) in find_in_tables(node, shard) {
+            fs::File::options().write(true).open(table).unwrap().write_all_at(b"x", at).unwrap();
+        }
     }
     trio.nodes[1..].iter_mut().for_each(Node::launch);
     trio.wait_ready();

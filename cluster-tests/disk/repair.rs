@@ -138,6 +138,11 @@ async fn a_shared_subscription_gets_its_qos_2_backlog_although_each_node_has_dam
     let mut member = Client::connect(trio.mqtt(0), &consumer("member")).await;
     member.subscribe("$share/workers/jobs", QoS::ExactlyOnce).await;
     member.disconnect().await;
+    // A message that is still assigned to the member would return to the end of the queue. A later SUBACK from the same
+    // shard shows that all nodes know of the disconnect.
+    let shard = ShardId::of("member", SHARDS);
+    let later = (0..).map(|number| format!("later-{number}")).find(|id| ShardId::of(id, SHARDS) == shard);
+    create_session(trio.mqtt(0), &later.unwrap()).await;
     fill(&trio.nodes[0], &[("jobs", LARGE, QoS::ExactlyOnce)]).await;
     wait_until_retired(&trio.nodes).await;
     trio.nodes.iter().enumerate().for_each(|(index, node)| flip(node, 135 + index, LARGE));
