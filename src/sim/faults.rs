@@ -457,6 +457,10 @@ impl World {
             self.faults.spared = self.rng.random_range(0..self.nodes.len());
         }
         let spared = self.faults.spared;
+        // A node that is away has no copy of the newest messages.
+        if !self.nodes[spared].is_ready() {
+            return;
+        }
         self.fault(if whole_segment { "segments lost" } else { "bits flipped" }, format_args!("all but node {spared}"));
         for node in self.nodes.iter().filter(|node| node.index != spared) {
             self.oracle.coverage.add("records damaged", node.disk.damage(&mut self.rng, whole_segment));

@@ -150,7 +150,7 @@ impl Caller {
 
     /// Sends the chunks one by one, each after the previous one is acknowledged. Returns their
     /// number.
-    async fn send_chunks(&self, transfer: u64, reader: &mut ChunkReader) -> Result<u32, RPCError<TypeConfig>> {
+    async fn send_chunks(&self, transfer: u64, index: u64, reader: &mut ChunkReader) -> Result<u32, RPCError<TypeConfig>> {
         let mut ordinal = 0;
         let mut progress = Progress::default();
         tracing::info!(group = group_name(self.group), to = self.target, "sending snapshot");
@@ -163,7 +163,12 @@ impl Caller {
                     tracing::info!(group = group_name(self.group), to = self.target, %progress, "snapshot sent; waiting for the peer to install it");
                     return Ok(ordinal);
                 }
-                Err(error) => return Err(NetworkError::new(&error).into()),
+                Err(error) => {
+                    if let Some(applied) = &self.applied {
+                        applied.unreadable_snapshots.lock().insert(self.target, index);
+                    }
+                    return Err(NetworkError::new(&error).into());
+                }
             };
             let last = records.is_empty();
             let bytes = records.iter().map(|(key, value)| key.len() + value.len()).sum();
@@ -210,7 +215,7 @@ impl Caller {
         };
         self.offer(&meta).await?;
         // The reader holds the log, so it must exist until the peer has installed the snapshot.
-        let chunks = self.send_chunks(transfer, &mut reader).await?;
+        let chunks = self.send_chunks(transfer, meta.last_log_id.map_or(0, |id| id.index()), &mut reader).await?;
         let end = Request::SnapshotEnd { transfer, chunks, vote, meta };
         match self.call(RPCTypes::InstallSnapshot, end, SNAPSHOT_INSTALL_TIMEOUT).await? {
             Response::Snapshot(response) => Ok(response),

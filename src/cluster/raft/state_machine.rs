@@ -1,5 +1,6 @@
 //! openraft's state machine over a `Machine` (a shard or `meta`) and its `storage::StateStore`.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -124,6 +125,8 @@ pub struct AppliedState {
     needs_snapshot: AtomicBool,
     /// Set by a leader's client when a follower answers that it needs a snapshot.
     pub(crate) is_snapshot_wanted: AtomicBool,
+    /// By peer, the index of the last snapshot that this replica could not read for it.
+    pub(crate) unreadable_snapshots: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// A replica that applies nothing until this is dropped.
@@ -341,6 +344,7 @@ impl StateMachine {
             succession,
             needs_snapshot: is_dropped.into(),
             is_snapshot_wanted: false.into(),
+            unreadable_snapshots: Mutex::default(),
         };
         Ok(Self { state: Arc::new(state), log, serving })
     }

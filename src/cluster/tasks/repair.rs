@@ -1,7 +1,8 @@
 //! Repairs the damaged messages that reads have found, from this node's memory or from a peer's copy.
 //!
 //! A message is given up only when every other member has answered that it has no good copy. Silence proves
-//! nothing, so the message and its delivery wait for a member that is away.
+//! nothing, so the message and its delivery wait for a member that is away. They also wait for a member that is
+//! behind, because its log may hold the message.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,6 +78,22 @@ struct Open {
     denials: usize,
 }
 
+/// What this replica knows of a peer that is behind it.
+struct PeerProgress {
+    applied: u64,
+    /// The last entry that the peer is known to have. `None` unless this replica leads.
+    matched: Option<u64>,
+    /// The index of the last snapshot for the peer that failed on damage here, or 0.
+    unreadable_snapshot: u64,
+}
+
+impl PeerProgress {
+    /// If not, the peer waits for a snapshot, which this replica can send only once the message is given up.
+    fn can_catch_up(&self) -> bool {
+        self.matched.is_none_or(|matched| self.applied < matched) || self.applied >= self.unreadable_snapshot
+    }
+}
+
 impl Replica<'_> {
     /// Handles all known damage once. Returns whether some was repaired or given up.
     async fn round(&self) -> std::io::Result<bool> {
@@ -135,6 +152,7 @@ impl Replica<'_> {
             if copies.is_empty() {
                 return Ok(false);
             }
+            let can_catch_up = self.progress_of(peer, applied).can_catch_up();
             let (mut values, mut repaired) = (Vec::new(), BTreeSet::new());
             for (asked, copy) in open.iter_mut().skip(next).zip(&copies) {
                 next += 1;
@@ -152,6 +170,8 @@ impl Replica<'_> {
                     MessageCopy::Absent if applied >= own_applied => {}
                     // The peer has yet to make the event, from a copy that may be good.
                     MessageCopy::Absent if matches!(asked.wanted, Wanted::Event { .. }) && votes => {}
+                    // The message may be in a log entry that the peer has yet to apply, as after a power loss.
+                    MessageCopy::Absent if can_catch_up => {}
                     MessageCopy::Absent | MessageCopy::Damaged => asked.denials += 1,
                 }
             }
@@ -160,6 +180,13 @@ impl Replica<'_> {
             next -= repaired.len();
         }
         Ok(true)
+    }
+
+    fn progress_of(&self, peer: NodeId, applied: u64) -> PeerProgress {
+        let replication = self.group.metrics().replication;
+        let matched = replication.map(|peers| peers.get(&peer).copied().flatten().map_or(0, |id| id.index()));
+        let unreadable_snapshot = self.group.applied_state().unreadable_snapshots.lock().get(&peer).copied().unwrap_or(0);
+        PeerProgress { applied, matched, unreadable_snapshot }
     }
 
     /// Returns the keys of the records that were repaired. A copy that does not match belongs to a later message with that key.
@@ -237,5 +264,24 @@ impl Replica<'_> {
         }
         let outcome = self.shard.submitter.submit(command, &self.group.view(), None).map_err(std::io::Error::other)?;
         outcome.await.map_err(std::io::Error::other)?.map(drop).map_err(std::io::Error::other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_is_behind_is_waited_for_unless_it_needs_a_snapshot_of_the_damaged_replica() {
+        for (applied, matched, unreadable_snapshot, expected, case) in [
+            (5, None, 20, true, "only the leader can tell"),
+            (5, Some(0), 0, true, "a new leader is still probing"),
+            (5, Some(9), 20, true, "it has entries to apply"),
+            (25, Some(25), 20, true, "it has received a later snapshot"),
+            (9, Some(9), 20, false, "it has applied its log"),
+            (0, Some(0), 20, false, "it is empty"),
+        ] {
+            assert_eq!(PeerProgress { applied, matched, unreadable_snapshot }.can_catch_up(), expected, "{case}");
+        }
     }
 }
