@@ -20,7 +20,8 @@ pub(crate) struct Control {
     write_off: AtomicBool,
     wrote: AtomicBool,
     was_read: AtomicBool,
-    idle_s: AtomicU32,
+    since_write_s: AtomicU32,
+    since_read_s: AtomicU32,
     /// Seconds since an unanswered ping, or 0 if there is none.
     unanswered_s: AtomicU32,
     ping_due: AtomicBool,
@@ -70,7 +71,12 @@ impl Control {
         self.dead.store(false, Ordering::Relaxed);
         self.ping_due.store(false, Ordering::Relaxed);
         self.unanswered_s.store(0, Ordering::Relaxed);
-        self.idle_s.store(0, Ordering::Relaxed);
+        self.reset_idle_times();
+    }
+
+    fn reset_idle_times(&self) {
+        self.since_write_s.store(0, Ordering::Relaxed);
+        self.since_read_s.store(0, Ordering::Relaxed);
     }
 
     /// Advances the timers. Must be called once per second.
@@ -101,10 +107,13 @@ impl Control {
             }
             return;
         }
-        let idle = if self.wrote.swap(false, Ordering::Relaxed) { 0 } else { get(&self.idle_s) + 1 };
-        self.idle_s.store(idle, Ordering::Relaxed);
-        if idle >= half {
-            self.idle_s.store(0, Ordering::Relaxed);
+        let since_write_s = if self.wrote.swap(false, Ordering::Relaxed) { 0 } else { get(&self.since_write_s) + 1 };
+        let since_read_s = if was_read { 0 } else { get(&self.since_read_s) + 1 };
+        self.since_write_s.store(since_write_s, Ordering::Relaxed);
+        self.since_read_s.store(since_read_s, Ordering::Relaxed);
+        // Writes to a dead machine succeed until the socket's buffer is full, so only a read shows that the server is alive.
+        if since_write_s.max(since_read_s) >= half {
+            self.reset_idle_times();
             self.unanswered_s.store(1, Ordering::Relaxed);
             self.ping_due.store(true, Ordering::Relaxed);
             self.wake();
@@ -135,10 +144,22 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_writes_or_has_no_keep_alive_does_not_ping() {
+    fn a_publisher_notices_a_silent_server_although_its_writes_succeed() {
+        let control = Control::default();
+        for _ in 0..11 {
+            assert!(!control.is_dead());
+            control.note_written();
+            control.tick(10);
+        }
+        assert!(control.take_ping() && control.is_dead());
+    }
+
+    #[test]
+    fn a_connection_that_writes_and_reads_or_has_no_keep_alive_does_not_ping() {
         let (busy, never) = (Control::default(), Control::default());
         for _ in 0..100 {
             busy.note_written();
+            busy.note_read();
             busy.tick(4);
             never.tick(0);
             assert!(!busy.take_ping() && !never.take_ping() && !busy.is_dead());
