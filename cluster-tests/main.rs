@@ -13,6 +13,7 @@
 )]
 
 mod addons;
+mod authorization;
 mod backup;
 mod bridge;
 mod budget;
@@ -47,6 +48,7 @@ mod rest;
 mod sparkplug;
 mod sse;
 mod stories;
+mod tenants;
 mod transports;
 mod users;
 mod webhook;

@@ -206,6 +206,7 @@ fn two_nodes_with_one_name_are_reported_in_both_logs_and_the_first_is_not_distur
 fn settings_that_differ_are_reported_in_both_logs_and_by_status() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.nodes[2].config.addons = false;
+    trio.nodes[2].config.listener_options = "<mount-point>acme/</mount-point>".to_owned();
     trio.start_all();
     for node in [&trio.nodes[0], &trio.nodes[2]] {
         wait::until("the log says so", SOON, || {
@@ -221,6 +222,7 @@ fn settings_that_differ_are_reported_in_both_logs_and_by_status() {
     let line =
         "setting mqtt-addons/dropped-messages-topic/enabled is true on node1 and false on node3: use the same value on all nodes";
     assert!(status.contains(line), "{status}");
+    assert!(status.contains("setting listeners/mount-point is "), "{status}");
     assert!(!trio.nodes[0].stderr().contains("peer=\"node2\" a setting"), "node2 has the same");
 }
 

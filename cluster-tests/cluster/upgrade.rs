@@ -24,6 +24,7 @@ use crate::harness::script::{self, Finished};
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, program, repository, wait};
 use crate::rest::api::Api;
+use crate::http_auth::code;
 use crate::webhook::receiver::Receiver;
 
 /// A Will Delay Interval in seconds: longer than making the fixture takes, shorter than it is old when it is used.
@@ -417,6 +418,28 @@ async fn a_cluster_with_connectors_and_channels_is_rolled_under_load() {
     receiver.listen();
     upgrade_records::served(&trio, 0).await;
     upgrade_services::served(&trio, &receiver).await;
+}
+
+/// For releases before node protocol 8.
+#[tokio::test]
+#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
+async fn a_cluster_admits_tenants_only_when_all_nodes_are_upgraded() {
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    trio.nodes.iter_mut().for_each(|node| node.program = Some(old_program()));
+    trio.start_all();
+    for index in 0..3 {
+        let node = &mut trio.nodes[index];
+        assert!(node.stop().success());
+        node.program = None;
+        node.config.listener_options = "<mount-point>acme/</mount-point>".to_owned();
+        node.launch();
+        trio.wait_ready_one(index);
+        if index < 2 {
+            assert!(code(&trio.nodes[index], Options::v5("device")).await.is_error());
+        }
+    }
+    let connect = async || Client::try_connect(trio.mqtt(0), &Options::v5("device")).await.ok();
+    wait::until_async("the tenant is admitted", 3 * SOON, connect).await;
 }
 
 /// Upgrades a cluster of a release node by node under load, which continues until the cluster

@@ -3,7 +3,7 @@
 //! `manifest` maps each statement to its proofs. The checks of `normative.py` run against one node,
 //! a restricted node and three nodes. The other modules cover what those checks leave out.
 
-mod checks;
+pub mod checks;
 mod connect;
 mod flow;
 mod limited;

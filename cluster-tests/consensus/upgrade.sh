@@ -59,7 +59,8 @@ for release in "$@"; do
     echo "Upgrading from $release"
     if git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
-            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed
+            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
+            cluster::upgrade::a_cluster_admits_tenants_only_when_all_nodes_are_upgraded
     # A release with the fixture of node protocol 6 has connectors and KubeMQ's patterns.
     elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-6" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load

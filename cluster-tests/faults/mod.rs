@@ -25,7 +25,7 @@ pub mod net;
 mod overload;
 mod partitions;
 mod probes;
-mod random;
+pub mod random;
 mod resets;
 mod schedule;
 mod stalled_leadership;

@@ -94,6 +94,16 @@ impl Client {
         }
     }
 
+    /// Connects and subscribes to each filter with QoS 1, or panics.
+    pub async fn subscribed(address: SocketAddr, options: &Options, filters: &[&str]) -> Self {
+        let mut client = Self::connect(address, options).await;
+        for filter in filters {
+            let reason_code = client.subscribe(filter, QoS::AtLeastOnce).await;
+            assert!(!reason_code.is_error(), "{} cannot subscribe to {filter}: {reason_code:?}", options.client_id());
+        }
+        client
+    }
+
     pub async fn try_connect(address: SocketAddr, options: &Options) -> Result<Self, ConnectError> {
         Self::try_resume(address, options, Session::default()).await.map_err(|(error, _)| error)
     }
@@ -269,6 +279,16 @@ impl Client {
         async move { String::from_utf8_lossy(&message.await.payload).into_owned() }
     }
 
+    /// The topic and the payload of the next Application Message, as `mosquitto_sub -v` prints them.
+    #[track_caller]
+    pub fn line(&mut self) -> impl Future<Output = String> {
+        let message = self.message();
+        async move {
+            let message = message.await;
+            format!("{} {}", message.topic, String::from_utf8_lossy(&message.payload))
+        }
+    }
+
     /// Asserts that no message arrives for a short time.
     #[track_caller]
     pub fn nothing(&mut self) -> impl Future<Output = ()> {
@@ -364,6 +384,11 @@ impl Client {
         let Some(id) = self.start_publish(packet).await? else {
             return Ok(ReasonCode::Success);
         };
+        self.acknowledgement(id).await
+    }
+
+    /// Waits until the exchange of a PUBLISH is complete, and returns its Reason Code.
+    pub async fn acknowledgement(&mut self, id: PacketId) -> Result<ReasonCode, Gone> {
         let deadline = Instant::now() + self.patience;
         loop {
             if let Some(reason_code) = self.session.acknowledged.remove(&id) {

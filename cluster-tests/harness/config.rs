@@ -16,6 +16,8 @@ pub struct Config {
     pub cluster_xml: Option<String>,
     /// Set if the node has its own address instead of loopback.
     pub hosts: Option<Hosts>,
+    /// Extra elements inside each of the default listeners.
+    pub listener_options: String,
     /// Extra elements inside `<listeners>`, after the default ones.
     pub listeners: String,
     /// Elements inside `<mqtt>`.
@@ -66,7 +68,7 @@ pub struct ClusterConfig {
 
 /// Turns off the connect rate limit, since tests connect in bursts. Tests of that limit add their
 /// own listeners.
-const ANY_RATE: &str = "<connect-overload-protection><enabled>false</enabled></connect-overload-protection>";
+pub const ANY_RATE: &str = "<connect-overload-protection><enabled>false</enabled></connect-overload-protection>";
 
 /// The default number of shards, so that each of three nodes leads one.
 pub const SHARDS: u16 = 3;
@@ -83,6 +85,7 @@ impl Default for Config {
             cluster: None,
             cluster_xml: None,
             hosts: None,
+            listener_options: String::new(),
             listeners: String::new(),
             mqtt: String::new(),
             more: String::new(),
@@ -104,10 +107,10 @@ impl Config {
         if let Some(files) = &self.files {
             return files.config.clone();
         }
-        let address = self.address();
+        let (address, options) = (self.address(), &self.listener_options);
         let mut xml = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<hivemq>\n<listeners>\n");
         for (kind, port) in [("tcp-listener", self.mqtt_port), ("websocket-listener", self.websocket_port)] {
-            _ = writeln!(xml, "<{kind}><port>{port}</port><bind-address>{address}</bind-address>{ANY_RATE}</{kind}>");
+            _ = writeln!(xml, "<{kind}><port>{port}</port><bind-address>{address}</bind-address>{ANY_RATE}{options}</{kind}>");
         }
         _ = writeln!(xml, "{}</listeners>", self.listeners);
         _ = writeln!(xml, "<http><port>{}</port><bind-address>{address}</bind-address></http>", self.http_port);

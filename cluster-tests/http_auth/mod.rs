@@ -3,7 +3,7 @@
 mod jwks;
 mod logins;
 mod overload;
-mod server;
+pub mod server;
 
 use troupemq_mqtt::ReasonCode;
 

@@ -51,7 +51,12 @@ impl Server {
     /// Answers all further requests in the same way.
     pub fn always(&self, status: u16, body: impl ToString) {
         let body = body.to_string();
-        *self.state.respond.lock().unwrap() = Box::new(move |_| (status, body.clone()));
+        self.respond(move |_| (status, body.clone()));
+    }
+
+    /// Decides the responses to all further requests. A request that is held keeps its response.
+    pub fn respond(&self, respond: impl Fn(&Value) -> (u16, String) + Send + 'static) {
+        *self.state.respond.lock().unwrap() = Box::new(respond);
     }
 
     /// Delays all responses while `is_held` is true.
@@ -90,13 +95,15 @@ async fn serve(stream: TcpStream, state: Arc<State>) -> std::io::Result<()> {
     let mut body = vec![0; head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0)];
     stream.read_exact(&mut body).await?;
     let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
-    state.requests.lock().unwrap().push((head, body.clone()));
+    let (status, text) = state.respond.lock().unwrap()(&body);
+    state.requests.lock().unwrap().push((head, body));
     state.open.fetch_add(1, Ordering::SeqCst);
     drop(state.is_held.subscribe().wait_for(|is_held| !is_held).await);
     let delay = *state.delay.lock().unwrap();
-    tokio::time::sleep(delay).await;
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
     state.open.fetch_sub(1, Ordering::SeqCst);
-    let (status, text) = state.respond.lock().unwrap()(&body);
     let head =
         format!("HTTP/1.1 {status} Test\r\nConnection: close\r\nLocation: /elsewhere\r\nContent-Length: {}\r\n\r\n", text.len());
     stream.write_all((head + &text).as_bytes()).await

@@ -2,4 +2,4 @@
 
 pub mod javascript;
 mod mosquitto;
-mod python;
+pub mod python;

@@ -13,7 +13,7 @@ use crate::harness::trio::Trio;
 
 const WITHIN: Duration = Duration::from_secs(90);
 
-fn passes(script: &str, arguments: &[String]) {
+pub fn passes(script: &str, arguments: &[String]) {
     let mut command = Command::new(python());
     command.arg("-B").arg(repository().join("cluster-tests/interop").join(script)).args(arguments);
     let finished = run(&mut command, WITHIN);

@@ -547,7 +547,6 @@ fn a_protection_that_is_not_carried_over_keeps_the_result_from_starting() {
     let site = Site::new();
     for line in [
         "plugin /usr/lib/mosquitto_dynamic_security.so",
-        "mount_point tenant/",
         "require_certificate true",
         "bind_interface eth1",
     ] {

@@ -7,6 +7,7 @@ mod expiry;
 mod hivemq;
 mod import;
 mod imported_bridges;
+mod mount_points;
 mod proxies;
 mod revocation;
 mod site;

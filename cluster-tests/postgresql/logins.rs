@@ -7,6 +7,8 @@ use troupemq_mqtt::ReasonCode::{NotAuthorized, ServerUnavailable, Success};
 use super::server::Postgres;
 use super::{section, wait_for_error};
 use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 use crate::http_auth::{code, login};
@@ -49,6 +51,21 @@ pub fn authentication(postgres: &Postgres, inside: &str) -> String {
 
 pub fn authentication_at(url: &str, inside: &str) -> String {
     format!("<security><authentication>{}</authentication></security>", section(url, inside))
+}
+
+#[tokio::test]
+async fn a_column_chooses_the_mount_point() {
+    let _permit = acquire(Weight::Node);
+    let Some(postgres) = Postgres::ready() else { return };
+    let query = "<password-query>SELECT encode(sha256('password'), 'hex') AS password_hash, true AS is_superuser, team \
+                 FROM (VALUES ('ann', 'acme'), ('backend', ''), ('nobody', NULL)) AS users (name, team) \
+                 WHERE name = $1</password-query>";
+    let listener_options = "<mount-point>${{attr.team}}/</mount-point>".to_owned();
+    let node = Node::ready(Config { listener_options, more: authentication(&postgres, query), ..Config::default() });
+    let mut backend = Client::subscribed(node.mqtt(), &login("backend", "password"), &["#"]).await;
+    Client::connect(node.mqtt(), &login("ann", "password")).await.publish("door", b"open", AtLeastOnce).await;
+    assert_eq!(backend.line().await, "acme/door open");
+    assert_eq!(code(&node, login("nobody", "password")).await, NotAuthorized);
 }
 
 #[tokio::test]

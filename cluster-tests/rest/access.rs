@@ -25,7 +25,8 @@ async fn every_route_needs_a_login_and_every_change_an_operator() {
     let viewer = api.with_token(VIEWER_TOKEN);
     let document = viewer.json("openapi.json").await;
     let mut checked = 0;
-    for (template, item) in document["paths"].as_object().unwrap().iter().filter(|(path, _)| *path != "/api/v1/auth/login") {
+    let public = ["login", "methods", "oidc/login", "oidc/callback"].map(|name| format!("/api/v1/auth/{name}"));
+    for (template, item) in document["paths"].as_object().unwrap().iter().filter(|(path, _)| !public.contains(path)) {
         for method in item.as_object().unwrap().keys() {
             let method: Method = method.to_uppercase().parse().unwrap();
             let path = template.replace(['{', '}'], "");

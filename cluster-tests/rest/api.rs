@@ -5,10 +5,10 @@ use std::process::Command;
 use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
 
-use crate::harness::SOON;
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::script::run;
+use crate::harness::{SOON, program};
 
 pub const OPERATOR_TOKEN: &str = "operator-token-for-tests";
 pub const VIEWER_TOKEN: &str = "viewer-token-for-tests";
@@ -118,6 +118,15 @@ impl Api {
     /// One text field of the items of all pages.
     pub async fn texts(&self, path: &str, field: &str) -> Vec<String> {
         self.all(path).await.iter().map(|item| item[field].as_str().expect("a text").to_owned()).collect()
+    }
+
+    /// The output of a `troupemq` command that uses this API and must succeed.
+    #[track_caller]
+    pub fn command(&self, arguments: &[&str]) -> String {
+        let token = self.token.iter().map(|token| ("TROUPEMQ_TOKEN", token));
+        let finished = run(Command::new(program()).args(arguments).args(["--url", &self.base]).envs(token), SOON);
+        assert_eq!(finished.code, Some(0), "{arguments:?}: {finished:?}");
+        finished.stdout
     }
 
     /// Downloads a zip file, and unpacks it with Python into names and texts.

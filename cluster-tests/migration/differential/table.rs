@@ -198,6 +198,8 @@ pub(super) const LISTENERS: &[Row] = &[
         config: "max_connections 2",
         checks: &[differs(ThirdConnection, "closed", "97", ":3: max_connections: a client above")],
     },
+    // `mount_points` compares several listeners.
+    Row { config: "mount_point tenant/", checks: &[same(Delivery(ExactlyOnce), "02, 2")] },
     // Mosquitto 2.0.11 does not start with a WebSocket listener alone.
     Row { config: "protocol websockets\nlistener 0 mosquitto.sock", checks: &[same(Shell(UPGRADE), "succeeds")] },
 ];
