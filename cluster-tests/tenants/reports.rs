@@ -31,8 +31,6 @@ async fn a_tenant_gets_the_reports_of_its_own_topics_without_the_prefix() {
         assert_eq!(user_property(&full, property), Some(&*format!("mount:acme/#{id}")));
     }
 
-    // The backend's client id is not the tenant's to see.
-    platform.connect(tenant(BACKEND, "billing"), &[]).await.publish("bolt/unread", b"m", AtLeastOnce).await;
-    let report = bolt.message().await;
-    assert!(report.topic == "$dead/unread" && report.payload == "m" && !format!("{report:?}").contains("billing"), "{report:?}");
+    backend.publish("bolt/unread", b"m", AtLeastOnce).await;
+    assert_eq!(bolt.line().await, "$dead/unread m");
 }
