@@ -29,6 +29,8 @@ pub enum PublishRefusal {
     Prevented,
     /// A shard did not confirm the message, so it is not acknowledged.
     NotStored,
+    /// The authorization service gave no usable answer.
+    AuthorizationUnavailable,
 }
 
 impl PublishRefusal {
@@ -48,6 +50,7 @@ impl PublishRefusal {
         Self::IncompletePacketMemory,
         Self::Prevented,
         Self::NotStored,
+        Self::AuthorizationUnavailable,
     ];
 
     /// The refusal that a failing Reason Code stands for.
@@ -85,6 +88,7 @@ impl PublishRefusal {
             Self::IncompletePacketMemory => "incomplete-packet-memory",
             Self::Prevented => "prevented",
             Self::NotStored => "not-stored",
+            Self::AuthorizationUnavailable => "authorization-unavailable",
         }
     }
 }

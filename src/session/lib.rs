@@ -23,6 +23,8 @@ use troupemq_core::{lazy_box, signal};
 use troupemq_mqtt as mqtt;
 
 pub mod auth;
+#[doc(hidden)]
+pub mod authorization;
 mod compat;
 mod connection;
 mod handshake;
@@ -30,6 +32,8 @@ mod interface;
 pub mod kubemq;
 mod limits;
 pub mod machine;
+#[doc(hidden)]
+pub mod mount;
 mod outbound;
 
 #[cfg(test)]

@@ -1,16 +1,19 @@
 //! The states and the public interface of the protocol machine.
 
-use std::collections::VecDeque;
+mod authorize;
+mod backlog;
+
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 
 use super::lazy_box::LazyBox;
 use crate::auth::{Principal, Refusal, Verdict};
-use crate::connection::authenticate::{Authentication, Exchanged};
+use crate::authorization::ServiceAnswer;
+use crate::connection::authenticate::{Authentication, Exchanged, WillCheck};
 use crate::connection::closing::{Cause, Closing};
-use crate::connection::connected::{Connected, DENIALS_MAX, Next};
+use crate::connection::connected::{Connected, Next};
 use crate::connection::end;
 use crate::handshake::connect::{self, Negotiated};
 use crate::interface::activity::{Activity, Reports};
@@ -20,9 +23,11 @@ use crate::limits::error::Violation;
 use crate::limits::lifetime::Lifetime;
 use crate::limits::peer::Peer;
 use crate::limits::settings::SessionSettings;
+use crate::limits::switches::{Switch, Switches};
 use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::Connect;
 use crate::mqtt::{Delivery, Packet, ProtocolVersion, PublishRefusal, ReasonCode, Source};
+use backlog::{Backlog, Input};
 
 pub use crate::interface::now::Now;
 
@@ -42,14 +47,14 @@ pub struct Machine {
     /// Kept outside `state`, because the last packet is encoded after the state is dropped.
     protocol: Option<ProtocolVersion>,
     state: State,
-    /// Inputs that cannot be processed yet, in order.
-    backlog: LazyBox<VecDeque<Input>>,
+    backlog: Backlog,
     /// Kept outside `state`, because they are read after the connection has ended.
     reports: LazyBox<Reports>,
     acknowledges_before_close: bool,
     refusal: Option<PublishRefusal>,
     grammar: Option<Grammar>,
     announced_window_max: u16,
+    switches: Switches,
 }
 
 #[derive(Debug)]
@@ -66,15 +71,6 @@ enum State {
     Closed,
 }
 
-/// An input from the peer.
-#[derive(Debug)]
-enum Input {
-    /// With whether a bridge names its `$` topic.
-    Packet(Packet, bool),
-    Broken(DecodeError),
-    StreamEnded,
-}
-
 impl Machine {
     /// A machine that awaits CONNECT.
     pub fn new(settings: Arc<SessionSettings>, now: Now) -> Self {
@@ -84,12 +80,13 @@ impl Machine {
             settings,
             protocol: None,
             state: State::AwaitConnect { deadline_ms },
-            backlog: LazyBox::default(),
+            backlog: Backlog::default(),
             reports: LazyBox::default(),
             acknowledges_before_close: false,
             refusal: None,
             grammar: None,
             announced_window_max: 0,
+            switches: Switches::default(),
         }
     }
 
@@ -106,6 +103,22 @@ impl Machine {
     #[must_use]
     pub fn with_announced_window_max(self, max: u16) -> Self {
         Self { announced_window_max: max, ..self }
+    }
+
+    /// Makes the machine discard a denied message or Will, instead of ending the connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refusing_denied_publishes(mut self, is_on: bool) -> Self {
+        self.switches.set(Switch::RefuseDeniedPublish, is_on);
+        self
+    }
+
+    /// Makes the machine read `$queue/t` as `$share/$queue/t`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_queue_prefix(mut self, is_on: bool) -> Self {
+        self.switches.set(Switch::QueuePrefix, is_on);
+        self
     }
 
     /// Makes the machine serve a listener with KubeMQ's topic grammar. The machine applies the grammar
@@ -204,7 +217,7 @@ impl Machine {
             State::Authenticating(authentication) => authentication.is_exchange(),
             State::AwaitRegistration(negotiated) => negotiated.method.is_some() && self.backlog.is_empty(),
             State::Closing(_) | State::Closed => false,
-            State::Connected(connected) => self.backlog.is_empty() && connected.has_capacity(held),
+            State::Connected(connected) => (self.backlog.is_empty() || self.reads_ahead()) && connected.has_capacity(held),
         }
     }
 
@@ -368,7 +381,11 @@ impl Machine {
         }
         // [MQTT-3.2.2-4]: without a session there is nothing to resume.
         let received = if registered.session_present { registered.received_packet_ids } else { Vec::new() };
-        let connected = Connected::new(Arc::clone(&self.settings), *negotiated, received, now);
+        if let Some(denial) = negotiated.denied_will.take() {
+            self.reports.get_mut().add_denial(*denial);
+        }
+        let mut connected = Connected::new(Arc::clone(&self.settings), *negotiated, received, now);
+        connected.inbound.switches = self.switches;
         self.state = State::Connected(Box::new(connected));
         self.drain_backlog(now, out);
     }
@@ -438,7 +455,7 @@ impl Machine {
         match &mut self.state {
             State::Connected(connected) => {
                 let before = out.len();
-                let is_taken = connected.outbound.deliver(delivery, &connected.peer, now, out);
+                let is_taken = connected.outbound.deliver(delivery, &connected.peer, connected.principal.mount_point(), now, out);
                 connected.counters.sent += u64::from(matches!(out.get(before), Some(Effect::Send(_))));
                 is_taken
             }
@@ -458,7 +475,11 @@ impl Machine {
     #[must_use]
     pub fn encode_delivery(&mut self, delivery: &Delivery, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
         let State::Connected(connected) = &mut self.state else { return false };
-        let is_sent = connected.outbound.encode(delivery, &connected.peer, now, max_bytes, out);
+        let full: &str = &delivery.message.topic;
+        let own = connected.principal.mount_point().map_or(Some(full), |mount_point| mount_point.strip_ordinary(full));
+        // A report needs other properties under a mount point.
+        let Some(topic) = own else { return false };
+        let is_sent = connected.outbound.encode(delivery, topic, &connected.peer, now, max_bytes, out);
         connected.counters.sent += u64::from(is_sent);
         is_sent
     }
@@ -477,7 +498,7 @@ impl Machine {
             State::AwaitConnect { deadline_ms } => *deadline_ms,
             State::Authenticating(authentication) => Some(authentication.deadline_ms),
             State::Connected(connected) => {
-                let keep_alive = if self.wants_input() { connected.keep_alive.deadline_ms() } else { None };
+                let keep_alive = if self.applies_keep_alive() { connected.keep_alive.deadline_ms() } else { None };
                 let authentication = connected.enhanced.as_ref().and_then(|enhanced| enhanced.deadline_ms());
                 let lifetime = connected.lifetime.as_deref().copied().map(Lifetime::deadline_ms);
                 keep_alive.into_iter().chain(authentication).chain(lifetime).min()
@@ -492,7 +513,7 @@ impl Machine {
         if self.next_timeout().is_none_or(|due| now.mono_ms < due) {
             return;
         }
-        let is_reading = self.wants_input();
+        let is_reading = self.applies_keep_alive();
         match &mut self.state {
             State::Authenticating(authentication) => {
                 let violation = authentication.timeout();
@@ -523,6 +544,11 @@ impl Machine {
             State::AwaitConnect { .. } => self.close(out),
             State::AwaitRegistration(_) | State::Closing(_) | State::Closed => {}
         }
+    }
+
+    /// Whether the client's silence counts: it is being read, and none of its packets wait.
+    fn applies_keep_alive(&self) -> bool {
+        self.backlog.is_empty() && self.wants_input()
     }
 
     fn handle_connect(
@@ -564,12 +590,12 @@ impl Machine {
     fn finish_authentication(&mut self, mut authentication: Authentication, verdict: Verdict, now: Now, out: &mut Vec<Effect>) {
         let peer = authentication.negotiated.peer;
         match verdict {
-            Verdict::Accept { principal, data } => match authentication.accept(principal, data, &self.settings) {
-                Ok((negotiated, registration)) => {
-                    self.state = State::AwaitRegistration(Box::new(negotiated));
-                    out.push(Effect::Register(Box::new(registration)));
+            Verdict::Accept { principal, data } => match authentication.will_question(&principal) {
+                None => self.accept(authentication, principal, data, None, out),
+                question => {
+                    authentication.will_check = Some(Box::new(WillCheck { principal, data, question }));
+                    self.state = State::Authenticating(Box::new(authentication));
                 }
-                Err(violation) => self.refuse(&peer, violation.reason_code(), &violation.to_string(), out),
             },
             // KubeMQ has one code for missing and wrong credentials.
             Verdict::Refuse(Refusal { code: ReasonCode::NotAuthorized, reason }) if peer.kubemq => {
@@ -583,6 +609,36 @@ impl Machine {
                 if let Err(violation) = challenged {
                     self.fail(violation, now, out);
                 }
+            }
+        }
+    }
+
+    /// Requests the registration of an authenticated client. `answer` is the service's about the Will.
+    #[inline]
+    fn accept(
+        &mut self,
+        mut authentication: Authentication,
+        principal: Arc<Principal>,
+        data: Option<Bytes>,
+        answer: Option<ServiceAnswer>,
+        out: &mut Vec<Effect>,
+    ) {
+        let peer = authentication.negotiated.peer;
+        let accepted = match authentication.authorize_will(&principal, answer, self.switches) {
+            Ok(()) => authentication.accept(principal, data, &self.settings),
+            Err(violation) => Err(violation),
+        };
+        match accepted {
+            Ok((negotiated, registration)) => {
+                self.state = State::AwaitRegistration(Box::new(negotiated));
+                out.push(Effect::Register(Box::new(registration)));
+            }
+            Err(violation) => {
+                // The caller records that one as a failed login.
+                if violation != Violation::WillNotAuthorized {
+                    self.report(None, violation);
+                }
+                self.refuse(&peer, violation.reason_code(), &violation.to_string(), out);
             }
         }
     }
@@ -613,7 +669,7 @@ impl Machine {
 
     /// Processes input after CONNECT, or adds it to the backlog.
     fn handle_input(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
-        let waits = match &self.state {
+        let waits = match &mut self.state {
             State::AwaitConnect { .. } | State::Closing(_) | State::Closed => return,
             State::Authenticating(authentication) if authentication.is_exchange() => {
                 return self.handle_exchange(input, now, out);
@@ -626,51 +682,54 @@ impl Machine {
             },
             State::AwaitRegistration(_) => true,
             State::Connected(connected) => match &input {
-                // Acknowledgements and pings do not depend on the client's own requests, so they
-                // skip the backlog.
-                Input::Packet(Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_) | Packet::Pingreq, _) => false,
-                Input::Packet(Packet::Publish(_), _) if connected.subscriptions_are_changing() => true,
-                Input::Packet(..) | Input::Broken(_) | Input::StreamEnded => !self.backlog.is_empty(),
+                _ if input.is_acknowledgement_or_ping() => false,
+                _ if !self.backlog.is_empty() => true,
+                Input::Packet(packet, _) if connected.waits_for_subscriptions(packet) => true,
+                Input::Packet(packet, is_bridged) => connected.lacks_answers(packet, *is_bridged, now),
+                Input::Broken(_) | Input::StreamEnded => false,
             },
         };
         if !waits {
             return self.process(input, now, out);
         }
-        if self.backlog.len() >= BACKLOG_LEN_MAX && matches!(input, Input::Packet(..)) {
+        if self.backlog.len() >= BACKLOG_LEN_MAX && matches!(input, Input::Packet(..)) && !self.reads_ahead() {
             return self.fail(Violation::BacklogFull, now, out);
         }
         self.backlog.push_back(input);
+        self.end_without_answers(now, out);
     }
 
     /// Processes the backlog until an input has to wait again.
     fn drain_backlog(&mut self, now: Now, out: &mut Vec<Effect>) {
-        loop {
-            let State::Connected(connected) = &self.state else {
-                self.backlog.clear();
-                return;
-            };
-            let publish_is_next = matches!(self.backlog.front(), Some(Input::Packet(Packet::Publish(_), _)));
-            if publish_is_next && connected.subscriptions_are_changing() {
-                return;
+        while let Some(next) = self.backlog.front() {
+            let State::Connected(connected) = &mut self.state else { return self.backlog.clear() };
+            if let Input::Packet(packet, is_bridged) = next {
+                // These packets were read ahead, when the connection still had capacity.
+                let is_full = connected.access.get().is_some() && !next.ends_connection() && !connected.has_capacity(0);
+                if is_full || connected.waits_for_subscriptions(packet) {
+                    return;
+                }
+                if connected.lacks_answers(packet, *is_bridged, now) {
+                    return self.end_without_answers(now, out);
+                }
             }
-            let Some(input) = self.backlog.existing().and_then(VecDeque::pop_front) else {
-                self.backlog.clear();
-                return;
-            };
+            let Some(input) = self.backlog.pop_front() else { return };
             self.process(input, now, out);
         }
     }
 
     fn process(&mut self, input: Input, now: Now, out: &mut Vec<Effect>) {
         let State::Connected(connected) = &mut self.state else { return };
+        let skips_backlog = input.is_acknowledgement_or_ping();
         match input {
             Input::Packet(packet, is_bridged) => {
                 let next = connected.handle(packet, is_bridged, now, out);
-                self.refusal = connected.inbound.refusal.take().or(self.refusal);
-                if connected.denials.get().is_some() {
-                    let denials = &mut self.reports.get_mut().denials;
-                    denials.extend(connected.denials.take());
-                    denials.truncate(DENIALS_MAX);
+                let refusal = connected.inbound.refusal.take();
+                if connected.access.get().is_some() && !skips_backlog {
+                    connected.finish_packet(&mut self.reports);
+                }
+                if let Some(refusal) = refusal {
+                    self.note_refusal(refusal);
                 }
                 match next {
                     Ok(Next::Continue) => {}
@@ -702,13 +761,13 @@ impl Machine {
             _ = take(&mut closing.connected, out);
             return self.continue_close(out);
         }
-        let wanted_input = self.wants_input();
+        let was_reading = self.applies_keep_alive();
         let State::Connected(connected) = &mut self.state else { return };
         match take(connected, out) {
             Ok(()) => self.drain_backlog(now, out),
             Err(violation) => self.fail_on(Some(packet), violation, now, out),
         }
-        if !wanted_input && self.wants_input() {
+        if !was_reading && self.applies_keep_alive() {
             // The client's silence does not count while the broker was not reading.
             self.restart_keep_alive(now);
         }
@@ -722,6 +781,13 @@ impl Machine {
     fn fail_on(&mut self, packet: Option<&str>, violation: Violation, now: Now, out: &mut Vec<Effect>) {
         self.report(packet, violation);
         self.disconnect(violation.reason_code(), &violation.to_string(), true, now, out);
+    }
+
+    #[cold]
+    fn note_refusal(&mut self, refusal: PublishRefusal) {
+        if let Some(earlier) = self.refusal.replace(refusal) {
+            self.reports.get_mut().add_refusal(earlier);
+        }
     }
 
     fn report(&mut self, packet: Option<&str>, violation: Violation) {

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::auth::Verdict;
+use crate::auth::{Principal, Verdict};
 use crate::interface::auth_input::AuthInput;
 use crate::interface::effect::{Effect, End, Registered, Registration, Ticket};
 use crate::interface::now::Now;
 use crate::limits::alias_memory::AliasMemory;
 use crate::limits::settings::{KeepAlivePolicy, SessionSettings};
 use crate::machine::Machine;
+use crate::mount::MountPoint;
 use crate::mqtt::packet::{
     Connack, Connect, ConnectProperties, Disconnect, DisconnectProperties, PacketId, Publish, PublishAck, PublishProperties,
     Subscribe, SubscriptionOptions, SubscriptionRequest, Unsubscribe, Will, WillProperties,
@@ -84,6 +85,11 @@ pub(super) fn persistent(protocol: ProtocolVersion) -> Connect {
         connect.properties.session_expiry_interval = Some(600);
     }
     connect
+}
+
+/// A client that may do everything under this prefix.
+pub(super) fn tenant(prefix: &str) -> Principal {
+    Principal::anonymous().with_mount_point(MountPoint::new(prefix))
 }
 
 pub(super) fn will() -> Will {
@@ -279,6 +285,20 @@ impl Rig {
         Self::connected(settings(), connect(version))
     }
 
+    /// Connected with the default settings and without a stored session.
+    pub(super) fn with_principal(connect: Connect, principal: Principal) -> Self {
+        let mut rig = Self::new(settings());
+        rig.log_in(connect, principal);
+        assert_eq!(rig.connack(Ok(Registered::default())).reason_code, ReasonCode::Success);
+        rig
+    }
+
+    /// Sends a CONNECT, and returns the effects of accepting it as this principal.
+    pub(super) fn log_in(&mut self, connect: Connect, principal: Principal) -> Vec<Effect> {
+        self.ask(connect);
+        self.authenticated(Verdict::Accept { principal: Arc::new(principal), data: None })
+    }
+
     /// Sends a CONNECT and accepts its authentication.
     pub(super) fn connect(&mut self, connect: Connect) -> Registration {
         self.ask(connect);
@@ -324,6 +344,10 @@ impl Rig {
 
     pub(super) fn publish(&mut self, publish: Publish) -> Vec<Effect> {
         self.packet(Packet::Publish(Box::new(publish)))
+    }
+
+    pub(super) fn subscribe(&mut self, filters: &[(&str, QoS)]) -> Vec<Effect> {
+        self.packet(Packet::Subscribe(Box::new(subscribe(1, filters))))
     }
 
     pub(super) fn published(&mut self, ticket: u64, code: ReasonCode) -> Vec<Effect> {

@@ -36,7 +36,7 @@ pub use connect::connect_version;
 #[doc(hidden)]
 pub use copy::copy_packet;
 #[doc(hidden)]
-pub use delivery::encode_delivery;
+pub use delivery::{encode_delivery, encode_delivery_with_topic};
 pub use error::DecodeError;
 pub use utf8::has_discouraged;
 pub use v3_1_1::v3_return_code;

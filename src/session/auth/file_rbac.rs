@@ -140,7 +140,15 @@ impl FileRbac {
 
     fn admit(&self, user: &ByteString, client_id: &ByteString) -> Option<Principal> {
         let roles = self.roles_of(user)?;
-        Some(Principal::with_roles(user.clone(), client_id.clone(), roles).following_user())
+        Some(self.add_attributes(Principal::with_roles(user.clone(), client_id.clone(), roles).following_user()))
+    }
+
+    /// Gives a client the attributes of the built-in user of its name, if there is one.
+    pub(super) fn add_attributes(&self, principal: Principal) -> Principal {
+        match self.built_in().and_then(|users| users.user(principal.user_name()?)) {
+            Some(record) => principal.with_attributes_of(&UserRecord::decode(&record)),
+            None => principal,
+        }
     }
 
     fn failed(&self, refusal: Refusal) -> Answer {

@@ -31,6 +31,8 @@ pub use jwt::Jwt;
 pub use principal::Principal;
 pub use scram::Exchange;
 
+#[doc(hidden)]
+pub use crate::config::attributes::Attributes;
 use crate::mqtt::ReasonCode;
 
 /// A client's credentials, and facts about its connection.

@@ -1,12 +1,16 @@
 //! The identity and permissions of an authenticated client.
 
+mod scope;
+
 use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::built_in::UserRecord;
 use super::mosquitto::{AclGrant, PasswordLogin};
 use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
+use scope::Scope;
 
 /// An authenticated client. `FileRbac::refresh` gives its permissions after the file has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -30,6 +34,11 @@ pub struct Principal {
     user_record: Option<Arc<str>>,
     /// The `certificate::digests` of the client's certificate, on a node that checks for revocations.
     certificate: Option<Arc<str>>,
+    /// The authorization service is not asked about this client.
+    is_superuser: bool,
+    /// The attributes are those of a built-in user.
+    has_user_attributes: bool,
+    scope: Option<Box<Scope>>,
 }
 
 /// A permission, and the role that has it.
@@ -82,6 +91,16 @@ impl Principal {
         Self { user_record: Some(record), ..self }
     }
 
+    #[must_use]
+    pub(super) fn with_attributes_of(self, user: &UserRecord<'_>) -> Self {
+        Self { has_user_attributes: true, ..self }.with_attributes(user.login_attributes())
+    }
+
+    /// Whether the client got its attributes from this user, and they have changed since.
+    pub(super) fn has_outdated_attributes(&self, user: &UserRecord<'_>) -> bool {
+        self.has_user_attributes && *self.attributes() != user.login_attributes()
+    }
+
     pub(super) fn user_record(&self) -> Option<&Arc<str>> {
         self.user_record.as_ref()
     }
@@ -100,7 +119,7 @@ impl Principal {
     /// Whether no authenticator has accepted the client.
     #[doc(hidden)]
     pub fn is_anonymous(&self) -> bool {
-        *self == Self { certificate: self.certificate.clone(), ..Self::anonymous() }
+        *self == Self { certificate: self.certificate.clone(), scope: self.scope.clone(), ..Self::anonymous() }
     }
 
     /// Whether the client's entry in a Mosquitto password file was removed or changed since its login.
@@ -181,11 +200,21 @@ impl Principal {
 
     /// Whether the client may publish and subscribe to anything.
     pub fn is_unrestricted(&self) -> bool {
-        self.roles.is_none() && self.acl.is_none()
+        !self.has_own_permissions() && self.mount_point().is_none() && !self.asks_service()
     }
 
-    /// Whether a message, or a Will, may be published.
+    /// Whether the client has roles or a Mosquitto ACL.
+    #[doc(hidden)]
+    pub fn has_own_permissions(&self) -> bool {
+        self.roles.is_some() || self.acl.is_some()
+    }
+
+    /// Whether a message, or a Will, may be published. The topic is as the client writes it.
     pub fn may_publish(&self, topic: &str, qos: QoS, retain: bool) -> bool {
+        !self.asks_service() && self.permits_publish(topic, qos, retain)
+    }
+
+    fn permits_publish(&self, topic: &str, qos: QoS, retain: bool) -> bool {
         if let Some(acl) = &self.acl {
             return acl.may_write(topic);
         }
@@ -212,6 +241,10 @@ impl Principal {
     /// Every topic that the filter matches must be allowed. This is stricter than HiveMQ, which
     /// compares the text, so that `a/+` allows `a/#`.
     pub fn may_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
+        !self.asks_service() && self.permits_subscribe(asked, qos)
+    }
+
+    fn permits_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
         if let Some(acl) = &self.acl {
             return acl.may_read_all(&asked.filter);
         }
@@ -238,13 +271,21 @@ impl Principal {
     /// other clients, so it needs one rule that allows its whole filter.
     pub fn may_subscribe_filtered(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
         match &self.acl {
-            Some(acl) => asked.share.is_none() || acl.covers(&asked.filter),
+            Some(acl) => !self.asks_service() && (asked.share.is_none() || acl.covers(&asked.filter)),
             None => self.may_subscribe(asked, qos),
         }
     }
 
     /// Whether the client may read a topic: any subscription that it may have could match it.
+    /// The topic includes the mount point. If an authorization service decides, only that prefix is checked.
     pub fn may_receive(&self, topic: &str) -> bool {
+        if self.scope.is_none() {
+            return self.permits_receive(topic);
+        }
+        self.check_stripped(topic, |own| self.asks_service() || self.permits_receive(own))
+    }
+
+    fn permits_receive(&self, topic: &str) -> bool {
         if let Some(acl) = &self.acl {
             return acl.may_read(topic);
         }

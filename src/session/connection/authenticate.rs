@@ -12,7 +12,9 @@ use bytestring::ByteString;
 
 use super::connected::Connected;
 use crate::auth::{Principal, Verdict};
+use crate::authorization::{Decision, Question, ServiceAnswer};
 use crate::handshake::connect::Negotiated;
+use crate::interface::activity::Denial;
 use crate::interface::auth_input::{AuthInput, Stage};
 use crate::interface::effect::{Effect, Registration};
 use crate::interface::now::Now;
@@ -20,8 +22,10 @@ use crate::limits::error::Violation;
 use crate::limits::lifetime::Lifetime;
 use crate::limits::peer::Peer;
 use crate::limits::settings::SessionSettings;
+use crate::limits::switches::{Switch, Switches};
+use crate::mount::{key, split_key};
 use crate::mqtt::packet::{Auth, AuthProperties};
-use crate::mqtt::{Origin, Packet, ReasonCode};
+use crate::mqtt::{Origin, Packet, ReasonCode, topic_name};
 
 /// Time limit for a whole authentication.
 pub(crate) const AUTHENTICATION_MS_MAX: u64 = 30_000;
@@ -53,6 +57,16 @@ pub(crate) struct Authentication {
     /// Monotonic ms.
     pub(crate) deadline_ms: u64,
     turn: Turn,
+    pub(crate) will_check: Option<Box<WillCheck>>,
+}
+
+/// An accepted login that waits for the authorization service's answer about its Will.
+#[derive(Debug)]
+pub(crate) struct WillCheck {
+    pub(crate) principal: Arc<Principal>,
+    pub(crate) data: Option<Bytes>,
+    /// `None` once the caller has taken it.
+    pub(crate) question: Option<Question>,
 }
 
 /// Whether the authentication continues after a packet.
@@ -83,7 +97,7 @@ impl Authentication {
         };
         out.push(Effect::Authenticate(Box::new(input)));
         let deadline_ms = now.mono_ms.saturating_add(AUTHENTICATION_MS_MAX);
-        Self { negotiated, registration, deadline_ms, turn: Turn::Server }
+        Self { negotiated, registration, deadline_ms, turn: Turn::Server, will_check: None }
     }
 
     /// Whether this is enhanced authentication. Without a method, packets sent after CONNECT wait
@@ -94,12 +108,12 @@ impl Authentication {
 
     /// Whether a verdict is awaited.
     pub(crate) fn awaits_verdict(&self) -> bool {
-        self.turn == Turn::Server
+        self.turn == Turn::Server && self.will_check.is_none()
     }
 
     /// The violation to report at the deadline.
     pub(crate) fn timeout(&self) -> Violation {
-        self.turn.timeout()
+        if self.will_check.is_some() { Violation::AuthorizationUnavailable } else { self.turn.timeout() }
     }
 
     /// Handles a packet during enhanced authentication, before CONNACK.
@@ -129,10 +143,54 @@ impl Authentication {
         send_auth(&self.negotiated.peer, ReasonCode::ContinueAuthentication, self.negotiated.method.as_ref(), data, out)
     }
 
-    /// Accepts the client.
+    /// The question for the authorization service, if the client has a Will and the service decides.
+    pub(crate) fn will_question(&self, principal: &Principal) -> Option<Question> {
+        let will = &self.registration.will.as_ref().filter(|_| principal.asks_service())?.message;
+        Some(Question::publish(&will.topic, will.qos, will.retain))
+    }
+
+    /// Authorizes the Will, and adds the client's prefix to its topic. `answer` is that of the service, if it
+    /// was asked.
     ///
     /// # Errors
-    /// The client is not authorized to publish its Will.
+    /// The violation that CONNACK reports.
+    pub(crate) fn authorize_will(
+        &mut self,
+        principal: &Principal,
+        answer: Option<ServiceAnswer>,
+        switches: Switches,
+    ) -> Result<(), Violation> {
+        let Some(will) = self.registration.will.as_mut().map(|will| &mut will.message) else { return Ok(()) };
+        let decision = match answer {
+            Some(answer) => principal.decide_publish(&will.topic, will.qos, will.retain, answer),
+            None => Decision::of(principal.may_publish(&will.topic, will.qos, will.retain)),
+        };
+        match decision {
+            Decision::Allowed => {}
+            Decision::Denied if principal.survives_denial(&will.topic) => self.registration.will = None,
+            Decision::Denied if switches.is_on(Switch::RefuseDeniedPublish) => {
+                let denial = Denial { is_publish: true, topic: will.topic.clone(), qos: will.qos, by_service: answer.is_some() };
+                self.registration.will = None;
+                self.negotiated.denied_will = Some(Box::new(denial));
+            }
+            Decision::Denied if answer.is_some() => return Err(Violation::WillDeniedByService),
+            Decision::Denied => return Err(Violation::WillNotAuthorized),
+            Decision::Unavailable => return Err(Violation::AuthorizationUnavailable),
+        }
+        if let (Some(will), Some(mount_point)) = (&mut self.registration.will, principal.mount_point()) {
+            // The `$` topics that a bridge names are outside any mount point.
+            if topic_name::is_reserved(&will.message.topic) {
+                return Err(Violation::WillTopicReserved);
+            }
+            will.message.topic = mount_point.mount_topic(&will.message.topic).ok_or(Violation::WillTopicTooLong)?;
+        }
+        Ok(())
+    }
+
+    /// Accepts the client, after `authorize_will`.
+    ///
+    /// # Errors
+    /// The key of the session is too long.
     pub(crate) fn accept(
         self,
         principal: Arc<Principal>,
@@ -141,13 +199,6 @@ impl Authentication {
     ) -> Result<(Negotiated, Registration), Violation> {
         let Self { mut negotiated, mut registration, .. } = self;
         negotiated.claimed_name = registration.username.clone().filter(|_| negotiated.method.is_some());
-        let will = registration.will.as_ref().map(|will| &will.message);
-        if let Some(will) = will.filter(|will| !principal.may_publish(&will.topic, will.qos, will.retain)) {
-            if !principal.survives_denial(&will.topic) {
-                return Err(Violation::WillNotAuthorized);
-            }
-            registration.will = None;
-        }
         if let Some(client_id) = principal.imposed_client_id() {
             (negotiated.client_id, registration.client_id) = (client_id.clone(), client_id.clone());
             registration.client_id_assigned = false;
@@ -156,6 +207,14 @@ impl Authentication {
             connack.assigned_client_identifier = connack.assigned_client_identifier.take().map(|_| client_id.clone());
             connack.response_information =
                 connack.response_information.take().and_then(|_| settings.response_information_of(client_id));
+        }
+        if let Some(key) = key::wrapped(principal.key_prefix(), &registration.client_id) {
+            // Reports carry the key as an MQTT string.
+            if key.len() > usize::from(u16::MAX) {
+                return Err(Violation::ClientIdTooLong);
+            }
+            registration.will.iter_mut().for_each(|will| will.message.origin = Origin::Client(key.clone()));
+            (negotiated.client_id, registration.client_id) = (key.clone(), key);
         }
         if principal.hides_claimed_name() {
             registration.username = None;
@@ -210,9 +269,10 @@ impl Connected {
     pub(crate) fn auth(&mut self, auth: Auth, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         // [MQTT-4.12.0-7]
         let Some(enhanced) = &mut self.enhanced else { return Err(Violation::UnexpectedAuth) };
+        let client_id = self.client_id.slice_ref(split_key(&self.client_id).1);
         if let Some(again) = &mut enhanced.again {
             let data = continued(auth, Some(&enhanced.method))?;
-            again.turn = further(again.turn, &self.client_id, Some(&enhanced.method), data, out)?;
+            again.turn = further(again.turn, &client_id, Some(&enhanced.method), data, out)?;
             return Ok(());
         }
         // [MQTT-3.15.2-1]: there is no exchange to continue, and only the server sends Success.
@@ -224,7 +284,7 @@ impl Connected {
         enhanced.again = Some(Reauthentication { turn: Turn::Server, deadline_ms });
         let input = AuthInput {
             stage: Stage::Again,
-            client_id: self.client_id.clone(),
+            client_id,
             user_name: enhanced.claimed_name.clone(),
             password: None,
             method: Some(enhanced.method.clone()),
@@ -250,6 +310,13 @@ impl Connected {
                 // The session belongs to the user that began it.
                 if principal.user_name() != self.principal.user_name() {
                     return Err(Violation::AnotherUser);
+                }
+                if principal.mount_point() != self.principal.mount_point() {
+                    return Err(Violation::AnotherMountPoint);
+                }
+                // The service's answers may depend on the attributes of the earlier login.
+                if let Some(access) = self.access.existing() {
+                    access.lookup.clear();
                 }
                 self.lifetime = Lifetime::of(&principal, now).map(Box::new);
                 self.principal = principal;

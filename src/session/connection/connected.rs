@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::access::Access;
 use super::authenticate::Enhanced;
 use super::inbound::Inbound;
 use super::subscribe::Answers;
 use super::topic_alias::TopicAliases;
 use crate::auth::Principal;
 use crate::handshake::connect::Negotiated;
-use crate::interface::activity::{Counters, Denial};
+use crate::interface::activity::Counters;
 use crate::interface::effect::{Effect, End, Ticket};
 use crate::interface::now::Now;
 use crate::lazy_box::LazyBox;
@@ -21,21 +22,20 @@ use crate::limits::lifetime::Lifetime;
 use crate::limits::peer::Peer;
 use crate::limits::settings::SessionSettings;
 use crate::mqtt::packet::PacketId;
-use crate::mqtt::{Packet, QoS};
+use crate::mqtt::Packet;
 use crate::outbound::Outbound;
 use crate::outbound::sent_alias::SentAliases;
 
 /// Reading stops at this many pending requests. It is enough to fill a replicated batch, and bounds
 /// the memory that one client can hold.
 const PENDING_REQUESTS_MAX: usize = 256;
-/// The most denials that wait for the caller.
-pub(crate) const DENIALS_MAX: usize = 64;
 
 /// A connection whose CONNACK said Success.
 #[derive(Debug)]
 pub(crate) struct Connected {
     pub(crate) settings: Arc<SessionSettings>,
     pub(crate) peer: Peer,
+    /// The key of the session.
     pub(crate) client_id: ByteString,
     pub(crate) principal: Arc<Principal>,
     /// `None` if the credentials never expire.
@@ -51,8 +51,7 @@ pub(crate) struct Connected {
     pub(crate) pending: LazyBox<VecDeque<(Ticket, PendingRequest)>>,
     last_ticket: u64,
     pub(crate) counters: Counters,
-    /// Those of the last packet.
-    pub(crate) denials: LazyBox<VecDeque<Denial>>,
+    pub(crate) access: LazyBox<Access>,
 }
 
 /// A request that awaits the caller's response.
@@ -95,7 +94,7 @@ impl Connected {
             pending: LazyBox::default(),
             last_ticket: 0,
             counters: Counters::new(now.mono_ms),
-            denials: LazyBox::default(),
+            access: LazyBox::default(),
             settings,
         }
     }
@@ -111,10 +110,16 @@ impl Connected {
         self.inbound.awaited_len() > 0 || !self.pending.is_empty()
     }
 
-    /// Whether a PUBLISH must wait. A client's message must see its earlier SUBSCRIBE or
+    /// Whether a packet must wait. A client's message must see its earlier SUBSCRIBE or
     /// UNSUBSCRIBE, even if the client did not wait for the acknowledgement.
-    pub(crate) fn subscriptions_are_changing(&self) -> bool {
-        self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
+    pub(crate) fn waits_for_subscriptions(&self, packet: &Packet) -> bool {
+        let is_ordered = match packet {
+            Packet::Publish(_) => true,
+            // This client is read ahead, so the caller cannot order these by pausing its reads.
+            Packet::Subscribe(_) | Packet::Unsubscribe(_) => self.principal.asks_service(),
+            _ => false,
+        };
+        is_ordered && self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
     }
 
     /// Handles one packet. `is_bridged`: a bridge names its `$` topic.
@@ -153,12 +158,6 @@ impl Connected {
             Packet::Pingresp => return Err((Violation::ServerPacket, "PINGRESP")),
         }
         Ok(Next::Continue)
-    }
-
-    pub(crate) fn note_denial(&mut self, is_publish: bool, topic: &ByteString, qos: QoS) {
-        if self.denials.len() < DENIALS_MAX {
-            self.denials.push_back(Denial { is_publish, topic: topic.clone(), qos });
-        }
     }
 
     pub(crate) fn next_ticket(&mut self) -> Ticket {

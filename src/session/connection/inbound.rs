@@ -13,12 +13,14 @@ use std::sync::Arc;
 
 use super::connected::{Connected, PendingRequest};
 use super::topic_alias::TopicAliases;
+use crate::authorization::Decision;
 use crate::interface::effect::{Effect, Ticket};
 use crate::interface::now::Now;
 use crate::lazy_box::LazyBox;
 use crate::limits::error::Violation;
 use crate::limits::peer::ack;
 use crate::limits::settings::{SessionSettings, breaks_payload_format, capped_expiry};
+use crate::limits::switches::{Switch, Switches};
 use crate::mqtt::packet::{PacketId, Publish};
 use crate::mqtt::{Message, Origin, Packet, PublishRefusal, QoS, ReasonCode, topic_name};
 
@@ -38,6 +40,7 @@ pub(crate) struct Inbound {
     pub(crate) has_fatal_verdict: bool,
     /// Why the last PUBLISH was refused before routing.
     pub(crate) refusal: Option<PublishRefusal>,
+    pub(crate) switches: Switches,
 }
 
 /// An acknowledgement that has not been sent yet.
@@ -100,6 +103,11 @@ impl Inbound {
 
     fn exchange(&mut self, packet_id: PacketId) -> Option<&mut Exchange> {
         self.exchanges.existing()?.get_mut(&packet_id)
+    }
+
+    /// Whether this is a QoS 2 message whose identifier is in use.
+    pub(super) fn is_repeated(&self, publish: &Publish) -> bool {
+        publish.qos == QoS::ExactlyOnce && publish.packet_id.zip(self.exchanges.get()).is_some_and(|(id, all)| all.contains_key(&id))
     }
 
     /// Number of pending acknowledgements.
@@ -183,17 +191,24 @@ impl Connected {
 
     fn accept_publish(&mut self, publish: Publish, is_bridged: bool, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         let Publish { qos, packet_id, .. } = publish;
-        let message = self.check(publish, is_bridged, now)?;
+        let mut message = self.check(publish, is_bridged, now)?;
         match (qos, packet_id) {
             (QoS::AtMostOnce, _) | (_, None) => {
                 if self.breaks_payload_format(&message) {
                     return Err(Violation::PayloadFormatInvalid);
                 }
                 // QoS 0 has no acknowledgement to carry the refusal.
-                if !self.may_publish(&message) {
-                    self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
-                    let survives = self.principal.survives_denial(&message.topic);
-                    return if survives { Ok(()) } else { Err(Violation::Refused(ReasonCode::NotAuthorized)) };
+                match self.authorize_publish(&message) {
+                    Decision::Allowed => self.mount(&mut message)?,
+                    Decision::Denied => {
+                        self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
+                        let survives = self.survives_denial(&message.topic);
+                        return if survives { Ok(()) } else { Err(Violation::Refused(ReasonCode::NotAuthorized)) };
+                    }
+                    Decision::Unavailable => {
+                        self.inbound.refusal = Some(PublishRefusal::AuthorizationUnavailable);
+                        return Ok(());
+                    }
                 }
                 let ticket = self.next_ticket();
                 out.push(Effect::Publish { ticket, message: Arc::new(message), receive: None });
@@ -234,22 +249,48 @@ impl Connected {
     }
 
     /// Requests routing of the message, unless it is refused here.
-    fn route(&mut self, message: Message, receive: Option<PacketId>, out: &mut Vec<Effect>) -> Verdict {
+    fn route(&mut self, mut message: Message, receive: Option<PacketId>, out: &mut Vec<Effect>) -> Verdict {
         if self.breaks_payload_format(&message) {
             return self.refuse_publish(ReasonCode::PayloadFormatInvalid);
         }
-        if !self.may_publish(&message) {
-            let code = ReasonCode::NotAuthorized;
-            // MQTT 3 cannot report a denial without closing the connection.
-            if self.principal.survives_denial(&message.topic) && (self.is_fatal_denial(code) || !self.peer.protocol.is_v5()) {
-                self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
-                return Verdict::Known(ReasonCode::NoMatchingSubscribers);
+        match self.authorize_publish(&message) {
+            Decision::Allowed => {}
+            Decision::Denied => return self.deny_publish(&message.topic),
+            Decision::Unavailable => {
+                let verdict = self.refuse_publish(ReasonCode::UnspecifiedError);
+                self.inbound.refusal = Some(PublishRefusal::AuthorizationUnavailable);
+                return verdict;
             }
-            return self.refuse_publish(code);
+        }
+        if let Err(violation) = self.mount(&mut message) {
+            return self.refuse_publish(violation.reason_code());
         }
         let ticket = self.next_ticket();
         out.push(Effect::Publish { ticket, message: Arc::new(message), receive });
         Verdict::Awaited(ticket)
+    }
+
+    /// Adds the client's prefix to the topic.
+    #[inline]
+    fn mount(&self, message: &mut Message) -> Result<(), Violation> {
+        if let Some(mount_point) = self.principal.mount_point() {
+            message.topic = mount_point.mount_topic(&message.topic).ok_or(Violation::TopicTooLong)?;
+        }
+        Ok(())
+    }
+
+    fn deny_publish(&mut self, topic: &str) -> Verdict {
+        let code = ReasonCode::NotAuthorized;
+        // MQTT 3 cannot report a denial without closing the connection.
+        if self.survives_denial(topic) && (self.is_fatal_denial(code) || !self.peer.protocol.is_v5()) {
+            self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
+            return Verdict::Known(ReasonCode::NoMatchingSubscribers);
+        }
+        self.refuse_publish(code)
+    }
+
+    fn survives_denial(&self, topic: &str) -> bool {
+        self.inbound.switches.is_on(Switch::RefuseDeniedPublish) || self.principal.survives_denial(topic)
     }
 
     fn refuse_publish(&mut self, code: ReasonCode) -> Verdict {
@@ -265,7 +306,7 @@ impl Connected {
 
     /// Whether the code is a denial that ends the connection. KubeMQ and Mosquitto only refuse the message.
     fn is_fatal_denial(&self, code: ReasonCode) -> bool {
-        code == ReasonCode::NotAuthorized && !self.peer.kubemq && !self.principal.has_acl()
+        code == ReasonCode::NotAuthorized && !self.peer.kubemq && !self.principal.has_acl() && !self.inbound.switches.is_on(Switch::RefuseDeniedPublish)
     }
 
     /// Handles the routing result of a PUBLISH. For QoS 0 it is optional, and only a refusal has an
@@ -398,7 +439,8 @@ impl Connected {
         // Check the topic before an alias is bound to it [MQTT-3.3.2-2].
         if !publish.topic.is_empty() {
             check_topic(&publish.topic, settings)?;
-            // Only the broker publishes to `$` topics, unless a bridge names them.
+            // Only the broker publishes to `$` topics, unless a bridge names them. Those are outside any mount point.
+            let is_bridged = is_bridged && self.principal.mount_point().is_none();
             if topic_name::is_reserved(&publish.topic) && !is_bridged && !self.peer.kubemq {
                 return Err(Violation::TopicReserved);
             }
@@ -429,21 +471,13 @@ impl Connected {
         })
     }
 
-    /// Notes a denial.
-    fn may_publish(&mut self, message: &Message) -> bool {
-        let is_allowed = self.peer.kubemq || self.principal.may_publish(&message.topic, message.qos, message.retain);
-        if !is_allowed {
-            self.note_denial(true, &message.topic, message.qos);
-        }
-        is_allowed
-    }
-
     fn breaks_payload_format(&self, message: &Message) -> bool {
         breaks_payload_format(message.payload_format_indicator, &message.payload, &self.settings)
     }
 }
 
-fn check_topic(topic: &str, settings: &SessionSettings) -> Result<(), Violation> {
+#[inline]
+pub(super) fn check_topic(topic: &str, settings: &SessionSettings) -> Result<(), Violation> {
     if !topic_name::is_valid(topic) {
         return Err(Violation::TopicInvalid);
     }

@@ -1,5 +1,6 @@
 //! An accepted connection: authentication, the client's requests, and the end of the connection.
 
+mod access;
 pub(crate) mod authenticate;
 pub(crate) mod closing;
 pub(crate) mod connected;

@@ -9,6 +9,7 @@ use super::connected::{Connected, PendingRequest};
 use crate::interface::effect::{Effect, Subscription, Ticket};
 use crate::limits::error::Violation;
 use crate::limits::peer::failure_text;
+use crate::limits::switches::Switch;
 use crate::mqtt::packet::{PacketId, Suback, Subscribe, SubscriptionOptions, SubscriptionRequest, Unsuback, Unsubscribe};
 use crate::mqtt::{Packet, ProtocolVersion, ReasonCode, SubscriptionFilter, UserProperties};
 
@@ -58,17 +59,15 @@ impl Connected {
         let mut subscriptions = Vec::with_capacity(subscribe.filters.len());
         let mut answers = Answers::with_capacity(subscribe.filters.len());
         let mut denied = Denied::default();
-        for request in &subscribe.filters {
+        for (index, request) in subscribe.filters.iter().enumerate() {
             let (filter, options) = self.check_request(request)?;
-            // Authorize the requested QoS, not the granted one.
-            if !self.peer.kubemq && !self.principal.may_subscribe_filtered(&filter, request.options.qos) {
-                answers.push(Some(ReasonCode::NotAuthorized));
-                denied.add(request);
-                self.note_denial(false, &request.filter, request.options.qos);
-                continue;
+            let authorized = self.authorize_filter(index, request, filter);
+            answers.push(authorized.as_ref().err().copied());
+            match authorized {
+                Ok(filter) => subscriptions.push(Subscription { filter, options, identifier: subscribe.subscription_identifier }),
+                Err(ReasonCode::NotAuthorized) => denied.add(request),
+                Err(_) => {}
             }
-            subscriptions.push(Subscription { filter, options, identifier: subscribe.subscription_identifier });
-            answers.push(None);
         }
         if subscriptions.is_empty() {
             return self.send_suback(subscribe.packet_id, (answers, denied.reason_string()), &[], out);
@@ -79,14 +78,16 @@ impl Connected {
     }
 
     /// The filter, and the options with the QoS that is granted [MQTT-3.8.4-7].
-    fn check_request(&self, request: &SubscriptionRequest) -> Result<(SubscriptionFilter, SubscriptionOptions), Violation> {
+    pub(super) fn check_request(&self, request: &SubscriptionRequest) -> Result<(SubscriptionFilter, SubscriptionOptions), Violation> {
         self.settings.check_text(&request.filter, "topic filter")?;
         let filter = self.parse_filter(&request.filter)?;
         if filter.has_wildcard() && !self.settings.wildcard_subscriptions {
             return Err(Violation::WildcardSubscription);
         }
         let qos = request.options.qos.min(self.settings.max_qos);
-        if request.filter.starts_with("$share/") {
+        // KubeMQ's grammar leaves the filter unparsed.
+        let is_shared = filter.share.is_some() || request.filter.starts_with("$share/");
+        if is_shared {
             if !self.settings.shared_subscriptions {
                 return Err(Violation::SharedSubscription);
             }
@@ -97,7 +98,7 @@ impl Connected {
         }
         let mut options = SubscriptionOptions { qos, ..request.options };
         if self.peer.bridge {
-            (options.no_local, options.retain_as_published) = (!request.filter.starts_with("$share/"), true);
+            (options.no_local, options.retain_as_published) = (!is_shared, true);
         }
         Ok((filter, options))
     }
@@ -108,6 +109,10 @@ impl Connected {
         }
         if self.peer.kubemq {
             return Ok(SubscriptionFilter { share: None, filter: text.clone() });
+        }
+        if self.inbound.switches.is_on(Switch::QueuePrefix) && text.starts_with("$queue/") {
+            // As in EMQX, the group's name is `$queue`.
+            return SubscriptionFilter::parse(&format!("$share/{text}").into()).map_err(|_| Violation::FilterInvalid);
         }
         SubscriptionFilter::parse(text).map_err(|_| Violation::FilterInvalid)
     }
@@ -155,11 +160,12 @@ impl Connected {
         let mut answers = Answers::with_capacity(unsubscribe.filters.len());
         for text in &unsubscribe.filters {
             self.settings.check_text(text, "topic filter")?;
-            match self.parse_filter(text) {
-                Ok(filter) => {
+            match self.parse_filter(text).map(|own| self.mount_filter(own)) {
+                Ok(Ok(filter)) => {
                     filters.push(filter);
                     answers.push(None);
                 }
+                Ok(Err(code)) => answers.push(Some(code)),
                 Err(_) if self.peer.protocol.is_v5() => answers.push(Some(ReasonCode::TopicFilterInvalid)),
                 // An MQTT 3 UNSUBACK cannot report a failure.
                 Err(violation) => return Err(violation),

@@ -6,6 +6,7 @@ use bytestring::ByteString;
 
 use super::will;
 use crate::auth::Principal;
+use crate::interface::activity::Denial;
 use crate::interface::effect::{Effect, Registration};
 use crate::kubemq::{Destination, Grammar, Publication, Refusal};
 use crate::limits::error::Violation;
@@ -37,6 +38,8 @@ pub(crate) struct Negotiated {
     pub(crate) claimed_name: Option<ByteString>,
     /// Set once the client is authenticated.
     pub(crate) principal: Arc<Principal>,
+    /// A Will that was discarded. It is reported once the client is connected.
+    pub(crate) denied_will: Option<Box<Denial>>,
 }
 
 /// Validates a CONNECT and negotiates the connection's parameters.
@@ -96,6 +99,7 @@ pub(crate) fn negotiate(
         method: connect.properties.authentication_method,
         claimed_name: None,
         principal: Arc::default(),
+        denied_will: None,
     };
     let registration = Registration {
         client_id,

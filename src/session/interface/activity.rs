@@ -4,7 +4,12 @@ use std::collections::VecDeque;
 
 use bytestring::ByteString;
 
-use crate::mqtt::QoS;
+use crate::mqtt::{PublishRefusal, QoS};
+
+/// The most denials that wait for the caller.
+const DENIALS_MAX: usize = 64;
+/// The most refusals that wait for the caller. It exceeds the packets of a full backlog.
+const REFUSALS_MAX: usize = 4096;
 
 /// The counters of a connection. Times are in monotonic ms, to a tenth of a second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -30,6 +35,8 @@ pub struct Denial {
     /// The topic, or the filter as the client wrote it.
     pub topic: ByteString,
     pub qos: QoS,
+    /// The authorization service decided, not the client's own permissions.
+    pub by_service: bool,
 }
 
 /// What the machine has refused since the caller last asked.
@@ -37,7 +44,28 @@ pub struct Denial {
 #[non_exhaustive]
 pub struct Reports {
     pub denials: VecDeque<Denial>,
+    /// The operations that were refused because the authorization service was unavailable.
+    pub unanswered: VecDeque<Denial>,
+    /// The refusals before the one that `Machine::take_refusal` returns.
+    pub refusals: Vec<PublishRefusal>,
     pub fault: Option<Fault>,
+}
+
+impl Reports {
+    pub(crate) fn add_denial(&mut self, denial: Denial) {
+        self.denials.push_back(denial);
+        self.denials.truncate(DENIALS_MAX);
+    }
+
+    pub(crate) fn add_unanswered(&mut self, operation: Denial) {
+        self.unanswered.push_back(operation);
+        self.unanswered.truncate(DENIALS_MAX);
+    }
+
+    pub(crate) fn add_refusal(&mut self, refusal: PublishRefusal) {
+        self.refusals.push(refusal);
+        self.refusals.truncate(REFUSALS_MAX);
+    }
 }
 
 /// Why the machine ended a connection. The caller already knows a decode error, and its own reasons.

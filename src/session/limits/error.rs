@@ -1,5 +1,6 @@
 //! The errors that end a connection, and the Reason Code for each.
 
+use crate::authorization::{UNAVAILABLE, WILL_DENIED};
 use crate::interface::activity::{Fault, FaultKind};
 use crate::kubemq::Refusal;
 use crate::mqtt::{PublishRefusal, ReasonCode};
@@ -43,6 +44,8 @@ pub(crate) enum Violation {
     AuthenticationOverload,
     #[error("authentication as another user")]
     AnotherUser,
+    #[error("authentication with another mount point")]
+    AnotherMountPoint,
     #[error("AUTH exceeds the client's maximum packet size")]
     AuthTooLarge,
     #[error("CONNACK exceeds the client's maximum packet size")]
@@ -52,6 +55,11 @@ pub(crate) enum Violation {
     NotAuthenticated(ReasonCode),
     #[error("the will may not be published")]
     WillNotAuthorized,
+    #[error("{}", WILL_DENIED)]
+    WillDeniedByService,
+    /// The service gave no answer about the Will.
+    #[error("{}", UNAVAILABLE)]
+    AuthorizationUnavailable,
     #[error("this listener does not support the protocol version")]
     VersionRefused,
     #[error("will: {0}")]
@@ -165,11 +173,11 @@ impl Violation {
             | Self::SharedSubscription
             | Self::SubscriptionIdentifier
             | Self::BacklogFull => FaultKind::Limit,
-            Self::AuthenticationTimeout | Self::AnotherUser | Self::NotAuthenticated(_) | Self::CredentialsExpired => {
+            Self::AuthenticationTimeout | Self::AnotherUser | Self::AnotherMountPoint | Self::NotAuthenticated(_) | Self::CredentialsExpired => {
                 FaultKind::Login
             }
-            Self::WillNotAuthorized => FaultKind::Permission,
-            Self::Moved | Self::AuthenticationOverload => FaultKind::Unavailable,
+            Self::WillNotAuthorized | Self::WillDeniedByService => FaultKind::Permission,
+            Self::Moved | Self::AuthenticationOverload | Self::AuthorizationUnavailable => FaultKind::Unavailable,
             Self::Refused(ReasonCode::NotAuthorized) => FaultKind::Permission,
             Self::Refused(ReasonCode::QuotaExceeded) => FaultKind::Limit,
             Self::Refused(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable | ReasonCode::UnspecifiedError) => {
@@ -208,7 +216,8 @@ impl Violation {
             Self::WillRetainNotSupported | Self::RetainNotSupported => ReasonCode::RetainNotSupported,
             Self::WillPayloadFormatInvalid | Self::PayloadFormatInvalid => ReasonCode::PayloadFormatInvalid,
             Self::AuthenticationMethodChanged => ReasonCode::BadAuthenticationMethod,
-            Self::AuthenticationTimeout | Self::AnotherUser | Self::WillNotAuthorized => ReasonCode::NotAuthorized,
+            Self::AuthenticationTimeout | Self::AnotherUser | Self::AnotherMountPoint | Self::WillNotAuthorized | Self::WillDeniedByService => ReasonCode::NotAuthorized,
+            Self::AuthorizationUnavailable => ReasonCode::ServerUnavailable,
             Self::AuthenticationOverload => ReasonCode::ServerBusy,
             Self::AuthTooLarge | Self::ConnackTooLarge => ReasonCode::PacketTooLarge,
             Self::NotAuthenticated(code) => code,

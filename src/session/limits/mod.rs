@@ -6,3 +6,4 @@ pub(crate) mod keep_alive;
 pub(crate) mod lifetime;
 pub(crate) mod peer;
 pub mod settings;
+pub(crate) mod switches;

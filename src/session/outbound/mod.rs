@@ -23,9 +23,10 @@ use crate::interface::effect::{AckOutcome, Effect};
 use crate::interface::now::Now;
 use crate::limits::error::Violation;
 use crate::limits::peer::{Peer, ack};
+use crate::mount::MountPoint;
 use crate::mqtt::packet::{PacketId, Publish, PublishAck, PublishProperties};
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source, codec};
-use crate::signal::DropReason;
+use crate::signal::{DropReason, withheld};
 use in_flight::InFlightMap;
 use sent_alias::{Choice, SentAliases};
 
@@ -78,7 +79,7 @@ impl Outbound {
 
     /// Sends a delivery, or reports it as expired or dropped. Returns false, without any effect, if
     /// it has to wait.
-    pub(super) fn deliver(&mut self, delivery: Delivery, peer: &Peer, now: Now, out: &mut Vec<Effect>) -> bool {
+    pub(super) fn deliver(&mut self, delivery: Delivery, peer: &Peer, mount_point: Option<&MountPoint>, now: Now, out: &mut Vec<Effect>) -> bool {
         // A QoS 2 delivery that has begun completes even if the message has expired [MQTT-4.3.3-7].
         let begun = delivery.dup && delivery.qos == QoS::ExactlyOnce;
         if !begun && delivery.message.is_expired(now.wall_ms) {
@@ -93,7 +94,17 @@ impl Outbound {
                 _ => return false,
             },
         };
-        let Some(packet) = self.within_size(publish(&delivery, packet_id, peer, now), &delivery.message.topic, peer) else {
+        let mut publish = publish(&delivery, packet_id, peer, now);
+        let mut own_topic = None;
+        if let Some(mount_point) = mount_point {
+            let Some(topic) = mount_point.strip(&publish.topic, &mut publish.properties.user_properties) else {
+                out.push(Effect::Dropped { delivery: Box::new(delivery), reason: withheld::REASON });
+                return true;
+            };
+            publish.topic = topic.clone();
+            own_topic = Some(topic);
+        }
+        let Some(packet) = self.within_size(publish, own_topic.as_ref().unwrap_or(&delivery.message.topic), peer) else {
             // [MQTT-3.1.2-24] [MQTT-3.1.2-25]
             out.push(Effect::Dropped { delivery: Box::new(delivery), reason: DropReason::MaximumPacketSizeExceeded });
             return true;
@@ -109,9 +120,9 @@ impl Outbound {
         true
     }
 
-    /// See `Machine::encode_delivery`.
-    pub(super) fn encode(&mut self, delivery: &Delivery, peer: &Peer, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
-        if delivery.message.is_expired(now.wall_ms) || self.aliases.applies_to(&delivery.message.topic) {
+    /// See `Machine::encode_delivery`. `topic` is the one that the client sees.
+    pub(super) fn encode(&mut self, delivery: &Delivery, topic: &str, peer: &Peer, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
+        if delivery.message.is_expired(now.wall_ms) || self.aliases.applies_to(topic) {
             return false;
         }
         let packet_id = match delivery.qos {
@@ -124,7 +135,7 @@ impl Outbound {
             },
         };
         let max_bytes = max_bytes.min(peer.max_packet_size_bytes());
-        if !codec::encode_delivery(delivery, packet_id, peer.protocol, now.wall_ms, max_bytes, out) {
+        if !codec::encode_delivery_with_topic(delivery, topic, packet_id, peer.protocol, now.wall_ms, max_bytes, out) {
             return false;
         }
         if let Some(packet_id) = packet_id {

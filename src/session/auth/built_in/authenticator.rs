@@ -61,9 +61,11 @@ impl BuiltInAuthenticator {
 
 /// `None` if the user is disabled.
 fn admit(users: &BuiltInUsers, name: &str, client_id: &str, record: &Arc<str>) -> Option<Principal> {
-    let roles = users.roles_of(&UserRecord::decode(record))?;
+    let user = UserRecord::decode(record);
+    let roles = users.roles_of(&user)?;
     // Copies, because the slices would keep the whole CONNECT in memory.
-    Some(Principal::with_roles(name.into(), client_id.into(), roles).following_user().with_user_record(Arc::clone(record)))
+    let principal = Principal::with_roles(name.into(), client_id.into(), roles).following_user();
+    Some(principal.with_attributes_of(&user).with_user_record(Arc::clone(record)))
 }
 
 impl Authenticator for BuiltInAuthenticator {

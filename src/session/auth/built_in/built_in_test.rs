@@ -50,7 +50,7 @@ impl Node {
         let hashes = hashes::of_password(password.as_bytes(), &[7; 16], ITERATIONS);
         self.set(
             "user/car",
-            &UserRecord { is_enabled, hashes: &hashes, roles: vec!["device", "deleted"], client_ids: Vec::new() }.encode(),
+            &UserRecord { is_enabled, hashes: &hashes, roles: vec!["device", "deleted"], ..UserRecord::default() }.encode(),
         );
     }
 
@@ -137,7 +137,7 @@ fn an_imported_hash_checks_passwords_and_scram_proofs_without_being_stored() {
 #[test]
 fn the_formats_never_change() {
     let hashes = hashes::of_password(b"pw", &[0; 16], NonZeroU32::MIN);
-    let text = UserRecord { is_enabled: true, hashes: &hashes, roles: vec!["a", "b"], client_ids: Vec::new() }.encode();
+    let text = UserRecord { is_enabled: true, hashes: &hashes, roles: vec!["a", "b"], ..UserRecord::default() }.encode();
     // The keys are from Python's hashlib and hmac.
     assert_eq!(
         text,
@@ -148,4 +148,20 @@ fn the_formats_never_change() {
     let role = r##"[{"activity":"PUBLISH","qos":"ALL","retain":"ALL","sharedGroup":"#","sharedSubscription":"ALL","topic":"a/${{clientid}}"}]"##;
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
     assert_eq!(json(&encode_permissions(&decode_permissions(role))), json(role));
+}
+
+#[test]
+fn a_login_has_the_attributes_of_its_user_and_ends_if_they_change() {
+    let node = Node::new(false, false);
+    let before = node.login(Some("car"), "pw").unwrap().unwrap();
+    let text = format!("{}\0\u{2}team=a=b/\0\u{2}empty=", node.table.get("user/car").unwrap());
+    let record = UserRecord::decode(&text);
+    assert_eq!((record.roles.len(), record.encode()), (2, text.clone()));
+    node.set("user/car", &text);
+    assert_eq!(node.directory.refresh(&before), Refreshed::UserRemoved);
+    let by_certificate = node.directory.principal(&"car".into(), &Request::default()).unwrap();
+    for principal in [node.login(Some("car"), "pw").unwrap().unwrap(), Arc::new(by_certificate)] {
+        assert_eq!(principal.attributes().iter().collect::<Vec<_>>(), [("empty", ""), ("team", "a=b/")]);
+        assert_eq!(node.directory.refresh(&principal), Refreshed::Unchanged);
+    }
 }

@@ -89,15 +89,21 @@ impl BuiltInUsers {
         revocation_keys(digests).any(|(kind, name)| self.records.get(&format!("{kind}{name}")).is_some())
     }
 
-    /// Why the certificate, the password or the client id that a client logged in with is not valid now.
+    /// Why the certificate, the password, the attributes or the client id that a client logged in with are not valid now.
     pub fn revocation(&self, principal: &Principal) -> Option<&'static str> {
         if principal.certificate().is_some_and(|digests| self.is_certificate_revoked(digests)) {
             return Some("the client certificate is revoked");
         }
         let name = principal.user_name().filter(|_| principal.follows_user())?;
         let current = self.user(name);
-        if current.as_ref().is_some_and(|text| !UserRecord::decode(text).allows_client_id(name, principal.client_id())) {
-            return Some("the user may not use this client id");
+        if let Some(user) = current.as_deref().map(UserRecord::decode) {
+            if !user.allows_client_id(name, principal.client_id()) {
+                return Some("the user may not use this client id");
+            }
+            // The client's mount point may depend on them.
+            if principal.has_outdated_attributes(&user) {
+                return Some("the user's attributes were changed");
+            }
         }
         let at_login = principal.user_record()?;
         let Some(current) = current else { return Some("the user was removed") };

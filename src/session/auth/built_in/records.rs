@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::auth::Attributes;
 use crate::config::rbac::{Permission, json};
 
 /// A user. Its text has the fields in this order, separated by U+0000. It is not JSON, because every
@@ -16,15 +17,18 @@ pub struct UserRecord<'a> {
     pub roles: Vec<&'a str>,
     /// The client ids that the user may connect with; empty for any. They follow the roles, each after [`CLIENT_ID`].
     pub client_ids: Vec<&'a str>,
+    /// Names and values. They follow the client ids, each as `name=value` after [`ATTRIBUTE`].
+    pub attributes: Vec<(&'a str, &'a str)>,
 }
 
 /// No role's id has a control character, so earlier releases take such a field for a deleted role.
 const CLIENT_ID: char = '\u{1}';
+const ATTRIBUTE: char = '\u{2}';
 const USER_NAME: &str = "${{username}}";
 
 impl Default for UserRecord<'_> {
     fn default() -> Self {
-        Self { is_enabled: true, hashes: "", roles: Vec::new(), client_ids: Vec::new() }
+        Self { is_enabled: true, hashes: "", roles: Vec::new(), client_ids: Vec::new(), attributes: Vec::new() }
     }
 }
 
@@ -33,7 +37,9 @@ impl<'a> UserRecord<'a> {
         let mut fields = text.split('\0');
         let (is_enabled, hashes) = (fields.next() == Some("1"), fields.next().unwrap_or_default());
         let client_ids = fields.clone().filter_map(|field| field.strip_prefix(CLIENT_ID)).collect();
-        Self { is_enabled, hashes, roles: fields.filter(|field| !field.starts_with(CLIENT_ID)).collect(), client_ids }
+        let attributes = fields.clone().filter_map(|field| field.strip_prefix(ATTRIBUTE)?.split_once('=')).collect();
+        let roles = fields.filter(|field| !field.starts_with([CLIENT_ID, ATTRIBUTE])).collect();
+        Self { is_enabled, hashes, roles, client_ids, attributes }
     }
 
     pub fn encode(&self) -> String {
@@ -43,7 +49,16 @@ impl<'a> UserRecord<'a> {
             text.extend(['\0', CLIENT_ID]);
             text.push_str(id);
         }
+        for (name, value) in &self.attributes {
+            debug_assert!(!name.contains(['\0', '=']) && !value.contains('\0'));
+            text.extend(['\0', ATTRIBUTE]);
+            text.extend([*name, "=", *value]);
+        }
         text
+    }
+
+    pub(crate) fn login_attributes(&self) -> Attributes {
+        self.attributes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
     /// In an entry of `client_ids`, `${{username}}` stands for `name`, and a final `*` for any text.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use serde_json::{Map, Value};
 
-use super::super::{Refusal, Request};
+use super::super::{Attributes, Refusal, Request};
 use crate::config::jwt::JwtSettings;
 use crate::config::rbac::Substitutes;
 use crate::mqtt::ReasonCode;
@@ -47,7 +47,20 @@ pub(super) fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a
 /// # Errors
 /// The reason to refuse the client.
 pub(super) fn check(claims: &Map<String, Value>, settings: &JwtSettings, request: &Request) -> Result<Accepted, Refusal> {
-    let expires_at_ms = check_dates(claims, settings, request.wall_ms)?;
+    let expires_at_ms = check_registered(claims, settings, request.wall_ms)?;
+    let names = Substitutes { client_id: &request.client_id, user_name: request.user_name.as_deref() };
+    for verify in &settings.verify {
+        let found = find(claims, &verify.claim).and_then(Value::as_str);
+        if found.is_none() || found != verify.value.text(names).as_deref() {
+            return Err(CLIENT);
+        }
+    }
+    Ok(Accepted { user_name: user_name(claims, settings, request)?, expires_at_ms })
+}
+
+/// Checks the dates, the issuer and the audience, and returns the expiry.
+pub(super) fn check_registered(claims: &Map<String, Value>, settings: &JwtSettings, now_ms: u64) -> Result<Option<u64>, Refusal> {
+    let expires_at_ms = check_dates(claims, settings, now_ms)?;
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     let is_one_of = |text: Option<&str>, list: &[String]| text.is_some_and(|text| list.iter().any(|one| one == text));
     if !settings.issuers.is_empty() && !is_one_of(text("iss"), &settings.issuers) {
@@ -60,14 +73,12 @@ pub(super) fn check(claims: &Map<String, Value>, settings: &JwtSettings, request
     if !settings.audiences.is_empty() && !audience {
         return Err(AUDIENCE);
     }
-    let names = Substitutes { client_id: &request.client_id, user_name: request.user_name.as_deref() };
-    for verify in &settings.verify {
-        let found = find(claims, &verify.claim).and_then(Value::as_str);
-        if found.is_none() || found != verify.value.text(names).as_deref() {
-            return Err(CLIENT);
-        }
-    }
-    Ok(Accepted { user_name: user_name(claims, settings, request)?, expires_at_ms })
+    Ok(expires_at_ms)
+}
+
+/// Each attribute is a member of the claim `client_attrs`, as in EMQX, or else the claim of its name.
+pub(super) fn attributes(claims: &Map<String, Value>, names: &[String]) -> Attributes {
+    Attributes::from_json(names, |name| claims.get("client_attrs").and_then(|all| all.get(name)).or_else(|| claims.get(name)))
 }
 
 /// Checks the token's validity period and returns its expiry.

@@ -426,3 +426,55 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn the_named_claims_become_attributes() {
+    let jwt = Jwt::new(settings(), secret(), None);
+    jwt.set_attribute_claims(["team", "site", "absent"].map(str::to_owned).into());
+    let token = hour(json!({"client_attrs": {"team": "a/"}, "team": "b/", "site": 7, "unused": "x"}));
+    let principal = finish(jwt.begin(&request(&token), &String::new)).unwrap();
+    assert_eq!(principal.attributes().iter().collect::<Vec<_>>(), [("site", "7"), ("team", "a/")]);
+}
+
+#[test]
+fn a_bearer_token_needs_an_allowed_signature_its_issuer_an_audience_and_an_expiry() {
+    use ring::signature::{Ed25519KeyPair, KeyPair};
+
+    let pair = |seed: u8| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
+    let mut keys = secret();
+    keys.push(Key { id: Some("k".into()), material: Material::Ed25519(pair(1).public_key().as_ref().into()), algorithm: None });
+    let sign = |seed: u8, id: &str, claims: &Value| {
+        let text = format!("{}.{}", part(&json!({"alg": "EdDSA", "kid": id})), part(claims));
+        format!("{text}.{}", URL_SAFE_NO_PAD.encode(pair(seed).sign(text.as_bytes())))
+    };
+    let valid = json!({"iss": "i", "aud": ["other", "api"], "exp": NOW_S + 1});
+    let with = |name: &str, value: Value| {
+        let mut claims = valid.clone();
+        claims[name] = value;
+        sign(1, "k", &claims)
+    };
+    let table = [
+        (sign(1, "k", &valid), None),
+        (with("aud", json!("api")), None),
+        ("text".to_owned(), Some("malformed")),
+        (token(&valid), Some("algorithm")),
+        (format!("{}.{}.", part(&json!({"alg": "none"})), part(&valid)), Some("algorithm")),
+        (sign(2, "new", &valid), Some("unknown")),
+        (sign(2, "k", &valid), Some("signature")),
+        (with("iss", json!("i/")), Some("issuer")),
+        (with("aud", json!([])), Some("audience")),
+        (with("exp", json!(NOW_S)), Some("expired")),
+        (with("nbf", json!(NOW_S + 1)), Some("not valid yet")),
+        (sign(1, "k", &json!({"iss": "i", "aud": "api"})), Some("no expiry")),
+    ];
+    let mut settings = settings();
+    (settings.issuers, settings.audiences, settings.algorithms) = (vec!["i".into()], vec!["api".into()], vec![Algorithm::EdDsa]);
+    (settings.leeway_s, settings.expiry_required) = (0, true);
+    for (token, expected) in table {
+        match (bearer::verify(&token, &keys, &settings, NOW_MS), expected) {
+            (Ok(verified), None) => assert_eq!(verified.expires_at_ms, Some(NOW_MS + 1000)),
+            (Err(invalid), Some(word)) if invalid.reason.contains(word) => assert_eq!(invalid.is_key_unknown, word == "unknown"),
+            other => panic!("{other:?}"),
+        }
+    }
+}

@@ -8,10 +8,12 @@
 //! The configured keys determine the allowed algorithms, never the token alone. `none` is rejected,
 //! and a public key is never used as an HMAC secret.
 
+#[doc(hidden)]
+pub mod bearer;
 mod claims;
 mod token;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -41,6 +43,7 @@ struct Inner {
     keys: RwLock<Arc<Keys>>,
     /// The source of named roles, and of the users for `FILE_RBAC`.
     rbac: Option<FileRbac>,
+    attribute_names: OnceLock<Vec<String>>,
 }
 
 /// The keys. `quick` means that all are HMAC secrets, which are cheap enough to verify inline.
@@ -67,7 +70,14 @@ pub fn is_token(text: &str) -> bool {
 
 impl Jwt {
     pub fn new(settings: JwtSettings, keys: Vec<Key>, rbac: Option<FileRbac>) -> Self {
-        Self(Arc::new(Inner { settings, keys: RwLock::new(Arc::new(Keys::new(keys, Vec::new()))), rbac }))
+        let keys = RwLock::new(Arc::new(Keys::new(keys, Vec::new())));
+        Self(Arc::new(Inner { settings, keys, rbac, attribute_names: OnceLock::new() }))
+    }
+
+    /// Names the claims that a client keeps as attributes. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_attribute_claims(&self, names: Vec<String>) {
+        self.0.attribute_names.get_or_init(|| names);
     }
 
     /// Replaces the configured keys. Connected clients keep their permissions.
@@ -141,6 +151,11 @@ impl Jwt {
             && self.0.rbac.is_some()
             && [&settings.permissions_claim, &settings.roles_claim].iter().all(|name| claims::find(claims, name).is_none());
         let principal = if follows_user { principal.following_user() } else { principal };
+        let attributes = self.0.attribute_names.get().map(|names| claims::attributes(claims, names)).unwrap_or_default();
+        let principal = match &self.0.rbac {
+            Some(rbac) if follows_user && attributes.is_empty() => rbac.add_attributes(principal),
+            _ => principal.with_attributes(attributes),
+        };
         Ok(if settings.token_from == TokenFrom::UserName { principal.hiding_the_claimed_name() } else { principal })
     }
 

@@ -2,6 +2,7 @@
 
 use super::MosquittoPolicy;
 use super::grant::Subject;
+use crate::mount::split_key;
 use crate::signal::ConnectionFacts;
 
 /// The policies that can apply to a session, by the port of its last connection.
@@ -29,8 +30,13 @@ impl SessionAcls {
     }
 
     fn none_allows(&self, facts: &ConnectionFacts, allows: impl Fn(&Subject<'_>, &MosquittoPolicy) -> bool) -> bool {
+        let (prefix, client_id) = split_key(&facts.client_id);
+        // The ACL does not know the prefix. The client's connection checks each message.
+        if prefix.is_some() {
+            return false;
+        }
         let subject =
-            Subject { user_name: facts.username.as_deref().filter(|name| !name.is_empty()), client_id: &facts.client_id };
+            Subject { user_name: facts.username.as_deref().filter(|name| !name.is_empty()), client_id };
         let port = facts.listener_port.filter(|port| self.0.iter().any(|(own, _)| own == port));
         let mut candidates = self.0.iter().filter(|(own, _)| port.is_none_or(|port| port == *own));
         candidates.all(|(_, policy)| policy.as_ref().is_some_and(|policy| !allows(&subject, policy)))

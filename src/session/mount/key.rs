@@ -1,0 +1,54 @@
+//! The key of a session, which keeps the client ids of tenants apart.
+//!
+//! A key has the form `mount:<prefix>#<client id>`, and is a data format. It is printable because it
+//! takes the place of the client id in topics, User Properties, URLs and database rows. A prefix has no
+//! `#`, so a key splits in only one way.
+
+use bytestring::ByteString;
+
+const START: &str = "mount:";
+const SEPARATOR: &str = "#";
+
+/// The key of a client's session. Without a prefix it is the client id. An id that has the form of a
+/// key is wrapped even then, so that no client can name the session of a tenant.
+pub fn session_key(prefix: &str, client_id: &ByteString) -> ByteString {
+    wrapped(prefix, client_id).unwrap_or_else(|| client_id.clone())
+}
+
+/// The prefix in a key, and the id that the client knows.
+pub fn split_key(key: &str) -> (Option<&str>, &str) {
+    parts(key).map_or((None, key), |(prefix, client_id)| ((!prefix.is_empty()).then_some(prefix), client_id))
+}
+
+/// The key, if it differs from the client id.
+pub(crate) fn wrapped(prefix: &str, client_id: &str) -> Option<ByteString> {
+    (!prefix.is_empty() || parts(client_id).is_some()).then(|| [START, prefix, SEPARATOR, client_id].concat().into())
+}
+
+fn parts(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix(START)?.split_once(SEPARATOR)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn the_form_of_a_key_is_fixed() {
+        assert_eq!(session_key("acme/", &"sensor-1".into()), "mount:acme/#sensor-1");
+        assert_eq!(session_key("", &"mount:acme/#sensor-1".into()), "mount:#mount:acme/#sensor-1");
+        for id in ["sensor-1", "mount:1", "acme/#1"] {
+            assert_eq!(session_key("", &id.into()), id);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_key_splits_into_its_prefix_and_client_id(prefix in "(mount:|a|/){0,3}", id in "(mount:|a|/|#){1,5}") {
+            let key = session_key(&prefix, &id.as_str().into());
+            prop_assert_eq!(split_key(&key), ((!prefix.is_empty()).then_some(prefix.as_str()), id.as_str()));
+        }
+    }
+}
