@@ -3,6 +3,7 @@
 
 mod channels;
 mod control;
+mod oidc;
 mod reload;
 
 use std::net::SocketAddr;
@@ -64,7 +65,7 @@ pub(super) async fn start(
     let secure = api.https.into_iter();
     let secure = secure.map(|https| Listener { address: SocketAddr::new(https.bind_address, https.port), tls: Some(https.tls) });
     let listeners: Vec<Listener> = plain.chain(secure).collect();
-    let access = Access::new(Arc::clone(&admin), api.access);
+    let access = Access::with_provider(Arc::clone(&admin), api.access, Some(oidc::provider_factory(context)));
     let settings = reload::start(context, Arc::clone(&access));
     let is_listening = !listeners.is_empty() || parts.console.is_some();
     let console = console::start_with(context, is_listening, Sources { expiring, settings, health: Some(parts.health.clone()) });

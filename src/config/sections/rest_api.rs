@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use super::oidc::{self, OidcSettings};
 use super::{authentication, tls};
 use crate::rbac::{Hash, Password};
 use crate::render::Summary;
@@ -56,6 +57,8 @@ pub struct ApiAccess {
     pub allowed_hosts: Vec<String>,
     /// The peers whose `X-Forwarded-For` gives the caller's address.
     pub trusted_proxies: Vec<Network>,
+    #[doc(hidden)]
+    pub oidc: Option<OidcSettings>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +104,7 @@ impl CustomSection for RestApiSettings {
     fn section() -> Section {
         let role = "A viewer may read. An operator may also make changes and download files.";
         let access = [
-            Rule::flag("auth/enabled", false, "Requires a login or a token, also on loopback. Users or tokens turn it on too.")
+            Rule::flag("auth/enabled", false, "Requires a login or a token, also on loopback. Users, tokens or `oidc` turn it on too.")
                 .hivemq(),
             Rule::choice("auth/anonymous-role", ANONYMOUS_ROLES, "The role of callers without credentials, from any address."),
             Rule::group("auth/users/user", "A user of the API and the web console.").repeated().if_absent("none"),
@@ -183,6 +186,7 @@ pub(crate) fn read(root: &View<'_>, out: &mut Summary) -> RestApiSettings {
         tokens
             .iter()
             .for_each(|token| out.line("auth/tokens/token", format_args!("{} ({})", token.name, role(Some(token.role)))));
+        settings.access.oidc.iter().for_each(|oidc| oidc.print(out));
         allowed_hosts.iter().for_each(|host| out.line("allowed-hosts/host", host));
         for proxy in api.at("trusted-proxies").all("proxy") {
             out.line("trusted-proxies/proxy", proxy.content().unwrap_or_default());
@@ -199,12 +203,13 @@ pub(crate) fn check_user_management(root: &View<'_>, api: &RestApiSettings, http
     let Some(built_in) = built_in.filter(|built_in| built_in.flag("enabled")) else { return };
     let ApiAccess { authentication, anonymous_role, users, tokens, .. } = &api.access;
     let mut roles = users.iter().map(|user| user.role).chain(tokens.iter().map(|token| token.role)).chain(*anonymous_role);
+    let has_oidc_operator = api.access.oidc.as_ref().is_some_and(|oidc| !oidc.operators.is_empty());
     if api.https.is_empty() && !http.iter().any(|listener| listener.kind == HttpListenerKind::RestApi) {
         built_in.warning(
             "nobody can add a user on this node, because it has no REST API; add \
              <rest-api><enabled>true</enabled><listeners><http><port>8888</port></http></listeners></rest-api>",
         );
-    } else if *authentication && !roles.any(|role| role == ApiRole::Operator) {
+    } else if *authentication && !has_oidc_operator && !roles.any(|role| role == ApiRole::Operator) {
         built_in.warning(
             "nobody can add a user on this node, because the REST API has no operator; add <role>operator</role> to a user \
              or token in <rest-api><auth>",
@@ -222,10 +227,11 @@ fn https(listener: &View<'_>) -> Option<HttpsListenerSettings> {
 fn access(api: &View<'_>) -> ApiAccess {
     let auth = api.at("auth");
     let (user_views, token_views) = (auth.at("users").all("user"), auth.at("tokens").all("token"));
-    let has_credentials = !user_views.is_empty() || !token_views.is_empty();
+    let oidc = oidc::read(&auth.at("oidc"));
+    let has_credentials = !user_views.is_empty() || !token_views.is_empty() || oidc.is_some();
     let enabled = auth.at("enabled");
     if has_credentials && enabled.exists() && !auth.flag("enabled") {
-        enabled.error("is false, but there are users or tokens; set it to true, or remove them");
+        enabled.error("is false, but there are users or tokens, or <oidc>; set it to true, or remove them");
     }
     if !has_credentials && auth.flag("enabled") {
         auth.warning(
@@ -249,6 +255,7 @@ fn access(api: &View<'_>) -> ApiAccess {
         tokens,
         allowed_hosts: web::read_allowed_hosts(api),
         trusted_proxies: Network::read_trusted_proxies(api),
+        oidc,
     }
 }
 

@@ -1,25 +1,16 @@
-//! Fetches the issuer's key set: at the start, periodically, and when a token names an unknown key.
-//! After a failure, the previous keys stay in use.
+//! The keys of `<jwks-url>`. After a failure, the previous keys stay in use.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::header::ACCEPT;
-use tokio::sync::{Notify, watch};
-use troupemq_config::jwt::{self, Material};
 use troupemq_server::actor::auth::remote::{RemoteAnswer, RemoteAuthenticator};
 use troupemq_server::consumer::Reporter;
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_session::auth::{Jwt, Refusal, Request, Verdict};
 
-use super::endpoint::{self, Endpoint};
+use super::endpoint::Endpoint;
+use super::key_set::{self, Schedule};
 use super::settings::JwksSettings;
-use crate::http_client;
-
-/// The shortest time between two fetches, so that forged tokens cannot flood the issuer.
-const PAUSE: Duration = Duration::from_secs(1);
-/// The time until a failed fetch is repeated.
-const RETRY: Duration = Duration::from_secs(5);
 
 /// Keeps a JWT authenticator's fetched keys current. It makes a login wait if its key is unknown.
 #[derive(Clone)]
@@ -29,15 +20,7 @@ struct Inner {
     jwt: Jwt,
     endpoint: Endpoint,
     refresh_interval: Duration,
-    wanted: Notify,
-    progress: watch::Sender<Progress>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Progress {
-    begun: u64,
-    ended: u64,
-    has_failed: bool,
+    schedule: Schedule,
 }
 
 impl JwksFetcher {
@@ -52,8 +35,7 @@ impl JwksFetcher {
             jwt,
             endpoint,
             refresh_interval,
-            wanted: Notify::new(),
-            progress: watch::Sender::default(),
+            schedule: Schedule::default(),
         }))))
     }
 
@@ -70,14 +52,8 @@ impl RemoteAuthenticator for JwksFetcher {
             return RemoteAnswer::Now(None);
         }
         let (inner, request) = (Arc::clone(&self.0), request.clone());
-        let mut progress = inner.progress.subscribe();
-        // Only a fetch that begins from now on is sure to see a key that was just published.
-        let begun = progress.borrow().begun;
-        inner.wanted.notify_one();
         RemoteAnswer::Later(Box::pin(async move {
-            let is_decided = |progress: &Progress| progress.ended > begun || !inner.jwt.lacks_key_for(&request);
-            let fetched = tokio::time::timeout(PAUSE + inner.endpoint.timeout, progress.wait_for(is_decided)).await;
-            let is_current = fetched.is_ok_and(|progress| progress.is_ok_and(|progress| !progress.has_failed));
+            let is_current = inner.schedule.refresh(inner.endpoint.timeout, || !inner.jwt.lacks_key_for(&request)).await;
             (!is_current && inner.jwt.lacks_key_for(&request)).then_some(Verdict::Refuse(Refusal::UNAVAILABLE))
         }))
     }
@@ -87,28 +63,14 @@ impl Inner {
     async fn run(self: Arc<Self>, reporter: Reporter) {
         let mut in_use = None;
         loop {
-            self.progress.send_modify(|progress| progress.begun += 1);
-            let outcome = self.fetch().await.and_then(|body| self.take(body, &mut in_use));
+            self.schedule.begin_fetch();
+            let body = key_set::get(&self.endpoint.client, &self.endpoint.url, key_set::MEDIA_TYPES).await;
+            let outcome = body.and_then(|body| self.take(body, &mut in_use));
             match &outcome {
                 Ok(()) => reporter.running(),
                 Err(error) => reporter.failing(&format!("cannot get the keys from <jwks-url>: {error}")),
             }
-            let has_failed = outcome.is_err();
-            self.progress.send_modify(|progress| (progress.ended, progress.has_failed) = (progress.begun, has_failed));
-            tokio::time::sleep(PAUSE).await;
-            let interval = if has_failed { RETRY.min(self.refresh_interval) } else { self.refresh_interval };
-            _ = tokio::time::timeout(interval.saturating_sub(PAUSE), self.wanted.notified()).await;
-        }
-    }
-
-    async fn fetch(&self) -> Result<Vec<u8>, String> {
-        let request =
-            self.endpoint.client.get(self.endpoint.url.clone()).header(ACCEPT, "application/jwk-set+json, application/json");
-        let response = request.send().await.map_err(http_client::describe)?;
-        match response.status().as_u16() {
-            200 => endpoint::body(response).await,
-            status @ 300..400 => Err(format!("HTTP status {status}; redirects are not followed, so configure the final URL")),
-            status => Err(format!("HTTP status {status}")),
+            self.schedule.end_fetch(outcome.is_err(), self.refresh_interval).await;
         }
     }
 
@@ -117,13 +79,8 @@ impl Inner {
         if in_use.as_ref() == Some(&body) {
             return Ok(());
         }
-        let (mut keys, warnings) = jwt::parse_key_set(&body).map_err(|error| format!("the response {error}"))?;
+        let (keys, warnings) = key_set::parse(&body)?;
         warnings.iter().for_each(|warning| tracing::warn!("JWT key from <jwks-url>: {warning}"));
-        // Anyone who can read the URL could sign with such a key.
-        keys.retain(|key| !matches!(key.material, Material::Secret(_)));
-        if keys.is_empty() {
-            return Err("the key set has only secret keys, which are not accepted from a URL".to_owned());
-        }
         let names: Vec<_> = keys.iter().filter_map(|key| key.id.clone()).collect();
         tracing::info!(keys = keys.len(), ?names, "fetched JWT keys; they apply to new connections");
         self.jwt.replace_fetched(keys);

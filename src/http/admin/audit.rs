@@ -7,7 +7,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::peers::Request;
 use super::{Admin, blocking, files};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditEntry, Page, escape_json};
+use crate::rest::model::{AuditEntry, AuditRecord, Page, escape_json};
 
 pub(super) const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The number of rotated files.
@@ -19,7 +19,7 @@ static CANNOT_WRITE: RateLimited = RateLimited::new(Duration::from_secs(60));
 
 impl Admin {
     /// Appends to this node's file. If that fails, the entry goes to the broker's log.
-    pub(crate) fn audit(&self, entry: &AuditEntry) {
+    pub(crate) fn audit(&self, entry: &AuditRecord) {
         if !self.settings.audit_log {
             return;
         }
@@ -32,13 +32,19 @@ impl Admin {
 
     /// The latest entries of all nodes, newest first.
     pub async fn audit_log(&self, limit: usize) -> Page<AuditEntry> {
-        let mut page = self.ask_all::<Vec<AuditEntry>>(&Request::AuditLog(limit)).await.into_page(|entries| entries);
-        page.items.sort_by_key(|entry| std::cmp::Reverse(entry.time));
+        let Page { items, links, missing_nodes } = self.audit_records(limit).await;
+        Page { items: items.into_iter().map(|record| record.entry).collect(), links, missing_nodes }
+    }
+
+    /// Like [`Self::audit_log`], with each entry's `sub`.
+    pub(crate) async fn audit_records(&self, limit: usize) -> Page<AuditRecord> {
+        let mut page = self.ask_all::<Vec<AuditRecord>>(&Request::AuditLog(limit)).await.into_page(|entries| entries);
+        page.items.sort_by_key(|record| std::cmp::Reverse(record.entry.time));
         page.items.truncate(limit);
         page
     }
 
-    pub(super) async fn local_audit_log(&self, limit: usize) -> Result<Vec<AuditEntry>, ApiError> {
+    pub(super) async fn local_audit_log(&self, limit: usize) -> Result<Vec<AuditRecord>, ApiError> {
         let path = self.audit.lock().path();
         let text = blocking(move || files::tail(&path, READ_BYTES_MAX)).await?.map_err(files::file_error)?;
         Ok(text.lines().rev().filter_map(|line| serde_json::from_str(line).ok()).take(limit).collect())

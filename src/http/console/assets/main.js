@@ -4,8 +4,9 @@ import * as api from "./api.js";
 import { byId, h, patch } from "./dom.js";
 import * as format from "./format.js";
 import { healthTone } from "./health.js";
+import { beginRequestedLogin, loginPage } from "./login.js";
 import { menu } from "./menu.js";
-import { badge, field, form, heading, href, messageOf, notice } from "./widgets.js";
+import { badge, heading, href, messageOf, notice } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Overview, Session } from "./model.js" */
@@ -99,25 +100,18 @@ function setSession(next) {
 }
 
 /** @param {string} [why] */
-function showLogin(why) {
-  leave();
+async function showLogin(why) {
+  const signal = leave();
   setSession(null);
-  const logIn = async (/** @type {Record<string, string>} */ body) => {
-    await setSession((await api.send("POST", "auth/login", { body })).session);
+  main.replaceChildren();
+  const enter = async (/** @type {Session} */ next) => {
+    await setSession(next);
     main.querySelector("h1")?.focus();
   };
-  show(
-    form(
-      { class: "card login stack" },
-      logIn,
-      h("h1", {}, "Log in"),
-      h("p", { class: "dim" }, why ?? "Use an account from rest-api/auth/users in config.xml."),
-      field("User name", "username", { required: true, autocomplete: "username" }),
-      field("Password", "password", { required: true, type: "password", autocomplete: "current-password" }),
-      h("button", { class: "primary" }, "Log in"),
-    ),
-  );
-  main.querySelector("input")?.focus();
+  const page = await loginPage(enter, why);
+  if (signal.aborted) return;
+  show(page);
+  /** @type {HTMLElement | null} */ (main.querySelector("a, input"))?.focus();
 }
 
 let isAskingHealth = false;
@@ -178,4 +172,4 @@ addEventListener("hashchange", async () => {
 });
 addEventListener("loginrequired", () => session && showLogin("Your login has ended. Log in again to continue."));
 setInterval(showHealth, HEALTH_EVERY_MS);
-api.get("auth/session").then(setSession, (error) => (error.status === 401 ? showLogin() : showProblem(error)));
+if (!beginRequestedLogin()) api.get("auth/session").then(setSession, (error) => (error.status === 401 ? showLogin() : showProblem(error)));

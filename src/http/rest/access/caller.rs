@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use troupemq_config::rbac::Password;
 
 use super::Access;
+use super::oidc::Identity;
 use crate::rest::ApiError;
 use crate::rest::model::{LoginSession, Role};
 
@@ -25,6 +26,12 @@ pub(super) enum Credential {
         name: String,
         password: Password,
     },
+    /// A verified token of the identity provider. `fingerprint` is that of the settings that accepted it.
+    Signed {
+        identity: Identity,
+        expires_at_ms: u64,
+        fingerprint: Vec<u8>,
+    },
 }
 
 /// An identified caller with at least the role viewer.
@@ -33,6 +40,8 @@ pub struct Caller {
     /// The name of the user or API token, or `anonymous`.
     pub name: String,
     pub role: Role,
+    /// The identifier at the provider of single sign-on.
+    pub(super) sub: Option<String>,
     pub(super) credential: Credential,
     access: Arc<Access>,
     /// The detail of the audit entry. A request is audited only if it has one, which may be empty.
@@ -41,8 +50,8 @@ pub struct Caller {
 
 impl Caller {
     pub(super) fn new(access: &Arc<Access>, credential: Credential) -> Option<Self> {
-        let (name, role) = access.resolve(&credential)?;
-        Some(Self { name, role, credential, access: Arc::clone(access), note: Arc::default() })
+        let (name, role, sub) = access.resolve(&credential)?;
+        Some(Self { name, role, sub, credential, access: Arc::clone(access), note: Arc::default() })
     }
 
     /// Adds a detail to the request's audit entry. It must not contain secrets or payloads.
@@ -52,7 +61,7 @@ impl Caller {
 
     /// Whether the credentials still hold, for responses that stream for long.
     pub fn is_valid(&self) -> bool {
-        self.access.resolve(&self.credential).is_some_and(|(_, role)| role >= self.role)
+        self.access.resolve(&self.credential).is_some_and(|(_, role, _)| role >= self.role)
     }
 
     pub(in crate::rest) fn session(&self) -> LoginSession {

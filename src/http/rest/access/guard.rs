@@ -15,12 +15,14 @@ use troupemq_config::settings::ApiAccess;
 use troupemq_server::listener::websocket::forwarded;
 
 use super::caller::Credential;
-use super::{Access, Caller, origin};
+use super::oidc::CALLBACK;
+use super::{Access, Caller, cookie, origin};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditEntry, Timestamp};
+use crate::rest::model::{AuditEntry, AuditRecord, Timestamp};
 
-pub(in crate::rest) const COOKIE: &str = "troupemq_login";
 const LOGIN: &str = "/api/v1/auth/login";
+/// The paths that the login button needs before the browser goes to the provider.
+const LOGIN_BUTTON: [&str; 2] = ["/api/v1/auth/oidc", "/api/v1/auth/oidc/login"];
 /// The one POST that changes nothing.
 const CHECK: &str = "/api/v1/access/check";
 const LOGOUT: &str = "/api/v1/auth/logout";
@@ -68,8 +70,13 @@ async fn admit(access: &Arc<Access>, request: &ServiceRequest, path: &str, audit
     if !path.starts_with("/api/") {
         return Ok(());
     }
+    let has_button = settings.oidc.as_ref().is_some_and(|oidc| oidc.console_url.is_some());
+    // The browser comes from the provider's site. The parameter `state` protects this route instead.
+    if has_button && path == CALLBACK {
+        return Ok(());
+    }
     origin::check_site(&settings, host, headers)?;
-    if path == LOGIN {
+    if path == LOGIN || (has_button && LOGIN_BUTTON.contains(&path)) {
         return Ok(());
     }
     let caller = identify(access, request.request()).await?;
@@ -87,12 +94,17 @@ async fn admit(access: &Arc<Access>, request: &ServiceRequest, path: &str, audit
 async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller, ApiError> {
     let (headers, authentication) = (request.headers(), access.settings().authentication);
     if authentication {
+        // The proxy's header comes first, because a proxy may also send an `Authorization` header of its own.
+        if let Some(oidc) = access.oidc()
+            && let Some(token) = oidc.settings.header.as_deref().and_then(|name| proxy_token(request, name))
+        {
+            return access.authorize_signed(&oidc, token, request).await;
+        }
         if let Some(value) = headers.get(header::AUTHORIZATION) {
             return access.authorize(value.to_str().unwrap_or_default(), request).await;
         }
-        let cookies = headers.get_all(header::COOKIE).filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(';'));
-        let token = cookies.filter_map(|cookie| cookie.trim().split_once('=')).find(|(name, _)| *name == COOKIE);
-        if let Some(caller) = token.and_then(|(_, token)| Caller::new(access, Credential::Token(token.to_owned()))) {
+        let token = cookie::get(request, cookie::LOGIN);
+        if let Some(caller) = token.and_then(|token| Caller::new(access, Credential::Token(token.to_owned()))) {
             return Ok(caller);
         }
     }
@@ -103,6 +115,11 @@ async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller,
             ApiError::forbidden("The API has no users or tokens, so it only serves its own machine; add some in <rest-api><auth>")
         }
     })
+}
+
+/// The token in a proxy's header, with or without the scheme `Bearer`.
+fn proxy_token<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
+    request.headers().get(name)?.to_str().ok()?.split_whitespace().find(|word| !word.eq_ignore_ascii_case("bearer"))
 }
 
 /// Whether a request may see data about clients. On a listener of the API, `guard` has decided. The
@@ -143,7 +160,7 @@ impl Drop for Audit {
     fn drop(&mut self) {
         let Some(note) = self.caller.note.lock().take() else { return };
         self.entry.detail = (!note.is_empty()).then(|| cut(&note));
-        self.access.admin.audit(&self.entry);
+        self.access.admin.audit(&AuditRecord { entry: self.entry.clone(), sub: self.caller.sub.clone() });
     }
 }
 
@@ -163,6 +180,6 @@ impl Access {
     }
 }
 
-fn cut(text: &str) -> String {
+pub(super) fn cut(text: &str) -> String {
     text.get(..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)).unwrap_or_default().to_owned()
 }

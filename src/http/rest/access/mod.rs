@@ -1,8 +1,10 @@
 //! Access control. `guard` is the middleware, `origin` stops requests that a browser sends for
-//! another site, and this file checks credentials.
+//! another site, `oidc` is single sign-on, and this file checks credentials.
 
 mod caller;
+pub(super) mod cookie;
 mod guard;
+mod oidc;
 mod origin;
 mod throttle;
 
@@ -17,11 +19,13 @@ use parking_lot::{Mutex, RwLock};
 use ring::hmac;
 use troupemq_config::rbac::Password;
 use troupemq_config::settings::{ApiAccess, ApiRole, ApiUser};
-use troupemq_session::auth::password;
+use troupemq_session::auth::{jwt, password};
 
 pub use caller::{Caller, Operator};
 pub(crate) use guard::may_view;
-pub(super) use guard::{COOKIE, guard};
+pub(super) use guard::guard;
+pub(super) use oidc::{AuthorizationResponse, LoginFlow};
+pub use oidc::{IdentityProvider, StartProvider};
 
 use super::ApiError;
 use super::model::{AuditEntry, Role, Timestamp};
@@ -29,17 +33,22 @@ use crate::admin::Admin;
 use crate::admin::records::{Login, Record};
 use caller::Credential;
 use guard::client_ip;
+use oidc::{Identity, Oidc};
 use throttle::Throttle;
 
 pub(super) const LOGIN_LIFETIME_S: u64 = 12 * 3600;
 /// A further login ends the user's oldest one.
 const LOGINS_PER_USER_MAX: usize = 100;
+/// The same for all users together, because an identity provider can have any number of users.
+const LOGINS_MAX: usize = 10_000;
 const LOGIN_PREFIX: &str = "login/";
 
 /// The users and tokens of one node, and the state of its logins.
 pub struct Access {
     admin: Arc<Admin>,
     settings: RwLock<Arc<ApiAccess>>,
+    oidc: RwLock<Option<Arc<Oidc>>>,
+    start_provider: Option<StartProvider>,
     throttle: Mutex<Throttle>,
     /// One password is checked at a time, so that logins use at most one core, and parallel guesses
     /// cannot pass the throttle together.
@@ -61,21 +70,33 @@ impl From<ApiRole> for Role {
 
 impl Access {
     pub fn new(admin: Arc<Admin>, settings: ApiAccess) -> Arc<Self> {
-        Arc::new(Self {
+        Self::with_provider(admin, settings, None)
+    }
+
+    /// Like [`Self::new`]. Single sign-on works only with `start_provider`.
+    #[doc(hidden)]
+    pub fn with_provider(admin: Arc<Admin>, settings: ApiAccess, start_provider: Option<StartProvider>) -> Arc<Self> {
+        let access = Arc::new(Self {
             admin,
-            settings: RwLock::new(Arc::new(settings)),
+            settings: RwLock::default(),
+            oidc: RwLock::default(),
+            start_provider,
             throttle: Mutex::default(),
             checking: tokio::sync::Mutex::default(),
             verified: Mutex::default(),
             key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
-        })
+        });
+        access.reload(settings);
+        access
     }
 
     /// Replaces the users, tokens and hosts. The logins of users who are gone or have another
-    /// password stop working. Returns whether anything changed.
+    /// password stop working, as do those of a changed `<oidc>`. Returns whether anything changed.
     pub fn reload(&self, settings: ApiAccess) -> bool {
         let mut current = self.settings.write();
         let has_changed = **current != settings;
+        let (previous, wanted) = (self.oidc(), settings.oidc.as_ref().zip(self.start_provider.as_ref()));
+        *self.oidc.write() = wanted.map(|(oidc, start)| Arc::new(Oidc::new(oidc, previous.as_deref(), start)));
         *current = Arc::new(settings);
         has_changed
     }
@@ -84,28 +105,40 @@ impl Access {
         Arc::clone(&self.settings.read())
     }
 
-    /// The name and role that a credential has now.
-    fn resolve(&self, credential: &Credential) -> Option<(String, Role)> {
+    fn oidc(&self) -> Option<Arc<Oidc>> {
+        self.oidc.read().clone()
+    }
+
+    /// The name, role and `sub` that a credential has now.
+    fn resolve(&self, credential: &Credential) -> Option<(String, Role, Option<String>)> {
         let settings = self.settings();
         let user = |name: &str| settings.users.iter().find(|user| user.name == name);
+        let of_provider = |Identity { person, role }: Identity| (person.name, role, person.sub);
         let (name, role) = match credential {
             Credential::None { is_local: true } if !settings.authentication => ("anonymous", ApiRole::Operator),
             Credential::None { .. } => ("anonymous", settings.anonymous_role?),
             Credential::Password { name, password } => {
                 (name.as_str(), user(name).filter(|user| user.password == *password)?.role)
             }
+            Credential::Signed { identity, expires_at_ms, fingerprint } => {
+                let is_valid = Timestamp::now().0 < *expires_at_ms && self.oidc()?.fingerprint == *fingerprint;
+                return is_valid.then(|| of_provider(identity.clone()));
+            }
             Credential::Token(text) => {
-                let tag = hmac::sign(&self.key, text.as_bytes());
-                let is_it = |secret: &str| hmac::verify(&self.key, secret.as_bytes(), tag.as_ref()).is_ok();
+                let given = hmac::sign(&self.key, text.as_bytes());
+                let is_it = |secret: &str| hmac::verify(&self.key, secret.as_bytes(), given.as_ref()).is_ok();
                 if let Some(token) = settings.tokens.iter().find(|token| is_it(token.secret.expose())) {
-                    return Some((token.name.clone(), token.role.into()));
+                    return Some((token.name.clone(), token.role.into(), None));
                 }
                 let Record::Login(login) = self.admin.records().get(&login_key(text))? else { return None };
-                let user = user(&login.user).filter(|user| password_tag(text, &user.password) == login.password_tag)?;
+                if let Some(identity) = Identity::from_login_user(&login.user) {
+                    return (tag(text, &self.oidc()?.fingerprint) == login.password_tag).then(|| of_provider(identity));
+                }
+                let user = user(&login.user).filter(|user| tag(text, password_bytes(&user.password)) == login.password_tag)?;
                 (user.name.as_str(), user.role)
             }
         };
-        Some((name.to_owned(), role.into()))
+        Some((name.to_owned(), role.into(), None))
     }
 
     /// Identifies the sender of an `Authorization` header.
@@ -113,10 +146,14 @@ impl Access {
         let (scheme, value) = header.split_once(' ').map(|(scheme, value)| (scheme, value.trim())).unwrap_or_default();
         if scheme.eq_ignore_ascii_case("bearer") {
             // A valid token always passes, so that one stale script does not lock out its host.
-            return Caller::new(self, Credential::Token(value.to_owned())).ok_or_else(|| {
-                let blocked = self.throttle.lock().check_token(client_ip(request), Instant::now());
-                blocked.map_or_else(|| ApiError::unauthorized("The token is unknown or has expired"), ApiError::throttled)
-            });
+            if let Some(caller) = Caller::new(self, Credential::Token(value.to_owned())) {
+                return Ok(caller);
+            }
+            if let Some(oidc) = self.oidc().filter(|_| jwt::is_token(value)) {
+                return self.authorize_signed(&oidc, value, request).await;
+            }
+            let blocked = self.throttle.lock().check_token(client_ip(request), Instant::now());
+            return Err(blocked.map_or_else(|| ApiError::unauthorized("The token is unknown or has expired"), ApiError::throttled));
         }
         let basic = STANDARD.decode(value).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
         let basic = basic.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
@@ -154,7 +191,7 @@ impl Access {
         let Some(user) = user.filter(|_| is_right) else {
             // An unknown name may be a password in the wrong field.
             let entry = self.audit_entry(request, user.map_or("(unknown)", |user| &user.name));
-            self.admin.audit(&AuditEntry { status: Some(401), ..entry });
+            self.admin.audit(&AuditEntry { status: Some(401), ..entry }.into());
             return Err(wrong_password());
         };
         self.throttle.lock().uncount(address, name);
@@ -162,7 +199,7 @@ impl Access {
         Ok(user.clone())
     }
 
-    /// Starts a login session on all nodes. Returns its token and its end.
+    /// Checks a password, and starts a login session. Returns its token and its end.
     pub(super) async fn log_in(
         self: &Arc<Self>,
         name: &str,
@@ -170,24 +207,35 @@ impl Access {
         request: &HttpRequest,
     ) -> Result<(Caller, String, Timestamp), ApiError> {
         let user = self.check_password(name, password, request).await?;
-        let records = self.admin.records();
-        let mut earlier = records.list(LOGIN_PREFIX, |key, record| match record {
-            Record::Login(login) if login.user == name => Some((login.expires_at_ms, key.to_owned())),
-            _ => None,
-        });
-        earlier.sort_unstable();
-        for (_, key) in earlier.iter().rev().skip(LOGINS_PER_USER_MAX - 1) {
-            records.remove(key);
-        }
+        self.admin.audit(&AuditEntry { status: Some(200), ..self.audit_entry(request, name) }.into());
+        let (token, expires_at) = self.start_login(user.name, password_bytes(&user.password), LOGIN_LIFETIME_S).await;
+        let caller = Caller::new(self, Credential::Token(token.clone())).ok_or_else(wrong_password)?;
+        Ok((caller, token, expires_at))
+    }
+
+    /// Starts a login session on all nodes, which ends early if `secret` changes. Returns its token and its end.
+    async fn start_login(&self, user: String, secret: &[u8], lifetime_s: u64) -> (String, Timestamp) {
+        self.end_oldest_logins(LOGINS_PER_USER_MAX - 1, |login| login.user == user);
+        self.end_oldest_logins(LOGINS_MAX - 1, |_| true);
         let token = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
-        let expires_at_ms = Timestamp::now().0 + LOGIN_LIFETIME_S * 1000;
-        let login = Login { user: user.name, password_tag: password_tag(&token, &user.password), expires_at_ms };
-        records.set(login_key(&token), Record::Login(login), expires_at_ms);
-        self.admin.audit(&AuditEntry { status: Some(200), ..self.audit_entry(request, name) });
+        let expires_at_ms = Timestamp::now().0 + lifetime_s * 1000;
+        let login = Login { user, password_tag: tag(&token, secret), expires_at_ms };
+        self.admin.records().set(login_key(&token), Record::Login(login), expires_at_ms);
         // A full disk is logged, and must not keep operators out.
         let _ = self.admin.commit_records().await;
-        let caller = Caller::new(self, Credential::Token(token.clone())).ok_or_else(wrong_password)?;
-        Ok((caller, token, Timestamp(expires_at_ms)))
+        (token, Timestamp(expires_at_ms))
+    }
+
+    fn end_oldest_logins(&self, kept: usize, counts: impl Fn(&Login) -> bool) {
+        let records = self.admin.records();
+        let mut logins = records.list(LOGIN_PREFIX, |key, record| match record {
+            Record::Login(login) if counts(login) => Some((login.expires_at_ms, key.to_owned())),
+            _ => None,
+        });
+        logins.sort_unstable();
+        for (_, key) in logins.iter().rev().skip(kept) {
+            records.remove(key);
+        }
     }
 
     /// Ends the caller's login session, if it uses one.
@@ -207,12 +255,15 @@ fn login_key(token: &str) -> String {
     format!("{LOGIN_PREFIX}{}", URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, token.as_bytes())))
 }
 
-/// The token is the key, and is stored nowhere, so the tag reveals nothing about the password.
-fn password_tag(token: &str, password: &Password) -> String {
-    let secret: &[u8] = match password {
+fn password_bytes(password: &Password) -> &[u8] {
+    match password {
         Password::Plain(text) => text,
         Password::Hashed(hash) => &hash.hash,
         Password::Never => &[],
-    };
+    }
+}
+
+/// The token is the key, and no node stores it, so the tag reveals nothing about the secret.
+fn tag(token: &str, secret: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes()), secret))
 }

@@ -4,12 +4,16 @@
 use actix_web::http::header::{HeaderMap, ORIGIN};
 use troupemq_config::settings::ApiAccess;
 use troupemq_config::web;
+use url::Url;
 
 use crate::rest::ApiError;
 
 /// Refuses a DNS name that is not known to be ours.
 pub(super) fn check_host(settings: &ApiAccess, host: Option<&str>, listens_on_loopback: bool) -> Result<(), ApiError> {
     let Some(name) = host.and_then(|host| web::foreign_host(&settings.allowed_hosts, host)) else { return Ok(()) };
+    if console_url(settings).is_some_and(|url| url.host_str() == Some(name.as_str())) {
+        return Ok(());
+    }
     // A rebound page has no credentials, and such a listener has names that only its operator knows.
     let needs_credentials = settings.authentication && settings.anonymous_role.is_none();
     if settings.allowed_hosts.is_empty() && needs_credentials && !listens_on_loopback {
@@ -28,10 +32,15 @@ pub(super) fn check_site(settings: &ApiAccess, host: Option<&str>, headers: &Hea
             // A proxy may have replaced the host.
             host.is_some_and(|host| host.eq_ignore_ascii_case(authority))
                 || settings.allowed_hosts.iter().any(|allowed| allowed == authority)
+                || console_url(settings).is_some_and(|url| url.authority() == authority)
         }),
         (None, None) => true,
     };
     if is_own { Ok(()) } else { Err(ApiError::forbidden("Requests from pages of other sites are not allowed")) }
+}
+
+fn console_url(settings: &ApiAccess) -> Option<&Url> {
+    settings.oidc.as_ref()?.console_url.as_ref()
 }
 
 #[cfg(test)]

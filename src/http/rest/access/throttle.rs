@@ -22,13 +22,15 @@ enum Key {
     /// One user from all addresses. Its limit is high, so that one address cannot easily lock the user out.
     User(String),
     Tokens(Option<Network>),
+    /// Authorization codes that the identity provider has refused.
+    Codes(Option<Network>),
 }
 
 impl Key {
     fn limit(&self) -> u32 {
         match self {
             Self::Login(..) => 5,
-            Self::Address(_) | Self::Tokens(_) => 20,
+            Self::Address(_) | Self::Tokens(_) | Self::Codes(_) => 20,
             Self::User(_) => 100,
         }
     }
@@ -85,6 +87,15 @@ impl Throttle {
             self.add(key, now);
         }
         blocked
+    }
+
+    /// The seconds until codes from this address are sent to the identity provider again.
+    pub(super) fn codes_blocked_s(&self, address: Option<IpAddr>, now: Instant) -> Option<u64> {
+        self.blocks(&Key::Codes(source(address)), now)
+    }
+
+    pub(super) fn count_code(&mut self, address: Option<IpAddr>, now: Instant) {
+        self.add(Key::Codes(source(address)), now);
     }
 
     fn blocks(&self, key: &Key, now: Instant) -> Option<u64> {

@@ -57,3 +57,38 @@ pub struct AuditEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }
+
+/// An entry of the audit log.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct AuditRecord {
+    #[serde(flatten)]
+    pub(crate) entry: AuditEntry,
+    /// The user's identifier at the provider of single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sub: Option<String>,
+}
+
+impl From<AuditEntry> for AuditRecord {
+    fn from(entry: AuditEntry) -> Self {
+        Self { entry, sub: None }
+    }
+}
+
+/// An entry of the audit log, with its description.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct AuditItem {
+    #[serde(flatten)]
+    pub(crate) record: AuditRecord,
+    /// What the user did, in parts. Those at odd positions are names.
+    pub(crate) action: Vec<String>,
+}
+
+/// What the console's login page offers.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SingleSignOn {
+    /// The address at which a login with single sign-on ends.
+    pub(crate) console_url: String,
+    /// Whether there are also users with a password.
+    pub(crate) has_users: bool,
+}

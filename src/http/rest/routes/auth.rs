@@ -5,7 +5,7 @@ use actix_web::web::{Data, Json};
 use actix_web::{HttpRequest, HttpResponse, get, post};
 
 use super::module;
-use crate::rest::access::{COOKIE, LOGIN_LIFETIME_S};
+use crate::rest::access::{LOGIN_LIFETIME_S, cookie};
 use crate::rest::model::{LoginRequest, LoginResponse, LoginSession};
 use crate::rest::{Access, ApiError, Body, Caller, Module};
 
@@ -28,7 +28,7 @@ pub(super) fn routes() -> Module {
 #[post("/api/v1/auth/login")]
 async fn log_in(request: HttpRequest, access: Data<Access>, login: LoginBody) -> Result<HttpResponse, ApiError> {
     let (caller, token, expires_at) = access.log_in(&login.username, &login.password, &request).await?;
-    let cookie = cookie(&request, &token, LOGIN_LIFETIME_S);
+    let cookie = login_cookie(&request, &token, LOGIN_LIFETIME_S);
     Ok(HttpResponse::Ok().insert_header((SET_COOKIE, cookie)).json(LoginResponse {
         token,
         expires_at,
@@ -43,7 +43,7 @@ async fn log_in(request: HttpRequest, access: Data<Access>, login: LoginBody) ->
 #[post("/api/v1/auth/logout")]
 async fn log_out(request: HttpRequest, access: Data<Access>, caller: Caller) -> Result<HttpResponse, ApiError> {
     access.log_out(&caller).await?;
-    Ok(HttpResponse::NoContent().insert_header((SET_COOKIE, cookie(&request, "", 0))).finish())
+    Ok(HttpResponse::NoContent().insert_header((SET_COOKIE, login_cookie(&request, "", 0))).finish())
 }
 
 /// Show the caller's name and role
@@ -53,8 +53,7 @@ async fn get_session(caller: Caller) -> Json<LoginSession> {
     Json(caller.session())
 }
 
-fn cookie(request: &HttpRequest, token: &str, lifetime_s: u64) -> String {
+fn login_cookie(request: &HttpRequest, token: &str, lifetime_s: u64) -> String {
     // The scheme may come from a proxy's header. A forged one only affects the sender's own cookie.
-    let secure = if request.connection_info().scheme() == "https" { "; Secure" } else { "" };
-    format!("{COOKIE}={token}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict{secure}")
+    cookie::login(token, lifetime_s, request.connection_info().scheme() == "https")
 }

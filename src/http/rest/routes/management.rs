@@ -6,8 +6,8 @@ use actix_web::{HttpResponse, get, post, put};
 use super::paging::Limit;
 use super::{Answer, ZipFile, module};
 use crate::admin::Admin;
-use crate::rest::model::{AuditEntry, DiagnosticArchive, DiagnosticArchiveResponse, LogLevel, LogLevelRequest, Page};
-use crate::rest::{ApiError, Body, Caller, Module, Operator, Params};
+use crate::rest::model::{AuditItem, DiagnosticArchive, DiagnosticArchiveResponse, LogLevel, LogLevelRequest, Page};
+use crate::rest::{ApiError, Body, Caller, Module, Operator, Params, audit_sentence};
 
 type LogLevelBody = Body<LogLevelRequest, 4096>;
 
@@ -68,8 +68,10 @@ async fn set_log_level(admin: Data<Admin>, caller: Caller, body: LogLevelBody) -
 }
 
 /// Show the latest entries of all nodes' audit logs
-#[utoipa::path(tag = "Access", params(Limit), responses((status = 200, description = "Newest first.", body = Page<AuditEntry>)))]
+#[utoipa::path(tag = "Access", params(Limit), responses((status = 200, description = "Newest first.", body = Page<AuditItem>)))]
 #[get("/api/v1/management/audit-log")]
-async fn list_audit_entries(admin: Data<Admin>, _operator: Operator, limit: Params<Limit>) -> Answer<Page<AuditEntry>> {
-    Ok(Json(admin.audit_log(limit.get()?).await))
+async fn list_audit_entries(admin: Data<Admin>, _operator: Operator, limit: Params<Limit>) -> Answer<Page<AuditItem>> {
+    let Page { items, links, missing_nodes } = admin.audit_records(limit.get()?).await;
+    let items = items.into_iter().map(|record| AuditItem { action: audit_sentence::of(&record.entry), record }).collect();
+    Ok(Json(Page { items, links, missing_nodes }))
 }

@@ -1,7 +1,6 @@
 // The latest entries of all nodes' audit logs.
 
 import * as api from "../api.js";
-import { describe, isRoutine } from "../audit.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
@@ -31,11 +30,19 @@ export default function audit(context) {
   return [heading("Audit log", description, toggle, h("button", { onclick: region.refresh }, "Reload")), region.element];
 }
 
+/**
+ * Whether an entry is a successful login or logout, or a read of the audit log.
+ * @param {AuditEntry} entry
+ */
+function isRoutine({ path, status }) {
+  return status !== null && status < 400 && /^\/api\/v1\/(auth\/log(in|out)|auth\/oidc\/callback|management\/audit-log)(\?|$)/.test(path);
+}
+
 /** @param {AuditEntry} entry It opens to show the request. */
 function sentence(entry) {
-  const summary = h("summary", {}, h("b", {}, format.visible(entry.user)), " ", describe(entry).map((part, index) => (index % 2 === 1 ? code(part) : format.visible(part))));
+  const summary = h("summary", {}, h("b", {}, format.visible(entry.user)), " ", entry.action.map((part, index) => (index % 2 === 1 ? code(part) : format.visible(part))));
   const request = format.visible(`${entry.method} ${entry.path} ${entry.detail ?? ""}`.trim());
-  return h("data", { value: `${summary.textContent}: ${request}` }, h("details", { class: "sentence" }, summary, h("pre", {}, request)));
+  return h("data", { value: `${summary.textContent}: ${request}` }, h("details", { class: "sentence" }, summary, h("pre", {}, request, entry.sub && `\nsub: ${format.visible(entry.sub)}`)));
 }
 
 /** @param {AuditEntry} entry */
