@@ -28,12 +28,12 @@ KUBE_PACKAGES := kubernetes-validate==1.37.0
 KUBE_DONE := $(KUBE)/.done-$(subst $(eval ) ,_,$(KUBE_PACKAGES))
 # Linters for scripts.
 LINT := .lint
-# MQTT.js and the browser driver.
+# MQTT.js, the browser driver and an OpenID Connect provider.
 NODE := .node
 JAVASCRIPT := cluster-tests/interop/javascript
 # Servers and clients from conda-forge, as program:package. Each gets a folder here.
 TEST_PROGRAMS := .peers
-PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3
+PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3 oauth2-proxy:oauth2-proxy=7.15.1
 # Schedules the tests. Without it, `cargo test` runs them.
 NEXTEST_PACKAGE := cargo-nextest=0.9.132
 # The set-up scripts. Tests link this Makefile into another folder.

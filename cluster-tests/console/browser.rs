@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
@@ -49,6 +50,11 @@ async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
     let mut command = Command::new("node");
     command.env("NODE_PATH", modules()).arg(repository().join("cluster-tests/console/browser").join(script));
     command.arg(format!("http://{api}")).args(nodes.iter().map(|node| format!("mqtt://{}", node.mqtt())));
+    drive(&mut command, nodes).await;
+}
+
+/// Runs a script to its successful end, and does to the nodes what it asks for.
+pub async fn drive(command: &mut Command, nodes: &mut [Node]) {
     let mut script =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let (mut input, mut lines) = (script.stdin.take().unwrap(), BufReader::new(script.stdout.take().unwrap()).lines());
@@ -58,6 +64,10 @@ async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
             "kill node3" => nodes[2].kill(),
             "start node3" => nodes[2].start(),
             "kill node1" => nodes[0].kill(),
+            "reload node1" => {
+                nodes[0].signal(Signal::HUP);
+                continue;
+            }
             _ => {
                 said.push(line);
                 continue;

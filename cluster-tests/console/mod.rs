@@ -1,7 +1,7 @@
 //! Tests of the web console, the records behind it, and the commands that use the REST API.
 
 mod attention;
-mod browser;
+pub mod browser;
 mod commands;
 mod live;
 mod quick_start;

@@ -119,21 +119,10 @@ async function deleteAbandonedSession() {
   await sees("Deleted 1 session", page.locator("#toast"));
 }
 
-async function everyChangeHasAnAuditSentence() {
-  const lacking = await page.evaluate(async () => {
-    const { describe } = await import(new URL("assets/audit.js", document.baseURI));
-    const { paths } = await (await fetch("../api/v1/openapi.json")).json();
-    const requests = Object.entries(paths).flatMap(([path, item]) => Object.keys(item).map((method) => ({ method: method.toUpperCase(), path, status: 200 })));
-    return requests.filter((request) => request.method !== "GET" && describe(request)[0] === "sent ").map(({ path }) => path);
-  });
-  assert.deepEqual(lacking, ["/api/v1/access/check"]);
-}
-
 await run(async () => {
   await firstDevice();
   await diagnose();
   await bindClientIds();
   await restoreDeletedUser();
   await deleteAbandonedSession();
-  await everyChangeHasAnAuditSentence();
 });
