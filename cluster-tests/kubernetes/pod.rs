@@ -149,7 +149,7 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
         let files = [("tls.crt", certificate), ("tls.key", key), ("ca.crt", read(pki.path().join("ca.pem")))];
         return files.into_iter().map(|(name, content)| (name.to_owned(), content)).collect();
     }
-    if volume["name"] == "kafka-files" || volume["name"] == "postgresql-files" {
+    if ["kafka-files", "postgresql-files", "oidc-files"].contains(&text(&volume["name"])) {
         return [("ca.crt".to_owned(), read(pki.path().join("ca.pem")))].into();
     }
     if volume["name"] == "bridge-config" {

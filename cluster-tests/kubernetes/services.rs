@@ -78,6 +78,22 @@ fn postgresql_gets_its_placeholders_queries_and_secrets() {
     assert_eq!(egress[2]["ports"], json!([{"port": 5432, "protocol": "TCP"}, {"port": 6432, "protocol": "TCP"}]));
 }
 
+#[test]
+fn every_listener_gets_the_mount_point_and_single_sign_on_reaches_its_provider() {
+    let Some(tools) = tools("tenants and single sign-on in a pod") else { return };
+    let (manifest, root) = (one(rendered(&tools), "tenants and single sign-on"), tempfile::tempdir().unwrap());
+    let checked = Pod::new(manifest, 0, root.path(), &Pki::new()).check(manifest);
+    for setting in ["https://mqtt.example/console/", "realm_access.roles", "R&D", "3210", "https://app.example/acl", "hash_topic"] {
+        assert!(checked.stdout.contains(setting), "no {setting} in {checked:?}");
+    }
+    assert_eq!(manifest.config().matches("<mount-point>t/${{attr.team}}/<").count(), 5, "four listeners and SSE");
+    assert_eq!(element(manifest.config(), "security/on-denied-publish"), "refuse");
+    let secret = list(&manifest.container()["env"]).iter().find(|variable| variable["name"] == "OIDC_CLIENT_SECRET").unwrap();
+    assert_eq!(secret["valueFrom"]["secretKeyRef"], json!({"name": "our-oidc", "key": "client-secret"}));
+    let egress = &manifest.get("NetworkPolicy", "troupemq")["spec"]["egress"];
+    assert_eq!(egress[2]["ports"], json!([{"port": 443, "protocol": "TCP"}, {"port": 8443, "protocol": "TCP"}]));
+}
+
 /// `helm upgrade --reuse-values` renders the chart with the previous chart's values.
 #[test]
 fn the_chart_works_without_the_defaults_of_the_services() {
@@ -94,6 +110,8 @@ fn the_chart_works_without_the_defaults_of_the_services() {
         "sse",
         "kubemq",
         "restApi",
+        "tenants",
+        "authentication.onDeniedPublish",
         "podSecurityContext",
         "securityContext",
         "commonLabels",

@@ -103,6 +103,29 @@ authentication:
 addons: {presence: true, sparkplug: true}
 ";
 
+const TENANTS: &str = "
+tls: {enabled: true, only: false, secretName: broker-tls}
+tenants: {mountPoint: 't/${{attr.team}}/', shareClientIds: true, maxConnections: 2000000}
+sse: {enabled: true}
+authentication:
+  onDeniedPublish: refuse
+  extraConfig: <http><url>https://app.example/login</url><authorize><url>https://app.example/acl</url></authorize></http>
+extraConfig: <mqtt><shared-subscriptions><strategy>hash_topic</strategy></shared-subscriptions></mqtt>
+restApi:
+  enabled: true
+  oidc:
+    enabled: true
+    issuer: https://login.example:8443/realms/ops
+    clientId: troupemq
+    existingSecret: our-oidc
+    caSecret: our-ca
+    consoleUrl: https://mqtt.example/console/
+    rolesClaim: realm_access.roles
+    operators: [R&D]
+    viewers: [support]
+    loginLifetimeSeconds: 3210
+";
+
 pub const SETS: &[Set] = &[
     set("defaults", DEFAULTS),
     set("one node", ONE_NODE),
@@ -131,6 +154,7 @@ cluster: {tls: {enabled: true, secretName: node-tls, optional: true, hostnameVer
     set("monitoring", MONITORING),
     set("services", SERVICES),
     set("PostgreSQL, presence and Sparkplug", POSTGRESQL),
+    set("tenants and single sign-on", TENANTS),
     set(
         "services with TLS",
         "

@@ -172,6 +172,8 @@ authentication:
   user: operator
   # -- Refuses a client whose id has a session of another user; see docs/access.md.
   sessionOwnership: false
+  # -- What a PUBLISH without permission causes: `disconnect`, or `refuse`, which keeps the connection.
+  onDeniedPublish: disconnect
   builtIn:
     # -- Users and roles that you manage in the console; see docs/users.md. It needs restApi.enabled.
     # In a new installation, no client can connect until you add a user.
@@ -206,6 +208,17 @@ authentication:
   # -- Further authenticators inside <authentication>, such as <jwt> or <http>; see
   # docs/authentication.md.
   extraConfig: ""
+
+# Separates tenants by a topic prefix, on all MQTT listeners and SSE; see docs/tenants.md.
+# It cannot be combined with kubemq.
+tenants:
+  # -- The prefix, such as 't/${{attr.team}}/' or '${{username}}/'. A client without the attribute is
+  # refused, and so is the generated user, so `helm test` then needs tests.loginSecret.
+  mountPoint: ""
+  # -- Lets all tenants share one set of client ids, as in EMQX and Mosquitto.
+  shareClientIds: false
+  # -- MQTT connections of one tenant in the cluster. Null means no limit.
+  maxConnections: null
 
 addons:
   # -- Publishes expired messages on $expired/<topic>.
@@ -358,6 +371,41 @@ restApi:
   trustedProxies: []
   # -- Extra elements inside <auth>, such as <tokens> with variables from extraEnv.
   extraAuth: ""
+  # Single sign-on; see docs/single-sign-on.md. The user above keeps working.
+  oidc:
+    # -- Accepts the provider's users. It needs `issuer`, `clientId`, and `operators` or `viewers`.
+    enabled: false
+    # -- The provider's issuer, exactly as in its discovery document.
+    issuer: ""
+    # -- The broker's client id at the provider.
+    clientId: ""
+    # -- An existing Secret with the client secret. If empty, the broker is a public client.
+    existingSecret: ""
+    # -- The key of the client secret in that Secret.
+    secretKey: client-secret
+    # -- The console's address in browsers, such as https://mqtt.example.com/console/. If empty,
+    # there is no login button, and only tokens are accepted.
+    consoleUrl: ""
+    # -- The claim with the user's groups or roles, such as realm_access.roles.
+    rolesClaim: groups
+    # -- Values of that claim that give the role operator.
+    operators: []
+    # -- Values of that claim that give the role viewer.
+    viewers: []
+    # -- The claim with the user's name. Empty means preferred_username, email or sub.
+    nameClaim: ""
+    # -- Accepted values of `aud` in a bearer token. Empty means clientId.
+    audiences: []
+    # -- A header in which a proxy sends the token, besides Authorization.
+    header: ""
+    # -- The scopes that the login button requests.
+    scopes: [openid, profile, email]
+    # -- How long a login with the button lasts, at most 12 hours.
+    loginLifetimeSeconds: 43200
+    # -- An existing Secret with ca.crt, if a private CA has signed the provider's certificate.
+    caSecret: ""
+    # -- TCP ports that the NetworkPolicy opens for outgoing connections. A port in `issuer` is added.
+    egressPorts: [443]
 
 # Scheduled backups; see docs/backup.md. A pod writes them to its data volume.
 backups:

@@ -40,6 +40,19 @@ with your own users or authenticators, so those get the minimum.
 </connect-overload-protection>
 {{- end -}}
 
+{{/* All listeners get the same mount point, because a tenant could reach the others through a listener without it. */}}
+{{- define "troupemq.mountPoint" -}}
+{{- if (.Values.tenants).mountPoint -}}
+<mount-point>{{ .Values.tenants.mountPoint | html }}</mount-point>
+{{- if .Values.tenants.shareClientIds }}
+<share-client-ids>true</share-client-ids>
+{{- end }}
+{{- with .Values.tenants.maxConnections }}
+<max-connections-per-mount-point>{{ int . }}</max-connections-per-mount-point>
+{{- end }}
+{{- end -}}
+{{- end -}}
+
 {{- define "troupemq.listenerTls" -}}
 <tls>
     <keystore>
@@ -82,6 +95,7 @@ with your own users or authenticators, so those get the minimum.
             <bind-address>{{ .Values.bindAddress }}</bind-address>
             {{- include "troupemq.connectRate" (list . false) | nindent 12 }}
             {{- include "troupemq.proxies" (list .Values.listeners.mqtt 12) }}
+            {{- with include "troupemq.mountPoint" . }}{{ . | nindent 12 }}{{ end }}
         </tcp-listener>
         {{- end }}
         {{- if .Values.listeners.websocket.enabled }}
@@ -90,6 +104,7 @@ with your own users or authenticators, so those get the minimum.
             <bind-address>{{ .Values.bindAddress }}</bind-address>
             {{- include "troupemq.websocket" .Values.listeners.websocket | nindent 12 }}
             {{- include "troupemq.connectRate" (list . false) | nindent 12 }}
+            {{- with include "troupemq.mountPoint" . }}{{ . | nindent 12 }}{{ end }}
         </websocket-listener>
         {{- end }}
         {{- end }}
@@ -100,6 +115,7 @@ with your own users or authenticators, so those get the minimum.
             {{- include "troupemq.connectRate" (list . true) | nindent 12 }}
             {{- include "troupemq.listenerTls" . | nindent 12 }}
             {{- include "troupemq.proxies" (list .Values.listeners.mqtt 12) }}
+            {{- with include "troupemq.mountPoint" . }}{{ . | nindent 12 }}{{ end }}
         </tls-tcp-listener>
         <tls-websocket-listener>
             <port>{{ .Values.tls.websocketPort }}</port>
@@ -107,6 +123,7 @@ with your own users or authenticators, so those get the minimum.
             {{- include "troupemq.websocket" .Values.listeners.websocket | nindent 12 }}
             {{- include "troupemq.connectRate" (list . true) | nindent 12 }}
             {{- include "troupemq.listenerTls" . | nindent 12 }}
+            {{- with include "troupemq.mountPoint" . }}{{ . | nindent 12 }}{{ end }}
         </tls-websocket-listener>
         {{- end }}
         {{- if ((.Values.kubemq).mqtt).enabled }}
@@ -177,6 +194,9 @@ with your own users or authenticators, so those get the minimum.
             <enabled>true</enabled>
         </session-ownership>
         {{- end }}
+        {{- end }}
+        {{- if eq (.Values.authentication.onDeniedPublish | default "") "refuse" }}
+        <on-denied-publish>refuse</on-denied-publish>
         {{- end }}
     </security>
 

@@ -96,6 +96,10 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- range include "troupemq.databases" . | fromYaml -}}
 {{- range dig "egressPorts" (list 5432) . }}{{ $ports = append $ports (int .) }}{{ end -}}
 {{- end -}}
+{{- with include "troupemq.oidc" . | fromYaml -}}
+{{- range dig "egressPorts" (list 443) . }}{{ $ports = append $ports (int .) }}{{ end -}}
+{{- with regexFind ":[0-9]+$" (urlParse (.issuer | default "")).host }}{{ $ports = append $ports (trimPrefix ":" . | int) }}{{ end -}}
+{{- end -}}
 {{- toYaml (uniq $ports) -}}
 {{- end -}}
 
@@ -138,9 +142,17 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- include "troupemq.secretVariable" (list "REST_API_PASSWORD" (include "troupemq.apiSecret" .) "password") }}
 {{- include "troupemq.commandEnv" . }}
 {{- end }}
+{{- with (include "troupemq.oidc" . | fromYaml).existingSecret }}
+{{- include "troupemq.secretVariable" (list "OIDC_CLIENT_SECRET" . ($.Values.restApi.oidc.secretKey | default "client-secret")) }}
+{{- end }}
 {{- end -}}
 
 {{- define "troupemq.serviceMounts" -}}
+{{- if (include "troupemq.oidc" . | fromYaml).caSecret }}
+- name: oidc-files
+  mountPath: /etc/troupemq/oidc
+  readOnly: true
+{{- end }}
 {{- range $name, $values := include "troupemq.extensions" . | fromYaml }}
 - name: {{ $name }}-config
   mountPath: /etc/troupemq/extensions/hivemq-{{ $name }}-extension/conf
@@ -156,6 +168,12 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- end -}}
 
 {{- define "troupemq.serviceVolumes" -}}
+{{- with (include "troupemq.oidc" . | fromYaml).caSecret }}
+- name: oidc-files
+  secret:
+    secretName: {{ . }}
+    defaultMode: 0440
+{{- end }}
 {{- range $name, $values := include "troupemq.extensions" . | fromYaml }}
 - name: {{ $name }}-config
   {{- if .configSecret }}
@@ -219,6 +237,9 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
     {{- include "troupemq.xmlList" (list "cors" "allowed-origin" .) | nindent 4 }}
     {{- end }}
     {{- include "troupemq.proxies" (list .Values.sse 4) }}
+    {{- with (.Values.tenants).mountPoint }}
+    <mount-point>{{ . | html }}</mount-point>
+    {{- end }}
     {{- with .Values.sse.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
 </sse>
 {{- end }}
@@ -320,6 +341,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
                 <role>operator</role>
             </user>
         </users>
+        {{- with include "troupemq.oidc" . | fromYaml }}{{ include "troupemq.oidcConfig" . | nindent 8 }}{{ end }}
         {{- with .Values.restApi.extraAuth }}{{ . | trim | nindent 8 }}{{ end }}
     </auth>
     <allowed-hosts>
@@ -335,6 +357,15 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 
 {{/* Checks that the values schema cannot express. */}}
 {{- define "troupemq.checkServices" -}}
+{{- include "troupemq.checkOidc" . -}}
+{{- with .Values.tenants -}}
+{{- if and .mountPoint (or (($.Values.kubemq).grpc).enabled (($.Values.kubemq).mqtt).enabled) -}}
+{{- fail "tenants.mountPoint cannot be combined with kubemq, whose channels all tenants would share: set only one" -}}
+{{- end -}}
+{{- if and (or .shareClientIds .maxConnections) (not .mountPoint) -}}
+{{- fail "tenants.shareClientIds and tenants.maxConnections need tenants.mountPoint" -}}
+{{- end -}}
+{{- end -}}
 {{- range $name, $_ := include "troupemq.extensions" . | fromYaml -}}
 {{- if eq (empty .config) (empty .configSecret) -}}
 {{- fail (printf "%s.enabled needs the extension's file: set exactly one of %s.config and %s.configSecret" $name $name $name) -}}
