@@ -25,6 +25,8 @@ async fn each_answer_has_its_reason_code_and_only_allowed_messages_arrive() {
     for (name, topic, expected) in [
         ("ann", "allow/a", Success),
         ("ann", "204/a", Success),
+        ("ann", "result=allow/a", Success),
+        ("ann", "result=deny/a", NotAuthorized),
         ("ann", "deny/a", NotAuthorized),
         ("ann", "401/a", NotAuthorized),
         ("ann", "403/a", NotAuthorized),

@@ -9,6 +9,7 @@ use crate::harness::client::{Client, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::node::monitoring::read;
 use crate::rest::api::Api;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,4 +76,15 @@ async fn the_service_sees_the_topics_and_the_client_id_that_a_tenant_sent() {
     for (_, body) in backend.topics.requests() {
         assert_eq!([&body["clientid"], &body["topic"]], ["ann", "allow/door"]);
     }
+}
+
+#[test]
+fn the_configuration_in_the_guide_for_emqx_is_valid() {
+    let (page, home) = (read("docs/from-emqx.md"), tempfile::tempdir().unwrap());
+    let (config, _) = page.split_once("```xml\n").and_then(|(_, rest)| rest.split_once("```")).expect("an example");
+    std::fs::write(home.path().join("config.xml"), config).unwrap();
+    let mut node = Node::within(home.path(), "node", Config::default());
+    node.env.push(("TOKEN".to_owned(), "s3cret".to_owned()));
+    let checked = node.config_check();
+    assert_eq!(checked.code, Some(0), "{checked:?}");
 }
