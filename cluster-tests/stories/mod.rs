@@ -57,6 +57,7 @@ fn the_examples_of_optional_features_pass_the_check() {
         };
         let mut command = Command::new(program());
         command.args(["config", "check"]).arg(config).envs([
+            ("BACKEND_TOKEN", "only-for-this-test"),
             ("MONGODB_URI", "mongodb://127.0.0.1"),
             ("POSTGRESQL_URL", "postgresql://broker@127.0.0.1/iot"),
             ("WEBHOOK_URL", "http://127.0.0.1/events"),
@@ -66,5 +67,5 @@ fn the_examples_of_optional_features_pass_the_check() {
         assert_eq!(finished.code, Some(0), "{}: {}", config.display(), finished.stderr);
         checked += 1;
     }
-    assert_eq!(checked, 9);
+    assert_eq!(checked, 10);
 }
