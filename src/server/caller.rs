@@ -5,6 +5,8 @@
 //! A service keeps one [`Callers`], and calls [`Callers::authenticate`] for each request. A
 //! long-lived stream also waits for [`Caller::revoked`].
 
+mod authorization;
+
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,15 +20,21 @@ use bytestring::ByteString;
 use parking_lot::Mutex;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::actor::auth::AuthService;
-use crate::actor::context::ServerContext;
+use crate::actor::auth::{AuthService, log_refusal};
+use crate::actor::auth::authorizer::Subject;
+use crate::actor::context::{ServerContext, topic_access};
 use crate::actor::mailbox::clock;
 use crate::auth::principal::Refreshed;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, certificate};
+use crate::config::mount_point::MountPoint;
 use crate::config::tls::names;
 use crate::mqtt::codec::has_discouraged;
 use crate::mqtt::{QoS, ReasonCode, SubscriptionFilter};
 use crate::telemetry::native_metrics::LoginFailure;
+
+#[doc(hidden)]
+pub use authorization::Denial;
+use authorization::Authorization;
 
 /// How long accepted credentials are not checked again, so that a series of calls hashes its
 /// password once. A reload of the credentials file ends this time.
@@ -108,6 +116,7 @@ fn certificate_names(der: &[u8]) -> Option<CertificateNames> {
 pub struct Callers {
     node: Arc<ServerContext>,
     listener: Arc<str>,
+    mount_point: Option<MountPoint>,
     /// Two keyed hashes identify credentials, so that the cache holds no password.
     keys: [RandomState; 2],
     accepted: Mutex<AHashMap<[u64; 2], Remembered>>,
@@ -122,7 +131,14 @@ struct Remembered {
 impl Callers {
     /// `listener` is the service's name in File RBAC's `listener-names`, such as `sse` or `grpc`.
     pub fn new(node: Arc<ServerContext>, listener: &str) -> Self {
-        Self { node, listener: listener.into(), keys: Default::default(), accepted: Mutex::default() }
+        Self { node, listener: listener.into(), mount_point: None, keys: Default::default(), accepted: Mutex::default() }
+    }
+
+    /// Gives each caller a prefix. The service must add it to topics and remove it.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_mount_point(self, mount_point: Option<MountPoint>) -> Self {
+        Self { mount_point, ..self }
     }
 
     /// Authenticates a caller. A node without authenticators accepts everyone. Refusals are logged,
@@ -132,12 +148,49 @@ impl Callers {
     /// The refusal that an MQTT client would get. The codes `ServerBusy`, `ServerUnavailable` and
     /// `ConnectionRateExceeded` mean "try again later"; the others mean "not authenticated".
     pub async fn authenticate(&self, credentials: Credentials) -> Result<Caller, Refusal> {
-        let address = credentials.address;
-        let ip = address.map(|ip| ip.to_canonical().to_string());
-        if self.node.guard.ban_reason(&credentials.client_id, ip.as_deref()).is_some() {
+        let ip = credentials.address.map(|ip| ip.to_canonical().to_string());
+        // A ban names a session key, which is not known before the login if there is a mount point.
+        self.check_ban(if self.mount_point.is_some() { "" } else { &credentials.client_id }, ip.as_deref())?;
+        if self.mount_point.is_none() && self.node.authorizer().is_none() {
+            return self.log_in(credentials).await;
+        }
+        let caller = self.log_in(credentials.clone()).await?;
+        self.scope(caller, &credentials, ip.as_deref())
+    }
+
+    fn check_ban(&self, key: &str, ip: Option<&str>) -> Result<(), Refusal> {
+        if self.node.guard.ban_reason(key, ip).is_some() {
             self.node.metrics.own.login_failed(LoginFailure::Banned);
             return Err(BANNED);
         }
+        Ok(())
+    }
+
+    /// Adds the mount point and the authorization service. A claimed user name counts only without authenticators.
+    fn scope(&self, caller: Caller, credentials: &Credentials, ip: Option<&str>) -> Result<Caller, Refusal> {
+        let claimed_name = credentials.user_name.as_ref().filter(|_| caller.service.is_none());
+        let user_name = caller.user_name().or(claimed_name).map(|name| &**name);
+        let mount_point = topic_access::resolve(self.mount_point.as_ref(), user_name, &caller.principal).inspect_err(|refusal| {
+            self.node.metrics.own.login_failed(LoginFailure::of(refusal.code));
+            log_refusal(ip, &credentials.client_id, user_name, refusal.reason);
+        })?;
+        let principal = Principal::clone(&caller.principal).with_mount_point(mount_point);
+        self.check_ban(&principal.session_key(&credentials.client_id), ip)?;
+        let subject = || Subject {
+            client_id: principal.imposed_client_id().unwrap_or(&credentials.client_id).clone(),
+            user_name: user_name.map(Arc::from),
+            address: ip.map(Arc::from),
+            listener: Arc::clone(&self.listener),
+            common_name: credentials.certificate.as_deref().and_then(certificate_names).and_then(|names| names.common_name),
+            attributes: principal.attributes().clone(),
+            mount_point: principal.mount_point().map(|it| it.prefix().into()),
+        };
+        let authorization = self.node.authorizer().filter(|_| !principal.is_superuser()).map(|it| Authorization::new(it, subject()));
+        Ok(Caller { principal: Arc::new(principal), service: caller.service, authorization })
+    }
+
+    async fn log_in(&self, credentials: Credentials) -> Result<Caller, Refusal> {
+        let address = credentials.address;
         let Some(service) = self.node.auth_service() else { return Ok(Caller::unrestricted()) };
         if !credentials.is_well_formed() {
             self.node.metrics.own.login_failed(LoginFailure::of(MALFORMED.code));
@@ -165,7 +218,7 @@ impl Callers {
                 principal
             }
         };
-        Ok(Caller { principal, service: Some(Arc::clone(service)) })
+        Ok(Caller { principal, service: Some(Arc::clone(service)), authorization: None })
     }
 
     fn remember(&self, key: [u64; 2], entry: Remembered) {
@@ -198,12 +251,14 @@ pub struct Caller {
     /// The principal at the time of authentication.
     principal: Arc<Principal>,
     service: Option<Arc<AuthService>>,
+    /// Set if the authorization service decides about the caller.
+    authorization: Option<Authorization>,
 }
 
 impl Caller {
     /// A caller that may do everything, as on a node without authenticators.
     pub fn unrestricted() -> Self {
-        Self { principal: Arc::default(), service: None }
+        Self { principal: Arc::default(), service: None, authorization: None }
     }
 
     /// The authenticated user name, if any.
@@ -216,11 +271,26 @@ impl Caller {
         self.principal.is_anonymous()
     }
 
-    /// The caller's current permissions.
+    /// The prefix of the caller's topics.
+    #[doc(hidden)]
+    pub fn mount_point(&self) -> Option<&str> {
+        self.principal.mount_point().map(|it| it.prefix())
+    }
+
+    /// The caller's current permissions. They allow no publish and no subscription if an authorization service must be asked.
     ///
     /// # Errors
     /// The credentials have expired, or the user was removed.
     pub fn principal(&self) -> Result<Arc<Principal>, Revocation> {
+        let own = self.own_principal()?;
+        Ok(match &self.authorization {
+            Some(authorization) => Arc::new(authorization.authorizer.apply_to(Arc::unwrap_or_clone(own))),
+            None => own,
+        })
+    }
+
+    /// The permissions that the authenticators give the caller now.
+    fn own_principal(&self) -> Result<Arc<Principal>, Revocation> {
         if self.principal.expires_at_ms().is_some() && has_expired(&self.principal, clock::wall_ms()) {
             return Err(Revocation::Expired);
         }

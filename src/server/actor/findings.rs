@@ -1,6 +1,6 @@
 //! What has gone wrong for each client id on this node, for the diagnosis of a client.
 //!
-//! A healthy client has no entry. Refused connects have a table of their own, and so have disconnects that can hit all
+//! A healthy client has no entry. Refused connects have a table of their own, and so have failures that can hit all
 //! clients at once, so that a flood of either evicts no other finding. An id that is a token is stored only as a hash.
 
 use std::cmp::Reverse;
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::jwt::is_token;
+use crate::session::mount::split_key;
 
 /// The limit of each of the three tables.
 const TABLE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -45,6 +46,10 @@ pub enum Kind {
     /// A packet was refused, which need not end the connection.
     RefusedAtLimit,
     RefusedAsInvalid,
+    PublishDeniedByService,
+    SubscribeDeniedByService,
+    /// A packet was refused, because the authorization service gave no answer.
+    AuthorizationUnavailable,
     /// A kind that only a newer node knows.
     #[serde(other)]
     Unknown,
@@ -115,7 +120,7 @@ impl ShownId {
     pub fn of(client_id: &str) -> Self {
         let text = match client_id {
             "" => "(no client id)".to_owned(),
-            _ if is_token(client_id) => "(a token, not shown)".to_owned(),
+            _ if is_token(split_key(client_id).1) => "(a token, not shown)".to_owned(),
             _ if client_id.len() > TEXT_BYTES_MAX => format!("{}…", clip(client_id)),
             _ => client_id.to_owned(),
         };
@@ -160,7 +165,7 @@ impl Findings {
     pub fn record(&self, client_id: &str, incident: Incident<'_>) {
         let table = match incident.kind {
             Kind::RefusedConnect | Kind::Banned => &self.refused,
-            Kind::KeepAliveTimeout | Kind::ClosedByNode => &self.disconnected,
+            Kind::KeepAliveTimeout | Kind::ClosedByNode | Kind::AuthorizationUnavailable => &self.disconnected,
             _ => &self.admitted,
         };
         // Freed after the lock is released.

@@ -3,6 +3,7 @@
 use super::{AuthService, Subject};
 use crate::auth::Refusal;
 use crate::auth::built_in::{UserRecord, hashes};
+use crate::session::authorization;
 
 /// The causes that name a user. The diagnosis of a client has a remedy for each.
 pub const WRONG_PASSWORD: &str = "wrong password";
@@ -10,6 +11,13 @@ pub const UNKNOWN_USER: &str = "unknown user";
 pub const DISABLED_USER: &str = "disabled user";
 pub const NO_VERIFIER: &str = "no hash for this SCRAM mechanism is stored";
 pub const WRONG_PASSWORD_OR_USER: &str = "wrong password or unknown user";
+
+/// The causes of a refusal after the credentials were accepted.
+pub const WILL_NOT_AUTHORIZED: &str = "the will may not be published";
+pub const WILL_DENIED_BY_SERVICE: &str = authorization::WILL_DENIED;
+pub const AUTHORIZATION_UNAVAILABLE: &str = authorization::UNAVAILABLE;
+pub const MOUNT_POINT_FULL: &str = "the mount point has reached max-connections-per-mount-point";
+pub const MOUNT_POINTS_NEED_UPGRADE: &str = "mount points are not available until all nodes are upgraded";
 
 impl AuthService {
     pub(super) fn explain(&self, subject: &Subject, refusal: Refusal) -> &'static str {

@@ -4,6 +4,8 @@
 //! slows down clients that fail repeatedly.
 
 #[doc(hidden)]
+pub mod authorizer;
+#[doc(hidden)]
 pub mod built_in;
 pub mod credentials_reload;
 pub mod decoy_key;
@@ -44,6 +46,7 @@ use crate::auth::scram::Mechanism;
 use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
 use crate::mqtt::ReasonCode;
 use crate::replica::access::AccessChanges;
+use crate::session::mount::split_key;
 use crate::telemetry::RateLimited;
 use crate::telemetry::event_log::{ClientInfo, Event, EventLog};
 use crate::telemetry::metrics::Metrics;
@@ -576,7 +579,7 @@ pub fn log_refusal(address: Option<&str>, client_id: &str, user_name: Option<&st
 
 /// A client may send its token as the client id by mistake.
 pub(crate) fn loggable_id(client_id: &str) -> &str {
-    if is_token(client_id) { "(a token, not shown)" } else { short(client_id) }
+    if is_token(split_key(client_id).1) { "(a token, not shown)" } else { short(client_id) }
 }
 
 /// Cheaper than `is_token`: the header of a JWT is a JSON object in base64.

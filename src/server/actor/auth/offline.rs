@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::AuthService;
-use crate::auth::Request;
+use crate::auth::{Principal, Request};
 use crate::mqtt::Message;
+use crate::session::mount::split_key;
 use crate::signal::ConnectionFacts;
 
 /// The reloads of credential files that have not been applied to the offline sessions yet.
@@ -40,6 +41,11 @@ impl AuthService {
     /// remote authenticator.
     #[doc(hidden)]
     pub fn allows_delayed_will(&self, facts: &ConnectionFacts, will: &Message, deleted_users: &HashSet<String>) -> bool {
+        self.allows_will_within(|principal| principal, facts, will, deleted_users)
+    }
+
+    /// Like `allows_delayed_will`. `scope` adds the session's mount point and the authorization service to its user.
+    pub(crate) fn allows_will_within(&self, scope: impl FnOnce(Principal) -> Principal, facts: &ConnectionFacts, will: &Message, deleted_users: &HashSet<String>) -> bool {
         let topic = troupemq_session::kubemq::will_topic(&will.topic);
         if self.session_acls().is_some_and(|acls| acls.denies_write(facts, topic)) {
             return false;
@@ -50,12 +56,12 @@ impl AuthService {
             return false;
         }
         let Some(rbac) = &self.rbac else { return true };
-        let request = Request { client_id: facts.client_id.clone(), ..Request::default() };
+        let request = Request { client_id: split_key(&facts.client_id).1.into(), ..Request::default() };
         // A built-in user has no principal while it is disabled.
         let Some(principal) = rbac.principal(&user.into(), &request) else { return !is_built_in };
         let file_decides = rbac.settings().listener_names.is_none() && !rbac.settings().next_instead_of_fail;
         let roles_apply = !self.has_tokens && (is_built_in || file_decides);
         let allows_client_id = self.built_in().is_none_or(|users| users.revocation(&principal).is_none());
-        !roles_apply || (allows_client_id && principal.may_publish(topic, will.qos, will.retain))
+        !roles_apply || (allows_client_id && scope(principal).may_keep_will(topic, will.qos, will.retain))
     }
 }

@@ -7,6 +7,7 @@ use crate::actor::findings::{Incident, Kind};
 use crate::actor::worker::inspection::{ClientRequest, ClientView};
 use crate::mqtt::codec::{self, DecodeError};
 use crate::mqtt::{Packet, PublishRefusal, QoS};
+use crate::session::mount::split_key;
 use crate::session::{Effect, Fault, FaultKind, Reports};
 use crate::telemetry::RateLimited;
 
@@ -40,7 +41,7 @@ impl Client {
     pub(super) fn note_finding(&self, client_id: &str, kind: Kind, cause: &str, subject: &str) {
         // A refused client never learns its assigned id, and gets another one at each attempt.
         let is_refused = matches!(kind, Kind::RefusedConnect | Kind::Banned) && self.identity.is_none();
-        let client_id = if is_refused && is_assigned(client_id, self.connection) { "" } else { client_id };
+        let client_id = if is_refused && is_assigned(split_key(client_id).1, self.connection) { "" } else { client_id };
         self.local.node().findings.record(client_id, Incident::new(kind, cause, subject, self.now.wall_ms));
     }
 
@@ -73,7 +74,7 @@ impl Client {
     }
 
     #[cold]
-    pub(super) fn note_reports(&self, Reports { denials, fault, .. }: Reports) {
+    pub(super) fn note_reports(&self, Reports { denials, unanswered, refusals, fault, .. }: Reports) {
         if let Some(Fault { kind, text, .. }) = fault {
             match kind {
                 FaultKind::KeepAlive => {
@@ -87,7 +88,13 @@ impl Client {
                 FaultKind::Unavailable => self.note_own(Kind::ClosedByNode, &text),
             }
         }
-        denials.iter().for_each(|denial| self.note_denial(denial.is_publish, &denial.topic, denial.qos));
+        refusals.into_iter().for_each(|refusal| self.count_refusal(refusal));
+        denials.iter().for_each(|denial| self.note_denial_by(denial.by_service, denial.is_publish, &denial.topic, denial.qos));
+        let Some(identity) = &self.identity else { return };
+        for refused in unanswered {
+            let packet = if refused.is_publish { "PUBLISH" } else { "SUBSCRIBE" };
+            self.note_finding(identity.client(), Kind::AuthorizationUnavailable, packet, &refused.topic);
+        }
     }
 
     /// Call it before the machine gets the error. `bytes` is the start of the packet, or all of a CONNECT.
@@ -127,6 +134,8 @@ impl Client {
             _ if self.has_ended() => {}
             // These are recorded as a denial, a dropped message and a disconnect.
             PublishRefusal::NotAuthorized | PublishRefusal::Prevented | PublishRefusal::NotStored => {}
+            // The machine reports this with its topic.
+            PublishRefusal::AuthorizationUnavailable => {}
             PublishRefusal::RetainedLimit => {
                 self.note_own(Kind::RefusedAtLimit, "PUBLISH: a limit of retained messages is reached")
             }
@@ -143,13 +152,20 @@ impl Client {
 
     #[cold]
     pub(super) fn note_denial(&self, is_publish: bool, topic: &str, qos: QoS) {
+        self.note_denial_by(false, is_publish, topic, qos);
+    }
+
+    fn note_denial_by(&self, by_service: bool, is_publish: bool, topic: &str, qos: QoS) {
         let Some(identity) = &self.identity else { return };
-        let (kind, name, field) = match is_publish {
-            true => (Kind::DeniedPublish, "was denied a publish", "topic"),
-            false => (Kind::DeniedSubscribe, "was denied a subscription", "filter"),
+        let kind = match (is_publish, by_service) {
+            (true, false) => Kind::DeniedPublish,
+            (true, true) => Kind::PublishDeniedByService,
+            (false, false) => Kind::DeniedSubscribe,
+            (false, true) => Kind::SubscribeDeniedByService,
         };
-        let user = identity.facts.username.as_deref().filter(|_| is_publish && self.principal.user_name().is_some());
-        self.note_finding(identity.client(), kind, user.unwrap_or_default(), topic);
+        let (name, field) = if is_publish { ("was denied a publish", "topic") } else { ("was denied a subscription", "filter") };
+        let user = self.principal.user_name().filter(|_| is_publish);
+        self.note_finding(identity.client(), kind, user.map_or("", |name| name), topic);
         let events = &self.local.node().events;
         if let Some(unlisted) = events.is_on().then(|| DENIAL_LINES.admit(Instant::now())).flatten() {
             let (qos, count) = ((qos as u8).to_string(), unlisted.to_string());
@@ -166,6 +182,7 @@ impl Client {
                 principal: Arc::clone(&self.principal),
                 certificate_sha256: self.transport.certificate_sha256(),
                 has_grammar: self.has_grammar(),
+                subject: self.subject().cloned(),
             });
             drop(reply.send(view));
         }

@@ -4,11 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::actor::fixture::local;
+use crate::actor::auth::authorizer::Subject;
+use crate::actor::fixture::{local, local_with_service};
 use crate::actor::mailbox::transport::{Accepted, ListenerName, Transport};
-use crate::auth::Verdict;
-use crate::mqtt::packet::{Connect, ConnectProperties};
-use crate::mqtt::{Packet, ProtocolVersion};
+use crate::auth::{Principal, Verdict};
+use crate::mqtt::packet::{Connect, ConnectProperties, Publish, PublishProperties};
+use crate::mqtt::{Packet, ProtocolVersion, QoS};
 use crate::session::Registered;
 
 use super::Client;
@@ -35,8 +36,23 @@ impl Transport for Stalled {
 
 /// A client whose CONNACK is still among its effects.
 pub(super) fn connected() -> Client {
-    let mut client = Client::new(&local(), Box::new(Stalled), accepted());
-    let (now, verdict) = (client.now, Verdict::Accept { principal: Arc::default(), data: None });
+    log_in(Client::new(&local(), Box::new(Stalled), accepted()))
+}
+
+/// A client with a message of this size, about which the authorization service never answers.
+pub(super) fn awaiting_answer(bytes: usize) -> Client {
+    let mut client = Client::new(&local_with_service(), Box::new(Stalled), accepted());
+    client.principal = Arc::new(client.local.node().scoped(Principal::anonymous(), None));
+    client.set_subject(Some(Subject::default()));
+    let mut client = log_in(client);
+    let (payload, properties) = (vec![0; bytes].into(), PublishProperties::default());
+    let publish = Publish { dup: false, qos: QoS::AtMostOnce, retain: false, topic: "t".into(), packet_id: None, properties, payload };
+    client.machine.handle_packet(Packet::Publish(Box::new(publish)), &String::new, client.now, &mut client.effects);
+    client
+}
+
+fn log_in(mut client: Client) -> Client {
+    let (now, verdict) = (client.now, Verdict::Accept { principal: Arc::clone(&client.principal), data: None });
     client.machine.handle_packet(connect(), &String::new, now, &mut Vec::new());
     client.machine.handle_authenticated(verdict, now, &mut Vec::new());
     client.machine.handle_registered(Ok(Registered::default()), now, &mut client.effects);

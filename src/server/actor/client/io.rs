@@ -71,6 +71,7 @@ impl Client {
         }
         let has_input = read == ReadOutcome::MoreInput;
         again |= self.drive_new_requests(has_input, teardown, ctx, cx);
+        again |= self.drive_authorization(ctx, cx);
         self.finish_drain(ctx);
         again |= self.drive_write(ctx, cx);
         again |= if self.lifecycle.is_closing() { teardown.drive(self, ctx, cx) } else { has_input };
@@ -95,7 +96,8 @@ impl Client {
         cx: &mut TaskContext<'_>,
     ) -> bool {
         let is_unfinished = self.machine.closing_code().is_some() || (self.awaits_will() && !self.machine.is_closed());
-        let delays_flush = has_input || is_unfinished || self.will_resume_reads();
+        let had_unanswered = self.flush_awaits_answers();
+        let delays_flush = has_input || is_unfinished || had_unanswered || self.will_resume_reads();
         let could_read = self.may_take(Input::Probe);
         self.poll_held(ctx, cx);
         self.finish_takeover_flush(delays_flush, ctx);
@@ -104,7 +106,7 @@ impl Client {
         let unblocks_held = was_busy && !self.is_busy_storing();
         self.end_abandoned_login(ctx, cx);
         teardown.limit_owed_acks(self, ctx);
-        let unblocks_flush = is_unfinished && self.machine.is_closed();
+        let unblocks_flush = (is_unfinished && self.machine.is_closed()) || (had_unanswered && !self.has_unanswered());
         self.check_first_window();
         let unblocks_read = !could_read && self.may_take(Input::Probe);
         unblocks_held || unblocks_flush || unblocks_read

@@ -13,7 +13,7 @@ use crate::actor::fixture::local;
 use crate::actor::worker::queue::QueueItem;
 use crate::mqtt::Packet;
 
-use super::fixture::accepted;
+use super::fixture::{accepted, awaiting_answer};
 use super::*;
 
 /// A socket that yields no data and fails every write. It reports its first read.
@@ -86,6 +86,17 @@ fn a_client_is_read_although_its_first_window_never_comes() {
         });
         client.launch();
         assert_eq!(tokio::time::timeout(Duration::from_secs(30), read).await, Ok(Ok(())));
+    });
+}
+
+#[test]
+fn a_takeover_flush_ends_although_the_authorization_service_never_answers() {
+    actix_rt::System::new().block_on(async {
+        let (mut client, (done, flushed)) = (awaiting_answer(1), oneshot::channel());
+        assert!(client.has_unanswered());
+        client.begin_takeover_flush(done);
+        client.launch();
+        assert!(tokio::time::timeout(Duration::from_secs(30), flushed).await.is_ok());
     });
 }
 

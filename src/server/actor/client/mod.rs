@@ -9,6 +9,7 @@
 //! | `read` | Decides whether the socket is read, and decodes packets. |
 //! | `write` | Encodes packets and writes them. |
 //! | `connect` | Authenticates and registers a CONNECT, or refuses it. |
+//! | `authorization` | Asks the authorization service, if the node has one. |
 //! | `inbound` | Routes the client's messages. |
 //! | `outbound` | Sends messages to the client, and reports their progress. |
 //! | `subscribe` | Stores subscriptions, and starts the delivery of retained messages. |
@@ -16,6 +17,7 @@
 //! | `grammar` | Replaces some of these steps on a listener with KubeMQ's topic grammar. |
 
 mod assigned_id;
+mod authorization;
 mod buffers;
 mod close;
 mod connect;
@@ -106,6 +108,7 @@ pub struct Client {
 struct ClientExtras {
     read: read::Extras,
     write: write::Extras,
+    authorization: authorization::Extras,
     inbound: inbound::Extras,
     outbound: outbound::Extras,
     subscribe: subscribe::Extras,
@@ -125,7 +128,7 @@ impl Client {
         let Some(patterns) = local.node().patterns.get() else { return };
         let mut client = Self::new(&local, transport, accepted);
         let machine = Machine::new(local.node().with_current_keep_alive(patterns.session_settings()), client.now);
-        client.machine = machine.acknowledging_before_close().with_kubemq_grammar(patterns.grammar());
+        client.machine = machine.acknowledging_before_close().refusing_denied_publishes(local.node().topic_access.refuses_denied_publishes).with_kubemq_grammar(patterns.grammar());
         client.launch();
     }
 
@@ -144,6 +147,8 @@ impl Client {
         let queue_len_max = u16::try_from(node.settings.queue.max_queue_size).unwrap_or(u16::MAX);
         let machine = Machine::new(node.session_settings(), now)
             .acknowledging_before_close()
+            .refusing_denied_publishes(node.topic_access.refuses_denied_publishes)
+            .with_queue_prefix(node.has_queue_prefix())
             .with_announced_window_max(node.resources().max_in_flight.unwrap_or(queue_len_max));
         Self {
             local: Rc::clone(local),

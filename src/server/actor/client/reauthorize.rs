@@ -78,13 +78,16 @@ impl Client {
         let (Some(cluster), Some(identity)) = (self.local.node().cluster(), &self.identity) else { return true };
         let will = |state: &State| Some(Arc::clone(&state.session(identity.client())?.will.as_ref()?.message));
         let will = cluster.read(identity.shard, will).flatten();
-        will.is_none_or(|will| principal.may_publish(kubemq::will_topic(&will.topic), will.qos, will.retain))
+        will.is_none_or(|will| principal.may_keep_will(kubemq::will_topic(&will.topic), will.qos, will.retain))
     }
 
     /// Checks the session's subscriptions against the current permissions. That follows the pending
     /// SUBSCRIBEs, which were authorized with the old ones.
     pub(super) fn reauthorize(&mut self) {
         let Some(identity) = self.identity.clone() else { return };
+        if self.request_review() {
+            return;
+        }
         self.defer(std::future::ready(identity), |identity, client, _| client.withdraw_forbidden(identity));
     }
 

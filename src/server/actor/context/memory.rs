@@ -26,6 +26,8 @@ pub struct Memory {
     /// Clients' messages that are not stored yet. While it is exceeded, the clients that contribute
     /// to it are not read.
     pub storing: Arc<ByteBudget>,
+    /// Cached answers of the authorization service. While it is exceeded, the largest caches are emptied.
+    pub(crate) answers: Arc<ByteBudget>,
     /// Signed, because arbiters report their changes in batches and in any order.
     queued_bytes: AtomicIsize,
     /// The payloads in `queued_bytes`. Each arbiter counts as one holder.
@@ -45,6 +47,7 @@ impl Memory {
             limits,
             hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
             storing: ByteBudget::new(resources.storing_bytes()),
+            answers: ByteBudget::new(resources.answers_bytes()),
             queued_bytes: AtomicIsize::new(0),
             payloads: Mutex::default(),
             backlogs: Mutex::default(),

@@ -22,6 +22,8 @@ pub mod resources;
 pub mod retain_order;
 pub mod signal_bus;
 pub mod state;
+pub(crate) mod tenant_connects;
+pub(crate) mod topic_access;
 #[doc(hidden)]
 pub mod withdrawn;
 
@@ -70,6 +72,8 @@ use resources::Resources;
 use retain_order::RetainOrder;
 use signal_bus::SignalBus;
 use state::{Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
+use tenant_connects::TenantConnects;
+use topic_access::TopicAccess;
 
 /// Settings for the actors.
 #[derive(Debug, Clone)]
@@ -114,6 +118,8 @@ pub struct ServerContext {
     pub detours: RetainOrder,
     pub(crate) wills: RecentWills,
     pub(crate) held_connects: HeldConnects,
+    tenant_connects: TenantConnects,
+    pub(crate) topic_access: TopicAccess,
     pub load: Load,
     /// Whether this node's declared shared subscriptions are in effect.
     pub has_declared: AtomicBool,
@@ -201,6 +207,8 @@ impl ServerContext {
             detours: RetainOrder::default(),
             wills: RecentWills::default(),
             held_connects: HeldConnects::default(),
+            tenant_connects: TenantConnects::default(),
+            topic_access: TopicAccess::default(),
             load: Load::default(),
             qos0_bytes: AtomicUsize::new(0),
             disk: DiskBudget::default(),

@@ -97,6 +97,11 @@ impl Resources {
         self.budget_share(32)
     }
 
+    /// The share of the authorization service's cached answers.
+    pub(super) fn answers_bytes(&self) -> usize {
+        self.budget_share(24)
+    }
+
     /// The share of packets that are partly received.
     pub fn incomplete_packets_bytes(&self) -> usize {
         self.budget_share(3)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ahash::AHashMap;
 use tokio::sync::oneshot;
 
+use crate::actor::auth::authorizer::Subject;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::ClientItem;
 use crate::actor::mailbox::transport::{ListenerName, TransportDetails};
@@ -70,6 +71,8 @@ pub struct ClientView {
     pub certificate_sha256: Option<Arc<str>>,
     /// The listener has KubeMQ's topic grammar.
     pub has_grammar: bool,
+    /// Set if the authorization service decides about the client.
+    pub subject: Option<Arc<Subject>>,
 }
 
 /// A request to a client actor. `ClientItem` cannot carry it, so the actor takes it at its next `Timeout`.

@@ -6,6 +6,7 @@ use std::task::{Context as TaskContext, Poll};
 use actix::Context;
 use bytestring::ByteString;
 
+use crate::actor::auth::explain::WILL_NOT_AUTHORIZED;
 use crate::actor::auth::{Outcome, Reply, log_refusal};
 use crate::actor::client::Client;
 use crate::actor::client::assigned_id::is_assigned;
@@ -47,17 +48,22 @@ impl Client {
             self.note_finding(&input.client_id, Kind::RefusedConnect, AT_LIMIT, "");
             return self.apply_verdict(Verdict::Refuse(Refusal { code, reason: code.name() }));
         }
-        if input.stage == Stage::Connect && self.refuse_if_banned(&input.client_id) {
+        // A ban names a session key, which is not known before the login if there is a mount point.
+        let key = if self.listener_has_mount_point() { None } else { Some(&*input.client_id) };
+        if input.stage == Stage::Connect && self.refuse_if_banned_as(key, &input.client_id) {
             return;
         }
         let Some(gate) = self.local.node().auth_service().cloned() else {
             // [MQTT-4.12.0-1]
-            let verdict = match input.method {
+            let mut verdict = match input.method {
                 Some(_) => Verdict::Refuse(Refusal::METHOD),
                 None => Verdict::Accept { principal: Arc::clone(&UNRESTRICTED), data: None },
             };
             if let Verdict::Refuse(refusal) = verdict {
                 self.note_finding(&input.client_id, Kind::RefusedConnect, refusal.reason, "");
+            }
+            if !self.local.node().topic_access.is_plain() {
+                self.scope(&mut verdict, &input.client_id, input.user_name.as_ref());
             }
             return self.apply_verdict(verdict);
         };
@@ -106,14 +112,18 @@ impl Client {
         }
     }
 
-    /// Refuses a banned client before any password is hashed.
-    fn refuse_if_banned(&mut self, client_id: &str) -> bool {
+    pub(super) fn refuse_if_banned(&mut self, key: &str) -> bool {
+        self.refuse_if_banned_as(Some(key), key)
+    }
+
+    /// Refuses a client whose session key or address is banned. The finding is recorded for `client_id`.
+    fn refuse_if_banned_as(&mut self, key: Option<&str>, client_id: &str) -> bool {
         let node = self.local.node();
         if !node.guard.may_have_bans() {
             return false;
         }
         let address = self.accepted.peer_ip.map(|ip| ip.to_canonical().to_string());
-        let Some(reason) = node.guard.ban_reason(client_id, address.as_deref()) else { return false };
+        let Some(reason) = node.guard.ban_reason(key.unwrap_or_default(), address.as_deref()) else { return false };
         node.metrics.own.login_failed(LoginFailure::Banned);
         self.note_finding(client_id, Kind::Banned, "", address.as_deref().unwrap_or_default());
         self.machine.disconnect(ReasonCode::Banned, &reason, true, self.now, &mut self.effects);
@@ -132,14 +142,17 @@ impl Client {
             method: input.method,
             data: input.data,
             listener: Arc::clone(&self.accepted.listener.name),
-            // A certificate that only a proxy saw proves nothing: anyone who can reach the listener
-            // could claim it.
-            certificate: self.accepted.certificate.as_deref().filter(|c| c.subject_alternative_names.is_some()).map(names),
+            certificate: self.verified_certificate().map(names),
             wall_ms: self.now.wall_ms,
         }
     }
 
-    fn authenticated(&mut self, outcome: Outcome) {
+    /// A certificate that only a proxy saw proves nothing: anyone who can reach the listener could claim it.
+    pub(super) fn verified_certificate(&self) -> Option<&PeerCertificate> {
+        self.accepted.certificate.as_deref().filter(|certificate| certificate.subject_alternative_names.is_some())
+    }
+
+    fn authenticated(&mut self, mut outcome: Outcome) {
         let login = match (outcome.exchange, &mut self.connecting.login) {
             (Some(exchange), Some(login)) => {
                 login.keep(exchange);
@@ -147,6 +160,9 @@ impl Client {
             }
             _ => self.connecting.login.take(),
         };
+        if let Some(login) = login.as_ref().filter(|_| !self.local.node().topic_access.is_plain()) {
+            self.scope(&mut outcome.verdict, login.client_id(), None);
+        }
         let accepted = matches!(outcome.verdict, Verdict::Accept { .. });
         self.apply_verdict(outcome.verdict);
         // The authenticators accepted the client, but the machine refused it.
@@ -155,11 +171,12 @@ impl Client {
             && self.refused_with(ReasonCode::NotAuthorized)
         {
             let (cause, reason) = match self.identity {
-                None => (LoginFailure::Will, "the will may not be published"),
+                None => (LoginFailure::Will, WILL_NOT_AUTHORIZED),
                 Some(_) => (LoginFailure::AnotherUser, "authentication as another user"),
             };
-            self.record_refusal(login.client_id(), login.ip(), login.user_name().map(|name| &**name), cause, reason);
-            self.note_finding(login.client_id(), Kind::RefusedConnect, reason, login.user_name().map_or("", |name| name));
+            let key = self.principal.session_key(login.client_id());
+            self.record_refusal(&key, login.ip(), login.user_name().map(|name| &**name), cause, reason);
+            self.note_finding(&key, Kind::RefusedConnect, reason, login.user_name().map_or("", |name| name));
         }
     }
 
@@ -223,7 +240,7 @@ impl Client {
         self.machine.closing_code() == Some(code) || (self.machine.is_closed() && self.effects.iter().any(carries_code))
     }
 
-    fn record_refusal(
+    pub(in crate::actor::client) fn record_refusal(
         &self,
         client_id: &str,
         ip: Option<&str>,
@@ -241,11 +258,10 @@ impl Client {
 
     fn apply_verdict(&mut self, verdict: Verdict) {
         if let Verdict::Accept { principal, .. } = &verdict {
-            if principal.imposed_client_id().is_some_and(|client_id| self.refuse_if_banned(client_id)) {
+            if self.has_ended() || principal.imposed_client_id().is_some_and(|id| self.refuse_if_banned(&principal.session_key(id))) {
                 return;
             }
-            // The machine ends a connection that authenticates again as another user.
-            if self.identity.is_none() || principal.user_name() == self.principal.user_name() {
+            if self.may_become(principal) {
                 self.principal = Arc::clone(principal);
                 self.reauthorize();
             }

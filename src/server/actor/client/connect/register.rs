@@ -10,6 +10,7 @@ use crate::actor::client::{Client, reauthorize};
 use crate::actor::findings::Kind;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
+use crate::auth::Refusal;
 use crate::cluster::Cluster;
 use crate::mqtt::ReasonCode;
 use crate::replica::command::{TakeOver, WillRecord};
@@ -17,6 +18,7 @@ use crate::replica::{ConnectCommand, State, since};
 use crate::session::{Registered, Registration};
 use crate::signal::{ConnectionFacts, TlsNames};
 use crate::telemetry::RateLimited;
+use crate::telemetry::native_metrics::LoginFailure;
 
 use super::registering::{Claim, NotRegistered, Registering};
 use super::{TOO_MANY_LEVELS, address_text, takeover};
@@ -24,10 +26,17 @@ use super::{TOO_MANY_LEVELS, address_text, takeover};
 static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 impl Client {
-    pub(super) fn register(&mut self, mut registration: Registration) {
+    pub(in crate::actor::client) fn register(&mut self, mut registration: Registration) {
         if self.refuse_connect(&mut registration) {
             return;
         }
+        if self.needs_review_at_connect() {
+            return self.review_at_connect(registration);
+        }
+        let admitted = match self.admit_tenant(&registration.client_id) {
+            Ok(admitted) => admitted,
+            Err(refusal) => return self.refuse_with(&registration, refusal),
+        };
         let node = self.local.node();
         let checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
         if checks_owner && self.principal.user_name().is_none() {
@@ -51,6 +60,7 @@ impl Client {
         let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
         self.identity = Some(identity);
         self.defer(outcome, move |outcome, client, ctx| {
+            drop(admitted);
             if let Ok(claim) = &outcome {
                 client.open_grammar(clean_start, window, claim.session_present());
             }
@@ -84,7 +94,9 @@ impl Client {
 
     /// Refuses the CONNECT, and returns true, if its Will's topic has too many levels.
     fn refuse_deep_will(&mut self, registration: &Registration) -> bool {
-        let is_deep = registration.will.as_ref().is_some_and(|will| self.rules().limits.has_too_many_levels(&will.message.topic));
+        let Some(will) = &registration.will else { return false };
+        let stripped = self.principal.mount_point().and_then(|it| it.strip_topic(&will.message.topic));
+        let is_deep = self.rules().limits.has_too_many_levels(stripped.as_deref().unwrap_or(&will.message.topic));
         if is_deep {
             self.machine.disconnect(ReasonCode::TopicNameInvalid, TOO_MANY_LEVELS, false, self.now, &mut self.effects);
             self.note_finding(&registration.client_id, Kind::RefusedConnect, TOO_MANY_LEVELS, "");
@@ -115,9 +127,18 @@ impl Client {
         self.note_if_refused(client_id);
     }
 
+    /// Refuses an authenticated client that may try again later, and counts, logs and records that.
+    pub(in crate::actor::client) fn refuse_with(&mut self, registration: &Registration, Refusal { code, reason }: Refusal) {
+        let (key, address) = (&registration.client_id, self.accepted.peer_ip.map(address_text::of_client));
+        self.machine.disconnect(code, reason, false, self.now, &mut self.effects);
+        let user_name = self.principal.user_name().map(|name| &**name);
+        self.record_refusal(key, address.as_deref(), user_name, LoginFailure::Busy, reason);
+        self.note_finding(key, Kind::RefusedConnect, reason, user_name.unwrap_or_default());
+    }
+
     fn identity_of(&self, registration: &Registration) -> Identity {
         let certificate = self.accepted.certificate.as_deref();
-        let facts = ConnectionFacts {
+        let mut facts = ConnectionFacts {
             client_id: registration.client_id.clone(),
             client_id_assigned: registration.client_id_assigned,
             client_ip: self.accepted.peer_ip.map(address_text::of_client),
@@ -131,6 +152,9 @@ impl Client {
                 .unwrap_or_default(),
             connected_at_ms: clock::wall_ms(),
         };
+        if let Some(mount_point) = self.principal.mount_point() {
+            facts.set_mount_point(mount_point.prefix());
+        }
         Identity {
             shard: self.local.node().shard_of(&registration.client_id),
             persistent: registration.session_expiry_interval_s > 0,
@@ -157,7 +181,7 @@ impl Client {
 
     /// Submits the command. A resumed session then loses the subscriptions that the client may not have.
     fn submit_connect(
-        &self,
+        &mut self,
         command: ConnectCommand,
         owner: Identity,
         window: usize,
@@ -165,6 +189,7 @@ impl Client {
         let node = Arc::clone(self.local.node());
         let connection = self.connection;
         let principal = Arc::clone(&self.principal);
+        let denied = self.take_denied_at_resume();
         let submitted = takeover::connect_unless_minority(Arc::clone(&node), owner.shard, Arc::new(command), window);
         let registered = Registering::new(Arc::clone(&node), owner.clone(), connection, submitted);
         async move {
@@ -172,7 +197,7 @@ impl Client {
             if !claim.session_present() {
                 return Ok(claim);
             }
-            let forbidden = reauthorize::forbidden_filters(&node, &owner, &principal);
+            let forbidden = denied.unwrap_or_else(|| reauthorize::forbidden_filters(&node, &owner, &principal));
             if forbidden.is_empty() {
                 return Ok(claim);
             }

@@ -212,15 +212,17 @@ impl Client {
         self.extras.get().is_some_and(|extras| extras.inbound.held.is_some())
     }
 
-    /// Whether reading must wait until held messages are routed. Half of the node's budget stays for the
-    /// publishers that do not wait.
+    /// Whether reading must wait until held messages are routed.
     pub(in crate::actor::client) fn holds_too_much(&self) -> bool {
-        self.extras.get().and_then(|extras| extras.inbound.held.as_ref()).is_some_and(|held| {
-            let budget = &self.local.node().memory().storing;
-            held.bytes > STORING_BYTES_MAX
-                || (held.bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)
-                || self.is_busy_storing()
-        })
+        let held = self.extras.get().and_then(|extras| extras.inbound.held.as_ref());
+        held.is_some_and(|held| self.exceeds_waiting_bytes(held.bytes) || self.is_busy_storing())
+    }
+
+    /// Whether a client is not read while this much of its input waits. Half of the node's budget stays for the
+    /// publishers that do not wait.
+    pub(in crate::actor::client) fn exceeds_waiting_bytes(&self, bytes: usize) -> bool {
+        let budget = &self.local.node().memory().storing;
+        bytes > STORING_BYTES_MAX || (bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)
     }
 
     #[cfg(test)]

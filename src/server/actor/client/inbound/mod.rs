@@ -113,6 +113,14 @@ impl Client {
         self.hold_publishes_until(waiting);
     }
 
+    /// Waits for the Wills of the client's earlier connections, if its first message would have to.
+    pub(super) fn earlier_wills(&self) -> Option<impl Future<Output = bool> + use<>> {
+        let identity = self.identity.as_ref().filter(|_| !self.inbound.has_published())?;
+        let own = EarlierWills::pending(self.local.node(), identity.client())?;
+        let (node, connection) = (Arc::clone(self.local.node()), self.connection);
+        Some(Box::pin(async move { own.wait(&node, connection).await }))
+    }
+
     /// Holds back the client's messages until `waiting` resolves. They fail if it resolves to false.
     pub(super) fn hold_publishes_until(&mut self, waiting: impl Future<Output = bool> + 'static) {
         self.extras.get_mut().inbound.behind_will.get_or_insert_default();

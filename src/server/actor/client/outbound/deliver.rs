@@ -14,6 +14,9 @@ use crate::signal::sparkplug::{Certificate, certificate_of};
 
 /// The most QoS 0 messages that wait for a message without send quota. It is two batches of the queue.
 const DELAYED_QOS0_MAX: usize = 1024;
+/// In a group with a hash strategy, later entries of its key would overtake a refused entry. So a member takes this many windows,
+/// which successive dispatchers may have sent.
+const KEYED_WINDOWS_MAX: usize = 8;
 
 impl Client {
     /// Handles a delivery from the inbox. No effects are running then.
@@ -44,7 +47,7 @@ impl Client {
         }
         // The window is unknown (0) until registration completes. Nothing is refused until then, because the
         // dispatcher reads a refusal as a full window.
-        if qos != QoS::AtMostOnce && self.outbound.window > 0 && held.len() >= usize::from(self.outbound.window) {
+        if qos != QoS::AtMostOnce && self.outbound.window > 0 && held.len() >= usize::from(self.outbound.window) && (self.local.node().affinity(group).is_none() || held.len() >= KEYED_WINDOWS_MAX * usize::from(self.outbound.window)) {
             shared::refuse(self.local.node(), group, seq, self.connection);
             return false;
         }
@@ -54,7 +57,7 @@ impl Client {
 
     /// Like `send_or_delay`, but also delays a QoS 0 message that must keep its place.
     fn send_behind_delayed(&mut self, delivery: Delivery) {
-        if delivery.qos != QoS::AtMostOnce || !self.waits_for_the_socket(&delivery) {
+        if delivery.qos != QoS::AtMostOnce || !(self.waits_for_the_socket(&delivery) || self.awaits_review()) {
             self.send_or_delay(delivery);
         } else if self.writer.is_writable() && self.delays_too_much_qos0() {
             self.not_writable(&delivery);
@@ -174,6 +177,10 @@ impl Client {
     /// Sends or drops a delivery that has waited. Returns false if the machine cannot take it yet.
     pub(in crate::actor::client) fn send_delayed(&mut self, delivery: Delivery) -> bool {
         let Some(delivery) = self.still_readable(delivery) else { return true };
+        if self.awaits_review() {
+            self.outbound.delayed.get_mut().push_front(delivery);
+            return false;
+        }
         let kept = kept(&delivery);
         let is_sent = self.send(delivery);
         if let Some(kept) = kept.filter(|_| !is_sent) {

@@ -58,7 +58,8 @@ impl Outbound {
         self.delayed.get()?.back()
     }
 
-    /// Delays deliveries until `end_subscribing`, because a subscription's stored messages must follow its SUBACK.
+    /// Delays deliveries until `end_subscribing`, because a subscription's stored messages must follow its SUBACK,
+    /// and its authorization.
     pub(super) fn begin_subscribing(&mut self) {
         self.subscribing += 1;
     }

@@ -16,17 +16,21 @@ use crate::replica::{Extension, State, since};
 use crate::signal::withheld;
 
 impl Client {
-    /// Returns a delivery from a queue, unless the client may not read it.
+    /// Returns a delivery from a queue, unless the client may not read it. The caller must delay it while `awaits_review`.
     pub(super) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if self.principal.may_receive(&delivery.message.topic) {
+        let topic = &delivery.message.topic;
+        if self.may_receive(topic) || self.delay_for_review(topic) {
             return Some(delivery);
         }
+        // An ACL or a mount point can exclude a topic from a subscription that stays, so the message would come back.
+        let stays = |group: &GroupId| (self.principal.has_acl() && self.is_granted(&group.filter)) || self.principal.is_hidden(topic);
         match &delivery.source {
-            // An ACL can deny a topic within a subscription that stays, so the message would come back.
-            Source::Share { group, seq } if delivery.qos != QoS::AtMostOnce && !self.principal.has_acl() => {
+            Source::Share { group, seq } if delivery.qos != QoS::AtMostOnce && !stays(group) => {
                 self.return_to_group(group, *seq);
                 // A restore may have added the subscription since the last check.
-                self.reauthorize();
+                if !self.principal.asks_service() {
+                    self.reauthorize();
+                }
             }
             _ => self.withhold(delivery),
         }
@@ -35,7 +39,7 @@ impl Client {
 
     /// Like `readable`, for a delivery that has waited since that check.
     pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.principal.may_receive(it)) {
+        if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.may_receive(it)) || self.delay_for_review(&delivery.message.topic) {
             return Some(delivery);
         }
         match &delivery.source {
@@ -59,7 +63,7 @@ impl Client {
     }
 
     fn is_forbidden_share(&self, delivery: &Delivery) -> bool {
-        patterns::source_of(&delivery.source).is_none() && !self.principal.may_receive(&delivery.message.topic)
+        patterns::source_of(&delivery.source).is_none() && !self.may_receive(&delivery.message.topic)
     }
 
     fn return_to_group(&mut self, group: &GroupId, seq: u64) {
@@ -109,7 +113,7 @@ impl Client {
         let Some(identity) = &self.identity else { return false };
         let is_forbidden = |group: &GroupId| {
             let filter = SubscriptionFilter { share: Some(group.share.clone()), filter: group.filter.clone() };
-            !self.principal.may_subscribe_filtered(&filter, QoS::ExactlyOnce)
+            !self.principal.may_keep_subscription(&filter, QoS::ExactlyOnce) || !self.is_granted(&group.filter)
         };
         let unsent = |state: &State| state.assigned_after(identity.client(), self.outbound.sent_seq).cloned().collect::<Vec<_>>();
         // The permissions are checked outside the shard's lock.

@@ -47,6 +47,8 @@ pub(super) enum ReadBlock {
     Storing,
     /// Too many messages are held, until a receiver has room or a request completes.
     Held,
+    /// Packets wait for the authorization service, and the node has no memory for more. The answer wakes the task.
+    Authorization,
     /// The client does not read its responses. The socket wakes the task when it takes more bytes.
     Unwritable,
 }
@@ -79,6 +81,8 @@ impl Client {
             ReadBlock::Storing
         } else if input >= Input::Probe && self.holds_too_much() {
             ReadBlock::Held
+        } else if input >= Input::Probe && self.has_too_much_unanswered() {
+            ReadBlock::Authorization
         } else if input >= Input::NextRead && !self.takes_responses() {
             ReadBlock::Unwritable
         } else {

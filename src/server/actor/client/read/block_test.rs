@@ -1,5 +1,5 @@
 use crate::actor::client::connect::Acceptance;
-use crate::actor::client::fixture::{connect, connected};
+use crate::actor::client::fixture::{awaiting_answer, connect, connected};
 use crate::actor::client::inbound::STORING_BYTES_MAX;
 use crate::actor::flow::load::LEVEL_MAX;
 use crate::session::Machine;
@@ -49,6 +49,21 @@ fn each_reason_blocks_its_input_and_the_later_ones() {
             cause(&mut client);
             assert_eq!(INPUTS.map(|input| client.read_block(input)), INPUTS.map(|input| (input >= first).then_some(block)));
         }
+    });
+}
+
+#[test]
+fn a_wait_for_the_authorization_service_blocks_reads_only_when_memory_is_short() {
+    actix_rt::System::new().block_on(async {
+        let [small, large] = [1, 100_000].map(awaiting_answer);
+        for client in [&small, &large] {
+            assert!(client.has_unanswered() && client.may_take(Input::FirstRead));
+            let budget = &client.local.node().memory().storing;
+            budget.add(budget.max());
+        }
+        assert_eq!(INPUTS.map(|input| small.read_block(input)), [None; 4]);
+        let expected = INPUTS.map(|input| (input >= Input::Probe).then_some(ReadBlock::Authorization));
+        assert_eq!(INPUTS.map(|input| large.read_block(input)), expected);
     });
 }
 

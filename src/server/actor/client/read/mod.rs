@@ -247,7 +247,7 @@ impl Client {
     /// closed, which discards its will [MQTT-3.14.4-3], so the socket is read first.
     pub(super) fn end_after_failed_write(&mut self, ctx: &mut Context<Self>) {
         self.reader.awaits_first_window = false;
-        if !self.has_ended() && (self.awaits_will() || self.has_packet_to_take()) {
+        if !self.has_ended() && (self.awaits_will() || self.has_too_much_unanswered() || self.has_packet_to_take()) {
             return Self::after(TIMEOUT_DELAY, ctx, Self::end_after_failed_write);
         }
         if let Some(waker) = self.waker.clone().filter(|_| !self.local.node().is_stale()) {

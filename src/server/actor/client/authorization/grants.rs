@@ -1,0 +1,183 @@
+//! The filters that the service has allowed this connection. A message is sent only if one of them matches it.
+//!
+//! So a queued message does not outlive the permission of its subscription, whichever connection made or removed that. The
+//! filters have the mount point, and no `$share/<group>/`.
+
+use std::cell::RefCell;
+
+use ahash::{AHashMap, AHashSet};
+use bytestring::ByteString;
+
+use crate::actor::auth::authorizer::{Question, ServiceAnswer};
+use crate::actor::client::Client;
+use crate::mqtt::{SubscriptionFilter, topic_filter};
+use crate::replica::session::Session;
+use crate::session::authorization::Decision;
+
+/// The filters of ended subscriptions are removed after at least this many bytes of new ones.
+const PRUNE_BYTES_MIN: usize = 16 * 1024;
+/// The approximate memory of a grant beyond its text.
+const GRANT_BYTES: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Grants {
+    /// By `literal_levels`, so that a topic is compared with few filters.
+    by_start: AHashMap<Box<str>, AHashMap<ByteString, Grant>>,
+    /// The filter with the answer `allow` that matched last.
+    last: RefCell<Option<ByteString>>,
+    /// The bytes of all insertions so far. It orders the grants.
+    position: usize,
+    pruned_at: usize,
+    /// The bytes of the session's filters at that time.
+    stored_bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Grant {
+    /// After `ignore`, the client's own permissions decide about each message.
+    answer: ServiceAnswer,
+    position: usize,
+}
+
+/// The levels of a filter before its first wildcard.
+fn literal_levels(filter: &str) -> &str {
+    filter.find(['+', '#']).and_then(|at| filter.get(..at.saturating_sub(1))).unwrap_or(filter)
+}
+
+/// Like `topic_filter::matches`, but faster for a filter without `+`.
+fn matches(filter: &str, topic: &str) -> bool {
+    filter == topic
+        || filter.strip_suffix('#').is_some_and(|start| !start.is_empty() && topic.starts_with(start))
+        || topic_filter::matches(filter, topic)
+}
+
+impl Grants {
+    pub(super) fn insert(&mut self, filter: ByteString, answer: ServiceAnswer) {
+        let grant = Grant { answer, position: self.position };
+        self.position += filter.len() + GRANT_BYTES;
+        self.by_start.entry(literal_levels(&filter).into()).or_default().insert(filter, grant);
+        self.last.take();
+    }
+
+    pub(super) fn position(&self) -> usize {
+        self.position
+    }
+
+    /// Removes the grants from before `position`, except for the `kept` filters.
+    pub(super) fn remove_before(&mut self, position: usize, kept: &AHashSet<ByteString>) {
+        self.by_start.retain(|_, grants| {
+            grants.retain(|filter, grant| grant.position >= position || kept.contains(filter));
+            !grants.is_empty()
+        });
+        self.last.take();
+    }
+
+    fn contains(&self, filter: &ByteString) -> bool {
+        self.by_start.get(literal_levels(filter)).is_some_and(|grants| grants.contains_key(filter))
+    }
+
+    fn allow(&self, topic: &str, is_permitted: impl FnOnce() -> bool) -> bool {
+        if self.last.borrow().as_ref().is_some_and(|filter| matches(filter, topic)) {
+            return true;
+        }
+        let parents = topic.match_indices('/').filter_map(|(at, _)| topic.get(..at));
+        let candidates = [topic, ""].into_iter().chain(parents).filter_map(|start| self.by_start.get(start)).flatten();
+        let mut is_matched = false;
+        for (filter, grant) in candidates.filter(|(filter, _)| matches(filter, topic)) {
+            if grant.answer == ServiceAnswer::Allow {
+                self.last.replace(Some(filter.clone()));
+                return true;
+            }
+            is_matched = true;
+        }
+        is_matched && is_permitted()
+    }
+
+    fn needs_pruning(&self) -> bool {
+        self.position - self.pruned_at > self.stored_bytes.max(PRUNE_BYTES_MIN)
+    }
+
+    /// The grants since the last call stay too, because their subscriptions may not be stored yet.
+    fn prune(&mut self, stored: &AHashSet<ByteString>) {
+        self.remove_before(self.pruned_at, stored);
+        self.pruned_at = self.position;
+        self.stored_bytes = stored.iter().map(|filter| filter.len() + GRANT_BYTES).sum();
+    }
+}
+
+impl Client {
+    /// Whether the client may read a topic now.
+    #[inline]
+    pub(in crate::actor::client) fn may_receive(&self, topic: &str) -> bool {
+        self.principal.may_receive(topic)
+            && self.authorization().is_none_or(|it| it.grants.allow(topic, || self.principal.own_permissions_allow_topic(topic)))
+    }
+
+    /// Whether the service has allowed the filter, or does not decide about this client.
+    pub(in crate::actor::client) fn is_granted(&self, filter: &ByteString) -> bool {
+        self.authorization().is_none_or(|it| it.grants.contains(filter))
+    }
+
+    /// Records the answer about a filter of a SUBSCRIBE.
+    pub(super) fn note_grant(&mut self, question: &Question, answer: ServiceAnswer) {
+        let own = SubscriptionFilter { share: None, filter: question.topic.clone() };
+        if self.principal.decide(question, answer) == Decision::Allowed
+            && let Ok(full) = self.principal.mount_point().map(|it| it.mount_filter(&own)).unwrap_or(Ok(own))
+            && let Some(authorization) = self.authorization_mut()
+        {
+            authorization.grants.insert(full.filter, answer);
+        }
+    }
+
+    /// Keeps the grants in proportion to the session's subscriptions. Call it for each SUBSCRIBE.
+    pub(in crate::actor::client) fn prune_grants(&mut self) {
+        let filters = |session: &Session| session.subscriptions.keys().map(|it| it.filter.clone()).collect();
+        if self.authorization().is_some_and(|it| it.grants.needs_pruning())
+            && let Some(stored) = self.read_session(filters)
+            && let Some(authorization) = self.authorization_mut()
+        {
+            authorization.grants.prune(&stored);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_allows_exactly_the_topics_that_its_filter_matches() {
+        for filter in ["#", "+", "/#", "/+", "+/b", "a", "a/", "a/#", "a/+", "a//#", "a/+/#", "a/b", "$dead/#"] {
+            let mut grants = Grants::default();
+            grants.insert(filter.into(), ServiceAnswer::Allow);
+            for topic in ["a", "ab", "a/", "/", "/a", "a/b", "a//c", "a/b/c", "$dead/b"] {
+                assert_eq!(grants.allow(topic, || true), topic_filter::matches(filter, topic), "{filter} {topic}");
+            }
+        }
+    }
+
+    #[test]
+    fn own_permissions_decide_only_after_ignore() {
+        let mut grants = Grants::default();
+        grants.insert("a/#".into(), ServiceAnswer::Ignore);
+        grants.insert("a/b".into(), ServiceAnswer::Allow);
+        assert_eq!(["a/b", "a/c", "b"].map(|topic| grants.allow(topic, || false)), [true, false, false]);
+        assert_eq!(["a/b", "a/c", "b"].map(|topic| grants.allow(topic, || true)), [true, true, false]);
+        grants.remove_before(grants.position(), &AHashSet::new());
+        assert!(!grants.allow("a/b", || true));
+    }
+
+    #[test]
+    fn ever_new_filters_take_bounded_memory() {
+        let (mut grants, stored) = (Grants::default(), AHashSet::from_iter(["0".into()]));
+        for number in 0..10_000 {
+            let filter = ByteString::from(number.to_string());
+            grants.insert(filter.clone(), ServiceAnswer::Allow);
+            if grants.needs_pruning() {
+                grants.prune(&stored);
+            }
+            assert!(grants.contains(&filter) && grants.contains(&"0".into()));
+            assert!(grants.by_start.len() <= 2 * PRUNE_BYTES_MIN / GRANT_BYTES + 1);
+        }
+    }
+}

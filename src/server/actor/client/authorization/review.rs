@@ -1,0 +1,285 @@
+//! Asks the service about a session's stored subscriptions and its Will, and removes what is denied.
+//!
+//! A review runs before a session is resumed, after a withdrawal or a change of the client's own permissions, and before the first
+//! delivery for a subscription that the client did not make itself. Nothing is removed without an answer.
+
+use std::sync::Arc;
+use std::task::{Context as TaskContext, Poll};
+
+use actix::Context;
+use ahash::AHashSet;
+use bytestring::ByteString;
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
+
+use crate::actor::auth::authorizer::{Authorizer, Question, RETRY_INTERVAL, Replies, ServiceAnswer, Subject};
+use crate::actor::auth::explain::{AUTHORIZATION_UNAVAILABLE, WILL_DENIED_BY_SERVICE};
+use crate::actor::client::{Client, reauthorize};
+use crate::actor::findings::Kind;
+use crate::auth::{Principal, Refusal};
+use crate::mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_filter};
+use crate::replica::session::Session;
+use crate::session::authorization::Decision;
+use crate::session::{Registration, kubemq};
+
+/// The requests of one review that are in flight at once.
+const CONCURRENT_MAX: usize = 4;
+/// A client that has closed its connection after a longer wait for CONNACK has given up.
+const HALF_CLOSE_GRACE_MS: u64 = 250;
+
+#[derive(Default)]
+pub(super) struct Reviews {
+    phase: Phase,
+    /// Set if another review must run, with the withdrawals that wait for it.
+    wanted: Option<Replies>,
+    is_retry_scheduled: bool,
+    delays_deliveries: bool,
+    /// The result of the review at CONNECT, until the CONNECT is submitted.
+    denied_at_resume: Option<Vec<SubscriptionFilter>>,
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The review waits for the pending SUBSCRIBEs, which were allowed by older answers.
+    Queued,
+    /// The result is `None` if the shard could not remove the denied subscriptions.
+    Running(LocalBoxFuture<'static, Option<Reviewed>>, Replies),
+}
+
+#[derive(Default)]
+struct Reviewed {
+    /// The position of the grants when the review began.
+    position: usize,
+    allowed: Vec<(ByteString, ServiceAnswer)>,
+    denied: Vec<SubscriptionFilter>,
+    unanswered: AHashSet<ByteString>,
+    will: Option<Decision>,
+}
+
+struct Reviewer {
+    authorizer: Arc<Authorizer>,
+    subject: Arc<Subject>,
+    principal: Arc<Principal>,
+    position: usize,
+}
+
+impl Reviews {
+    pub(super) fn request_for(&mut self, replies: Replies) {
+        self.wanted.get_or_insert_default().append(replies);
+    }
+}
+
+impl Reviewer {
+    /// There is no question about a topic outside the client's mount point.
+    async fn ask(&self, question: Option<Question>) -> (Decision, ServiceAnswer) {
+        let Some(question) = question else { return (Decision::Denied, ServiceAnswer::Deny) };
+        let answer = self.authorizer.ask(&self.subject, &question).await;
+        (self.principal.decide(&question, answer), answer)
+    }
+
+    /// Stops at the first question without an answer, because each further one may take a whole timeout.
+    async fn review(&self, subscriptions: &[(SubscriptionFilter, QoS)]) -> Reviewed {
+        let mut reviewed = Reviewed { position: self.position, ..Reviewed::default() };
+        let asked = subscriptions.iter().map(|(filter, qos)| self.ask(self.principal.question_about_subscription(filter, *qos)));
+        let mut answers = stream::iter(asked).buffered(CONCURRENT_MAX);
+        for (filter, _) in subscriptions {
+            let next = if reviewed.unanswered.is_empty() { answers.next().await } else { None };
+            match next {
+                Some((Decision::Allowed, answer)) => reviewed.allowed.push((filter.filter.clone(), answer)),
+                Some((Decision::Denied, _)) => reviewed.denied.push(filter.clone()),
+                Some((Decision::Unavailable, _)) | None => _ = reviewed.unanswered.insert(filter.filter.clone()),
+            }
+        }
+        reviewed
+    }
+}
+
+fn subscriptions_of(session: &Session) -> Vec<(SubscriptionFilter, QoS)> {
+    let records = session.subscriptions.values().filter(|record| !kubemq::is_marker(&record.filter));
+    records.map(|record| (record.filter.clone(), record.options.qos)).collect()
+}
+
+impl Client {
+    pub(in crate::actor::client) fn needs_review_at_connect(&self) -> bool {
+        self.authorization().is_some_and(|it| it.reviews.denied_at_resume.is_none())
+    }
+
+    /// Reviews the session that a CONNECT would resume, and then continues the registration. The review comes first, so that a
+    /// refusal leaves the session and its present connection as they are.
+    pub(in crate::actor::client) fn review_at_connect(&mut self, registration: Registration) {
+        let Some(reviewer) = self.reviewer() else { return };
+        let prefix = self.principal.mount_point().map(|it| it.prefix());
+        let resumed = |session: &Session| (!registration.clean_start && session.mount_point() == prefix).then(|| subscriptions_of(session));
+        let subscriptions = self.read_session(resumed).flatten().unwrap_or_default();
+        self.defer(async move { reviewer.review(&subscriptions).await }, move |reviewed, client, ctx| {
+            client.reviewed_at_connect(reviewed, registration);
+            client.run_effects(ctx);
+        });
+    }
+
+    fn reviewed_at_connect(&mut self, reviewed: Reviewed, registration: Registration) {
+        let has_waited = self.authorization().is_some_and(|it| self.now.mono_ms > it.since_ms + HALF_CLOSE_GRACE_MS);
+        if has_waited && self.reader.is_empty() && self.transport.is_closed_by_peer() {
+            // This CONNECT must not take over the connection that the client has by now.
+            self.machine.registration_unknown(&mut self.effects);
+        }
+        if self.machine.is_closed() {
+            return;
+        }
+        if !reviewed.unanswered.is_empty() {
+            let refusal = Refusal { code: ReasonCode::ServerUnavailable, reason: AUTHORIZATION_UNAVAILABLE };
+            return self.refuse_with(&registration, refusal);
+        }
+        let Some(authorization) = self.authorization_mut() else { return };
+        reviewed.allowed.into_iter().for_each(|(filter, answer)| authorization.grants.insert(filter, answer));
+        authorization.reviews.denied_at_resume = Some(reviewed.denied);
+        self.register(registration);
+    }
+
+    /// The subscriptions that a resumed session must lose. `None` if the service does not decide about this client.
+    pub(in crate::actor::client) fn take_denied_at_resume(&mut self) -> Option<Vec<SubscriptionFilter>> {
+        self.reviews()?.denied_at_resume.take()
+    }
+
+    /// Returns false if the service does not decide about this client.
+    pub(in crate::actor::client) fn request_review(&mut self) -> bool {
+        self.reviews().map(|reviews| reviews.request_for(Replies::default())).is_some()
+    }
+
+    /// Delays all deliveries until a review, and returns true, if the topic matches a subscription that the service has not been
+    /// asked about. An operator or a restore may have added it.
+    #[cold]
+    pub(in crate::actor::client) fn delay_for_review(&mut self, topic: &str) -> bool {
+        if self.authorization().is_none() || self.principal.is_hidden(topic) {
+            return false;
+        }
+        let is_new = |it: &SubscriptionFilter| topic_filter::matches(&it.filter, topic) && !kubemq::is_marker(it) && !self.is_granted(&it.filter);
+        if !self.awaits_review() && self.read_session(|session| session.subscriptions.keys().any(is_new)) == Some(true) {
+            self.reviews().into_iter().for_each(|reviews| reviews.delays_deliveries = true);
+            self.outbound.begin_subscribing();
+            self.request_review();
+            // Deliveries are also sent after the step of the turn that starts a review.
+            self.waker.iter().for_each(|waker| waker.wake_by_ref());
+        }
+        self.awaits_review()
+    }
+
+    pub(in crate::actor::client) fn awaits_review(&self) -> bool {
+        self.authorization().is_some_and(|it| it.reviews.delays_deliveries)
+    }
+
+    pub(super) fn release_deliveries(&mut self) {
+        if self.reviews().is_some_and(|reviews| std::mem::take(&mut reviews.delays_deliveries)) {
+            self.outbound.end_subscribing();
+        }
+    }
+
+    /// Returns true if a review was queued or has ended.
+    pub(super) fn drive_review(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) -> bool {
+        let is_accepted = self.acceptance.is_accepted();
+        let Some(reviews) = self.reviews() else { return false };
+        match &mut reviews.phase {
+            Phase::Idle if is_accepted && reviews.wanted.is_some() => {
+                reviews.phase = Phase::Queued;
+                self.defer(std::future::ready(()), |(), client, _| client.start_review());
+            }
+            Phase::Idle | Phase::Queued => return false,
+            Phase::Running(review, replies) => {
+                let Poll::Ready(reviewed) = review.poll_unpin(cx) else { return false };
+                let replies = std::mem::take(replies);
+                reviews.phase = Phase::Idle;
+                self.finish_review(reviewed, replies, ctx);
+            }
+        }
+        true
+    }
+
+    fn start_review(&mut self) {
+        let (Some(reviewer), Some(identity)) = (self.reviewer(), self.identity.clone()) else { return };
+        let stored = |session: &Session| (subscriptions_of(session), session.will.as_ref().map(|it| Arc::clone(&it.message)));
+        let (subscriptions, will) = self.read_session(stored).unwrap_or_default();
+        let (node, connection) = (Arc::clone(self.local.node()), self.connection);
+        let review = async move {
+            let mut reviewed = reviewer.review(&subscriptions).await;
+            if let Some(will) = will.filter(|_| reviewed.unanswered.is_empty()) {
+                reviewed.will = Some(reviewer.ask(reviewer.principal.question_about_will(&will)).await.0);
+            }
+            if !reviewed.denied.is_empty() {
+                reauthorize::withdraw(node, identity, connection, reviewed.denied.clone()).await.ok()?;
+            }
+            Some(reviewed)
+        };
+        if let Some(reviews) = self.reviews() {
+            reviews.phase = Phase::Running(review.boxed_local(), reviews.wanted.take().unwrap_or_default());
+        }
+    }
+
+    fn finish_review(&mut self, reviewed: Option<Reviewed>, replies: Replies, ctx: &mut Context<Self>) {
+        let (Some(reviewed), Some(authorization)) = (reviewed, self.authorization_mut()) else {
+            self.unavailable();
+            return replies.send(0, false);
+        };
+        authorization.grants.remove_before(reviewed.position, &reviewed.unanswered);
+        reviewed.allowed.into_iter().for_each(|(filter, answer)| authorization.grants.insert(filter, answer));
+        let is_complete = reviewed.unanswered.is_empty() && reviewed.will != Some(Decision::Unavailable);
+        if is_complete {
+            self.release_deliveries();
+        } else if !std::mem::replace(&mut authorization.reviews.is_retry_scheduled, true) {
+            Self::after(RETRY_INTERVAL, ctx, |client, _| {
+                client.reviews().into_iter().for_each(|reviews| reviews.is_retry_scheduled = false);
+                client.request_review();
+            });
+        }
+        if reviewed.will == Some(Decision::Denied) {
+            // Only the end of a connection can discard a Will.
+            self.lifecycle.revoke_will();
+            self.disconnect(Kind::Revoked, ReasonCode::NotAuthorized, WILL_DENIED_BY_SERVICE);
+        }
+        if !reviewed.denied.is_empty() {
+            self.release_shared();
+        }
+        replies.send(reviewed.denied.len(), is_complete);
+    }
+
+    fn reviewer(&self) -> Option<Reviewer> {
+        self.authorization().map(|it| Reviewer {
+            authorizer: Arc::clone(it.watch.authorizer()),
+            subject: Arc::clone(&it.subject),
+            principal: Arc::clone(&self.principal),
+            position: it.grants.position(),
+        })
+    }
+
+    fn reviews(&mut self) -> Option<&mut Reviews> {
+        self.authorization_mut().map(|it| &mut it.reviews)
+    }
+
+    /// Reads the client's session in the local replica.
+    pub(super) fn read_session<T>(&self, read: impl FnOnce(&Session) -> T) -> Option<T> {
+        let node = self.local.node();
+        let key = self.identity.as_ref().map(|identity| identity.client().clone()).or_else(|| self.subject_key())?;
+        node.cluster()?.read(node.shard_of(&key), |state| state.session(&key).map(read))?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actor::fixture::ByTopic;
+    use crate::session::mount::MountPoint;
+
+    #[test]
+    fn a_review_asks_without_the_prefix_and_denies_nothing_after_a_failure() {
+        let authorizer = Arc::new(Authorizer::new(Arc::new(ByTopic)));
+        let principal = Arc::new(authorizer.apply_to(Principal::anonymous().with_mount_point(MountPoint::new("a/"))));
+        let reviewer = Reviewer { authorizer, subject: Arc::default(), principal, position: 0 };
+        let stored = ["$share/g/a/allow", "a/deny", "a/ignore", "b/allow", "a/fail", "a/deny/later"];
+        let stored = stored.map(|text| (SubscriptionFilter::parse(&text.into()).unwrap(), QoS::AtLeastOnce));
+        let reviewed = actix_rt::System::new().block_on(reviewer.review(&stored));
+        assert_eq!(reviewed.allowed, [("a/allow".into(), ServiceAnswer::Allow)]);
+        assert_eq!(reviewed.denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["a/deny", "a/ignore", "b/allow"]);
+        assert_eq!(reviewed.unanswered, AHashSet::from_iter(["a/fail".into(), "a/deny/later".into()]));
+    }
+}
