@@ -77,7 +77,7 @@ PAGES = (
     Page(
         "http",
         "HTTP and REST API",
-        ("HTTP", "REST API"),
+        ("HTTP", "REST API", "Single sign-on"),
         "Open the ports for metrics, health checks, the REST API and the web console, and set who may use the API.",
     ),
     Page(
@@ -87,7 +87,12 @@ PAGES = (
         "Turn on the topics on which the broker publishes events and statistics.",
     ),
     Page("backups", "Scheduled backups"),
-    Page("shared-subscriptions", "Declared shared subscriptions"),
+    Page(
+        "shared-subscriptions",
+        "Shared subscriptions",
+        ("Shared subscription strategies", "Declared shared subscriptions"),
+        "Choose which member gets a message, and keep a queue that has no members.",
+    ),
     Page("kafka", "Kafka", lead="Copies messages between MQTT topics and Kafka topics."),
     Page("mongodb", "MongoDB sink"),
     Page("postgresql", "PostgreSQL sink"),
