@@ -5,6 +5,7 @@ use crate::actor::context::client_rules::{ClientLimits, SessionOwnership};
 use crate::actor::flow::rate_limit::RateLimitSettings;
 use crate::addon::sections::{PresenceSettings, SparkplugSettings};
 use crate::config::mosquitto::MosquittoAccess;
+use crate::config::settings::SharedSubscriptionSettings;
 use crate::config::{ResourceSettings, Schema};
 use crate::connectors::bridge::BridgeSettings;
 use crate::connectors::http_auth::{HttpAuthSettings, JwksSettings};
@@ -31,6 +32,7 @@ pub fn schema() -> Schema {
         .with::<MosquittoAccess>()
         .with::<SessionOwnership>()
         .with::<ClientLimits>()
+        .with::<SharedSubscriptionSettings>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
         .with::<PresenceSettings>()
@@ -84,6 +86,20 @@ mod tests {
         for (text, remedy) in [(without_api, "add <rest-api>"), (with_role("viewer"), "add <role>operator</role>")] {
             let warnings = parse(&text).loaded.warnings;
             assert!(warnings.len() == 1 && warnings[0].message.contains(remedy), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn grpc_cannot_bypass_a_mount_point_or_the_authorization_service() {
+        for section in [
+            "<sse><mount-point>a/</mount-point></sse>",
+            "<security><authentication><http><authorize><url>http://localhost/</url></authorize></http></authentication></security>",
+        ] {
+            let text = DEFAULT.replace("</hivemq>", &format!("{section}</hivemq>"));
+            assert_ne!(parse(&text).must_agree(), parse(DEFAULT).must_agree());
+            let with_grpc = text.replace("</hivemq>", "<kubemq><grpc/></kubemq></hivemq>");
+            let errors = schema().parse(with_grpc.as_bytes(), "config.xml", &|_| None).unwrap_err().to_string();
+            assert!(errors.contains("together with <kubemq><grpc>"), "{errors}");
         }
     }
 

@@ -13,6 +13,10 @@
 
 use troupemq_mqtt as mqtt;
 
+#[doc(hidden)]
+pub mod attributes;
+#[doc(hidden)]
+pub mod client_template;
 mod compat;
 mod declared;
 mod diagnostic;
@@ -24,6 +28,8 @@ pub mod jwt;
 mod limits;
 mod load;
 pub mod mosquitto;
+#[doc(hidden)]
+pub mod mount_point;
 mod placeholder;
 pub mod rbac;
 mod redact;

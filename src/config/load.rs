@@ -12,8 +12,9 @@ use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
 use crate::render::{self, Effective, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
+use crate::sections::topic_access::{self, TopicAccess};
 use crate::sections::{listener_options, listeners};
-use crate::settings::{HttpListenerKind, ListenerOptions, TopicGrammar};
+use crate::settings::{HttpListenerKind, ListenerOptions, OnDeniedPublish, SharedSubscriptionSettings, TopicGrammar};
 use crate::tls::TlsBlock;
 use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
 
@@ -44,6 +45,8 @@ pub struct Config {
     added_authenticators: Vec<&'static str>,
     zone: Option<String>,
     tls_blocks: Vec<TlsBlock>,
+    on_denied_publish: OnDeniedPublish,
+    topic_access: TopicAccess,
 }
 
 impl Config {
@@ -87,12 +90,53 @@ impl Config {
         self.effective().has_authenticator()
     }
 
+    #[doc(hidden)]
+    pub fn on_denied_publish(&self) -> OnDeniedPublish {
+        self.on_denied_publish
+    }
+
+    #[doc(hidden)]
+    pub fn shared_subscriptions(&self) -> SharedSubscriptionSettings {
+        self.section().cloned().unwrap_or_default()
+    }
+
+    /// Whether an MQTT listener or SSE has a mount point.
+    #[doc(hidden)]
+    pub fn has_mount_points(&self) -> bool {
+        self.topic_access.has_mount_points
+    }
+
+    /// The attributes that a login must keep, because a mount point or `<authorize>` uses them.
+    #[doc(hidden)]
+    pub fn attribute_names(&self) -> &[String] {
+        &self.topic_access.attribute_names
+    }
+
+    /// The attributes that a mount point uses.
+    #[doc(hidden)]
+    pub fn mount_point_attributes(&self) -> &[String] {
+        &self.topic_access.mount_point_attributes
+    }
+
+    /// Like [`crate::must_agree`], with the values that [`Settings`] has no field for.
+    #[doc(hidden)]
+    pub fn must_agree(&self) -> Vec<(String, String)> {
+        let names = self.loaded.settings.listeners.iter().map(|listener| listener.name.as_str());
+        let mut out = Summary::default();
+        out.heading("security");
+        out.line("on-denied-publish", self.on_denied_publish.name());
+        self.topic_access.print_for_comparison(&names.zip(&self.listener_options).collect::<Vec<_>>(), &mut out);
+        self.shared_subscriptions().print_for_comparison(&mut out);
+        [render::must_agree(&self.loaded.settings), out.into_pairs()].concat()
+    }
+
     fn effective(&self) -> Effective<'_> {
         Effective {
             settings: &self.loaded.settings,
             resources: self.section().copied().unwrap_or_default(),
             zone: self.zone(),
             added_authenticators: &self.added_authenticators,
+            on_denied_publish: self.on_denied_publish,
         }
     }
 }
@@ -146,7 +190,7 @@ impl Schema {
         let (mut custom, mut summary) = (Vec::new(), Summary::default());
         let elements = listeners::elements(&root);
         let listeners = elements.iter().zip(&settings.listeners);
-        let listener_options =
+        let listener_options: Vec<_> =
             listeners.map(|(view, listener)| listener_options::read(view, &listener.name, &mut summary)).collect();
         for (element, read) in self.custom_readers() {
             let view = root.at(element);
@@ -167,6 +211,9 @@ impl Schema {
         custom.push(Box::new(api));
         sections::exposure::check(&root, &settings.security);
         let added_authenticators = sections::authentication::added(&root);
+        let has_authenticator = !settings.security.authentication.is_off() || !added_authenticators.is_empty();
+        let topic_access = topic_access::read(&root, &listener_options, has_authenticator);
+        let on_denied_publish = OnDeniedPublish::read(&root);
         let zone = sections::cluster::membership_policy::zone(&root.at("cluster"), &settings.cluster.node_name);
         let extensions = self.extensions().iter().map(|extension| extension.load_into(&report, env, &home)).collect();
         let tls_blocks = root.take_tls_blocks();
@@ -177,7 +224,7 @@ impl Schema {
         }
         let loaded = Loaded { settings, warnings };
         let custom_summary = summary.into_text();
-        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators, zone, tls_blocks })
+        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators, zone, tls_blocks, on_denied_publish, topic_access })
     }
 }
 

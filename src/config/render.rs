@@ -1,16 +1,20 @@
 //! Formats the effective settings for `troupemq config check`, by walking the rules.
 
+use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
 use crate::ResourceSettings;
 use crate::schema::rule::Kind;
 use crate::schema::{Rule, Schema, Section, View, path};
-use crate::settings::Settings;
+use crate::settings::{OnDeniedPublish, Settings};
 
 /// The width of the name column.
 const NAME_WIDTH: usize = 48;
 /// Printed in place of a secret.
 pub(crate) const MASK: &str = "***";
+
+/// A group that is described so if it is absent takes one line, because the defaults of its elements have no effect.
+const OFF: &str = "off";
 
 /// Settings whose default has changed, and the names under which nodes compare them. An older node
 /// does not know these names, so an upgrade with an unchanged file reports no difference.
@@ -22,12 +26,13 @@ pub(crate) struct Effective<'a> {
     pub(crate) resources: ResourceSettings,
     pub(crate) zone: Option<&'a str>,
     pub(crate) added_authenticators: &'a [&'static str],
+    pub(crate) on_denied_publish: OnDeniedPublish,
 }
 
 impl<'a> Effective<'a> {
     /// Uses the defaults for the values that `settings` lacks.
     fn of(settings: &'a Settings) -> Self {
-        Self { settings, resources: ResourceSettings::default(), zone: None, added_authenticators: &[] }
+        Self { settings, resources: ResourceSettings::default(), zone: None, added_authenticators: &[], on_denied_publish: OnDeniedPublish::default() }
     }
 
     pub(crate) fn has_authenticator(&self) -> bool {
@@ -112,6 +117,12 @@ impl Summary {
         self.pairs.push((format!("{}/{name}", self.heading), value.to_string()));
     }
 
+    /// Prints values on one line, sorted and without duplicates.
+    pub(crate) fn set(&mut self, name: &str, values: impl IntoIterator<Item = String>) {
+        let values = Vec::from_iter(BTreeSet::from_iter(values));
+        self.line(name, if values.is_empty() { "none".to_owned() } else { values.join(", ") });
+    }
+
     /// Prints a value of the current rule.
     pub(crate) fn value(&mut self, value: impl Display) {
         match self.unit {
@@ -138,6 +149,7 @@ impl Summary {
             for element in if rule.repeated { group.all(name) } else { vec![group.at(name)] } {
                 self.select(&rule.path, rule.unit);
                 match (&rule.kind, element.effective()) {
+                    (Kind::Group, _) if !element.exists() && rule.absent.as_deref() == Some(OFF) => self.value(OFF),
                     (Kind::Group, _) => self.custom_section(&element),
                     (Kind::Any, _) => {}
                     (Kind::Marker, _) => self.value(element.exists()),
@@ -170,6 +182,10 @@ impl Summary {
                 }
             }
         }
+    }
+
+    pub(crate) fn into_pairs(self) -> Vec<(String, String)> {
+        self.pairs
     }
 
     pub(crate) fn into_text(self) -> String {

@@ -19,9 +19,15 @@ pub use crate::sections::listeners::{ConnectOverload, ListenerKind, ListenerSett
 pub use crate::sections::mqtt::{MqttSettings, RefuseConnections, ServerReference};
 pub use crate::sections::node_tls::NodeTlsSettings;
 pub use crate::sections::persistence::PersistenceMode;
+#[doc(hidden)]
+pub use crate::sections::oidc::OidcSettings;
 pub use crate::sections::rest_api::{ApiAccess, ApiRole, ApiToken, ApiUser, HttpsListenerSettings, RestApiSettings};
 pub use crate::sections::restrictions::{PreventedRule, PreventedSettings, RestrictionSettings};
+#[doc(hidden)]
+pub use crate::sections::security::OnDeniedPublish;
 pub use crate::sections::security::SecuritySettings;
+#[doc(hidden)]
+pub use crate::sections::shared_subscriptions::{SharedStrategy, SharedSubscriptionSettings};
 pub use crate::sections::shutdown::ShutdownSettings;
 pub use crate::sections::tls::{ClientAuthentication, StoreSettings, TlsSettings};
 pub use crate::sections::unstable_clients::{BanSettings, UnstableClients};

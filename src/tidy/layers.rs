@@ -52,7 +52,7 @@ fn actor_folders_import_only_from_lower_layers() {
 fn client_actor_folders_import_only_from_lower_layers() {
     let layers = [
         "assigned_id buffers timer",
-        "diagnosis event_log reauthorize",
+        "authorization diagnosis event_log reauthorize",
         "write",
         "deferred inbound",
         "outbound",
@@ -96,7 +96,7 @@ fn storage_folders_import_only_from_lower_layers() {
 
 #[test]
 fn session_folders_import_only_from_lower_layers() {
-    let layers = ["auth", "interface", "kubemq", "limits", "outbound", "handshake", "connection", "machine compat lib"];
+    let layers = ["mount authorization", "auth", "interface", "kubemq", "limits", "outbound", "handshake", "connection", "machine compat lib"];
     // Public modules re-export their old names from `compat`.
     check("session", "crate::", &layers, &["compat", "config", "lazy_box", "mqtt", "signal"]);
 }

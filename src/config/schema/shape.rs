@@ -22,6 +22,8 @@ const PROTECTIVE: &[&str] = &[
     "protocols",
     "hostname-verification",
     "authentication",
+    "authorize",
+    "mount-point",
 ];
 /// The path of an unknown element is truncated to this many characters.
 const UNKNOWN_PATH_LEN_MAX: usize = 120;
@@ -99,10 +101,11 @@ fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schem
     report.add(Level::Warning, element.line, &path, message);
 }
 
-/// Returns the error for an unknown element that configures TLS or authentication, also if it is
+/// Returns the error for an unknown element that configures TLS or access, also if it is
 /// misspelled or wraps such an element.
 fn lost_protection(element: &Element, parent: &str, schema: &Schema) -> Option<String> {
-    if (parent == "security/authentication" || parent.starts_with("mosquitto-access")) && !is_disabled(element) {
+    let is_strict = ["mosquitto-access", "security/authentication/http/authorize"].iter().any(|base| parent.starts_with(base));
+    if (parent == "security/authentication" || is_strict) && !is_disabled(element) {
         let allowed = allowed_children(schema, parent);
         return Some(format!(
             "unknown element, so any protection that it asks for would be missing; allowed: {allowed}; remove it or check its name"
@@ -114,8 +117,9 @@ fn lost_protection(element: &Element, parent: &str, schema: &Schema) -> Option<S
     if schema.find(parent).is_some_and(ignored) {
         return None;
     }
+    let is_of_tls = !matches!(name, "authentication" | "authorize" | "mount-point");
     let secure = format!("tls-{}", path::name(parent));
-    let advice = if schema.find(&path::join(path::parent(parent), &secure)).is_some() && name != "authentication" {
+    let advice = if schema.find(&path::join(path::parent(parent), &secure)).is_some() && is_of_tls {
         format!("this listener would serve plain text; rename it to <{secure}> and put its TLS settings into <tls>")
     } else {
         let places = schema.rules().iter().filter(|rule| path::name(&rule.path) == name);
@@ -139,6 +143,7 @@ fn protective(element: &Element) -> Option<&'static str> {
     let store = ["keystore", "truststore"].into_iter().find(|store| own.contains(store));
     let found = PROTECTIVE.iter().copied().find(|name| letters(name) == own).or(store).or(misspelled_mode);
     let found = found.or(own.starts_with("crl").then_some("crl"));
+    let found = found.or(matches!(own.as_str(), "authorise" | "authz").then_some("authorize"));
     found.or_else(|| element.children.iter().find_map(protective))
 }
 

@@ -143,14 +143,21 @@ pub(super) fn custom<'a>(parent: &View<'a>, relative: &str) -> Option<View<'a>> 
     Some(parent.at(relative)).filter(View::exists)
 }
 
-fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
+pub(super) fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
     custom(parent, relative).is_some_and(|section| section.flag("enabled"))
+}
+
+/// Returns `<http><authorize>`, if it is in effect.
+pub(super) fn authorize<'a>(root: &View<'a>) -> Option<View<'a>> {
+    custom(&custom(root, "security/authentication/http").filter(|http| http.flag("enabled"))?, "authorize")
 }
 
 /// Names the authenticators that [`AuthenticationSettings`] cannot gain a field for.
 pub(crate) fn added(root: &View<'_>) -> Vec<&'static str> {
+    let only_authorizes = authorize(root).is_some() && custom(root, "security/authentication/http/url").is_none();
     let enabled = ["built-in", "postgresql", "http"]
         .into_iter()
+        .filter(|name| *name != "http" || !only_authorizes)
         .filter(|name| is_enabled(root, &format!("security/authentication/{name}")));
     enabled.chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access")).collect()
 }

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::listeners::{ALL, WEBSOCKET, WITH_TLS};
+use crate::mount_point::MountPoint;
 use crate::render::Summary;
 use crate::schema::{Rule, View, path};
 use crate::web;
@@ -31,6 +32,14 @@ pub struct ListenerOptions {
     /// The time between WebSocket pings. `None` sends none.
     #[doc(hidden)]
     pub ping_interval: Option<Duration>,
+    #[doc(hidden)]
+    pub mount_point: Option<MountPoint>,
+    /// Whether a client id names the same session under every prefix.
+    #[doc(hidden)]
+    pub shares_client_ids: bool,
+    /// The most connections with one prefix in the cluster.
+    #[doc(hidden)]
+    pub connections_per_mount_point_max: Option<usize>,
     /// Empty allows all origins.
     allowed_origins: Vec<String>,
 }
@@ -148,7 +157,7 @@ fn bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-pub(super) fn rules() -> [Rule; 9] {
+pub(super) fn rules() -> [Rule; 12] {
     [
         Rule::flag("*/ipv6-only", false, "A listener on `::` then accepts no IPv4, so that an IPv4 listener can have the same port.").each(ALL),
         Rule::choice(
@@ -156,6 +165,21 @@ pub(super) fn rules() -> [Rule; 9] {
             GRAMMARS,
             "With `kubemq`, the first level of a topic selects a KubeMQ pattern. See [kubemq.md](kubemq.md).",
         )
+        .each(ALL),
+        MountPoint::rule("*/mount-point").each(ALL),
+        Rule::flag(
+            "*/share-client-ids",
+            false,
+            "Keeps one set of client ids for all prefixes, as Mosquitto does. A client can then disconnect one of another tenant \
+             and end its session.",
+        )
+        .each(ALL),
+        Rule::number(
+            "*/max-connections-per-mount-point",
+            1..=1_000_000_000,
+            "The connections with one prefix in the cluster. Further clients are refused with Quota exceeded (0x97).",
+        )
+        .if_absent("no limit")
         .each(ALL),
         Rule::text(
             "*/trusted-proxies/proxy",
@@ -226,6 +250,10 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
     let kind = path::name(listener.path());
     let mut options = ListenerOptions { topic_grammar: listener.choice("topic-grammar", GRAMMARS), ..ListenerOptions::default() };
     print(&listener.at("topic-grammar"));
+    read_mount_point(listener, &mut options);
+    for element in ["mount-point", "share-client-ids", "max-connections-per-mount-point"] {
+        print(&listener.at(element));
+    }
     options.ipv6_only = listener.flag("ipv6-only");
     print(&listener.at("ipv6-only"));
     if WITH_TLS.contains(&kind) && listener.at("tls/max-record-size").exists() {
@@ -261,6 +289,16 @@ pub(crate) fn read(listener: &View<'_>, name: &str, out: &mut Summary) -> Listen
         proxies.error("has no effect without the PROXY protocol; add <proxy-protocol>true</proxy-protocol> to the listener");
     }
     options
+}
+
+fn read_mount_point(listener: &View<'_>, options: &mut ListenerOptions) {
+    let mount_point = listener.at("mount-point");
+    options.mount_point = MountPoint::read(&mount_point);
+    options.shares_client_ids = listener.flag("share-client-ids");
+    options.connections_per_mount_point_max = listener.optional("max-connections-per-mount-point");
+    if options.connections_per_mount_point_max.is_some() && !mount_point.exists() {
+        listener.at("max-connections-per-mount-point").error("has no effect; add <mount-point> to the listener, or remove this element");
+    }
 }
 
 fn read_origins(list: &View<'_>) -> Vec<String> {

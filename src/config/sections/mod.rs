@@ -17,14 +17,17 @@ pub(crate) mod listener_options;
 pub(crate) mod listeners;
 pub(crate) mod mqtt;
 pub(crate) mod node_tls;
+pub(crate) mod oidc;
 pub(crate) mod persistence;
 pub(crate) mod resources;
 pub(crate) mod rest_api;
 pub(crate) mod restrictions;
 pub(crate) mod security;
+pub(crate) mod shared_subscriptions;
 pub(crate) mod shutdown;
 pub(crate) mod tls;
 mod tls_blocks;
+pub(crate) mod topic_access;
 pub(crate) mod unstable_clients;
 
 use crate::schema::{Section, View};
@@ -43,6 +46,7 @@ pub(crate) fn all() -> Vec<Section> {
         tls::section(),
         http::section(),
         rest_api::section(),
+        oidc::section(),
         mqtt::section(),
         authentication::section(),
         jwt::section(),

@@ -2,6 +2,7 @@
 
 use super::{NO_EFFECT, authentication, unstable_clients};
 use crate::Level;
+use crate::render::word;
 use crate::schema::{Rule, Section, View};
 use crate::settings::{AuthenticationSettings, ListenerSettings, UnstableClients};
 
@@ -16,6 +17,28 @@ pub struct SecuritySettings {
     pub authentication: AuthenticationSettings,
     /// `None` if flapping detection is off.
     pub unstable_clients: Option<UnstableClients>,
+}
+
+/// What happens to a client that publishes without permission.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum OnDeniedPublish {
+    #[default]
+    Disconnect,
+    /// Only the message is refused.
+    Refuse,
+}
+
+const ON_DENIED_PUBLISH: &[(&str, OnDeniedPublish); 2] =
+    &[("disconnect", OnDeniedPublish::Disconnect), ("refuse", OnDeniedPublish::Refuse)];
+
+impl OnDeniedPublish {
+    pub(crate) fn read(root: &View<'_>) -> Self {
+        root.choice("security/on-denied-publish", ON_DENIED_PUBLISH)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        word(ON_DENIED_PUBLISH, &self)
+    }
 }
 
 pub(super) fn section() -> Section {
@@ -41,8 +64,18 @@ pub(super) fn section() -> Section {
         Rule::group("rest-api-audit-log", "The audit log of the REST API and the web console."),
         Rule::flag("rest-api-audit-log/enabled", true, "Writes changes, downloads and logins to `audit.log`, beside `event.log`."),
     ];
+    let on_denied_publish = Rule::choice(
+        "on-denied-publish",
+        ON_DENIED_PUBLISH,
+        "What happens to a client that publishes without permission. With `refuse`, it stays connected and the message is \
+         discarded. An MQTT 5 client gets Not authorized (0x87) in the acknowledgement.",
+    )
+    // `Config::must_agree` adds it, because `Settings` lacks the value.
+    .per_node()
+    .prints_effective(|effective, out| out.value(effective.on_denied_publish.name()));
     Section::new("security", "Security", "Checks on what clients send, and limits on what they are sent.")
         .rules(rules.map(Rule::hivemq))
+        .rules([on_denied_publish])
         .examples(EXAMPLE, &[])
         .cluster_wide()
 }

@@ -16,6 +16,7 @@ mod listeners;
 mod protocol;
 mod reports;
 mod tls;
+mod topic_access;
 
 /// Returns a file with one listener, and `extra` on line 3.
 fn file(extra: &str) -> String {

@@ -1,0 +1,99 @@
+//! Mount points and `<authorize>`, as far as they involve several sections.
+
+use std::collections::BTreeSet;
+
+use super::authentication::{self, custom};
+use super::listeners;
+use crate::client_template;
+use crate::mount_point::MountPoint;
+use crate::render::Summary;
+use crate::schema::View;
+use crate::settings::{ListenerOptions, TopicGrammar};
+
+#[derive(Debug)]
+pub(crate) struct TopicAccess {
+    pub(crate) has_mount_points: bool,
+    /// The attributes that a mount point uses.
+    pub(crate) mount_point_attributes: Vec<String>,
+    /// The attributes that a mount point or a request to the authorization service uses.
+    pub(crate) attribute_names: Vec<String>,
+    /// `None` if SSE is off.
+    sse_mount_point: Option<String>,
+    has_authorization_service: bool,
+}
+
+/// `options` are in the order of the listeners.
+pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions], has_authenticator: bool) -> TopicAccess {
+    let has_sse = authentication::is_enabled(root, "sse");
+    let of_sse = custom(root, "sse/mount-point").filter(|_| has_sse);
+    let listeners = listeners::elements(root);
+    let mount_points: Vec<_> =
+        listeners.iter().map(|listener| listener.at("mount-point")).filter(View::exists).chain(of_sse.clone()).collect();
+    let authorize = authentication::authorize(root);
+    refuse_kubemq(root, options, mount_points.iter().chain(&authorize));
+
+    for element in mount_points.iter().filter(|element| !has_authenticator && depends_on_login(element)) {
+        element.warning(
+            "has a placeholder, but there is no authenticator, so a client can choose any user name and has no attributes; add \
+             <authentication>",
+        );
+    }
+    if has_sse && of_sse.is_none() && mount_points.iter().any(depends_on_login) {
+        root.at("sse").warning("has no <mount-point>, so tenants that log in here get no prefix; add that of their listener");
+    }
+    let fields: Vec<_> = authorize.iter().flat_map(|authorize| authorize.all("field")).map(|field| field.at("value")).collect();
+    TopicAccess {
+        has_mount_points: !mount_points.is_empty(),
+        mount_point_attributes: attribute_names(&mount_points),
+        attribute_names: attribute_names(&[mount_points, fields].concat()),
+        sse_mount_point: has_sse.then(|| of_sse.and_then(|element| element.content()).unwrap_or("none").to_owned()),
+        has_authorization_service: authorize.is_some(),
+    }
+}
+
+fn depends_on_login(element: &View<'_>) -> bool {
+    element.content().and_then(|text| text.parse::<MountPoint>().ok()).is_some_and(|mount_point| !mount_point.is_fixed())
+}
+
+fn attribute_names(templates: &[View<'_>]) -> Vec<String> {
+    let names: BTreeSet<&str> = templates.iter().filter_map(View::content).flat_map(client_template::attribute_names).collect();
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// KubeMQ's front ends accept the same logins, but neither add a prefix nor ask the service.
+fn refuse_kubemq<'a, 'b: 'a>(root: &View<'_>, options: &[ListenerOptions], elements: impl Iterator<Item = &'a View<'b>>) {
+    let other = if options.iter().any(|options| options.topic_grammar == TopicGrammar::Kubemq) {
+        "<topic-grammar>kubemq</topic-grammar>"
+    } else if custom(root, "kubemq/grpc").is_some() {
+        "<kubemq><grpc>"
+    } else {
+        return;
+    };
+    for element in elements {
+        element.error(format!("cannot be used together with {other}, because KubeMQ's clients would bypass it; remove one of them"));
+    }
+}
+
+impl TopicAccess {
+    /// Nodes ignore a setting that only one of them has, and may give their listeners different names. So they compare both
+    /// the listeners of equal name and the set of all mount points.
+    pub(crate) fn print_for_comparison(&self, listeners: &[(&str, &ListenerOptions)], out: &mut Summary) {
+        out.heading("listeners");
+        out.set("mount-point", listeners.iter().filter_map(|(_, options)| describe(options)));
+        for (name, options) in listeners {
+            out.set(&format!("{name}/mount-point"), describe(options));
+        }
+        if let Some(mount_point) = &self.sse_mount_point {
+            out.heading("sse");
+            out.line("mount-point", mount_point);
+        }
+        out.heading("security");
+        out.line("authentication/http/authorize", if self.has_authorization_service { "present" } else { "absent" });
+    }
+}
+
+fn describe(options: &ListenerOptions) -> Option<String> {
+    let ids = if options.shares_client_ids { " (share-client-ids)" } else { "" };
+    let limit = options.connections_per_mount_point_max.map(|max| format!(" (max-connections-per-mount-point {max})"));
+    Some(format!("{}{ids}{}", options.mount_point.as_ref()?, limit.unwrap_or_default()))
+}
