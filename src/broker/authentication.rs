@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::actor::auth::authorizer::RemoteAuthorizer;
 use crate::actor::auth::built_in::{AccessReplica, BuiltInSettings};
 use crate::actor::auth::credentials_reload::CredentialsReloader;
 use crate::actor::auth::jwt_reload::JwtKeyReloader;
@@ -13,7 +14,7 @@ use crate::auth::certificate::ClientCertificate;
 use crate::auth::{Authenticator, Chain, FileRbac, Jwt, Request};
 use crate::config::rbac::FileRbacSettings;
 use crate::config::{Config, Settings};
-use crate::connectors::http_auth::{HttpAuthSettings, HttpAuthenticator, JwksFetcher, JwksSettings};
+use crate::connectors::http_auth::{HttpAuthSettings, HttpAuthenticator, HttpAuthorizer, JwksFetcher, JwksSettings};
 use crate::connectors::postgresql::{self, PostgresAuthSettings};
 use crate::service::{ServiceContext, StartError};
 use crate::telemetry::{EventLog, Metrics};
@@ -27,12 +28,13 @@ pub(super) struct Authentication {
     pub(super) remotes: Remotes,
 }
 
-/// The authenticators that depend on another server.
+/// The authenticators and the authorizer that depend on another server.
 #[derive(Default)]
 pub(super) struct Remotes {
     jwks: Option<JwksFetcher>,
     postgresql: Option<postgresql::LoginService>,
     http: Option<HttpAuthenticator>,
+    authorizer: Option<HttpAuthorizer>,
 }
 
 impl Remotes {
@@ -56,6 +58,7 @@ impl Remotes {
             jwks: jwks.transpose()?.flatten(),
             postgresql: postgresql.transpose()?.flatten(),
             http: http.transpose()?.flatten(),
+            authorizer: config.section().map(HttpAuthorizer::new).transpose()?.flatten(),
         })
     }
 
@@ -68,10 +71,15 @@ impl Remotes {
             .collect()
     }
 
+    pub(super) fn authorizer(&self) -> Option<Arc<dyn RemoteAuthorizer>> {
+        self.authorizer.clone().map(|authorizer| Arc::new(authorizer) as Arc<dyn RemoteAuthorizer>)
+    }
+
     /// Must run before any listener opens.
     pub(super) fn start(&self, context: &ServiceContext) -> Result<(), StartError> {
         self.jwks.iter().for_each(|jwks| jwks.start(context));
         self.postgresql.iter().try_for_each(|(_, start)| start(context))?;
+        self.authorizer.iter().try_for_each(|authorizer| authorizer.start(context))?;
         self.http.iter().try_for_each(|http| http.start(context))
     }
 }
@@ -92,8 +100,12 @@ pub(super) fn build(
     let iterations = config.and_then(Config::section).and_then(BuiltInSettings::iterations);
     let has_remote = config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled)
         || config.and_then(Config::section).is_some_and(PostgresAuthSettings::is_enabled);
+    let remotes = |jwt: Option<&Jwt>, rbac: Option<&FileRbac>| {
+        let remotes = config.map_or_else(|| Ok(Remotes::default()), |config| Remotes::new(config, jwt, rbac, !policies.is_empty()));
+        remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))
+    };
     if settings.is_off() && policies.is_empty() && !has_remote && iterations.is_none() {
-        return Ok(Authentication::default());
+        return Ok(Authentication { remotes: remotes(None, None)?, ..Authentication::default() });
     }
     let decoy_key =
         || if all.cluster.enabled { decoy_key::of_cluster(&all.cluster.secret) } else { decoy_key::of_single_node(data) };
@@ -105,6 +117,7 @@ pub(super) fn build(
     let keys = settings.jwt.clone().map(|jwt| JwtKeyReloader::start(jwt, rbac.clone()));
     let mut links: Vec<Box<dyn Authenticator>> = Vec::new();
     if let Some(keys) = &keys {
+        keys.jwt().set_attribute_claims(config.map(Config::attribute_names).unwrap_or_default().to_vec());
         links.push(Box::new(keys.jwt().clone()));
     }
     if let Some(name) = settings.client_certificate {
@@ -127,13 +140,15 @@ pub(super) fn build(
         links.push(Box::new(keys.jwt().fallback()));
     }
     let chain = Chain::new(links, security.allow_anonymous);
-    let remotes = config
-        .map(|config| Remotes::new(config, keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref(), !policies.is_empty()))
-        .transpose();
-    let remotes = remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))?.unwrap_or_default();
+    let remotes = remotes(keys.as_ref().map(JwtKeyReloader::jwt), rbac.as_ref())?;
     let has_others = keys.is_some() || settings.client_certificate.is_some() || has_remote || replica.is_some();
-    let acls =
-        policies.session_acls(&all.listeners, |name| has_others || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name)));
+    // On these listeners, an ACL file alone cannot say whether an offline session may receive a stored topic.
+    let acls = policies.session_acls(&all.listeners, |name| {
+        has_others
+            || remotes.authorizer.is_some()
+            || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name))
+            || config.is_some_and(|config| config.listener_options(name).mount_point.is_some())
+    });
     let gate = AuthService::new(chain, Arc::clone(metrics))?.with_events(events.clone()).with_rbac(rbac);
     let gate = gate.with_remotes(remotes.in_order()).with_access_replica(replica).with_tokens(keys.is_some());
     let gate = Arc::new(gate.with_session_acls(acls).with_password_files(policies.has_password_files()));

@@ -16,6 +16,7 @@ use crate::cluster::{ClusterSettings, Dns};
 use crate::config::Settings;
 use crate::config::settings as config;
 use crate::edge::Surface;
+use crate::session::mount::split_key;
 use crate::telemetry::{EventLog, EventLogFiles, Metrics};
 
 /// Returns the `config.xml` element of an HTTP listener and the routes it serves.
@@ -38,7 +39,7 @@ pub(super) fn event_log(log: &config::EventLogSettings, data: &Path, metrics: &M
     }
     let folder = log.folder.clone().unwrap_or_else(|| data.join(LOG_FOLDER));
     let files = EventLogFiles { folder, file_bytes_max: log.file_bytes_max, kept_max: log.files_max };
-    EventLog::start(files, metrics.own.event_log_lines_lost_total.clone(), clock::wall_ms, is_token)
+    EventLog::start(files, metrics.own.event_log_lines_lost_total.clone(), clock::wall_ms, |key| is_token(split_key(key).1))
 }
 
 pub(super) fn guard(security: &config::SecuritySettings) -> FlappingDetector {

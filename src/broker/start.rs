@@ -135,10 +135,15 @@ impl<'a> Startup<'a> {
         let node = ServerContext::new(settings::node_within(settings, &resources), metrics, renderer.clone())
             .with_resources(resources)
             .with_auth_service(authentication.gate.take())
+            .with_authorizer(authentication.remotes.authorizer())
             .with_events(events)
             .with_presence(sections.and_then(Config::section).is_some_and(|it: &PresenceSettings| it.enabled))
             .with_sparkplug(sections.and_then(Config::section).is_some_and(|it: &SparkplugSettings| it.enabled))
             .with_flapping_detector(settings::guard(&settings.security));
+        let node = match sections {
+            Some(config) => node.with_client_settings(config),
+            None => node,
+        };
         Ok((Arc::new(node), renderer, authentication))
     }
 
@@ -150,9 +155,16 @@ impl<'a> Startup<'a> {
     ) -> Result<Cluster, BrokerError> {
         let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(node)));
         let zone = self.config.and_then(|config| config.zone()).map(str::to_owned);
-        let settings = settings::cluster(self.settings, storage.identity().shards);
+        let mut settings = settings::cluster(self.settings, storage.identity().shards);
+        if let Some(config) = self.config {
+            settings.must_agree = config.must_agree();
+        }
         let starting = Cluster::start_in_zone(settings, zone, Arc::clone(storage), Arc::clone(&hooks));
         let cluster = runtime.spawn(starting).await?.map_err(|error| restart::after_failed_start(error, storage))?;
+        if self.config.is_some_and(|config| config.has_mount_points()) {
+            // Tenants cannot log in until the cluster version has mount points.
+            cluster.raise_version_early();
+        }
         node.connect_cluster(cluster.clone());
         // Repeat the leadership events that fired before the cluster handle was connected.
         for shard in (0..cluster.shards()).map(ShardId) {

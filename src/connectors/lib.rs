@@ -12,6 +12,7 @@ pub mod bridge;
 mod bridging;
 pub mod http_auth;
 pub mod http_client;
+mod http_headers;
 pub mod kafka;
 #[cfg(any(feature = "mongodb", feature = "postgresql"))]
 mod local_queue;

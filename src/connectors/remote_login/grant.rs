@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use troupemq_config::attributes::Attributes;
 use troupemq_config::rbac::Role;
 use troupemq_session::auth::{FileRbac, Principal, Refusal, Request, Verdict};
 
@@ -22,6 +23,7 @@ pub(crate) struct Grant {
     pub permissions: Option<Arc<Role>>,
     pub role_names: Option<Vec<String>>,
     pub expires_at_ms: Option<u64>,
+    pub attributes: Attributes,
 }
 
 impl Grant {
@@ -42,6 +44,7 @@ impl Grant {
         let roles = (!is_unrestricted).then(|| self.permissions.iter().cloned().chain(named).collect());
         let user_name = self.user_name.clone().or_else(|| request.user_name.clone());
         let principal = Principal::new(user_name, request.client_id.clone(), roles).until(self.expires_at_ms);
+        let principal = principal.with_superuser(self.is_superuser).with_attributes(self.attributes.clone());
         Verdict::Accept { principal: Arc::new(principal), data: None }
     }
 }

@@ -1,44 +1,33 @@
-//! Logins that another system decides: a web service or a database. This module has what they share: the cache, the
-//! queue of requests with its adaptive limit, and the health.
+//! Logins that another system decides: a web service or a database. This module has what they share: the cache, and
+//! the queue of requests, which authorization by HTTP uses too.
 
 mod concurrency;
 mod grant;
 mod pending;
+mod requests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, Opts};
-use ring::hmac;
-use tokio::runtime::Handle;
-use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, timeout};
 use troupemq_config::{Rule, View};
 use troupemq_core::bounded_cache::BoundedCache;
 use troupemq_server::actor::auth::remote::RemoteAnswer;
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::Reporter;
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_session::auth::{FileRbac, Refusal, Request, Verdict};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
-use concurrency::Concurrency;
 pub(crate) use grant::{Decision, Grant};
-use pending::{Answer, Outcome, Pending};
+use pending::Outcome;
+pub(crate) use pending::{Failure, Key, Order};
+pub(crate) use requests::{Requests, Started, System};
 
-/// The wait for a turn and the request together. With a second attempt, it is below the 30 s that a
-/// login may take.
-const LOGIN_MAX: Duration = Duration::from_secs(28);
-/// The service counts as working again when no request fails for this long after an answer.
-const RECOVERY: Duration = Duration::from_secs(10);
 /// The memory of a cache entry, beside twice the size of its answer.
 const ENTRY_BYTES: usize = 256;
 const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// A keyed hash of a request.
-type Key = [u8; 32];
 
 static OVERLOADED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -96,81 +85,20 @@ impl LoginLimits {
     }
 }
 
-/// What an authenticator gets when the services start, which is after it was built.
-pub(crate) struct Started {
-    /// Requests run here, so that they do not delay the arbiters.
-    pub runtime: Handle,
-    pub reporter: Reporter,
-}
-
-impl Started {
-    /// Lists the authenticator under `name` in health details and metrics.
-    pub(crate) fn new(context: &ServiceContext, name: &'static str) -> Self {
-        Self { runtime: context.runtime(), reporter: context.client().reporter(name, name) }
-    }
-}
-
-pub(crate) struct RemoteLogins<B> {
-    pub backend: B,
-    timeout: Duration,
-    cache_ttl_ms: u64,
-    started: OnceLock<Started>,
+pub(crate) struct RemoteLogins<B: Backend> {
+    requests: Arc<Requests<Cached<B>>>,
     /// The source of the roles that an answer names.
     rbac: Option<FileRbac>,
     is_local: IsLocal,
-    /// Hashes requests, so that the cache holds no password.
-    secret: hmac::Key,
-    state: Mutex<State>,
-    health: Mutex<Health>,
-    logins: IntCounterVec,
     cache_hits: IntCounter,
 }
 
-/// Keeps a service that fails for some logins from changing the connector's state at each of them.
-#[derive(Default)]
-enum Health {
-    #[default]
-    NeverFailed,
-    Failing,
-    /// The task reports the recovery after `RECOVERY`, or has done so.
-    Recovering(AbortHandle),
-}
-
-struct State {
-    /// Accepted logins.
-    cache: BoundedCache<Key, Arc<Grant>>,
-    pending: Pending,
-}
-
-/// A login that waits for the service. Dropping it withdraws a request that has not been sent.
-struct Waiter<B> {
-    inner: Arc<RemoteLogins<B>>,
-    /// `None` after `withdraw`.
-    key: Option<Key>,
-    answer: Answer,
-}
-
-impl<B> Waiter<B> {
-    async fn outcome(&mut self) -> Outcome {
-        let request_time = self.inner.timeout;
-        if timeout(request_time.min(LOGIN_MAX.saturating_sub(request_time)), self.answer.changed()).await.is_err() {
-            if self.withdraw() {
-                return Err(Refusal::BUSY);
-            }
-            _ = self.answer.changed().await;
-        }
-        self.answer.borrow().clone()
-    }
-
-    fn withdraw(&mut self) -> bool {
-        self.key.take().is_some_and(|key| self.inner.state.lock().pending.withdraw(&key, &self.answer))
-    }
-}
-
-impl<B> Drop for Waiter<B> {
-    fn drop(&mut self) {
-        self.withdraw();
-    }
+/// A backend, and the logins that it has accepted.
+struct Cached<B> {
+    backend: B,
+    cache: Mutex<BoundedCache<Key, Arc<Grant>>>,
+    cache_ttl_ms: u64,
+    logins: IntCounterVec,
 }
 
 impl<B: Backend> RemoteLogins<B> {
@@ -184,119 +112,80 @@ impl<B: Backend> RemoteLogins<B> {
         let logins = IntCounterVec::new(options, &["result"]).map_err(|error| StartError(error.to_string()))?;
         let [cache_hits, ..] =
             ["cached", "allow", "deny", "ignore", "unavailable"].map(|result| logins.with_label_values(&[result]));
-        let cache = BoundedCache::new(limits.cache_len_max, CACHE_BYTES_MAX);
-        Ok(Arc::new(Self {
-            backend,
-            timeout: limits.timeout,
-            cache_ttl_ms: limits.cache_ttl_ms,
-            started: OnceLock::new(),
-            rbac,
-            is_local,
-            secret: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
-            state: Mutex::new(State { cache, pending: Pending::new(Concurrency::new(limits.requests_max, limits.timeout)) }),
-            health: Mutex::default(),
-            logins,
-            cache_hits,
-        }))
+        let cache = Mutex::new(BoundedCache::new(limits.cache_len_max, CACHE_BYTES_MAX));
+        let cached = Cached { backend, cache, cache_ttl_ms: limits.cache_ttl_ms, logins };
+        Ok(Arc::new(Self { requests: Requests::new(cached, limits.requests_max, limits.timeout), rbac, is_local, cache_hits }))
+    }
+
+    pub(crate) fn backend(&self) -> &B {
+        &self.requests.system.backend
     }
 
     /// Allows requests. Until then, clients are refused. Fails if it was started before.
     pub(crate) fn start(&self, context: &ServiceContext) -> Result<(), StartError> {
-        self.started.get_or_init(|| Started::new(context, B::NAME)).reporter.running();
-        context.node().metrics.register(Box::new(self.logins.clone())).map_err(|error| StartError(error.to_string()))
+        self.requests.start(context);
+        let logins = self.requests.system.logins.clone();
+        context.node().metrics.register(Box::new(logins)).map_err(|error| StartError(error.to_string()))
     }
 
     /// See `RemoteAuthenticator::begin`.
     pub(crate) fn begin(self: &Arc<Self>, request: &Request, address: Option<&str>) -> RemoteAnswer {
         let is_asked = request.method.is_none() && !(self.is_local)(request);
-        let Some(body) = is_asked.then(|| self.backend.request(request, address)).flatten() else {
+        let Some(body) = is_asked.then(|| self.backend().request(request, address)).flatten() else {
             return RemoteAnswer::Now(None);
         };
-        let (Ok(key), Some(_)) = (Key::try_from(hmac::sign(&self.secret, &body).as_ref()), self.started.get()) else {
-            return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE)));
-        };
-        let mut state = self.state.lock();
-        if let Some(grant) =
-            state.cache.get(&key, clock::now().mono_ms).filter(|grant| !grant.has_expired(request.wall_ms)).cloned()
-        {
-            drop(state);
+        let Some(key) = self.requests.key(&[&body]) else { return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE))) };
+        let mut cache = self.requests.system.cache.lock();
+        if let Some(grant) = cache.get(&key, clock::now().mono_ms).filter(|grant| !grant.has_expired(request.wall_ms)).cloned() {
+            drop(cache);
             self.cache_hits.inc();
             return RemoteAnswer::Now(self.verdict(Ok(Decision::Allow(grant)), request));
         }
-        let answer = state.pending.join(key, body.into(), address);
-        drop(state);
-        self.send_waiting();
-        let (mut waiter, request) = (Waiter { inner: Arc::clone(self), key: Some(key), answer }, request.clone());
-        RemoteAnswer::Later(Box::pin(async move {
-            let outcome = waiter.outcome().await;
-            if outcome.as_ref().err() == Some(&Refusal::BUSY) {
+        // A request fills the cache before it ends. So under this lock, an equal login finds either the grant or the request.
+        let mut waiter = self.requests.join(key, body.into(), address);
+        drop(cache);
+        let (logins, request) = (Arc::clone(self), request.clone());
+        RemoteAnswer::Later(Box::pin(async move { logins.verdict(waiter.outcome().await, &request) }))
+    }
+
+    fn verdict(&self, outcome: Outcome<Decision>, request: &Request) -> Option<Verdict> {
+        match outcome {
+            Ok(Decision::Allow(grant)) => {
+                Some(grant.verdict(request, self.backend().is_unrestricted_by_default(), self.rbac.as_ref()))
+            }
+            Ok(Decision::Deny) => Some(Verdict::Refuse(Refusal::CREDENTIALS)),
+            Ok(Decision::Ignore) => None,
+            Err(Failure::NoAnswer) => Some(Verdict::Refuse(Refusal::UNAVAILABLE)),
+            Err(Failure::NoTurn) => {
                 warn_limited!(
                     OVERLOADED,
                     "refusing logins that got no turn at {}; raise <max-concurrent-requests> if it can take more",
                     B::SYSTEM
                 );
+                Some(Verdict::Refuse(Refusal::BUSY))
             }
-            waiter.inner.verdict(outcome, &request)
-        }))
+        }
     }
+}
 
-    fn verdict(&self, outcome: Outcome, request: &Request) -> Option<Verdict> {
-        match outcome {
-            Ok(Decision::Allow(grant)) => {
-                Some(grant.verdict(request, self.backend.is_unrestricted_by_default(), self.rbac.as_ref()))
+impl<B: Backend> System for Cached<B> {
+    type Answer = Decision;
+    const NAME: &'static str = B::NAME;
+    const CONSEQUENCE: &'static str = "new clients are refused";
+    const ORDER: Order = Order::NewestFirst;
+
+    async fn answer(&self, key: Key, body: &Bytes) -> Result<Decision, String> {
+        let answer = self.backend.ask(body).await;
+        let result = match &answer {
+            Ok((Decision::Allow(grant), bytes)) => {
+                self.cache.lock().insert(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms, self.cache_ttl_ms);
+                "allow"
             }
-            Ok(Decision::Deny) => Some(Verdict::Refuse(Refusal::CREDENTIALS)),
-            Ok(Decision::Ignore) => None,
-            Err(refusal) => Some(Verdict::Refuse(refusal)),
-        }
-    }
-
-    /// Sends the requests whose turn it is. Each runs to its end even if its clients leave, because
-    /// the service works on it anyway, and the cache then serves their next attempt.
-    fn send_waiting(self: &Arc<Self>) {
-        let Some(started) = self.started.get() else { return };
-        for (key, body) in std::iter::from_fn(|| self.state.lock().pending.start_next()) {
-            started.runtime.spawn(Arc::clone(self).decide(key, body));
-        }
-    }
-
-    /// Asks the service, and answers the logins.
-    async fn decide(self: Arc<Self>, key: Key, body: Bytes) {
-        let began = Instant::now();
-        let answer = self.backend.ask(&body).await;
-        self.report(&answer);
-        let mut state = self.state.lock();
-        if let Ok((Decision::Allow(grant), bytes)) = &answer {
-            state.cache.insert(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms, self.cache_ttl_ms);
-        }
-        state.pending.finish(&key, answer.map(|(decision, _)| decision).map_err(|_| Refusal::UNAVAILABLE), began.elapsed());
-        drop(state);
-        self.send_waiting();
-    }
-
-    /// Records an answer in the metrics and the health details.
-    fn report(&self, answer: &Result<(Decision, usize), String>) {
-        let result = match answer {
-            Ok((Decision::Allow(_), _)) => "allow",
             Ok((Decision::Deny, _)) => "deny",
             Ok((Decision::Ignore, _)) => "ignore",
             Err(_) => "unavailable",
         };
         self.logins.with_label_values(&[result]).inc();
-        let Some(Started { reporter, runtime }) = self.started.get() else { return };
-        let mut health = self.health.lock();
-        if let Err(error) = answer {
-            if let Health::Recovering(task) = std::mem::replace(&mut *health, Health::Failing) {
-                task.abort();
-            }
-            reporter.failing(&format!("{error}; new clients are refused"));
-        } else if matches!(*health, Health::Failing) {
-            let reporter = reporter.clone();
-            let task = runtime.spawn(async move {
-                sleep(RECOVERY).await;
-                reporter.running();
-            });
-            *health = Health::Recovering(task.abort_handle());
-        }
+        answer.map(|(decision, _)| decision)
     }
 }

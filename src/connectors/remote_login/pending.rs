@@ -1,4 +1,4 @@
-//! The requests that wait for a turn or for their answer. Equal logins share one request.
+//! The requests that wait for a turn or for their answer. Equal requests are sent once.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,47 +6,73 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
-use troupemq_session::auth::Refusal;
 
-use super::Key;
 use super::concurrency::Concurrency;
-use super::grant::Decision;
 
-/// The most requests that wait for a turn. It is below the node's limit on logins in progress, which
-/// leaves capacity for logins that do not need the service.
-const WAITING_MAX: usize = 8192;
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-pub(super) type Outcome = Result<Decision, Refusal>;
-/// Closes when the request ends. The value of a request that was never sent stays `Refusal::BUSY`.
-pub(super) type Answer = watch::Receiver<Outcome>;
+/// A keyed hash of a request.
+pub(crate) type Key = [u8; 32];
 
-struct Entry {
-    answer: watch::Sender<Outcome>,
+/// Which request of an address gets the next turn.
+#[derive(Clone, Copy)]
+pub(crate) enum Order {
+    /// For logins, whose clients give up after a while.
+    NewestFirst,
+    /// For topics. A client may ask again as soon as it has an answer, and would otherwise keep the others waiting.
+    OldestFirst,
+}
+
+impl Order {
+    /// The most requests that wait for a turn.
+    fn waiting_max(self) -> usize {
+        match self {
+            // It is below the node's limit on logins in progress, which leaves capacity for logins that do not need the service.
+            Self::NewestFirst => 8192,
+            Self::OldestFirst => 65_536,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The request was never sent.
+    NoTurn,
+    NoAnswer,
+}
+
+pub(crate) type Outcome<T> = Result<T, Failure>;
+/// Closes when the request ends.
+pub(super) type Answer<T> = watch::Receiver<Outcome<T>>;
+
+struct Entry<T> {
+    answer: watch::Sender<Outcome<T>>,
     /// `None` once the request is sent.
     ticket: Option<Ticket>,
-    logins: usize,
+    waiters: usize,
 }
 
-pub(super) struct Pending {
-    entries: HashMap<Key, Entry>,
+pub(super) struct Pending<T> {
+    entries: HashMap<Key, Entry<T>>,
     waiting: LoginQueue<(Key, Bytes)>,
     concurrency: Concurrency,
+    order: Order,
 }
 
-impl Pending {
-    pub(super) fn new(concurrency: Concurrency) -> Self {
-        Self { entries: HashMap::new(), waiting: LoginQueue::new(WAITING_MAX, WAITING_BYTES_MAX), concurrency }
+impl<T> Pending<T> {
+    pub(super) fn new(concurrency: Concurrency, order: Order) -> Self {
+        Self { entries: HashMap::new(), waiting: LoginQueue::new(order.waiting_max(), WAITING_BYTES_MAX), concurrency, order }
     }
 
-    /// Adds a login. A waiting request has the position of its newest login.
-    pub(super) fn join(&mut self, key: Key, body: Bytes, address: Option<&str>) -> Answer {
+    /// Adds a waiter. A waiting request keeps or takes the position that is served first.
+    pub(super) fn join(&mut self, key: Key, body: Bytes, address: Option<&str>) -> Answer<T> {
         let is_new = !self.entries.contains_key(&key);
-        let unanswered = || Entry { answer: watch::Sender::new(Err(Refusal::BUSY)), ticket: None, logins: 0 };
+        let unanswered = || Entry { answer: watch::Sender::new(Err(Failure::NoTurn)), ticket: None, waiters: 0 };
         let entry = self.entries.entry(key).or_insert_with(unanswered);
-        entry.logins += 1;
+        entry.waiters += 1;
         let answer = entry.answer.subscribe();
-        if is_new || entry.ticket.and_then(|ticket| self.waiting.remove(ticket)).is_some() {
+        let moved = entry.ticket.filter(|_| matches!(self.order, Order::NewestFirst));
+        if is_new || moved.and_then(|ticket| self.waiting.remove(ticket)).is_some() {
             let bytes = body.len();
             let (ticket, evicted) = self.waiting.push(address, (key, body), bytes);
             entry.ticket = Some(ticket);
@@ -57,14 +83,14 @@ impl Pending {
         answer
     }
 
-    /// Removes a login whose request still waits for a turn, and the request with its last login.
+    /// Removes a waiter whose request still waits for a turn, and the request with its last waiter.
     /// Returns false if the request was sent or has ended.
-    pub(super) fn withdraw(&mut self, key: &Key, answer: &Answer) -> bool {
+    pub(super) fn withdraw(&mut self, key: &Key, answer: &Answer<T>) -> bool {
         // If the channel is closed, the entry belongs to a later request.
         let Some(entry) = self.entries.get_mut(key).filter(|_| answer.has_changed().is_ok()) else { return false };
         let Some(ticket) = entry.ticket else { return false };
-        entry.logins -= 1;
-        if entry.logins == 0 {
+        entry.waiters -= 1;
+        if entry.waiters == 0 {
             self.waiting.remove(ticket);
             self.entries.remove(key);
         }
@@ -76,19 +102,44 @@ impl Pending {
         if !self.concurrency.has_capacity() {
             return None;
         }
-        let (key, body) = self.waiting.pop()?;
+        let (key, body) = match self.order {
+            Order::NewestFirst => self.waiting.pop(),
+            Order::OldestFirst => self.waiting.pop_oldest(),
+        }?;
         debug_assert!(self.entries.get(&key).is_some_and(|entry| entry.ticket.is_some()), "a waiting request has a ticket");
         self.entries.get_mut(&key)?.ticket = None;
         self.concurrency.begin();
         Some((key, body))
     }
 
-    /// Ends a request that was sent, and answers its logins.
-    pub(super) fn finish(&mut self, key: &Key, outcome: Outcome, elapsed: Duration) {
+    /// Ends a request that was sent, and answers its waiters.
+    pub(super) fn finish(&mut self, key: &Key, outcome: Outcome<T>, elapsed: Duration) {
         debug_assert!(self.entries.get(key).is_some_and(|entry| entry.ticket.is_none()), "a sent request stays until it ends");
         self.concurrency.end(elapsed);
         if let Some(entry) = self.entries.remove(key) {
             _ = entry.answer.send(outcome);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_that_ask_again_at_once_take_turns() {
+        for addresses in [1, 3] {
+            let mut pending = Pending::new(Concurrency::new(1, Duration::from_secs(1)), Order::OldestFirst);
+            let join = |pending: &mut Pending<()>, client: u8| {
+                drop(pending.join([client; 32], Bytes::new(), Some(&format!("192.0.2.{}", client % addresses))));
+            };
+            (0..3).for_each(|client| join(&mut pending, client));
+            for client in [0, 1, 2, 0, 1, 2] {
+                let (key, _) = pending.start_next().unwrap();
+                assert_eq!(key[0], client);
+                pending.finish(&key, Ok(()), Duration::ZERO);
+                join(&mut pending, client);
+            }
         }
     }
 }

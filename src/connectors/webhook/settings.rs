@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::Url;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::HeaderMap;
 use ring::hmac::Key;
 use troupemq_config::tls::ClientTls;
 use troupemq_config::{CustomSection, Rule, Section, View};
 
 use super::signature::{self, KEY_BYTES_MIN};
+use crate::http_headers;
 use crate::queue_settings::{self, QueueSettings};
 
 const HOUR_MS: i64 = 3_600_000;
-/// Headers that the sink or the HTTP client sets.
-const RESERVED_HEADERS: [&str; 6] =
-    ["webhook-id", "webhook-timestamp", "webhook-signature", "content-length", "transfer-encoding", "connection"];
+/// Headers that the sink sets.
+const RESERVED_HEADERS: [&str; 3] = ["webhook-id", "webhook-timestamp", "webhook-signature"];
 
 /// The `<webhooks>` section.
 #[derive(Debug)]
@@ -75,9 +75,9 @@ impl CustomSection for WebhookSettings {
                 )
                 .repeated()
                 .if_absent("no signature"),
-                Rule::group("webhook/header", "A further request header, such as `Authorization`.").repeated(),
-                Rule::text("webhook/header/name", "The header's name.").if_absent("required"),
-                Rule::secret("webhook/header/value", "The header's value.").if_absent("required"),
+            ])
+            .rules(http_headers::rules("webhook/header", "A further request header, such as `Authorization`."))
+            .rules([
                 milliseconds("webhook/timeout-ms", 1, "The time allowed for one request.").default(15_000),
                 Rule::number("webhook/batch/max-messages", 1..=100_000, "The most messages in one request.").default(100),
                 Rule::bytes(
@@ -146,7 +146,7 @@ fn read_webhook(webhook: &View<'_>) -> Option<Webhook> {
     Some(Webhook {
         filters: webhook.all("topic").iter().filter_map(filter).collect(),
         keys: webhook.all("secret").iter().filter_map(key).collect(),
-        headers: webhook.all("header").iter().filter_map(read_header).collect(),
+        headers: http_headers::read(webhook, &RESERVED_HEADERS),
         tls: tls.unwrap_or_default(),
         timeout: milliseconds("timeout-ms"),
         batch_messages_max: webhook.get("batch/max-messages"),
@@ -170,24 +170,6 @@ fn read_url(url: &View<'_>) -> Option<Url> {
         url.error(format!("not a webhook URL: {problem}"));
     }
     None
-}
-
-fn read_header(header: &View<'_>) -> Option<(HeaderName, HeaderValue)> {
-    let (name, value) = (header.at("name"), header.at("value"));
-    if !name.exists() || !value.exists() {
-        header.error("each <header> needs <name> and <value>");
-        return None;
-    }
-    let parsed_name = HeaderName::try_from(name.content()?).ok().filter(|name| !RESERVED_HEADERS.contains(&name.as_str()));
-    if parsed_name.is_none() {
-        name.invalid(&format!("a header name other than {}", RESERVED_HEADERS.join(", ")));
-    }
-    let Ok(mut parsed_value) = HeaderValue::try_from(value.content().unwrap_or_default()) else {
-        value.error("contains a line break or another control character; remove it");
-        return None;
-    };
-    parsed_value.set_sensitive(true);
-    Some((parsed_name?, parsed_value))
 }
 
 fn read_statuses(webhook: &View<'_>) -> Vec<u16> {

@@ -54,14 +54,16 @@ pub(super) fn build(
         uses_client_id: settings.permissions_query.iter().chain([&settings.password_query]).any(|query| query.contains("$2")),
         idle: Mutex::default(),
         hashing: OnceLock::new(),
+        attribute_names: OnceLock::new(),
         last_hash: Mutex::default(),
     };
     let logins = RemoteLogins::new(queries, settings.limits, None, is_local)?;
     let authenticator = Arc::new(Authenticator(Arc::clone(&logins)));
     let start = move |context: &ServiceContext| {
-        logins.backend.hashing.get_or_init(|| context.node().auth_service().map(Arc::downgrade).unwrap_or_default());
+        logins.backend().attribute_names.get_or_init(|| context.config().attribute_names().to_vec());
+        logins.backend().hashing.get_or_init(|| context.node().auth_service().map(Arc::downgrade).unwrap_or_default());
         let checked = Arc::clone(&logins);
-        context.spawn(context.stopping().run_until_cancelled_owned(async move { checked.backend.check().await }));
+        context.spawn(context.stopping().run_until_cancelled_owned(async move { checked.backend().check().await }));
         logins.start(context)
     };
     Ok((authenticator, Box::new(start)))
@@ -76,6 +78,8 @@ struct Queries {
     idle: Mutex<Vec<LoginConnection>>,
     /// Has the threads for password hashes. It owns this authenticator.
     hashing: OnceLock<Weak<AuthService>>,
+    /// The columns that become attributes of the client.
+    attribute_names: OnceLock<Vec<String>>,
     /// The password of an unknown user is checked against this, so that its refusal takes as long as that of a known one.
     last_hash: Mutex<Option<Hash>>,
 }
@@ -120,22 +124,25 @@ impl Queries {
 
     /// The user's hash, the grant and its size. The error says what is wrong with the user's rows.
     fn read(&self, user: &Row, permissions: &[Row]) -> Result<(Hash, Grant, usize), String> {
+        let attributes = rows::attributes(user, self.attribute_names.get().map_or(&[], Vec::as_slice))?;
+        let attribute_bytes: usize = attributes.iter().map(|(name, value)| name.len() + value.len()).sum();
         let user = rows::user(user)?;
         let hash =
             str::from_utf8(user.hash.bytes()).ok().and_then(|text| Hash::parse(text, user.salt.bytes(), self.settings.pbkdf2));
         let hash = hash.ok_or(
             "the password hash is missing, has an unknown format or costs too much; use bcrypt, PBKDF2, Argon2 or SHA-2",
         )?;
+        let grant = Grant { is_superuser: user.is_superuser, attributes, ..Grant::default() };
         if user.is_superuser || self.settings.permissions_query.is_none() {
-            return Ok((hash, Grant { is_superuser: true, ..Grant::default() }, 0));
+            return Ok((hash, grant, attribute_bytes));
         }
         if permissions.len() > PERMISSIONS_MAX {
             return Err(format!("<permissions-query> returns more than {PERMISSIONS_MAX} rows"));
         }
-        let bytes = permissions.iter().map(|row| PERMISSION_BYTES + row.raw_size_bytes()).sum();
+        let bytes = attribute_bytes + permissions.iter().map(|row| PERMISSION_BYTES + row.raw_size_bytes()).sum::<usize>();
         let permissions = permissions.iter().map(rows::permission).collect::<Result<Vec<_>, _>>();
         let permissions = permissions.map_err(|problem| format!("<permissions-query>: {problem}"))?.concat();
-        Ok((hash, Grant { permissions: Some(Arc::new(Role { id: ByteString::new(), permissions })), ..Grant::default() }, bytes))
+        Ok((hash, Grant { permissions: Some(Arc::new(Role { id: ByteString::new(), permissions })), ..grant }, bytes))
     }
 }
 
@@ -190,6 +197,6 @@ impl Backend for Queries {
     }
 
     fn is_unrestricted_by_default(&self) -> bool {
-        false
+        self.settings.permissions_query.is_none()
     }
 }

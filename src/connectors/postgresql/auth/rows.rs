@@ -5,6 +5,7 @@ use std::error::Error;
 use serde_json::{Map, Value, json};
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Kind, Type};
+use troupemq_config::attributes::Attributes;
 use troupemq_config::rbac::{Permission, claim};
 
 /// A value of one of the types that users choose for such columns.
@@ -74,6 +75,22 @@ pub(super) fn user(row: &Row) -> Result<User, String> {
         other => other == Field::Number(1),
     };
     Ok(User { hash: field(row, index("password_hash").unwrap_or(0))?, salt: optional("salt")?, is_superuser })
+}
+
+/// Reads the columns with these names. NULL counts as missing, not as empty.
+pub(super) fn attributes(row: &Row, names: &[String]) -> Result<Attributes, String> {
+    let mut attributes = Vec::new();
+    for name in names {
+        let Some((index, column)) = row.columns().iter().enumerate().find(|(_, column)| column.name() == name) else { continue };
+        let value = match field(row, index)? {
+            Field::Null => continue,
+            Field::Text(text) => text,
+            Field::Number(number) if *column.type_() != Type::BOOL => number.to_string(),
+            Field::Number(_) | Field::Bytes(_) => return Err(format!("the column {name:?} must be text or an integer")),
+        };
+        attributes.push((name.clone(), value));
+    }
+    Ok(attributes.into_iter().collect())
 }
 
 pub(super) fn permission(row: &Row) -> Result<Vec<Permission>, String> {

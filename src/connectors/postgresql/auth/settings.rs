@@ -57,7 +57,8 @@ impl CustomSection for PostgresAuthSettings {
     fn section() -> Section {
         let rules = [
             Rule::flag("enabled", true, "Asks the database, if `<postgresql>` is present."),
-            Rule::text("password-query", "Returns the user's password hash. `$1` is the user name, and `$2` the client id.")
+            Rule::text("password-query", "Returns the user's password hash. `$1` is the user name, and `$2` the client id. A further column `NAME` gives \
+                 `${{attr.NAME}}` its value.")
                 .if_absent("required"),
             Rule::text("permissions-query", "Returns one row for each permission. It has the same parameters.")
                 .if_absent("each user may do everything"),
@@ -65,7 +66,7 @@ impl CustomSection for PostgresAuthSettings {
             Rule::number("pbkdf2-iterations", 1..=i64::from(ITERATIONS_MAX), "The iterations of such a hash.").default(4096),
         ];
         let intro = "Queries decide on each login, and give the client's permissions. See \
-                     [postgresql.md](postgresql.md#logins-from-a-table).";
+                     [postgresql-logins.md](postgresql-logins.md).";
         Section::new("security/authentication/postgresql", "Authentication by PostgreSQL", intro)
             .rules(rules)
             .rules(LoginLimits::rules(8))

@@ -89,14 +89,28 @@ impl<T> LoginQueue<T> {
 
     /// Takes the login whose turn it is.
     pub fn pop(&mut self) -> Option<T> {
+        self.pop_from_end(true)
+    }
+
+    /// Like [`Self::pop`], but the oldest goes first. Addresses still take turns.
+    #[doc(hidden)]
+    pub fn pop_oldest(&mut self) -> Option<T> {
+        self.pop_from_end(false)
+    }
+
+    fn pop_from_end(&mut self, takes_newest: bool) -> Option<T> {
         let is_served = self.unserved.is_empty() || (self.prefers_served && !self.served.is_empty());
-        let (_, source) = if is_served { self.served.pop_first() } else { self.unserved.pop_last() }?;
+        let (_, source) = match (is_served, takes_newest) {
+            (true, _) => self.served.pop_first(),
+            (false, true) => self.unserved.pop_last(),
+            (false, false) => self.unserved.pop_first(),
+        }?;
         self.prefers_served = !is_served;
         self.last_number += 1;
         let flow = self.flows.get_mut(&source)?;
         flow.position = self.last_number;
         self.served.insert(flow.position, source);
-        let number = *flow.logins.keys().next_back()?;
+        let (&number, _) = if takes_newest { flow.logins.last_key_value() } else { flow.logins.first_key_value() }?;
         self.remove(Ticket { source, number })
     }
 
