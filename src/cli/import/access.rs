@@ -1,6 +1,7 @@
 //! Converts the options that decide who may connect and what they may do.
 
 use super::listeners::Listener;
+use super::mount_point;
 use super::output::Output;
 use super::source::{Options, Source};
 use super::xml::Xml;
@@ -76,6 +77,9 @@ pub(super) fn convert(source: &mut Source, listeners: &[Listener], root: &mut Xm
     for listener in listeners {
         let options = listener.options(source);
         let mut policy = global.with(options, output);
+        if let Some(line) = &listener.mount_point {
+            policy.acl_file = policy.acl_file.map(|name| mount_point::convert_acl(line, name, output));
+        }
         policy.allow_anonymous.get_or_insert(false);
         policy.username_as_client_id = options.flag("use_username_as_clientid", output).unwrap_or_default();
         if listener.requires_certificate {

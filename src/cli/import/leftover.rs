@@ -12,7 +12,7 @@ const NO_BRIDGE_TLS: &str =
 /// Options that restrict access. Without them, the broker would be more open than Mosquitto.
 const PROTECTIONS: &[(&[&str], &str)] = &[
     (&["plugin", "auth_plugin", "global_plugin", "plugin_load", "plugin_use"], PLUGIN),
-    (&["mount_point"], "listeners share one topic space; separate the clients with ACL rules"),
+    (&["mount_point"], "it belongs to no listener; move it below a `listener` line"),
     (&["bind_interface"], "write the interface's address into <bind-address>"),
     (&["use_username_as_clientid"], "it belongs to no listener; move it below a `listener` line"),
     (&["use_subject_as_username"], "use use_identity_as_username, which takes the common name"),

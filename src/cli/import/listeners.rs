@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
 use std::path::Path;
 
 use super::interfaces;
+use super::mount_point;
 use super::output::Output;
 use super::source::{self, Block, Line, Options, Source};
 use super::xml::Xml;
@@ -22,6 +23,7 @@ pub(super) struct Listener {
     /// default.
     pub(super) implicit: bool,
     pub(super) requires_certificate: bool,
+    pub(super) mount_point: Option<Line>,
     /// The line that opens it, unless it is implicit.
     pub(super) head: Option<Line>,
     /// Its options, as an index into [`Source::listeners`]. `None` means [`Source::default_listener`].
@@ -68,7 +70,7 @@ pub(super) fn convert(source: &mut Source, output: &mut Output) -> Vec<Listener>
 
 fn local_only() -> Listener {
     let sockets = loopback().into_iter().map(|address| socket("tcp-listener", DEFAULT_PORT, address)).collect();
-    Listener { sockets, implicit: true, requires_certificate: false, head: None, block: None }
+    Listener { sockets, implicit: true, requires_certificate: false, mount_point: None, head: None, block: None }
 }
 
 fn socket(element: &'static str, port: u16, address: IpAddr) -> (String, Xml) {
@@ -121,6 +123,7 @@ fn listener(
     };
     let domain = options.take(&["socket_domain"]).map(|line| split_word(&line.value).0.to_owned()).unwrap_or_default();
     let proxy_protocol = options.take(&["enable_proxy_protocol"]).is_some();
+    let mount_point = mount_point::take(options, output);
     let mut sockets = Vec::new();
     for address in addresses(head, host, &domain, websocket, output) {
         let (name, mut xml) = socket(element, port, address);
@@ -134,13 +137,17 @@ fn listener(
         if proxy_protocol {
             xml.set("proxy-protocol", true);
         }
+        if let Some(line) = &mount_point {
+            xml.set("mount-point", &line.value);
+            xml.set("share-client-ids", true);
+        }
         if let Some((tls, _)) = &tls {
             xml.push(tls.clone());
         }
         sockets.push((name, xml));
     }
     let requires_certificate = tls.is_some_and(|(_, required)| required);
-    Some(Listener { sockets, implicit: false, requires_certificate, head: Some(head.clone()), block })
+    Some(Listener { sockets, implicit: false, requires_certificate, mount_point, head: Some(head.clone()), block })
 }
 
 /// Returns the addresses that a listener binds to, or none after reporting an error.

@@ -13,6 +13,7 @@ mod interfaces;
 mod leftover;
 mod limits;
 mod listeners;
+mod mount_point;
 mod output;
 mod plugins;
 mod source;

@@ -103,6 +103,11 @@ impl Output {
         name
     }
 
+    /// The content of a file that was added next to `config.xml`.
+    pub(super) fn beside_config(&self, name: &str) -> &[u8] {
+        self.files.iter().find(|(path, _)| path.strip_prefix("conf/") == Some(name)).map_or(&[], |(_, content)| content.as_slice())
+    }
+
     /// Copies the file that a line names next to `config.xml`, once, and returns the copy's name.
     pub(super) fn copy(&mut self, line: &Line, stem: &str) -> Option<String> {
         let path = line.path(self)?;
