@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::scope::Scope;
+use crate::replica::command::Operation;
 use crate::replica::command::restore::{Restore, Step};
 use crate::replica::due::DueKey;
 use crate::replica::event::Event;
@@ -14,7 +15,7 @@ use crate::replica::presence::Status;
 use crate::replica::queues::{Bounds, QueueEntry, QueueHead, Slot};
 use crate::replica::records::RecordKey;
 use crate::replica::retained::cursor::RetainedCursor;
-use crate::replica::sessions::{ConsumerAction, ConsumerCommand, Declaration, Session, WillRecord, is_internal, name_of};
+use crate::replica::sessions::{ConsumerAction, Declaration, Session, WillRecord, is_internal, name_of};
 use crate::replica::state::State;
 use crate::signal::ConnectionFacts;
 
@@ -93,8 +94,8 @@ impl State {
             bytes_max: u64::MAX,
             discard_oldest: false,
         };
-        let command = ConsumerCommand { name: name.into(), action: ConsumerAction::Declare(declaration) };
-        self.apply_operation(scope, command.operation());
+        let action = &ConsumerAction::Declare(declaration);
+        self.apply_operation(scope, Operation::Consumer { name, action, drop_detail: None });
     }
 
     fn restore_entry(&mut self, scope: &mut Scope, client: &ByteString, entry: &QueueEntry, was_sent: bool) {
