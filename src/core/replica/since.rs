@@ -100,3 +100,5 @@ pub const REFILLS: u16 = 8;
 pub const SNAPSHOT_OFFERS: u16 = 8;
 /// Frames between nodes have checksums.
 pub const FRAME_CHECKSUMS: u16 = 8;
+/// Clients with a mount point. An older node would serve them without their prefix.
+pub const MOUNT_POINTS: u16 = 8;

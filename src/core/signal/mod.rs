@@ -10,12 +10,16 @@ pub mod sparkplug;
 #[doc(hidden)]
 pub mod withheld;
 
+mod tls_names;
+
 use std::sync::{Arc, OnceLock};
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{Message, ProtocolVersion, QoS, UserProperties};
+
+pub use tls_names::TlsNames;
 
 /// Every signal the broker raises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -247,44 +251,6 @@ pub struct ConnectionFacts {
     pub username: Option<Arc<str>>,
     pub tls: TlsNames,
     pub connected_at_ms: u64,
-}
-
-/// The names in the client's certificate. They are boxed because most connections have none, and
-/// are encoded as two plain fields.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "Names", into = "Names")]
-pub struct TlsNames(Option<Box<Names>>);
-
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-struct Names {
-    common_name: Option<ByteString>,
-    subject_alternative_names: Option<Vec<ByteString>>,
-}
-
-impl TlsNames {
-    pub fn new(common_name: Option<ByteString>, subject_alternative_names: Option<Vec<ByteString>>) -> Self {
-        Names { common_name, subject_alternative_names }.into()
-    }
-
-    pub fn common_name(&self) -> Option<&str> {
-        self.0.as_ref()?.common_name.as_deref()
-    }
-
-    pub fn subject_alternative_names(&self) -> Option<&[ByteString]> {
-        self.0.as_ref()?.subject_alternative_names.as_deref()
-    }
-}
-
-impl From<Names> for TlsNames {
-    fn from(names: Names) -> Self {
-        Self((names != Names::default()).then(|| Box::new(names)))
-    }
-}
-
-impl From<TlsNames> for Names {
-    fn from(names: TlsNames) -> Self {
-        names.0.map(|names| *names).unwrap_or_default()
-    }
 }
 
 #[cfg(test)]

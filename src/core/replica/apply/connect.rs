@@ -28,19 +28,22 @@ impl State {
             return Outcome::Refused(ReasonCode::NotAuthorized);
         }
         let client = &command.facts.client_id;
-        let present = self.sessions.get(client).and_then(|session| session.connection);
+        let (session, mount_point) = (self.sessions.get(client), command.facts.mount_point());
+        let present = session.and_then(|session| session.connection);
+        // The subscriptions and messages of a session belong to its mount point.
+        let clean_start = command.clean_start || session.is_some_and(|session| session.mount_point() != mount_point);
         if let Some(present) = present
             && !command.take_over.allows(present)
         {
             return Outcome::Occupied(present);
         }
         let lost = matches!(command.take_over, TakeOver::Lost(_));
-        self.take_over(scope, client, command.clean_start, lost);
-        let session_present = self.may_resume(scope, client, command.clean_start);
+        self.take_over(scope, client, clean_start, lost);
+        let session_present = self.may_resume(scope, client, clean_start);
         let received_packet_ids =
             if session_present { self.resume(scope, client, command, window) } else { self.create(command, window) };
 
-        self.sessions.count_connection(command.connection);
+        self.sessions.count_connection(command.connection, mount_point);
         let version = self.change_presence(scope, client, Status::Connected, None);
         scope.emit(Event::Connected {
             client: client.clone(),
@@ -64,6 +67,12 @@ impl State {
         let session = self.sessions.get(&facts.client_id).filter(|session| !session.is_expired(now_ms));
         let owner = session.and_then(|session| session.facts.username.as_deref()).filter(|owner| !owner.is_empty());
         owner.is_some() && owner != facts.username.as_deref()
+    }
+
+    /// The number of this shard's connected clients with a mount point.
+    #[doc(hidden)]
+    pub fn connections_at(&self, prefix: &str) -> usize {
+        self.sessions.connections_at(prefix)
     }
 
     /// Ends the session's current connection [MQTT-3.1.4-3], so its DISCONNECTED event precedes the

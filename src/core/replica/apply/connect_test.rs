@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::command::{Command, ConnectCommand, TakeOver};
@@ -35,6 +37,22 @@ fn names(events: &[Event]) -> Vec<&'static str> {
         Event::Outbox { .. } => None,
     };
     events.iter().filter_map(name).collect()
+}
+
+#[test]
+fn a_session_is_resumed_and_counted_only_at_its_own_mount_point() {
+    let mut bench = Bench::new();
+    let steps = [("a/", false), ("a/", true), ("b/", false), ("", false), ("", true), ("a/", false)];
+    for (number, (prefix, is_resumed)) in (1..).zip(steps) {
+        let mut command = connect("c", on(1, 1, number));
+        Arc::make_mut(&mut command.facts).set_mount_point(prefix);
+        assert_eq!(session_present(&bench.connect(command).0), is_resumed, "connection {number}");
+        let reloaded = bench.reloaded();
+        for at in ["a/", "b/"] {
+            assert_eq!([bench.state.connections_at(at), reloaded.connections_at(at)], [usize::from(at == prefix); 2]);
+        }
+        bench.state = reloaded;
+    }
 }
 
 #[test]

@@ -111,6 +111,14 @@ impl Sessions {
             dirty.session(client);
         }
         let (has_entries, lifecycle) = (!session.queue.entries.is_empty(), session.lifecycle.then(|| session.facts.clone()));
+        if let Some(prefix) = session.mount_point()
+            && let Some(count) = self.mounted.get_mut(prefix)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.mounted.remove(prefix);
+            }
+        }
         self.forget_connection(connection);
         Some(Ended { connection, session_ends, has_entries, will, lifecycle })
     }

@@ -72,6 +72,12 @@ impl Session {
         if self.window == 0 { IN_FLIGHT_MAX } else { usize::from(self.window) }
     }
 
+    /// The prefix of the session's topics.
+    #[doc(hidden)]
+    pub fn mount_point(&self) -> Option<&str> {
+        self.facts.mount_point()
+    }
+
     /// Whether the session outlives its connection.
     pub fn is_persistent(&self) -> bool {
         self.session_expiry_interval_s > 0

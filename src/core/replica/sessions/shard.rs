@@ -32,6 +32,8 @@ pub(crate) struct Sessions {
 
     // Derived from the above; rebuilt by `finish_load`.
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
+    /// The number of connections of each mount point that has any.
+    pub(super) mounted: BTreeMap<Box<str>, usize>,
     pub(super) subscription_count: usize,
 }
 
@@ -62,8 +64,15 @@ impl Sessions {
         self.table.insert(session, Layout::default(), Stamp::default());
     }
 
-    pub(crate) fn count_connection(&mut self, connection: ConnectionRef) {
+    pub(crate) fn count_connection(&mut self, connection: ConnectionRef, mount_point: Option<&str>) {
         *self.connected.entry((connection.node, connection.incarnation)).or_default() += 1;
+        if let Some(prefix) = mount_point {
+            *self.mounted.entry(prefix.into()).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn connections_at(&self, mount_point: &str) -> usize {
+        self.mounted.get(mount_point).copied().unwrap_or(0)
     }
 
     /// Forgets a QoS 2 Packet Identifier: the next message with it is a new one [MQTT-4.3.3-12].
@@ -133,11 +142,15 @@ impl Sessions {
     /// which the caller has cleared.
     pub(crate) fn finish_load(&mut self, due: &mut DueTimes) {
         self.connected.clear();
+        self.mounted.clear();
         self.subscription_count = 0;
         self.table.for_each_mut(|session| {
             let client = &session.client;
             if let Some(connection) = session.connection {
                 *self.connected.entry((connection.node, connection.incarnation)).or_default() += 1;
+                if let Some(prefix) = session.mount_point() {
+                    *self.mounted.entry(prefix.into()).or_default() += 1;
+                }
             }
             session.queue.shield(usize::MAX);
             session.queue.set_begun(session.queue_head.sent_seq);

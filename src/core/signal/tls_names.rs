@@ -1,0 +1,113 @@
+//! The parts of `ConnectionFacts` that most connections lack: the names in the certificate, and the mount point.
+//!
+//! The fields and the encoding of `ConnectionFacts` are released. The mount point is therefore kept here, and is encoded
+//! as a further alternative name. Every command, record and backup that has the facts then has the mount point too.
+
+use bytestring::ByteString;
+use serde::{Deserialize, Serialize};
+
+use super::ConnectionFacts;
+
+/// Begins the encoded name that holds the mount point. It is part of the data format.
+const MOUNT_POINT: &str = "\0mount-point/";
+
+/// The names in the client's certificate. They are boxed because most connections have none, and
+/// are encoded as two plain fields.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "Names", into = "Names")]
+pub struct TlsNames(Option<Box<Parts>>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Parts {
+    names: Names,
+    /// Empty if the client has none.
+    mount_point: Box<str>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Names {
+    common_name: Option<ByteString>,
+    subject_alternative_names: Option<Vec<ByteString>>,
+}
+
+impl TlsNames {
+    pub fn new(common_name: Option<ByteString>, subject_alternative_names: Option<Vec<ByteString>>) -> Self {
+        Self::of(Names { common_name, subject_alternative_names }, "")
+    }
+
+    pub fn common_name(&self) -> Option<&str> {
+        self.0.as_ref()?.names.common_name.as_deref()
+    }
+
+    pub fn subject_alternative_names(&self) -> Option<&[ByteString]> {
+        self.0.as_ref()?.names.subject_alternative_names.as_deref()
+    }
+
+    fn of(mut names: Names, mount_point: &str) -> Self {
+        if !mount_point.is_empty() {
+            // Beside a mount point, the encoding cannot tell an empty list from none.
+            names.subject_alternative_names.take_if(|names| names.is_empty());
+        } else if names == Names::default() {
+            return Self(None);
+        }
+        Self(Some(Box::new(Parts { names, mount_point: mount_point.into() })))
+    }
+}
+
+impl ConnectionFacts {
+    /// The prefix of the client's topics.
+    #[doc(hidden)]
+    #[inline]
+    pub fn mount_point(&self) -> Option<&str> {
+        Some(&*self.tls.0.as_ref()?.mount_point).filter(|prefix| !prefix.is_empty())
+    }
+
+    /// It needs `since::MOUNT_POINTS`. Assigning to `tls` removes the mount point again.
+    #[doc(hidden)]
+    pub fn set_mount_point(&mut self, prefix: &str) {
+        self.tls = TlsNames::of(self.tls.0.take().map(|parts| parts.names).unwrap_or_default(), prefix);
+    }
+}
+
+impl From<Names> for TlsNames {
+    fn from(mut names: Names) -> Self {
+        let last = names.subject_alternative_names.as_mut().and_then(|names| names.pop_if(|it| it.starts_with(MOUNT_POINT)));
+        Self::of(names, last.as_ref().and_then(|name| name.strip_prefix(MOUNT_POINT)).unwrap_or_default())
+    }
+}
+
+impl From<TlsNames> for Names {
+    fn from(tls: TlsNames) -> Self {
+        let Some(parts) = tls.0 else { return Self::default() };
+        let Parts { mut names, mount_point } = *parts;
+        // An empty mount point keeps a name of the certificate from being decoded as one.
+        let last = names.subject_alternative_names.as_ref().and_then(|names| names.last());
+        if !mount_point.is_empty() || last.is_some_and(|name| name.starts_with(MOUNT_POINT)) {
+            names.subject_alternative_names.get_or_insert_default().push(format!("{MOUNT_POINT}{mount_point}").into());
+        }
+        names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_keeps_the_mount_point_apart_from_the_names_of_a_certificate() {
+        let names = |list: &[&str]| Names {
+            common_name: None,
+            subject_alternative_names: (!list.is_empty()).then(|| list.iter().map(|name| ByteString::from(*name)).collect()),
+        };
+        let cases: [(&[&str], &str, &[&str]); 3] = [
+            (&[], "acme/", &["\0mount-point/acme/"]),
+            (&["a"], "acme/", &["a", "\0mount-point/acme/"]),
+            (&["\0mount-point/other/"], "", &["\0mount-point/other/", "\0mount-point/"]),
+        ];
+        for (own, mount_point, encoded) in cases {
+            let tls = TlsNames::of(names(own), mount_point);
+            assert_eq!(Names::from(tls.clone()), names(encoded));
+            assert_eq!(TlsNames::from(names(encoded)), tls);
+        }
+    }
+}
