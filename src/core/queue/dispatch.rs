@@ -11,9 +11,18 @@
 //! A member that finishes entries in batches gets consecutive entries, a *run*. Its next batch then
 //! leaves the queue in one piece, and completes the messages of few publishers instead of a few
 //! messages of each.
+//!
+//! `keyed` has the other way to choose, which keeps related entries with one member.
+
+mod key_order;
+mod keyed;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
+
+#[doc(hidden)]
+pub use key_order::Path;
+use key_order::{KeyOrder, Stage};
 
 /// Identifies a member by its connection: (node id, incarnation, connection number).
 pub type MemberKey = (u64, u64, u64);
@@ -42,6 +51,8 @@ pub struct Dispatcher {
     batches: u64,
     /// Entries handed out so far.
     turn: u64,
+    /// Set if entries are dispatched by key.
+    keys: Option<Box<KeyOrder>>,
 }
 
 #[derive(Debug, Default)]
@@ -101,6 +112,9 @@ impl Dispatcher {
         for (seq, bytes) in std::mem::take(&mut self.skipped) {
             self.wait(seq, bytes);
         }
+        if let Some(keys) = &mut self.keys {
+            keys.forget_choices();
+        }
         freed.into_iter().map(|(seq, _)| seq).collect()
     }
 
@@ -126,6 +140,9 @@ impl Dispatcher {
     fn wait(&mut self, seq: u64, bytes: usize) {
         self.waiting.insert(seq, bytes);
         self.waiting_bytes += bytes;
+        if let Some(keys) = &mut self.keys {
+            keys.set_stage(seq, Stage::Waiting);
+        }
     }
 
     /// Dispatches waiting entries up to `through`. Each goes to the member with the fewest in
@@ -225,6 +242,9 @@ impl Dispatcher {
     /// The entry may be waiting, for example if it was acknowledged just before its member left.
     /// Unknown entries are ignored.
     pub fn done(&mut self, seq: u64) {
+        if let Some(keys) = &mut self.keys {
+            keys.remove(seq);
+        }
         match self.take_back(seq) {
             Some((member, _)) => member.finished(),
             None => self.remove_undispatched(seq),
@@ -235,6 +255,9 @@ impl Dispatcher {
     /// member's runs. Returns whether all of them were in flight.
     #[doc(hidden)]
     pub fn done_together(&mut self, seqs: &[u64]) -> bool {
+        if let Some(keys) = &mut self.keys {
+            seqs.iter().for_each(|seq| keys.remove(*seq));
+        }
         self.batches += 1;
         let (batch, mut were_in_flight) = (self.batches, true);
         for seq in seqs {
@@ -342,6 +365,9 @@ impl Dispatcher {
     pub fn reach(&self, count: usize) -> u64 {
         let held = self.in_flight.last_key_value().map_or(0, |(seq, _)| *seq);
         let held = held.max(self.skipped.last_key_value().map_or(0, |(seq, _)| *seq));
+        if let Some(keys) = &self.keys {
+            return held.max(self.keyed_reach(keys)).saturating_add(count as u64);
+        }
         let to_come = count.saturating_sub(self.waiting.len()) as u64;
         let last = match count.checked_sub(1) {
             _ if to_come > 0 => self.offered.saturating_add(to_come),

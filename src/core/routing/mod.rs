@@ -3,6 +3,8 @@
 //!
 //! Each shard's apply path writes the table and every publisher reads it, under short locks.
 
+#[doc(hidden)]
+pub mod affinity;
 mod collect;
 mod filter_node;
 mod last_members;

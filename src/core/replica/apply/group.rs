@@ -135,10 +135,13 @@ impl State {
                 RemovalReason::GroupEnded,
             );
         };
-        let (limit, discard_oldest) = (group.queue_head.limit, group.queue_head.discard_oldest);
+        let QueueHead { limit, discard_oldest, next_seq, .. } = group.queue_head;
         self.enqueue_for_group(scope, id, (u32::MAX, discard_oldest), message, QueueEntry::for_group(message), Bounds::NONE);
-        if let Some(group) = self.groups.get_mut(id) {
+        if let Some(group) = self.groups.by_id.get_mut(id) {
             group.queue_head.limit = limit;
+            if group.queue_head.next_seq > next_seq {
+                self.groups.returned.note(id, &group.queue, next_seq, message);
+            }
         }
     }
 

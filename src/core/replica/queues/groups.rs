@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::held::Held;
 use super::limits::Bounds;
 use super::queue::{Queue, QueueHead};
+use super::returned::ReturnedEntries;
 use crate::mqtt::GroupId;
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::ids::NodeId;
@@ -34,6 +35,7 @@ pub(crate) struct Groups {
     pub declared: BTreeMap<GroupId, BTreeSet<NodeId>>,
     /// The part of each queue that does not count towards its limits. It may exceed a queue that has shrunk since.
     pub held: BTreeMap<GroupId, Held>,
+    pub returned: ReturnedEntries,
 }
 
 impl Groups {
@@ -143,6 +145,7 @@ impl Groups {
         if self.held.remove(id).is_some() {
             dirty.mark(RecordKey::Held(id.clone()));
         }
+        self.returned.remove(id);
         dirty.group_gone(id);
         self.by_id.remove(id)
     }

@@ -7,6 +7,7 @@ mod limits;
 mod on_disk;
 mod queue;
 mod read;
+pub(crate) mod returned;
 mod shard;
 mod slot;
 mod waits;

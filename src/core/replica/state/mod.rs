@@ -355,6 +355,12 @@ impl State {
             .collect()
     }
 
+    /// Whether `is_wanted` accepts any event of the outbox after `after`.
+    #[doc(hidden)]
+    pub fn outbox_has(&self, after: Position, is_wanted: impl Fn(&OutboxEvent) -> bool) -> bool {
+        self.outbox.events().iter().rev().take_while(|(position, _)| *position > after).any(|(_, event)| is_wanted(event))
+    }
+
     /// How many events there are in the outbox after `after`.
     pub fn outbox_len_after(&self, after: Position) -> usize {
         self.outbox.events().len() - self.outbox.events().partition_point(|(position, _)| *position <= after)

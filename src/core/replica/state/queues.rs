@@ -6,6 +6,7 @@ use super::State;
 use crate::mqtt::{GroupId, Message, QoS};
 use crate::replica::command::restore::Restore;
 use crate::replica::message::shift;
+use crate::replica::queues::returned::ReturnedEntry;
 use crate::replica::queues::{
     Fetch, Held, Queue, QueueEntry, QueueHead, QueueRead, RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries,
 };
@@ -98,6 +99,20 @@ impl State {
         let sent_seq = self.sessions.get(client).map_or(0, |session| session.queue_head.sent_seq).max(sent_seq);
         let assigned = self.sessions.assigned.get(client).into_iter().flatten();
         assigned.filter(move |(seq, _)| **seq > sent_seq).map(|(_, group)| group)
+    }
+
+    /// Whether a connected client has entries from a shared subscription that have not had their PUBREC.
+    #[doc(hidden)]
+    pub fn is_receiving_assigned(&self, client: &ByteString, group: &GroupId) -> bool {
+        self.sessions.get(client).is_some_and(|session| session.connection.is_some())
+            && self.sessions.assigned.get(client).is_some_and(|assigned| assigned.values().any(|of| of == group))
+    }
+
+    /// The entries with `seq > after` that members have returned to a shared queue since this replica was loaded. Some
+    /// may have left it again.
+    #[doc(hidden)]
+    pub fn returned_to_group(&self, group: &GroupId, after: u64) -> Vec<ReturnedEntry> {
+        self.groups.returned.after(group, after)
     }
 
     /// Whether a shared subscription has restored messages that stay although it has no member.

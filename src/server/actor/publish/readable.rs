@@ -13,8 +13,10 @@ use bytestring::ByteString;
 use super::is_stored_for;
 use crate::actor::context::ServerContext;
 use crate::auth::mosquitto::SessionAcls;
-use crate::mqtt::Message;
+use crate::config::settings::SharedStrategy;
+use crate::mqtt::{GroupId, Message};
 use crate::replica::{ShardId, State, consumer};
+use crate::routing::affinity::{self, Affinity};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member};
 use crate::signal::ConnectionFacts;
 
@@ -63,10 +65,30 @@ impl<'a> Readers<'a> {
     }
 }
 
-/// Chooses the member for a QoS 0 message, round-robin. If none may read the message, the chosen
+impl ServerContext {
+    /// What a shared subscription keeps with one member, if anything.
+    pub(crate) fn affinity(&self, group: &GroupId) -> Option<Affinity> {
+        match self.shared_strategy(&group.share) {
+            SharedStrategy::HashClientId => Some(Affinity::Publisher),
+            SharedStrategy::HashTopic => Some(Affinity::Topic),
+            _ => None,
+        }
+    }
+}
+
+/// Chooses the member for a QoS 0 message, by its key or in turn. If none may read the message, the chosen
 /// member's client actor drops and reports it. It may read the replicas, so a hook of the cluster
 /// must not call it.
 pub(super) fn next_reader(node: &ServerContext, found: &GroupMatch, members: &[Member], message: &Message) -> Option<Member> {
+    // The groups of KubeMQ's gRPC clients always take turns.
+    if let Some(affinity) = node.affinity(&found.group)
+        && !members.iter().any(|member| consumer::is_internal(&member.route.client))
+    {
+        let mut readers = Readers::of(node);
+        let allowed = members.iter().filter(|member| readers.as_mut().is_none_or(|readers| readers.may_read(member, message)));
+        let chosen = affinity::choose(affinity.key(message), allowed.map(|member| (member, affinity::hash(&member.route.client))));
+        return chosen.or(members.first()).cloned();
+    }
     let next = node.routing.next_of(&found.group, members)?;
     let Some(mut readers) = Readers::of(node) else { return Some(next.clone()) };
     if readers.may_read(next, message) {

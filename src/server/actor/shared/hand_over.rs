@@ -28,6 +28,8 @@ impl SharedSubscription {
         let mut refused = self.dispatcher.skip_nodes(is_unresponsive).then_some(RETRY);
         let (mut assignments, mut busy) = (Vec::new(), AHashSet::new());
         let (mut local, mut steps) = (std::mem::take(&mut self.local), Vec::new());
+        // With keys, the member whose link did not take an entry. Its further entries must not overtake that one.
+        let mut failed = None;
         for handed in self.choose_members(through) {
             let Some(message) = self.entries.message(handed.seq) else {
                 if self.entries.contains(handed.seq) {
@@ -65,15 +67,17 @@ impl SharedSubscription {
                 });
                 self.moving.insert(handed.seq, Moving { client, shard, is_stored: false });
                 self.entries.remove(handed.seq);
+                self.dispatcher.moved(handed.seq);
                 continue;
             }
             let delivery = self.delivery(handed.seq, message, member);
             let connection = ConnectionRef::from_key(handed.member);
             if self.node.is_local(handed.member) {
                 local.push((connection.connection, Box::new(delivery)));
-            } else if self.send(connection, member, delivery) {
+            } else if failed != Some(handed.member) && self.send(connection, member, delivery) {
                 self.remote.insert(handed.seq, Instant::now());
             } else {
+                failed = self.keyed.as_ref().map(|_| handed.member);
                 self.dispatcher.give_back(handed.seq);
                 refused = Some(RETRY);
             }

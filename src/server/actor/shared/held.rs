@@ -19,9 +19,11 @@ use super::{BUSY_RETRY, SharedSubscription};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl SharedSubscription {
-    /// Schedules a check, while entries are in flight.
+    /// Schedules a check, while entries are in flight or wait for the member of their key.
     pub(super) fn watch_held(&mut self, ctx: &mut Context<Self>) {
-        let Some(last) = self.dispatcher.last_in_flight().filter(|_| !self.watches_held) else { return };
+        let has_backlog = || self.keyed.is_some() && self.dispatcher.waiting() > 0 && !self.members.is_empty();
+        let last = self.dispatcher.last_in_flight().or_else(|| has_backlog().then_some(0));
+        let Some(last) = last.filter(|_| !self.watches_held) else { return };
         self.watches_held = true;
         let oldest = self.oldest_of_members(last);
         ctx.run_later(CHECK_INTERVAL, move |actor, ctx| {
@@ -32,7 +34,7 @@ impl SharedSubscription {
     }
 
     /// The oldest entry up to `last` that each member has in flight.
-    fn oldest_of_members(&self, last: u64) -> BTreeMap<MemberKey, u64> {
+    pub(super) fn oldest_of_members(&self, last: u64) -> BTreeMap<MemberKey, u64> {
         let mut oldest = BTreeMap::new();
         for (member, seq) in
             self.dispatcher.in_flight_through(last).filter_map(|(seq, _)| Some((self.dispatcher.holder(seq)?, seq)))
@@ -45,8 +47,9 @@ impl SharedSubscription {
     /// Exempts the entries up to `last` from the queue's limits, if their member still has its `oldest`. If memory is
     /// short, it also unloads the messages of all that are still in flight.
     fn set_aside(&mut self, last: u64, oldest: &BTreeMap<MemberKey, u64>) {
+        let mut held = self.check_stalls();
         let Some(cluster) = self.node.cluster().filter(|cluster| cluster.leads(self.shard)) else { return };
-        let (mut held, must_unload) = (Held::default(), self.entries.bytes() >= self.offered_bytes_max() / 2);
+        let must_unload = self.entries.bytes() >= self.offered_bytes_max() / 2;
         // A QoS 2 entry that is moving to its member has left the queue.
         for (seq, bytes) in self.dispatcher.in_flight_through(last).filter(|(seq, _)| !self.moving.contains_key(seq)) {
             let hangs = |member| oldest.get(&member).is_some_and(|oldest| self.dispatcher.holder(*oldest) == Some(member));

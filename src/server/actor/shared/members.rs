@@ -43,6 +43,7 @@ impl SharedSubscription {
         for seq in self.dispatcher.set_members(&connected) {
             self.remote.remove(&seq);
         }
+        self.keyed_members_changed();
     }
 }
 

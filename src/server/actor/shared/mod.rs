@@ -12,6 +12,7 @@ pub mod declared;
 mod finish;
 mod hand_over;
 mod held;
+mod keyed;
 mod members;
 mod offered;
 mod prefetch;
@@ -42,7 +43,9 @@ use crate::routing::Member;
 
 pub use arrivals::take_stored;
 use assign::Moving;
+use keyed::Keyed;
 use offered::Offered;
+use read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 pub(crate) use reports::withhold;
 pub use reports::{discard, done, refuse, refused, report};
 
@@ -91,6 +94,10 @@ pub struct SharedSubscription {
     inbox: Arc<Inbox<GroupItem>>,
     batch: Vec<GroupItem>,
     dispatcher: Dispatcher,
+    /// Set if the group keeps each publisher or topic with one member.
+    keyed: Option<Box<Keyed>>,
+    /// The number and the size of the waiting entries at which no more are read.
+    ahead_max: (usize, usize),
     /// Entries that were offered and are not finished.
     entries: Offered,
     /// Entries that were read from disk.
@@ -132,6 +139,7 @@ impl SharedSubscription {
         let arbiter = node.arbiter(usize::from(shard.0));
         // Every delivery clones the id. A copy keeps those counter updates apart from the publishers'.
         let group = GroupId { share: (&*group.share).into(), filter: (&*group.filter).into() };
+        let keyed = node.affinity(&group).map(Keyed::new);
         let actor = Self {
             _critical: Critical("a shared subscription"),
             node: Arc::clone(node),
@@ -139,7 +147,9 @@ impl SharedSubscription {
             shard,
             inbox: Arc::clone(&inbox),
             batch: Vec::new(),
-            dispatcher: Dispatcher::new(),
+            dispatcher: if keyed.is_some() { Dispatcher::keyed() } else { Dispatcher::new() },
+            keyed,
+            ahead_max: (AHEAD_MAX, AHEAD_BYTES_MAX),
             entries: Offered::default(),
             fetched: Fetched::default(),
             members: AHashMap::new(),
@@ -179,6 +189,9 @@ impl SharedSubscription {
         }
         self.was_undeclared = !self.node.routing.is_declared(&self.group);
         self.has_logged_removal = false;
+        if self.keyed.is_some() {
+            return self.advance_keyed(ctx);
+        }
         self.forget_moved();
         let loaded = self.reload(ctx);
         self.read_ahead(ctx);
@@ -188,11 +201,16 @@ impl SharedSubscription {
         self.watch_held(ctx);
         if has_read_enough && self.may_read_ahead() && self.dispatcher.waiting() == 0 {
             // The members' windows take more than one read.
-            Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
+            self.look_again();
         }
         if !self.moving.is_empty() {
             self.retry_after(BUSY_RETRY, ctx);
         }
+    }
+
+    /// Schedules another turn.
+    fn look_again(&self) {
+        Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
     }
 
     fn forget(&mut self, seq: u64) {
@@ -214,7 +232,8 @@ impl SharedSubscription {
     /// Forgets all offers, so that the queue is read from its start. Members may get QoS 1
     /// duplicates.
     fn restart(&mut self) {
-        self.dispatcher = Dispatcher::new();
+        self.keyed = self.node.affinity(&self.group).map(Keyed::new);
+        self.dispatcher = if self.keyed.is_some() { Dispatcher::keyed() } else { Dispatcher::new() };
         self.prefetch.forget_holders();
         self.entries = Offered::default();
         self.members.clear();

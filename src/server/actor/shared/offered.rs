@@ -44,6 +44,18 @@ impl Offered {
         }
     }
 
+    /// Unloads all entries except those of `kept`, which is sorted.
+    pub(super) fn unload_all_but(&mut self, kept: &[u64]) {
+        let seqs: Vec<u64> = self.messages.keys().copied().filter(|seq| kept.binary_search(seq).is_err()).collect();
+        seqs.into_iter().for_each(|seq| self.unload(seq));
+    }
+
+    /// Adds an entry whose message has not been read.
+    pub(super) fn insert_unloaded(&mut self, seq: u64, qos: QoS, retain: bool) {
+        self.remove(seq);
+        self.unloaded.insert(seq, (qos, retain));
+    }
+
     fn forget_unloaded(&mut self, seq: u64) {
         if self.has_unloaded() {
             self.unloaded.remove(&seq);

@@ -79,7 +79,8 @@ impl SharedSubscription {
     /// Forgets waiting entries after `after` that the shard discarded or expired before they were
     /// reserved. Returns true if there were any.
     fn forget_missing(&mut self, after: u64) -> bool {
-        let waiting = self.dispatcher.waiting_after(after);
+        // With keys the whole queue can be waiting, and each entry is checked again when it is dispatched.
+        let waiting = self.dispatcher.waiting_after(after).take(if self.keyed.is_some() { RESERVED_MAX } else { usize::MAX });
         let read = |state: &State| state.missing_in_group(&self.group, waiting);
         let missing = self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).unwrap_or_default();
         for seq in &missing {

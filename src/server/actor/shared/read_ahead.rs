@@ -23,8 +23,8 @@ impl SharedSubscription {
     /// Entries in flight count only against the memory budget, and only until they are unloaded, so that a
     /// member that keeps its entries does not stop the others.
     pub(super) fn may_read_ahead(&self) -> bool {
-        self.dispatcher.waiting() < AHEAD_MAX
-            && self.dispatcher.waiting_bytes() < AHEAD_BYTES_MAX
+        self.dispatcher.waiting() < self.ahead_max.0
+            && self.dispatcher.waiting_bytes() < self.ahead_max.1
             && self.dispatcher.skipped().len() < SKIPPED_MAX
             && self.entries.bytes() < self.offered_bytes_max()
     }
@@ -37,10 +37,12 @@ impl SharedSubscription {
         if self.members.is_empty() || !self.may_read_ahead() {
             return;
         }
-        let (after, want) = (self.dispatcher.offered(), AHEAD_MAX - self.dispatcher.waiting());
+        let (after, want) = (self.dispatcher.offered(), self.ahead_max.0 - self.dispatcher.waiting());
         let Some(cluster) = self.node.cluster() else { return };
-        let read = cluster.read(self.shard, |state| state.read_group_queue(&self.group, after, want));
-        let QueueRead { queue, found, fetch } = read.unwrap_or_default();
+        let read = cluster.read(self.shard, |state| {
+            (state.read_group_queue(&self.group, after, want), self.keyed.as_ref().map(|_| state.returned_to_group(&self.group, after)))
+        });
+        let (QueueRead { queue, found, fetch }, returned) = read.unwrap_or_default();
         let mut found = found.into_iter();
         while self.may_read_ahead()
             && let Some(Found { seq, entry, .. }) = found.next()
@@ -56,7 +58,10 @@ impl SharedSubscription {
             if entry.message.as_ref().is_some_and(|message| message.expires_at_ms().is_some()) {
                 self.prefetch.saw_expiry();
             }
-            self.dispatcher.offer_sized(seq, self.entries.insert(seq, entry.message));
+            match &returned {
+                None => self.dispatcher.offer_sized(seq, self.entries.insert(seq, entry.message)),
+                Some(returned) => self.offer_keyed(seq, entry.message, returned.binary_search_by_key(&seq, |it| it.seq).is_ok()),
+            }
         }
     }
 

@@ -7,8 +7,6 @@
 
 use std::sync::Arc;
 
-use crate::actor::mailbox::inbox::Mailbox;
-use crate::actor::mailbox::messages::GroupItem;
 use crate::actor::publish::Readers;
 use crate::queue::Dispatched;
 use crate::replica::State;
@@ -23,18 +21,24 @@ impl SharedSubscription {
     /// Assigns the entries up to `through` to members that may read them.
     pub(super) fn choose_members(&mut self, through: u64) -> Vec<Dispatched> {
         let node = Arc::clone(&self.node);
-        let Some(mut readers) = Readers::of(&node) else { return self.dispatcher.dispatch(through) };
+        let Some(mut readers) = Readers::of(&node) else {
+            return if self.keyed.is_some() { self.choose_by_key(through, None) } else { self.dispatcher.dispatch(through) };
+        };
         self.forget_purged();
         let skipped_before = self.dispatcher.skipped().len();
-        let (entries, members) = (&self.entries, &self.members);
-        let dispatched = self.dispatcher.dispatch_if(through, |seq, key| {
-            entries.message(seq).zip(members.get(&key)).is_none_or(|(message, member)| readers.may_read(member, &message))
-        });
+        let dispatched = if self.keyed.is_some() {
+            self.choose_by_key(through, Some(&mut readers))
+        } else {
+            let (entries, members) = (&self.entries, &self.members);
+            self.dispatcher.dispatch_if(through, |seq, key| {
+                entries.message(seq).zip(members.get(&key)).is_none_or(|(message, member)| readers.may_read(member, &message))
+            })
+        };
         let has_skipped = self.dispatcher.skipped().len() > skipped_before;
         let unreadable = self.unreadable(&mut readers);
         if has_skipped || !unreadable.is_empty() {
             // No member acknowledges these entries, so nothing else starts the next read and reservation.
-            Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
+            self.look_again();
         }
         unreadable.iter().for_each(|seq| self.forget(*seq));
         if let Some(cluster) = node.cluster().filter(|_| !unreadable.is_empty())

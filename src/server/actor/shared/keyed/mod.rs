@@ -1,0 +1,186 @@
+//! The dispatcher's turn for a group that keeps each publisher or topic with one member.
+//!
+//! To find entries for an idle member, the dispatcher reads past the backlogs of the others. It remembers their
+//! keys, and reads their messages again when it needs them (`reload`). `returns` keeps the order at QoS 2, and
+//! `stalled` keeps the backlog of a member that hangs from filling the group's queue.
+
+mod reload;
+mod returns;
+mod stalled;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix::Context;
+use ahash::AHashMap;
+
+use crate::actor::publish::Readers;
+use crate::actor::worker::fetch::Fetched;
+use crate::mqtt::{Message, QoS};
+use crate::queue::Dispatched;
+use crate::queue::dispatch::{MemberKey, Path};
+use crate::replica::large_payload::INLINE_BYTES_MAX;
+use crate::replica::{ConnectionRef, NodeId, State};
+use crate::routing::affinity::{self, Affinity};
+
+use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
+use super::{BUSY_RETRY, MEMBER_WINDOW, SharedSubscription};
+use returns::Returns;
+use stalled::Stalls;
+
+/// The approximate memory of a waiting entry that has a key of its own, without its message.
+const ENTRY_BYTES: usize = 512;
+
+pub(super) struct Keyed {
+    affinity: Affinity,
+    /// The connected members, with the hashes of their client ids.
+    members: Vec<(MemberKey, u64)>,
+    /// The last known `Cluster::link_epoch` of their nodes.
+    links: BTreeMap<NodeId, u64>,
+    /// The entries that a member could take, but whose messages are unloaded.
+    wanted: Vec<u64>,
+    /// Reads those from disk.
+    fetched: Fetched,
+    /// An entry for a member waits until that member has received earlier ones at QoS 2.
+    has_busy_member: bool,
+    returns: Returns,
+    stalls: Stalls,
+}
+
+impl Keyed {
+    pub(super) fn new(affinity: Affinity) -> Box<Self> {
+        Box::new(Self {
+            affinity,
+            members: Vec::new(),
+            links: BTreeMap::new(),
+            wanted: Vec::new(),
+            fetched: Fetched::default(),
+            has_busy_member: false,
+            returns: Returns::default(),
+            stalls: Stalls::default(),
+        })
+    }
+}
+
+impl SharedSubscription {
+    pub(super) fn advance_keyed(&mut self, ctx: &mut Context<Self>) {
+        self.forget_received();
+        if !self.offer_returned() {
+            return self.retry_after(BUSY_RETRY, ctx);
+        }
+        self.take_back_lost();
+        let offered = self.dispatcher.offered();
+        self.ahead_max = self.keyed_ahead_max();
+        self.read_ahead(ctx);
+        let through = self.reserve(ctx);
+        let waiting = self.dispatcher.waiting();
+        self.dispatch(through, ctx);
+        let has_advanced = self.dispatcher.offered() > offered || self.dispatcher.waiting() < waiting;
+        self.trim_if_grown();
+        self.unload_if_large();
+        // Members that turned out to be idle allow a further read.
+        let may_read_more = self.ahead_max.0 < self.keyed_ahead_max().0;
+        if self.reload_wanted(ctx) || has_advanced || may_read_more {
+            self.look_again();
+        }
+        self.watch_held(ctx);
+        if !self.moving.is_empty() || self.keyed.as_ref().is_some_and(|keyed| keyed.has_busy_member) {
+            self.retry_after(BUSY_RETRY, ctx);
+        }
+    }
+
+    pub(super) fn keyed_members_changed(&mut self) {
+        let Some(keyed) = &mut self.keyed else { return };
+        keyed.members = self.members.iter().map(|(key, member)| (*key, affinity::hash(&member.route.client))).collect();
+        keyed.members.sort_unstable();
+        let nodes = keyed.members.iter().map(|(key, _)| ConnectionRef::from_key(*key).node);
+        keyed.links = nodes.map(|node| (node, keyed.links.get(&node).copied().unwrap_or(0))).collect();
+        keyed.returns.are_complete = false;
+    }
+
+    /// Adds an entry that was read ahead, unless `offer_returned` is responsible for it.
+    pub(super) fn offer_keyed(&mut self, seq: u64, message: Option<Arc<Message>>, is_returned: bool) {
+        self.dispatcher.set_offered(seq);
+        if let Some(keyed) = self.keyed.as_ref().filter(|_| !is_returned) {
+            let key = message.as_ref().map_or(0, |message| keyed.affinity.key(message));
+            self.dispatcher.offer_keyed(seq, key, self.entries.insert(seq, message), 0);
+        }
+    }
+
+    /// Assigns the entries up to `through` by their keys, among the members that may read them.
+    pub(super) fn choose_by_key(&mut self, through: u64, mut readers: Option<&mut Readers<'_>>) -> Vec<Dispatched> {
+        let Some(mut keyed) = self.keyed.take() else { return Vec::new() };
+        let mut dispatcher = std::mem::take(&mut self.dispatcher);
+        let choose = |seq: u64, key: u64| {
+            // An entry that is unloaded now is checked again before it is sent.
+            let message = readers.as_ref().and_then(|_| self.entries.message(seq));
+            let may_read = |(key, _): &(MemberKey, u64)| match (readers.as_mut(), &message) {
+                (Some(readers), Some(message)) => self.members.get(key).is_some_and(|member| readers.may_read(member, message)),
+                _ => true,
+            };
+            affinity::choose(key, keyed.members.iter().copied().filter(may_read))
+        };
+        let (mut wanted, mut room) = (Vec::new(), AHashMap::<MemberKey, u32>::new());
+        let path = |seq: u64, key: MemberKey| {
+            let (member, message) = (self.members.get(&key)?, self.entries.message(seq));
+            let qos = message.as_ref().map(|message| message.qos).or_else(|| Some(self.entries.unloaded(seq)?.0));
+            let Some(qos) = qos.map(|qos| qos.min(member.options.qos)) else { return Some(Path::Direct) };
+            if qos == QoS::ExactlyOnce {
+                let room = room.entry(key).or_insert_with(|| if self.takes_batch(key, member) { MEMBER_WINDOW } else { 0 });
+                *room = room.checked_sub(1)?;
+            }
+            let Some(message) = message else {
+                wanted.push(seq);
+                return None;
+            };
+            if qos == QoS::ExactlyOnce {
+                return Some(Path::Session);
+            }
+            let is_large = message.payload.len() > INLINE_BYTES_MAX && !self.node.is_local(key);
+            Some(if is_large { Path::Replica } else { Path::Direct })
+        };
+        let mut dispatched = dispatcher.dispatch_keyed(through, choose, path);
+        (keyed.wanted, keyed.has_busy_member) = (wanted, room.values().any(|room| *room == 0));
+        (self.dispatcher, self.keyed) = (dispatcher, Some(keyed));
+        if self.forget_removed(dispatched.iter().map(|handed| handed.seq)) {
+            dispatched.retain(|handed| self.entries.contains(handed.seq));
+        }
+        dispatched
+    }
+
+    /// Forgets those of `seqs` that have left the queue while they waited. Returns true if there were any.
+    fn forget_removed(&mut self, seqs: impl Iterator<Item = u64>) -> bool {
+        let read = |state: &State| state.missing_in_group(&self.group, seqs);
+        let missing = self.node.cluster().and_then(|cluster| cluster.read(self.shard, read)).unwrap_or_default();
+        missing.iter().for_each(|seq| self.forget(*seq));
+        !missing.is_empty()
+    }
+
+    /// Allows one further read while a member is idle.
+    fn keyed_ahead_max(&self) -> (usize, usize) {
+        if !self.dispatcher.has_idle_member() {
+            return (AHEAD_MAX, AHEAD_BYTES_MAX);
+        }
+        let entries = (self.dispatcher.waiting() + AHEAD_MAX).min(self.offered_bytes_max() / ENTRY_BYTES);
+        (entries, self.dispatcher.waiting_bytes() + AHEAD_BYTES_MAX)
+    }
+
+    /// Takes back the entries that a link may have lost when it broke, so that they are sent again before later ones.
+    fn take_back_lost(&mut self) {
+        let (Some(keyed), Some(cluster)) = (&mut self.keyed, self.node.cluster()) else { return };
+        for (node, known) in &mut keyed.links {
+            let epoch = cluster.link_epoch(*node);
+            if std::mem::replace(known, epoch) == epoch {
+                continue;
+            }
+            self.remote.retain(|seq, _| {
+                let is_lost = self.dispatcher.holder(*seq).is_some_and(|key| ConnectionRef::from_key(key).node == *node);
+                if is_lost {
+                    self.dispatcher.give_back(*seq);
+                }
+                !is_lost
+            });
+            self.dispatcher.retry();
+        }
+    }
+}
