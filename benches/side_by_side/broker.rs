@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use troupemq::load::{Client, Session, Target, TargetPlan};
 
 use self::callgrind::Counters;
+use self::config::Feature;
 use self::program::{BrokerProgram, Kind};
 use crate::Failure;
 use crate::common::environment::{bench_directory, keeps_directories};
@@ -45,12 +46,23 @@ impl Broker {
     ///
     /// Fails if the broker exits or does not respond in time. The message includes its log.
     pub fn start(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
-        Self::start_as(program, queue_max, false)
+        Self::start_as(program, queue_max, false, &Feature::default())
     }
 
     /// Like [`Self::start`], under callgrind.
     pub fn start_counted(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
-        Self::start_as(program, queue_max, true)
+        Self::start_as(program, queue_max, true, &Feature::default())
+    }
+
+    /// Starts the same build of TroupeMQ again, with default queues and a feature. Returns `None` if it is too old for that.
+    pub fn start_another(&self, feature: &Feature<'_>) -> Result<Option<Self>, Failure> {
+        let path = self.directory.path().join("feature.xml");
+        fs::write(&path, config::troupemq(0, 0, config::DEFAULT_QUEUE, feature))?;
+        let checked = Command::new(&self.program.path).args(["config", "check"]).arg(path).output()?;
+        if String::from_utf8_lossy(&checked.stderr).contains("unknown element") {
+            return Ok(None);
+        }
+        Self::start_as(&self.program, config::DEFAULT_QUEUE, self.is_counted, feature).map(Some)
     }
 
     /// `None` unless the broker runs under callgrind.
@@ -58,13 +70,13 @@ impl Broker {
         self.is_counted.then(|| Counters { pid: self.pid, directory: self.directory.path() })
     }
 
-    fn start_as(program: &BrokerProgram, queue_max: usize, is_counted: bool) -> Result<Self, Failure> {
+    fn start_as(program: &BrokerProgram, queue_max: usize, is_counted: bool, feature: &Feature<'_>) -> Result<Self, Failure> {
         let directory =
             tempfile::Builder::new().prefix("broker-").disable_cleanup(keeps_directories()).tempdir_in(bench_directory()?)?;
         let address = free_address()?;
         let port = address.port();
         let config = match program.kind {
-            Kind::Troupemq => config::troupemq(port, free_address()?.port(), queue_max),
+            Kind::Troupemq => config::troupemq(port, free_address()?.port(), queue_max, feature),
             Kind::Mosquitto => config::mosquitto(port),
             Kind::Flashmq => config::flashmq(port, proc::open_files_max()?),
         };

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use troupemq::load::show;
 
+use super::figure::Figure;
 use super::results::{Results, Row};
 use super::{instructions, ordinary};
 use crate::Failure;
@@ -24,6 +25,11 @@ struct Tolerance {
 const INSTRUCTIONS: Tolerance = Tolerance { min: 0.9, max: 1.05 };
 /// These counts depend on the size of batches, and so on the speed of the CPU and the disk.
 const ORDINARY_LOAD: Tolerance = Tolerance { min: 0.5, max: 1.5 };
+
+/// The limit of these counts is not recorded. It is `FEATURE_RATIO_MAX` times the same run's count without the feature.
+const FEATURES: [Figure; 2] = [instructions::AUTHORIZED_MESSAGE, instructions::MOUNTED_MESSAGE];
+const FEATURE_RATIO_MAX: f64 = 1.1;
+const AT_MOST: Tolerance = Tolerance { min: 0.0, max: 1.0 };
 
 /// The checked-in limits, by the name of the figure.
 pub struct Guard(BTreeMap<String, f64>);
@@ -53,6 +59,11 @@ impl Guard {
     /// One check for each count that was measured.
     pub fn check(&self, results: &Results<'_>) -> Vec<Check> {
         let check = |row: &Row<'_>| {
+            if FEATURES.contains(&row.figure) {
+                let without = results.row(instructions::SCENE, instructions::WARM_MESSAGE).and_then(Row::ours);
+                let limit = without.map(|count| count * FEATURE_RATIO_MAX);
+                return Some(Check { name: row.figure.name.to_owned(), count: row.ours()?, limit, tolerance: AT_MOST });
+            }
             let (name, tolerance) = if row.scene.name == instructions::SCENE {
                 (row.figure.name.to_owned(), INSTRUCTIONS)
             } else if ordinary::COUNTS.contains(&row.figure) {
@@ -68,7 +79,8 @@ impl Guard {
     /// The file of limits with the measured counts. The other limits stay.
     pub fn updated(&self, checks: &[Check]) -> String {
         let mut limits = self.0.clone();
-        limits.extend(checks.iter().map(|check| (check.name.clone(), check.count)));
+        let recorded = checks.iter().filter(|check| FEATURES.iter().all(|figure| figure.name != check.name));
+        limits.extend(recorded.map(|check| (check.name.clone(), check.count)));
         let mut text = LIMITS_HEAD.to_owned();
         for (name, limit) in limits {
             _ = writeln!(text, "{name:<30} {:>7}", show(limit).replace(',', ""));

@@ -7,11 +7,15 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use troupemq::load::{Client, Session, Target, encode, publish};
+use troupemq::load::{Client, Session, Target, TargetPlan, encode, publish};
 use troupemq::mqtt::{Packet, QoS};
 
+use super::allow_all::AllowAll;
+use super::broker::Broker;
 use super::broker::callgrind::{Counters, Method, Profile};
+use super::broker::config::Feature;
 use super::devices::Devices;
 use super::figure::{Figure, Round, lower};
 use super::watch::Stage;
@@ -25,7 +29,8 @@ const CLIENTS: usize = 1_000;
 const PAIRS: usize = 50;
 const BURSTS: usize = 10;
 const BURST_MESSAGES: u16 = 16;
-pub const CONNECTIONS: usize = 2 * (CLIENTS + PAIRS);
+const MESSAGES: usize = PAIRS * BURSTS * BURST_MESSAGES as usize;
+pub const CONNECTIONS: usize = 2 * CLIENTS + 5 * PAIRS;
 /// The pause in which the broker writes its state. The counted methods do not run in an idle broker.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The time limit for all messages. Callgrind slows the broker down many times.
@@ -52,9 +57,16 @@ const CONNECT_AND_SUBSCRIBE: &[Count] = &[
 ];
 const CLEAN_MESSAGE: &[Count] = &[(lower("clean-message/arbiter", UNIT), ARBITER)];
 
+/// A message of pairs that have exchanged one burst before: without a feature, and with each of them.
+pub const WARM_MESSAGE: Figure = lower("warm-message/arbiter", UNIT);
+pub const AUTHORIZED_MESSAGE: Figure = lower("authorized-message/arbiter", UNIT);
+pub const MOUNTED_MESSAGE: Figure = lower("mounted-message/arbiter", UNIT);
+
+const NOT_COUNTED: &str = "instructions are counted on one node only";
+
 /// Every client stays connected to the end, so that no disconnect is counted.
 pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    let counters = stage.counters().ok_or("instructions are counted on one node only")?;
+    let counters = stage.broker().and_then(Broker::counters).ok_or(NOT_COUNTED)?;
     let (target, runtime) = (&Target::find(&stage.target())?, new_runtime()?);
     let mut values = Vec::new();
 
@@ -67,12 +79,45 @@ pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     values.extend(per_operation(&profile, CONNECT_AND_SUBSCRIBE, CLIENTS)?);
 
     let mut pairs = runtime.block_on(try_join_all((0..PAIRS).map(|number| Pair::open(target, number))))?;
-    let exchanges = try_join_all(pairs.iter_mut().map(|pair| pair.exchange(stage.settings.payload_bytes)));
-    let (_, profile) = count(&counters, || {
-        runtime.block_on(async { timeout(MESSAGES_WITHIN, exchanges).await }).map_err(|_| "not all messages arrived")?
-    })?;
-    values.extend(per_operation(&profile, CLEAN_MESSAGE, PAIRS * BURSTS * usize::from(BURST_MESSAGES))?);
+    let ((), profile) = count(&counters, || exchange(stage, &runtime, &mut pairs, BURSTS))?;
+    values.extend(per_operation(&profile, CLEAN_MESSAGE, MESSAGES)?);
+    values.extend(features(stage, &runtime)?);
     Ok(Round::of(values))
+}
+
+/// Counts the messages of each feature on a broker of its own.
+fn features(stage: &Stage<'_>, runtime: &Runtime) -> Result<Vec<(Figure, f64)>, Failure> {
+    let service = runtime.block_on(AllowAll::start())?;
+    let authorize = format!("<authorize><url>{}</url><cache-ttl>3600</cache-ttl></authorize>", service.url);
+    let security = format!("<security><authentication><http>{authorize}</http></authentication></security>");
+    let mut values = Vec::new();
+    for (figure, feature) in [
+        (WARM_MESSAGE, Feature::default()),
+        (AUTHORIZED_MESSAGE, Feature { sections: &security, ..Feature::default() }),
+        (MOUNTED_MESSAGE, Feature { listener: "<mount-point>tenants/first/</mount-point>", ..Feature::default() }),
+    ] {
+        let Some(broker) = stage.broker().ok_or(NOT_COUNTED)?.start_another(&feature)? else {
+            eprintln!("{} is skipped: this build does not have the feature", figure.name);
+            continue;
+        };
+        let target = &Target::find(&TargetPlan { servers: vec![broker.address.to_string()], ..stage.target() })?;
+        let mut pairs = runtime.block_on(try_join_all((0..PAIRS).map(|number| Pair::open(target, number))))?;
+        exchange(stage, runtime, &mut pairs, 1)?;
+        let before = service.requests();
+        let ((), profile) = count(&broker.counters().ok_or(NOT_COUNTED)?, || exchange(stage, runtime, &mut pairs, BURSTS))?;
+        let during = service.requests() - before;
+        if figure == AUTHORIZED_MESSAGE && (before < 2 * PAIRS || during > 0) {
+            return Err(format!("the cache was not warm: {before} requests came before the count, and {during} during it").into());
+        }
+        values.extend(per_operation(&profile, &[(figure, ARBITER)], MESSAGES)?);
+    }
+    Ok(values)
+}
+
+fn exchange(stage: &Stage<'_>, runtime: &Runtime, pairs: &mut [Pair], bursts: usize) -> Result<(), Failure> {
+    let exchanges = try_join_all(pairs.iter_mut().map(|pair| pair.exchange(stage.settings.payload_bytes, bursts)));
+    runtime.block_on(async { timeout(MESSAGES_WITHIN, exchanges).await }).map_err(|_| "not all messages arrived")??;
+    Ok(())
 }
 
 /// Returns the result of `load`, and the instructions that it caused.
@@ -108,12 +153,12 @@ impl Pair {
     }
 
     /// Each burst and its PUBACKs are one write, so that the size of the broker's reads does not depend on its speed.
-    async fn exchange(&mut self, payload_bytes: usize) -> Result<(), Failure> {
+    async fn exchange(&mut self, payload_bytes: usize, bursts: usize) -> Result<(), Failure> {
         let (payload, mut burst) = (vec![0_u8; payload_bytes], Vec::<u8>::new());
         for id in (1..=BURST_MESSAGES).filter_map(NonZeroU16::new) {
             burst.extend_from_slice(&encode(&publish(&self.topic, QoS::AtLeastOnce, id, &payload), self.publisher.version));
         }
-        for _ in 0..BURSTS {
+        for _ in 0..bursts {
             self.publisher.stream.write_all(&burst).await?;
             let mut acknowledgements = Vec::<u8>::new();
             for _ in 0..BURST_MESSAGES {

@@ -8,6 +8,7 @@
 //! for example by losing a message, or if a count does not match its limit. It is 2 if
 //! the benchmark could not run.
 
+mod allow_all;
 mod broker;
 mod devices;
 mod events;

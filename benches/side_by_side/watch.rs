@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use troupemq::load::{self, Common, Mark, Observer, Outcome, Plan, TargetPlan};
 
-use super::broker::callgrind::Counters;
 use super::broker::program::BrokerProgram;
 use super::broker::{Broker, config};
 use super::settings::Settings;
@@ -87,10 +86,10 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// `None` unless the subject is one broker under callgrind.
-    pub fn counters(&self) -> Option<Counters<'_>> {
+    /// `None` if the subject is a cluster.
+    pub fn broker(&self) -> Option<&Broker> {
         match &self.subject {
-            Subject::One(broker) => broker.counters(),
+            Subject::One(broker) => Some(broker),
             Subject::Three(_) => None,
         }
     }

@@ -36,14 +36,24 @@ pub const ADDONS: &str = "    <mqtt-addons>
     </mqtt-addons>
 ";
 
+/// The configuration of an optional feature of TroupeMQ.
+#[derive(Default)]
+pub struct Feature<'a> {
+    /// Elements inside the listener.
+    pub listener: &'a str,
+    /// Top-level elements.
+    pub sections: &'a str,
+}
+
 /// The built-in default configuration with other ports, and without the unused WebSocket listener.
-pub fn troupemq(port: u16, http_port: u16, queue_max: usize) -> String {
+pub fn troupemq(port: u16, http_port: u16, queue_max: usize, Feature { listener, sections }: &Feature<'_>) -> String {
     format!(
         "<hivemq>
     <listeners>
         <tcp-listener>
             <port>{port}</port><bind-address>127.0.0.1</bind-address>
             <connect-overload-protection><enabled>false</enabled></connect-overload-protection>
+            {listener}
         </tcp-listener>
     </listeners>
     <http><port>{http_port}</port><bind-address>127.0.0.1</bind-address></http>
@@ -53,7 +63,7 @@ pub fn troupemq(port: u16, http_port: u16, queue_max: usize) -> String {
     </mqtt>
     <persistence><mode>file</mode></persistence>
     <event-log><enabled>false</enabled></event-log>
-{ADDONS}</hivemq>
+{ADDONS}{sections}</hivemq>
 "
     )
 }
