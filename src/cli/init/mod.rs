@@ -53,12 +53,12 @@ enum Form {
     /// Run it on the first node first. That generates the cluster secret, and prints the command for
     /// each other node, which takes the secret from TROUPEMQ_CLUSTER_SECRET.
     Cluster {
-        /// IP addresses of all nodes, at least three, separated by commas and in the same order on each node
-        #[arg(long, value_name = "ADDRESSES", required = true, value_delimiter = ',')]
-        nodes: Vec<IpAddr>,
-        /// IP address of this node
-        #[arg(long, value_name = "ADDRESS")]
-        address: IpAddr,
+        /// DNS names or IP addresses of all nodes, at least three, separated by commas and in the same order on each node
+        #[arg(long, value_name = "ADDRESSES", required = true, value_delimiter = ',', value_parser = node)]
+        nodes: Vec<String>,
+        /// This node's entry in --nodes
+        #[arg(long, value_name = "ADDRESS", value_parser = node)]
+        address: String,
     },
 }
 
@@ -107,7 +107,7 @@ fn init(InitArgs { output, form }: &InitArgs) -> Result<String, Error> {
             Setup { files: vec![NewFile::public(files::CONFIG, xml::local())], steps: steps::local(output) }
         }
         Some(Form::Secure { hosts }) => secure(output, hosts)?,
-        Some(Form::Cluster { nodes, address }) => cluster(output, nodes, *address)?,
+        Some(Form::Cluster { nodes, address }) => cluster(output, nodes, address)?,
     };
     files::write_all(output, &files)?;
     let names: Vec<&str> = files.iter().map(|file| file.name).collect();
@@ -123,7 +123,7 @@ fn secure(folder: &Path, hosts: &[String]) -> Result<Setup, Error> {
     Ok(Setup { files, steps: steps::secure(folder, hosts) })
 }
 
-fn cluster(folder: &Path, nodes: &[IpAddr], address: IpAddr) -> Result<Setup, Error> {
+fn cluster(folder: &Path, nodes: &[String], address: &str) -> Result<Setup, Error> {
     let index = node_index(nodes, address).map_err(Error::Usage)?;
     let secret = cluster_secret(index).map_err(Error::Usage)?;
     let config = NewFile::private(files::CONFIG, xml::cluster(nodes, address, index + 1, &secret));
@@ -132,19 +132,19 @@ fn cluster(folder: &Path, nodes: &[IpAddr], address: IpAddr) -> Result<Setup, Er
 }
 
 /// Checks the list of nodes, and returns this node's position in it.
-fn node_index(nodes: &[IpAddr], address: IpAddr) -> Result<usize, String> {
+fn node_index(nodes: &[String], address: &str) -> Result<usize, String> {
     if nodes.len() < NODES_MIN {
         return Err(format!("a cluster needs {NODES_MIN} nodes to tolerate a failure; list them all in --nodes"));
     }
     for (index, node) in nodes.iter().enumerate() {
-        if node.is_unspecified() || node.is_multicast() {
+        if node.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified() || ip.is_multicast()) {
             return Err(format!("{node} in --nodes is not a machine's address; use the one that the other nodes connect to"));
         }
         if nodes[..index].contains(node) {
             return Err(format!("{node} is twice in --nodes; give each node its own machine"));
         }
     }
-    nodes.iter().position(|node| *node == address).ok_or_else(|| format!("{address} is not in --nodes; list this node too"))
+    nodes.iter().position(|node| node == address).ok_or_else(|| format!("{address} is not in --nodes; list this node too"))
 }
 
 /// Only the first node generates a secret, because nodes with different secrets refuse each other.
@@ -165,6 +165,27 @@ fn host(text: &str) -> Result<String, &'static str> {
     ServerName::try_from(text).map(|_| text.to_owned()).map_err(|_| "expected a DNS name or an IP address, without a port")
 }
 
+/// Normalizes a name or an address, so that two spellings of one node are equal.
+fn node(text: &str) -> Result<String, &'static str> {
+    text.parse::<IpAddr>().map(|ip| ip.to_string()).or_else(|_| host(&text.to_ascii_lowercase()))
+}
+
 fn random_text(len: usize) -> String {
     Alphanumeric.sample_string(&mut rand::rng(), len)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_with_a_dns_name_listens_on_all_interfaces_and_advertises_the_name() {
+        let nodes = ["a.example", "B.example", "2001:DB8:0::1"].map(|text| node(text).unwrap());
+        assert_eq!([node_index(&nodes, "b.example"), node_index(&nodes, "2001:db8::1")], [Ok(1), Ok(2)]);
+        let file = xml::cluster(&nodes, "b.example", 2, "secret");
+        assert!(file.contains("<tcp><bind-address>0.0.0.0</bind-address><external-address>b.example</external-address>"), "{file}");
+        for text in ["a:7000", "<a>", "a b", "10.0.0.256", ""] {
+            assert!(node(text).is_err(), "{text}");
+        }
+    }
 }

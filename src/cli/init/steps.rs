@@ -1,6 +1,5 @@
 //! The instructions that each form prints. Every indented line is a shell command that works as it is.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use super::files::{CA_CERTIFICATE, CA_KEY, CONFIG, PASSWORD};
@@ -47,15 +46,15 @@ The node reads neither {password} nor {ca_key}, so move them to a safe place aft
 }
 
 /// The commands that configure all nodes but the first.
-pub(super) fn other_nodes(folder: &Path, nodes: &[IpAddr], secret: &str) -> String {
-    let list = nodes.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(",");
+pub(super) fn other_nodes(folder: &Path, nodes: &[String], secret: &str) -> String {
+    let list = nodes.join(",");
     let command = format!("{SECRET_VARIABLE}={secret} troupemq init cluster --output {} --nodes {list}", quoted(folder));
     let steps: Vec<String> =
         nodes.iter().skip(1).map(|node| format!("On {node}, run:\n  {command} --address {node}\n\n")).collect();
     steps.concat()
 }
 
-pub(super) fn cluster(folder: &Path, address: IpAddr) -> String {
+pub(super) fn cluster(folder: &Path, address: &str) -> String {
     let config = quoted(&folder.join(CONFIG));
     let device = first_device(&format!("-h {address} -p 1883"));
     format!(

@@ -55,8 +55,14 @@ pub(super) fn secure(password_hash: &str) -> String {
     document(&[&listeners, SECURITY, &api, &health("127.0.0.1"), ADD_ONS])
 }
 
-pub(super) fn cluster(nodes: &[IpAddr], address: IpAddr, number: usize, secret: &str) -> String {
-    let any = if address.is_ipv4() { "0.0.0.0" } else { "::" };
+pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &str) -> String {
+    let ip = address.parse::<IpAddr>().ok();
+    let any = if ip.is_some_and(|ip| ip.is_ipv6()) { "::" } else { "0.0.0.0" };
+    // On its own machine, a name often resolves to loopback.
+    let bind = match ip {
+        Some(ip) => format!("<bind-address>{ip}</bind-address>"),
+        None => format!("<bind-address>{any}</bind-address><external-address>{address}</external-address>"),
+    };
     let listeners = format!(
         "
     <!-- Not encrypted. Add TLS before clients connect over a network that you do not trust. -->
@@ -75,7 +81,7 @@ pub(super) fn cluster(nodes: &[IpAddr], address: IpAddr, number: usize, secret: 
         <!-- The same on all nodes. Whoever knows it can join the cluster. -->
         <secret>{secret}</secret>
         <transport>
-            <tcp><bind-address>{address}</bind-address><bind-port>7000</bind-port></tcp>
+            <tcp>{bind}<bind-port>7000</bind-port></tcp>
         </transport>
         <discovery>
             <static>
