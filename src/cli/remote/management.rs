@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use serde::Deserialize;
 use serde_json::json;
 
 use super::Error;
@@ -27,8 +28,19 @@ pub struct AuditArgs {
     /// The number of entries, newest first; at most 2500
     #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=2500))]
     limit: u16,
+    /// Say what each user did, as the console does, instead of showing the request
+    #[arg(long)]
+    sentences: bool,
     #[command(flatten)]
     common: CommonArgs,
+}
+
+#[derive(Deserialize)]
+struct DescribedEntry {
+    #[serde(flatten)]
+    entry: AuditEntry,
+    /// A node of release 0.2.0 sends none.
+    action: Option<Vec<String>>,
 }
 
 #[derive(Debug, Args)]
@@ -111,11 +123,13 @@ pub(super) fn undelivered(arguments: &UndeliveredArgs) -> Result<(), Error> {
 pub(super) fn audit(arguments: &AuditArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
     let found = api.list("management/audit-log", &[("limit", arguments.limit.to_string())], None)?;
-    let row = |it: AuditEntry| {
+    let row = |DescribedEntry { entry: it, action }| {
         let request = format!("{} {} {}", it.method, it.path, it.detail.unwrap_or_default());
-        [time(it.time), it.node, it.user, or_dash(it.address), or_dash(it.status), request]
+        let text = action.filter(|_| arguments.sentences).map_or(request, |parts| parts.concat());
+        [time(it.time), it.node, it.user, or_dash(it.address), or_dash(it.status), text]
     };
-    output::print_list(json, &found, ["TIME", "NODE", "USER", "ADDRESS", "STATUS", "REQUEST"], row, "no entries")
+    let title = if arguments.sentences { "ACTION" } else { "REQUEST" };
+    output::print_list(json, &found, ["TIME", "NODE", "USER", "ADDRESS", "STATUS", title], row, "no entries")
 }
 
 pub(super) fn log_level(LogLevelArgs { level, node, common }: &LogLevelArgs) -> Result<(), Error> {

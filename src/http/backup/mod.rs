@@ -21,7 +21,7 @@ mod queued;
 mod record;
 mod report;
 mod restore;
-mod routes;
+pub(crate) mod routes;
 mod schedule;
 mod service;
 mod source;

@@ -28,7 +28,7 @@ const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(OpenApi)]
 #[openapi(paths(list_backups, create_backup, get_backup, restore_backup, delete_backup, download_backup, upload_backup))]
-pub(super) struct Document;
+pub(crate) struct Document;
 
 /// The bytes of a backup file.
 #[derive(ToSchema)]

@@ -4,6 +4,7 @@
 //! login, the role or the audit entry. Other parts of the crate add routes through a [`Module`].
 
 mod access;
+pub(crate) mod audit_sentence;
 mod error;
 mod extract;
 pub mod model;
@@ -19,6 +20,8 @@ use utoipa::openapi::OpenApi;
 
 pub(crate) use access::may_view;
 pub use access::{Access, Caller, Operator};
+#[doc(hidden)]
+pub use access::{IdentityProvider, StartProvider};
 pub use error::ApiError;
 pub use extract::{BODY_BYTES_MAX, Body, Params};
 pub use routes::channels::{ChannelAdmin, Pending, routes as channel_routes};

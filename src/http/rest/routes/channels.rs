@@ -57,9 +57,12 @@ pub trait ChannelAdmin: Send + Sync + 'static {
 type Channels = Data<dyn ChannelAdmin>;
 
 pub fn routes(channels: Arc<dyn ChannelAdmin>) -> Module {
-    let Module { openapi, routes } =
-        module!(list_channels, create_channel, get_channel, delete_channel, peek_channel, purge_channel, return_messages);
+    let Module { openapi, routes } = handlers();
     Module { openapi, routes: Arc::new(move |config| routes(config.app_data(Data::from(Arc::clone(&channels))))) }
+}
+
+pub(in crate::rest) fn handlers() -> Module {
+    module!(list_channels, create_channel, get_channel, delete_channel, peek_channel, purge_channel, return_messages)
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
