@@ -12,6 +12,7 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 use troupemq_mqtt::{Message, QoS};
 use troupemq_server::consumer::Properties;
+use troupemq_session::mount::MountPoint;
 
 /// A payload of this size is encoded once, and all streams share the result.
 const SHARED_BYTES_MIN: usize = 4096;
@@ -24,13 +25,23 @@ pub(super) struct Event {
     /// The message came from the retained store.
     pub(super) retain: bool,
     encoded: OnceLock<Bytes>,
+    /// The event with the full topic. It holds the encoded payload for the streams of all mount points.
+    original: Option<Arc<Self>>,
     /// The bytes of all events that are alive.
     total_bytes: Option<Arc<AtomicUsize>>,
 }
 
 impl Event {
     pub(super) fn new(message: Arc<Message>, qos: QoS, retain: bool) -> Self {
-        Self { qos: qos.min(message.qos), message, retain, encoded: OnceLock::new(), total_bytes: None }
+        Self { qos: qos.min(message.qos), message, retain, encoded: OnceLock::new(), original: None, total_bytes: None }
+    }
+
+    /// The event as a caller with this mount point sees it. `None` if the caller must not see it.
+    pub(super) fn seen_under(self: Arc<Self>, mount_point: Option<&MountPoint>) -> Option<Arc<Self>> {
+        let Some(mount_point) = mount_point else { return Some(self) };
+        let mut own = Self::new(Arc::new(mount_point.strip_message(&self.message)?), self.qos, self.retain);
+        own.original = Some(self);
+        Some(Arc::new(own))
     }
 
     /// Adds the event's size to `total_bytes` until it is dropped.
@@ -85,7 +96,7 @@ impl Output {
         if payload.len() < SHARED_BYTES_MIN {
             return encode(&mut self.tail, payload);
         }
-        let shared = event.encoded.get_or_init(|| {
+        let shared = event.original.as_deref().unwrap_or(event).encoded.get_or_init(|| {
             let mut encoded = Vec::with_capacity(payload.len());
             encode(&mut encoded, payload);
             encoded.into()
@@ -248,6 +259,18 @@ mod tests {
         assert_eq!(data(plain.clone()), format!("{start}}}"));
         let partial = Message { payload_format_indicator: Some(false), message_expiry_interval: Some(120), ..plain };
         assert_eq!(data(partial), format!(r#"{start},"mqtt5":{{"payloadFormatIndicator":0,"messageExpiryInterval":100}}}}"#));
+    }
+
+    #[test]
+    fn a_tenant_sees_only_its_topics_and_shares_a_large_payload() {
+        let tenant = MountPoint::new("a/");
+        let event = |topic| Arc::new(Event::new(Arc::new(test_message(topic, [b'x'; SHARED_BYTES_MIN], 7)), QoS::AtLeastOnce, false));
+        for hidden in ["b/t", "a", "a/", "a/$x"] {
+            assert!(event(hidden).seen_under(tenant.as_ref()).is_none(), "{hidden}");
+        }
+        let (full, mut out) = (event("a/t"), Output::default());
+        Encoder::new(false, QoS::AtLeastOnce).push(&mut out, &Arc::clone(&full).seen_under(tenant.as_ref()).unwrap(), false, 7);
+        assert!(out.parts[0].starts_with(b"id:t-7-0") && full.encoded.get().is_some());
     }
 
     proptest! {

@@ -79,7 +79,7 @@ pub fn start(context: &ServiceContext, settings: &SseSettings, files: FileBudget
     let feed = feed::run(context.client().clone(), Arc::clone(&router), context.client().reporter(NAME, NAME));
     context.spawn(stop.clone().run_until_cancelled_owned(feed));
     context.announce("SSE", format!("{}://{address}/mqtt-sse", if tls.is_some() { "https" } else { "http" }));
-    let callers = Callers::new(Arc::clone(node), NAME);
+    let callers = Callers::new(Arc::clone(node), NAME).with_mount_point(settings.mount_point.clone());
     let service = Service { settings: settings.clone(), node: Arc::clone(node), callers, router, tls, stop };
     context.spawn(server::accept(Arc::new(service), socket, files));
     Ok(())

@@ -9,9 +9,10 @@ use serde_json::json;
 use troupemq_config::web;
 use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_name};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::caller::{Caller, Credentials};
+use troupemq_server::caller::{Caller, Credentials, Denial};
 use troupemq_server::listener::websocket::forwarded;
 use troupemq_session::auth::Refusal;
+use troupemq_session::mount::MountPoint;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::replay::{self, Replay};
@@ -68,7 +69,10 @@ pub(super) async fn answer(service: &Service, request: &Request, peer: &Peer) ->
             let is_ambient = caller.is_anonymous() || peer.certificate.is_some();
             let answer = match route {
                 Route::Stream => open(service, request, caller).await.unwrap_or_else(Answer::from),
-                Route::LastValue => last_value(service, request, &caller).into(),
+                Route::LastValue => last_value(service, request, &caller).await.unwrap_or_else(|refusal| refusal).into(),
+                Route::Stats if caller.mount_point().is_some() => {
+                    Response::error("403 Forbidden", "the counters cover all tenants, so they need a login without a mount point").refused("forbidden").into()
+                }
                 Route::Stats => stats(service).into(),
             };
             (answer, is_ambient)
@@ -155,18 +159,34 @@ fn requested_filter(service: &Service, request: &Request) -> Result<Subscription
     }
 }
 
+/// Checks that the caller may subscribe with one of these levels of QoS, and returns the filter with its mount point.
+async fn authorize(caller: &Caller, own: &SubscriptionFilter, levels: &[QoS]) -> Result<ByteString, Response> {
+    let full = match caller.mount_point().and_then(MountPoint::new).map(|it| it.mount_filter(own)) {
+        None => own.filter.clone(),
+        Some(Ok(full)) => full.filter,
+        Some(Err(ReasonCode::NotAuthorized)) => return Err(Response::forbidden(&own.filter)),
+        Some(Err(_)) => return Err(Response::bad_request("the topic filter is not valid under the mount point")),
+    };
+    for qos in levels {
+        match caller.authorize_subscribe(own, *qos).await {
+            Ok(()) => return Ok(full),
+            Err(Denial::Unavailable) => return Err(Response::unavailable("the authorization service is unavailable")),
+            Err(Denial::Forbidden) => {}
+        }
+    }
+    Err(Response::forbidden(&own.filter))
+}
+
 async fn open(service: &Service, request: &Request, caller: Caller) -> Result<Answer, Response> {
     let (filter, qos) = (requested_filter(service, request)?, requested_qos(service, request));
-    if !caller.may_subscribe(&filter, qos) {
-        return Err(Response::forbidden(&filter.filter));
-    }
+    let full_filter = authorize(&caller, &filter, &[qos]).await?;
     if !service.node.accepts_clients() {
         return Err(Response::unavailable("this node is not ready"));
     }
     if request.method == "HEAD" {
         return Ok(Response::ended_stream("").into());
     }
-    let Joined { listener, mut is_subscribed } = service.router.join(&filter.filter, qos).map_err(full)?;
+    let Joined { listener, mut is_subscribed } = service.router.join(&full_filter, qos).map_err(full)?;
     if !matches!(tokio::time::timeout(SUBSCRIBE_TIMEOUT, is_subscribed.wait_for(|is| *is)).await, Ok(Ok(_))) {
         return Err(Response::unavailable("the cluster did not confirm the subscription in time"));
     }
@@ -187,27 +207,26 @@ fn full(limit: Full) -> Response {
     response.refused("limit")
 }
 
-fn last_value(service: &Service, request: &Request, caller: &Caller) -> Response {
+async fn last_value(service: &Service, request: &Request, caller: &Caller) -> Result<Response, Response> {
     let Some(topic) = request.parameter("topic").filter(|topic| !topic.is_empty()) else {
-        return Response::bad_request("the query parameter topic is missing");
+        return Err(Response::bad_request("the query parameter topic is missing"));
     };
     if !topic_name::is_valid(topic) {
-        return Response::bad_request("topic must be a topic name, without wildcards");
+        return Err(Response::bad_request("topic must be a topic name, without wildcards"));
     }
     let filter = SubscriptionFilter { share: None, filter: topic.into() };
-    if ![QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().any(|qos| caller.may_subscribe(&filter, qos)) {
-        return Response::forbidden(topic);
-    }
+    let full_topic = authorize(caller, &filter, &[QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce]).await?;
     if service.settings.cache_len_max == 0 {
-        return Response::error("404 Not Found", "the last-message cache is off");
+        return Err(Response::error("404 Not Found", "the last-message cache is off"));
     }
     if !service.node.accepts_clients() {
-        return Response::unavailable("this node is not ready");
+        return Err(Response::unavailable("this node is not ready"));
     }
-    let wall_ms = clock::wall_ms();
-    match replay::last_value(&service.node, &service.router, topic, wall_ms) {
-        Some(event) => Response::json("200 OK", event::last_value(&event, wall_ms)),
-        None => Response::error("404 Not Found", &format!("no message is cached for the topic {topic}")),
+    let (wall_ms, mount_point) = (clock::wall_ms(), caller.mount_point().and_then(MountPoint::new));
+    let last = replay::last_value(&service.node, &service.router, &full_topic, wall_ms);
+    match last.and_then(|event| event.seen_under(mount_point.as_ref())) {
+        Some(event) => Ok(Response::json("200 OK", event::last_value(&event, wall_ms))),
+        None => Err(Response::error("404 Not Found", &format!("no message is cached for the topic {topic}"))),
     }
 }
 

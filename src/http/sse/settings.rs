@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use troupemq_config::mount_point::MountPoint;
 use troupemq_config::settings::{ClientAuthentication, Network, TlsSettings};
 use troupemq_config::{CustomSection, Level, Rule, Section, View, web};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
@@ -20,6 +21,7 @@ pub struct SseSettings {
     pub(super) enabled: bool,
     pub(super) address: SocketAddr,
     pub(super) tls: Option<Arc<TlsSettings>>,
+    pub(super) mount_point: Option<MountPoint>,
     pub(super) default_topic: ByteString,
     pub(super) default_qos: QoS,
     pub(super) is_envelope: bool,
@@ -81,6 +83,7 @@ impl CustomSection for SseSettings {
             enabled,
             address,
             tls: tls.map(Arc::new),
+            mount_point: MountPoint::read(&sse.at("mount-point")),
             default_topic: filter(&sse.at("default-topic")).unwrap_or_else(|| sse.get::<String>("default-topic").into()),
             default_qos: qos(sse, "default-qos"),
             is_envelope: sse.flag("payload-envelope"),
@@ -121,6 +124,7 @@ fn listener_rules() -> Vec<Rule> {
             "no other name on loopback; any name on other addresses, with `tls` or with `trusted-proxies`",
         ),
         Network::trusted_proxies_rule(),
+        MountPoint::rule("mount-point"),
         Rule::any("acl", "RESTHeart's topic permissions.").notice(Level::Error, acl),
     ]
 }

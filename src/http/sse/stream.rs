@@ -11,6 +11,7 @@ use troupemq_mqtt::SubscriptionFilter;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::caller::Caller;
 use troupemq_server::presence::{self, Feed, Update};
+use troupemq_session::mount::MountPoint;
 
 use super::Service;
 use super::connection::StreamSocket;
@@ -42,15 +43,17 @@ pub(super) struct Opened {
 /// Serves a stream until its client leaves, its permission ends or the node stops.
 pub(super) async fn run(service: &Service, opened: Box<Opened>) {
     let Opened { mut socket, caller, listener, replay } = *opened;
-    let (filter, qos) = (SubscriptionFilter { share: None, filter: listener.filter.clone() }, listener.queue.qos);
-    let mut stream = Stream::new(service, &mut socket, &listener);
+    let mount_point = caller.mount_point().and_then(MountPoint::new);
+    let full = SubscriptionFilter { share: None, filter: listener.filter.clone() };
+    let filter = mount_point.as_ref().and_then(|it| it.strip_filter(&full)).unwrap_or(full);
+    let mut stream = Stream::new(service, &mut socket, &listener, mount_point.as_ref());
     tokio::select! {
         biased;
-        revocation = caller.revoked(|principal| principal.may_subscribe(&filter, qos)) => {
+        revocation = caller.subscription_revoked(&filter, listener.queue.qos) => {
             tracing::debug!(filter = ?filter.filter, %revocation, "ending an SSE stream");
         }
         () = service.stop.cancelled() => {}
-        outcome = stream.serve(replay) => if outcome.is_err() {
+        outcome = stream.serve(&filter.filter, replay) => if outcome.is_err() {
             return;
         },
     }
@@ -63,6 +66,7 @@ struct Stream<'a> {
     service: &'a Service,
     socket: &'a mut StreamSocket,
     listener: &'a Listener,
+    mount_point: Option<&'a MountPoint>,
     encoder: Encoder,
     /// A chunk is partly written, so the response cannot be ended properly.
     is_writing: bool,
@@ -75,13 +79,14 @@ struct Stream<'a> {
 }
 
 impl<'a> Stream<'a> {
-    fn new(service: &'a Service, socket: &'a mut StreamSocket, listener: &'a Listener) -> Self {
+    fn new(service: &'a Service, socket: &'a mut StreamSocket, listener: &'a Listener, mount_point: Option<&'a MountPoint>) -> Self {
         let now_ms = clock::now().mono_ms;
         let encoder = Encoder::new(service.settings.is_envelope, listener.queue.qos);
         let stream = Self {
             service,
             socket,
             listener,
+            mount_point,
             encoder,
             is_writing: false,
             written_ms: now_ms,
@@ -102,14 +107,15 @@ impl<'a> Stream<'a> {
         Duration::from_millis(if is_busy { quiet_ms.max(BUSY_TIMEOUT_MS) } else { quiet_ms })
     }
 
-    async fn serve(&mut self, replay: Box<Replay>) -> io::Result<()> {
+    /// `own_filter` is as the caller wrote it. Pipelines see topics without the mount point, so one serves all tenants.
+    async fn serve(&mut self, own_filter: &str, replay: Box<Replay>) -> io::Result<()> {
         if let Some(clients) = presence::selected(&self.service.node, &self.listener.filter) {
             return Box::pin(self.serve_presence(clients)).await;
         }
         let mut recent = Box::pin(self.replay(replay)).await?;
         let (service, listener) = (self.service, self.listener);
         let (settings, metrics) = (&service.settings, &service.router.metrics);
-        let mut pipeline = Pipeline::new(&settings.pipelines, &listener.filter, listener.queue.qos, &metrics.throttled);
+        let mut pipeline = Pipeline::new(&settings.pipelines, own_filter, listener.queue.qos, &metrics.throttled);
         loop {
             let mut output = self.collect(&mut pipeline, &mut recent);
             if output.is_empty() && self.comment_due_ms().is_some_and(|due_ms| due_ms <= clock::now().mono_ms) {
@@ -180,6 +186,10 @@ impl<'a> Stream<'a> {
                 }
                 Next::Done => break,
             };
+            let Some(event) = event.seen_under(self.mount_point) else {
+                tokio::task::consume_budget().await;
+                continue;
+            };
             self.encoder.push(&mut output, &event, is_replay, wall_ms);
             router.metrics.sent.inc();
             if output.len() >= CHUNK_BYTES {
@@ -201,7 +211,7 @@ impl<'a> Stream<'a> {
         pipeline.flush(now, &mut |event| push(&mut output, event));
         for _ in 0..TURN_MESSAGES {
             let Some(event) = (output.len() < CHUNK_BYTES).then(|| self.listener.queue.pop()).flatten() else { break };
-            if !recent.was_sent(&event.message) && !event.message.is_expired(now.wall_ms) {
+            if !recent.was_sent(&event.message) && !event.message.is_expired(now.wall_ms) && let Some(event) = event.seen_under(self.mount_point) {
                 pipeline.process(event, now, &mut |event| push(&mut output, event));
             }
         }
