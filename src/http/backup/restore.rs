@@ -243,6 +243,12 @@ impl<S: Source> Restorer<'_, S> {
             self.expired.insert(client.clone());
             return Ok(Plan::Decided(Verdict::Skipped));
         }
+        if session.facts.mount_point().is_some() && self.job.cluster.cluster_version() < since::MOUNT_POINTS {
+            return Ok(Plan::Decided(Verdict::LeftOut(LeftOutReason::OldClusterVersion)));
+        }
+        if self.has_other_mount_point(client)? {
+            return Ok(Plan::Decided(SUPERSEDED));
+        }
         // Every connection has a listener. So a session with these facts was restored, and its client
         // has not connected since.
         let facts = Arc::new(ConnectionFacts { node_ip: None, listener_port: None, ..ConnectionFacts::clone(&session.facts) });
@@ -267,9 +273,18 @@ impl<S: Source> Restorer<'_, S> {
         if has_expired { Verdict::Skipped } else { Verdict::LeftOut(LeftOutReason::NoSession) }
     }
 
+    /// Where tenants share client ids, another tenant may have taken the id since the backup.
+    fn has_other_mount_point(&self, client: &str) -> Result<bool, BackupError> {
+        let Some(saved) = self.facts.get(client) else { return Ok(false) };
+        self.read(client, |state| state.session(client).is_some_and(|session| session.mount_point() != saved.mount_point()))
+    }
+
     /// Plans an item that needs the client's persistent session.
     fn in_session(&self, client: &str, plan: impl FnOnce(&State, &Session) -> Plan) -> Result<Plan, BackupError> {
         let is_current = !self.expired.contains(client);
+        if is_current && self.has_other_mount_point(client)? {
+            return Ok(Plan::Decided(SUPERSEDED));
+        }
         let planned =
             self.read(client, |state| persistent(state, client).filter(|_| is_current).map(|session| plan(state, session)))?;
         Ok(planned.unwrap_or_else(|| Plan::Decided(self.without_session(client))))
@@ -412,10 +427,11 @@ impl<S: Source> Restorer<'_, S> {
             let is_restored = session.connection.is_none() && session.facts.listener_port.is_none();
             (has_will(session, &will), is_restored)
         };
-        let service = self.job.node.auth_service().filter(|service| service.built_in().is_some());
-        let is_allowed = service
-            .zip(self.facts.get(&client))
-            .is_none_or(|(service, facts)| service.allows_delayed_will(facts, &will.message, &self.access.left_out_users));
+        let node = &self.job.node;
+        let has_users = node.auth_service().is_some_and(|service| service.built_in().is_some());
+        let facts = self.facts.get(&client).filter(|_| has_users);
+        let is_allowed =
+            facts.is_none_or(|facts| node.allows_delayed_will(facts, facts.mount_point(), &will.message, &self.access.left_out_users));
         let is_published = self.is_repeated && !self.created.contains(&client);
         Ok(match self.read(&client, |state| state.session(&client).map(compare))? {
             Some((true, _)) => Plan::Decided(Verdict::Skipped),
