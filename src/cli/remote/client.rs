@@ -11,6 +11,7 @@ use super::api::{Api, CommonArgs, parse, segment};
 use super::diagnosis::{Check, Why};
 use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
+use super::reauthorize::Reauthorize;
 use crate::edge::console::model::{ClientEvent, ClientEventType};
 use crate::edge::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription, Timestamp};
 
@@ -41,6 +42,8 @@ enum ClientCommand {
     Why(Why),
     /// Show whether a client would receive a message on a topic, or may publish one
     Check(Check),
+    /// Discard the cached answers of the authorization service, and remove the subscriptions that it now denies
+    Reauthorize(Reauthorize),
     /// Add a subscription to a client's session
     Subscribe {
         #[command(flatten)]
@@ -90,6 +93,9 @@ struct Search {
     /// Only clients that are connected to this node
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Only the clients of the tenant with this topic prefix
+    #[arg(long, visible_alias = "tenant", value_name = "PREFIX")]
+    mount_point: Option<String>,
     /// Only connected clients
     #[arg(long, conflicts_with = "offline")]
     connected: bool,
@@ -147,10 +153,13 @@ const EXAMPLES: &str = "\
 Examples:
   troupemq client list --url https://broker.example:8443 --user ann
   troupemq client list --topic plant/7/temperature --json | jq -r '.items[].id'
+  troupemq client list --mount-point acme/
   troupemq client show pump-7
+  troupemq client show 'mount:acme/#pump-7'
   troupemq client why
   troupemq client why pump-7
   troupemq client check pump-7 plant/7/command
+  troupemq client reauthorize --username ann
   troupemq client disconnect pump-7
   troupemq client abandoned --offline-for 30d --client-id 'test-*'
 
@@ -164,6 +173,7 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
         ClientCommand::Why(why) => why.run(&api, json),
         ClientCommand::Abandoned(abandoned) => abandoned.run(&api, json),
         ClientCommand::Check(check) => check.run(&api, json),
+        ClientCommand::Reauthorize(reauthorize) => reauthorize.run(&api, json),
         ClientCommand::Subscribe { subscription: it, qos } => {
             let request = api.request(Method::POST, &it.path()?).json(&json!({ "topicFilter": it.filter, "qos": qos }));
             let answer = api.json(request).map_err(|error| no_session(error, &it.id, None))?;
@@ -193,6 +203,7 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
         ("address", search.address.clone()),
         ("topic", search.topic.clone()),
         ("node", search.node.clone()),
+        ("mountPoint", search.mount_point.clone()),
         ("connected", (search.connected || search.offline).then(|| search.connected.to_string())),
         ("details", Some("true".to_owned())),
         ("findings", Some("true".to_owned())),
@@ -235,7 +246,7 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
         let queued = |message: &MessageView| [message.topic.clone(), time(message.received_at), output::payload(message)];
         let last: Option<LastConnection> = parse(&all["client"]["lastConnection"])?;
         let parts = [
-            details(parse(&all["client"])?, last.unwrap_or_default(), all["client"]["holdingPublishers"] == true),
+            details(parse(&all["client"])?, last.unwrap_or_default(), all["client"]["holdingPublishers"] == true, parse(&all["client"]["mountPoint"])?),
             table(["SUBSCRIPTION", "QOS"], subscriptions, "no subscriptions"),
             table(["OLDEST QUEUED", "RECEIVED", "PAYLOAD"], parse::<Vec<_>>(&all["queue"])?.iter().map(queued), ""),
             table(["TIME", "EVENT", "NODE", "DETAILS"], parse::<Vec<_>>(&all["events"])?.into_iter().map(event), ""),
@@ -244,7 +255,7 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
     })
 }
 
-fn details(client: ClientDetails, last: LastConnection, is_holding_publishers: bool) -> String {
+fn details(client: ClientDetails, last: LastConnection, is_holding_publishers: bool, mount_point: Option<String>) -> String {
     let connection = client.connection.as_ref();
     let limit = client.restrictions.as_ref().map(|limits| format!(" of {}", limits.max_queue_size)).unwrap_or_default();
     let expiry = match client.session_expiry_interval {
@@ -254,6 +265,7 @@ fn details(client: ClientDetails, last: LastConnection, is_holding_publishers: b
     };
     let facts = [
         ("client", Some(client.id)),
+        ("mount point", mount_point),
         ("state", Some(state(client.connected))),
         ("node", connection.map(|it| it.connected_node_id.clone())),
         ("since", client.connected_at.or(last.disconnected_at).map(time)),

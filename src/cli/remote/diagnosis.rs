@@ -179,7 +179,7 @@ pub(super) struct Check {
     /// The client id
     #[arg(value_name = "ID")]
     id: String,
-    /// The topic; without --publish, it may be a filter
+    /// The topic as the client writes it; without --publish, it may be a filter
     #[arg(value_name = "TOPIC")]
     topic: String,
     /// Check publishing instead of subscribing

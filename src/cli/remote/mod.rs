@@ -13,6 +13,7 @@ mod messages;
 mod output;
 mod period;
 mod queue;
+mod reauthorize;
 mod released;
 mod retained;
 mod subscriptions;

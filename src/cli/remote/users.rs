@@ -1,5 +1,6 @@
 //! `troupemq user`, `role` and `certificate`.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -22,7 +23,7 @@ const USERS: &str = "access/users";
 const ROLES: &str = "access/roles";
 const REVOKED: &str = "access/revoked-certificates";
 const IMPORT: &str = "access/import";
-const USER_TITLES: [&str; 5] = ["USER", "STATE", "LOGIN", "ROLES", "CLIENT IDS"];
+const USER_TITLES: [&str; 6] = ["USER", "STATE", "LOGIN", "ROLES", "CLIENT IDS", "ATTRIBUTES"];
 pub(super) const RULE_TITLES: [&str; 6] = ["ROLE", "ACTIVITY", "QOS", "RETAIN", "SHARED", "TOPIC"];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The limit of the API, so that a wrong file is not read and sent.
@@ -61,6 +62,9 @@ enum UserCommand {
         /// Allow only this client id, as in set-client-ids; repeat it for several
         #[arg(long = "client-id", value_name = "ID")]
         client_ids: Vec<String>,
+        /// An attribute, as in set-attributes; repeat it for several
+        #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = attribute)]
+        attributes: Vec<(String, String)>,
         /// Set no password, for a user that logs in with a certificate or a token
         #[arg(long)]
         no_password: bool,
@@ -82,6 +86,14 @@ enum UserCommand {
         /// `${{username}}` stands for the user's name, and a final `*` for any text; without any, every id is allowed
         #[arg(value_name = "ID")]
         client_ids: Vec<String>,
+    },
+    /// Replace a user's attributes, and close its connections
+    SetAttributes {
+        #[command(flatten)]
+        user: Name,
+        /// The value of `${{attr.NAME}}` in a mount point; an empty value means no prefix
+        #[arg(value_name = "NAME=VALUE", value_parser = attribute)]
+        attributes: Vec<(String, String)>,
     },
     /// Let a disabled user log in again
     Enable(Name),
@@ -192,6 +204,7 @@ const USER_EXAMPLES: &str = "\
 Examples:
   troupemq user add car-7 --role device
   echo \"$PASSWORD\" | troupemq user set-password car-7
+  troupemq user set-attributes car-7 team=acme
   troupemq user import devices.csv --role device
 
 --user and --password are the operator's login to the REST API.
@@ -218,11 +231,28 @@ struct User {
     mechanisms: Vec<String>,
     #[serde(default, rename = "clientIds")]
     client_ids: Vec<String>,
+    #[serde(default)]
+    attributes: BTreeMap<String, String>,
 }
 
-fn user_row(User { name, roles, enabled, mechanisms, client_ids }: User) -> [String; 5] {
+fn user_row(User { name, roles, enabled, mechanisms, client_ids, attributes }: User) -> [String; 6] {
+    let attributes: Vec<String> = attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let list = |items: Vec<String>| or_dash(Some(items.join(", ")).filter(|list| !list.is_empty()));
-    [name, if enabled { "enabled" } else { "disabled" }.to_owned(), list(mechanisms), list(roles), list(client_ids)]
+    [name, if enabled { "enabled" } else { "disabled" }.to_owned(), list(mechanisms), list(roles), list(client_ids), attributes.join(", ")]
+}
+
+fn attribute(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE, such as team=acme")
+}
+
+fn attribute_object(attributes: &[(String, String)]) -> Result<Value, Error> {
+    let mut object = BTreeMap::new();
+    for (name, value) in attributes {
+        if object.insert(name, value).is_some() {
+            return Err(Error::Usage(format!("the attribute {name} is given twice; remove one of them")));
+        }
+    }
+    Ok(json!(object))
 }
 
 pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
@@ -239,15 +269,18 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             output::print_list(json, &found, USER_TITLES, user_row, "no users")
         }
         UserCommand::Show(user) => print(find(user)?),
-        UserCommand::Add { user, roles, client_ids, no_password } => match find(user) {
+        UserCommand::Add { user, roles, client_ids, attributes, no_password } => match find(user) {
             Ok(_) => {
                 Err(Error::Failed(format!("the user {} exists; see `troupemq user set-password` and `set-roles`", user.name)))
             }
             Err(Error::Refused { status: 404, .. }) => {
                 let mut body = json!({ "roles": roles, "password": (!no_password).then(|| password(user)).transpose()? });
-                // An earlier release refuses the field.
+                // An earlier release refuses these fields.
                 if !client_ids.is_empty() {
                     body["clientIds"] = json!(client_ids);
+                }
+                if !attributes.is_empty() {
+                    body["attributes"] = attribute_object(attributes)?;
                 }
                 put(user, body)
             }
@@ -256,6 +289,9 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
         UserCommand::SetPassword(user) => find(user).and_then(|_| put(user, json!({ "password": password(user)? }))),
         UserCommand::SetRoles { user, roles } => find(user).and_then(|_| put(user, json!({ "roles": roles }))),
         UserCommand::SetClientIds { user, client_ids } => find(user).and_then(|_| put(user, json!({ "clientIds": client_ids }))),
+        UserCommand::SetAttributes { user, attributes } => {
+            find(user).and_then(|_| put(user, json!({ "attributes": attribute_object(attributes)? })))
+        }
         UserCommand::Enable(user) => find(user).and_then(|_| put(user, json!({ "enabled": true }))),
         UserCommand::Disable(user) => find(user).and_then(|_| put(user, json!({ "enabled": false }))),
         UserCommand::Delete(user) => delete(&api, &path(user)?, &format!("deleted user {}", user.name), json),

@@ -14,14 +14,15 @@ use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{ReasonCode, codec, topic_filter};
 use troupemq_server::actor::mailbox::transport::{CertificateDetails, ProxyDetails, TlsDetails};
 use troupemq_server::actor::worker::inspection;
+use troupemq_session::mount::{MountPoint, split_key};
 
 use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, Chunk, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
 use crate::rest::model::{
-    CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, LastConnection, ProxyInformation,
-    QueuedMessageStrategy, Restrictions, Subscription, Timestamp, TlsInformation, Tlv,
+    CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, LastConnection, ListedClient, ProxyInformation,
+    QueuedMessageStrategy, Restrictions, Subscription, Tenancy, Timestamp, TlsInformation, Tlv,
 };
 
 /// HiveMQ does not page subscriptions, so a page is large enough for all but extreme clients.
@@ -112,6 +113,15 @@ pub(super) fn is_from(session: &Session, network: Network) -> bool {
     session.facts.client_ip.as_ref().and_then(|ip| ip.parse().ok()).is_some_and(|ip| network.contains(ip))
 }
 
+/// Whether the session has this prefix, whose final `/` may be left out.
+fn is_mounted_at(session: &Session, wanted: &str) -> bool {
+    session.mount_point().is_some_and(|prefix| matches!(prefix.strip_prefix(wanted), Some("" | "/")))
+}
+
+fn tenancy(id: &str, prefix: Option<&str>) -> Tenancy {
+    Tenancy { mount_point: prefix.map(str::to_owned), client_id: prefix.map(|_| split_key(id).1.to_owned()) }
+}
+
 /// When an offline session lost its connection. A session from a backup or an older release has no such time, so
 /// it is derived from the session's expiry, if there is one.
 pub(super) fn disconnected_at(state: &State, session: &Session) -> Option<Timestamp> {
@@ -155,18 +165,35 @@ impl Admin {
         limit: usize,
         with_details: bool,
     ) -> Result<Listing<ClientItem>, ApiError> {
+        let Listing { items, next } = self.list_clients(search, None, cursor, limit, with_details).await?;
+        Ok(Listing { items: items.into_iter().map(|item| item.client).collect(), next })
+    }
+
+    /// Like [`Self::clients`], with the mount points that the released types cannot hold.
+    pub(crate) async fn list_clients(
+        &self,
+        search: &ClientSearch,
+        mount_point: Option<&str>,
+        cursor: Option<&Cursor>,
+        limit: usize,
+        with_details: bool,
+    ) -> Result<Listing<ListedClient>, ApiError> {
         self.catch_up(self.shards().filter(|_| cursor.is_none())).await?;
         let node = search.node.as_deref().map(|name| self.find_node(Some(name))).transpose();
         let node = node.map_err(|_| ApiError::invalid_query("node", "no member has this name"))?;
         let after = cursor.map(|cursor| cursor.key(|start| self.client_ids_from(start))).transpose()?;
+        let is_wanted = |it: &Session| mount_point.is_none_or(|prefix| is_mounted_at(it, prefix)) && search.matches(it, node);
         let read = |state: &State, after: Option<&str>| {
-            sessions(state, after, |session| search.matches(session, node).then(|| Summary::of(session)))
+            sessions(state, after, |session| is_wanted(session).then(|| Summary::of(session)))
         };
         let name_of = self.node_names();
         let view = |session: Summary| {
             let (id, facts) = (session.client.to_string(), &session.facts);
+            let tenancy = tenancy(&id, facts.mount_point());
+            let id_bytes = id.len() + facts.mount_point().map_or(0, |prefix| prefix.len() + id.len());
+            let listed = |client| ListedClient { client, tenancy, findings: Vec::new() };
             if !with_details {
-                return (ClientItem { id, ..ClientItem::default() }, session.client.len());
+                return (listed(ClientItem { id, ..ClientItem::default() }), id_bytes);
             }
             let item = ClientItem {
                 id,
@@ -180,7 +207,7 @@ impl Admin {
                 message_queue_size: Some(session.queued),
                 subscription_count: Some(session.subscriptions),
             };
-            (item, session.client.len() + facts.username.as_deref().map_or(0, str::len))
+            (listed(item), id_bytes + facts.username.as_deref().map_or(0, str::len))
         };
         Scan::new(self, str::cmp, after, read).page(limit, view).await
     }
@@ -191,6 +218,16 @@ impl Admin {
             ids.take_while(|id| id.starts_with(start)).take(CANDIDATES_MAX).cloned().collect()
         };
         self.shards().filter_map(|shard| self.cluster.read(shard, read)).flatten().collect()
+    }
+
+    /// The mount point of a client's session. Without a session, its id may still name one.
+    pub(super) fn mount_point(&self, id: &str) -> Option<MountPoint> {
+        let stored = self.cluster.read(self.node.shard_of(id), |state| MountPoint::new(state.session(id)?.mount_point()?));
+        stored.flatten().or_else(|| MountPoint::of_key(id))
+    }
+
+    pub(crate) fn tenancy(&self, id: &str) -> Tenancy {
+        tenancy(id, self.mount_point(id).as_ref().map(MountPoint::prefix))
     }
 
     /// The user name, unless it is a credential.

@@ -7,6 +7,7 @@
 
 mod abandoned;
 mod audit;
+mod authorization;
 pub(crate) mod bans;
 mod clients;
 mod compat;

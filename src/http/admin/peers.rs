@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::{ConnectionRef, NodeId};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
+use troupemq_server::actor::auth::authorizer::Selector;
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::context::calls::CallError;
 
@@ -67,6 +68,7 @@ pub(super) enum Request {
     FindingKinds(Vec<String>),
     /// With the connected clients that have the fullest stored queues.
     Conditions(Vec<String>),
+    Reauthorize(Selector),
 }
 
 /// Sends a request to this node's service, for a caller that does not have it.
@@ -136,6 +138,7 @@ impl Admin {
             Request::Findings(search) => json(&Ok(self.local_findings(&search))),
             Request::FindingKinds(ids) => json(&Ok(self.local_finding_kinds(&ids))),
             Request::Conditions(ids) => json(&Ok(self.local_conditions(ids).await)),
+            Request::Reauthorize(selector) => json(&self.reauthorize_locally(&selector).await),
             Request::CheckPermission(connection, request) => json(&self.check_local_permission(connection, &request).await),
             Request::PrepareSubscription { connection, filter, qos } => {
                 json(&self.prepare_subscription(connection, filter, qos).await)

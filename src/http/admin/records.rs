@@ -41,8 +41,9 @@ pub(crate) enum Record {
 /// A login session. Its key is a digest of its token, so the record lets nobody log in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Login {
+    /// A name from `config.xml`, or the JSON of an identity from single sign-on.
     pub(crate) user: String,
-    /// Ties the login to the user's password, so that a new password ends it.
+    /// Ties the login to the user's password or to `<oidc>`, so that a change of these ends it.
     pub(crate) password_tag: String,
     pub(crate) expires_at_ms: u64,
 }

@@ -10,10 +10,11 @@ use troupemq_core::replica::command::SubscriptionRecord;
 use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, since};
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
+use troupemq_session::authorization::Decision;
 use troupemq_session::kubemq;
 
 use super::clients::is_internal;
-use super::peers::{Request, TIMEOUT};
+use super::peers::Request;
 use super::scan::{CHUNK_MAX, Chunk, Scan};
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
@@ -44,7 +45,7 @@ impl Admin {
     /// Adds or replaces a subscription of a session. Retained messages are not sent for it.
     pub(crate) async fn add_subscription(&self, id: &str, new: &NewSubscription) -> Result<Subscription, ApiError> {
         let limits = &self.node.settings.session;
-        let filter = SubscriptionFilter::parse(&super::publish::text("topicFilter", new.topic_filter.clone())?).ok();
+        let filter = SubscriptionFilter::parse(&super::publish::text("topicFilter", self.expand_queue_prefix(&new.topic_filter))?).ok();
         let filter = filter.ok_or_else(|| ApiError::invalid("The field 'topicFilter' is not a topic filter"))?;
         if (filter.share.is_some() && !limits.shared_subscriptions)
             || (filter.filter.contains(['+', '#']) && !limits.wildcard_subscriptions)
@@ -57,16 +58,23 @@ impl Admin {
         });
         let qos = qos.ok_or_else(|| ApiError::invalid("The field 'qos' is invalid: allowed are 0 to 2"))?.min(limits.max_qos);
         let (connection, user) = self.session_to_change(id).await?;
+        if let Some(mount_point) = self.mount_point(id).filter(|it| it.strip_filter(&filter).is_none()) {
+            return Err(ApiError::conflict(format_args!(
+                "The filter is outside the client's mount point; begin it with {}",
+                mount_point.prefix()
+            )));
+        }
         let is_allowed = match connection {
             Some(connection) => {
-                self.ask(connection.node, &Request::PrepareSubscription { connection, filter: filter.clone(), qos }, TIMEOUT)
+                self.ask(connection.node, &Request::PrepareSubscription { connection, filter: filter.clone(), qos }, self.check_timeout())
                     .await?
             }
             // If the permissions are not known, the client's next connect checks them.
-            None => self.stored_principal(id, user.as_deref()).is_none_or(|it| it.may_subscribe_filtered(&filter, qos)),
+            None => self.stored_principal(id, user.as_deref()).is_none_or(|it| it.may_keep_subscription(&filter, qos)),
         };
         if !is_allowed {
-            return Err(ApiError::conflict("The client has no permission for this subscription; add one to a role of its user"));
+            let place = if self.node.authorizer().is_some() { "the authorization service" } else { "a role of its user" };
+            return Err(ApiError::conflict(format_args!("The client has no permission for this subscription; add one to {place}")));
         }
         let options =
             SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::DoNotSend };
@@ -92,7 +100,20 @@ impl Admin {
         if view.has_grammar {
             return Err(has_grammar());
         }
-        Ok(view.principal.may_subscribe_filtered(&filter, qos))
+        let Some((service, subject)) = self.node.authorizer().zip(view.subject) else {
+            return Ok(view.principal.may_keep_subscription(&filter, qos));
+        };
+        let Some(question) = view.principal.question_about_subscription(&filter, qos) else { return Ok(false) };
+        match view.principal.decide(&question, service.ask(&subject, &question).await) {
+            Decision::Allowed => Ok(true),
+            Decision::Denied => Ok(false),
+            Decision::Unavailable => Err(ApiError::unavailable("The authorization service did not answer")),
+        }
+    }
+
+    /// Spells `$queue/t` as the shared subscription that it stands for, if that is turned on.
+    pub(super) fn expand_queue_prefix(&self, filter: &str) -> String {
+        if self.node.has_queue_prefix() && filter.starts_with("$queue/") { format!("$share/{filter}") } else { filter.to_owned() }
     }
 
     /// The messages that are already queued stay.

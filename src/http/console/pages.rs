@@ -26,7 +26,6 @@ const ASSETS: &[(&str, &str)] = assets![
     "access.js",
     "actions.js",
     "api.js",
-    "audit.js",
     "chart.js",
     "connect.js",
     "console.css",
@@ -36,6 +35,7 @@ const ASSETS: &[(&str, &str)] = assets![
     "format.js",
     "health.js",
     "icon.svg",
+    "login.js",
     "main.js",
     "menu.js",
     "table.js",
@@ -147,7 +147,7 @@ fn shell() -> Markup {
                 link rel="icon" href="assets/icon.svg";
                 link rel="stylesheet" href="assets/console.css";
                 script type="module" src="assets/main.js" {}
-                @for module in ["api", "dom", "format", "health", "menu", "table", "widgets"] {
+                @for module in ["api", "dom", "format", "health", "login", "menu", "table", "widgets"] {
                     link rel="modulepreload" href={ "assets/" (module) ".js" };
                 }
             }

@@ -70,7 +70,7 @@ impl Document {
             methods.push((path.clone(), operations.keys().map(|method| method.to_uppercase()).collect::<Vec<_>>().join(", ")));
         }
         document["components"]["securitySchemes"] = json!({
-            "token": { "type": "http", "scheme": "bearer", "description": "An API token, or the token of a login." },
+            "token": { "type": "http", "scheme": "bearer", "description": "An API token, a login's token, or a JWT of the identity provider." },
             "password": { "type": "http", "scheme": "basic" },
         });
         document["security"] = json!([{ "token": [] }, { "password": [] }]);

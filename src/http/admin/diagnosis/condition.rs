@@ -30,6 +30,25 @@ pub(in crate::admin) enum Condition {
         count: usize,
         first: String,
     },
+    /// A session subscribes to topics that only EMQX serves.
+    UnreachableSubscriptions {
+        prefix: EmqxPrefix,
+        count: usize,
+        first: String,
+    },
+}
+
+/// A first topic level that has a meaning in EMQX. If `$queue/` is turned on, no stored filter gets it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::admin) enum EmqxPrefix {
+    Queue,
+    Stream,
+}
+
+impl EmqxPrefix {
+    pub(super) fn of(filter: &str) -> Option<Self> {
+        if filter.starts_with("$queue/") { Some(Self::Queue) } else { filter.starts_with("$stream/").then_some(Self::Stream) }
+    }
 }
 
 impl Condition {
@@ -51,12 +70,22 @@ impl Condition {
         Some(Self::Qos0Subscriptions { count: 1 + qos0.count(), first })
     }
 
+    pub(super) fn of_emqx_subscriptions(node: &ServerContext, session: &Session) -> [Option<Self>; 2] {
+        [EmqxPrefix::Queue, EmqxPrefix::Stream].map(|prefix| {
+            let all = session.subscriptions.values().take(SUBSCRIPTIONS_MAX).map(|it| &it.filter.filter);
+            let mut found = all.filter(|it| EmqxPrefix::of(it) == Some(prefix) && !node.bridged_topics.contains(it));
+            let first = found.next()?.chars().take(FILTER_CHARS_MAX).collect();
+            Some(Self::UnreachableSubscriptions { prefix, count: 1 + found.count(), first })
+        })
+    }
+
     pub(super) fn kind(&self) -> FindingKind {
         match self {
             Self::NotAcknowledging(_) => FindingKind::NotAcknowledging,
             Self::QueueFull { .. } => FindingKind::QueueFull,
             Self::HoldingPublishers { .. } => FindingKind::HoldingPublishers,
             Self::Qos0Subscriptions { .. } => FindingKind::Qos0Subscription,
+            Self::UnreachableSubscriptions { .. } => FindingKind::UnreachableSubscription,
         }
     }
 }

@@ -46,6 +46,8 @@ fn overview_threshold(kind: FindingKind) -> Option<u64> {
         | FindingKind::DeniedPublish
         | FindingKind::ProtocolError
         | FindingKind::LimitExceeded
+        | FindingKind::UnreachableSubscription
+        | FindingKind::AuthorizationUnavailable
         | FindingKind::NotAcknowledging => Some(1),
         // A broken link causes one of these.
         FindingKind::TakenOver | FindingKind::KeepAliveTimeout => Some(3),

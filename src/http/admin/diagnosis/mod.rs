@@ -3,6 +3,7 @@
 //! It needs no majority, because it is used most while the cluster is in trouble.
 
 mod condition;
+mod decision;
 pub(super) mod list;
 mod permissions;
 pub(super) mod survey;
@@ -68,10 +69,11 @@ impl Admin {
         );
         let read = |state: &State| {
             let session = state.session(id).filter(|_| !is_internal(id))?;
-            let conditions = [Condition::of_stored_queue(state, session), Condition::of_subscriptions(session)];
+            let [queue, stream] = Condition::of_emqx_subscriptions(&self.node, session);
+            let conditions = [Condition::of_stored_queue(state, session), Condition::of_subscriptions(session), queue, stream];
             Some((Some(session.facts.clone()), session.connection.is_some(), session.queue.entries.len(), conditions))
         };
-        let (facts, connected, stored, [full_queue, qos0]) = self.cluster.read(shard, read).flatten().unwrap_or_default();
+        let (facts, connected, stored, [full_queue, qos0, queue, stream]) = self.cluster.read(shard, read).flatten().unwrap_or_default();
 
         let mut found = Vec::new();
         let refusals = past.iter().position(|finding| finding.kind == Kind::Banned);
@@ -95,15 +97,18 @@ impl Admin {
             live.as_ref().and_then(LiveClient::silence),
             full_queue.or_else(|| Condition::of_memory_queue(&self.node, in_memory)),
             is_holding.then_some(Condition::HoldingPublishers { messages: stored + in_memory }),
+            queue,
+            stream,
             qos0,
         ];
         found.extend(conditions.iter().flatten().map(|condition| text::of_present(condition, Timestamp::now())));
         found.extend(past.iter().filter_map(text::of_past));
 
         let user = facts.as_ref().and_then(|facts| facts.username.as_deref());
+        let has_service = self.node.authorizer().is_some();
         let (counters, permissions, certificate_sha256) = match live {
             Some(live) => (live.counters, live.permissions, live.certificate_sha256),
-            None => (ClientCounters::default(), permissions::view(self.stored_principal(id, user).as_ref()), None),
+            None => (ClientCounters::default(), decision::view(self.stored_principal(id, user).as_ref(), has_service), None),
         };
         let evicted_clients = nodes.iter().map(|node| node.evicted).sum();
         Diagnosis {
@@ -159,7 +164,7 @@ impl Admin {
             counters,
             is_silent,
             queued: inspection::queue(&self.node, connection.connection, 0, false).await.len,
-            permissions: permissions::view(Some(&view.principal)),
+            permissions: decision::view(Some(&view.principal), self.node.authorizer().is_some()),
             certificate_sha256: view
                 .certificate_sha256
                 .as_deref()

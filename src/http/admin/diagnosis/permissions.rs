@@ -1,46 +1,29 @@
 //! What a client may do: with the permissions of its connection, or else with those of its user.
 
 use bytestring::ByteString;
+use futures_util::future::{OptionFuture, join_all};
 use troupemq_core::replica::ConnectionRef;
-use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
+use troupemq_core::signal::ConnectionFacts;
+use troupemq_server::actor::auth::authorizer::Subject;
+use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_filter, topic_name};
 use troupemq_server::actor::context::bridged_topics::is_brokers_own;
 use troupemq_server::actor::worker::inspection;
-use troupemq_session::auth::principal::Rule;
 use troupemq_session::auth::{Principal, Request as Login};
 use troupemq_session::kubemq;
+use troupemq_session::mount::{MountPoint, split_key};
 
-use super::condition::Condition;
+use super::condition::{Condition, EmqxPrefix};
+use super::decision::Attempt;
+use super::text;
 use super::topic_check::{self, Situation};
 use crate::admin::Admin;
 use crate::admin::clients::is_internal;
-use crate::admin::peers::{Request, TIMEOUT};
-use crate::admin::users::permission_view;
+use crate::admin::peers::Request;
 use crate::rest::ApiError;
-use crate::rest::model::{CheckRequest, CheckResponse, CheckedActivity, ClientPermissions, PermissionRule};
+use crate::rest::model::{CheckRequest, CheckResponse, CheckedActivity, DecisionSource};
 
-const RULES_MAX: usize = 200;
 const MATCHES_MAX: usize = 100;
-const UNRESTRICTED: &str = "The client may use every topic, because no permissions apply to it.";
-const UNKNOWN: &str =
-    "The permissions are not known: the client is not connected, and no enabled user with roles is known for it.";
-
-fn rule_view((role, permission): Rule<'_>) -> PermissionRule {
-    PermissionRule { role: role.id.to_string(), permission: permission_view(permission) }
-}
-
-pub(super) fn view(principal: Option<&Principal>) -> ClientPermissions {
-    let rules: Vec<PermissionRule> = principal.into_iter().flat_map(Principal::rules).take(RULES_MAX).map(rule_view).collect();
-    let detail = match principal {
-        None => UNKNOWN,
-        Some(principal) if principal.has_acl() => "A Mosquitto ACL file decides. Check a topic to see its result.",
-        Some(principal) if principal.is_unrestricted() => UNRESTRICTED,
-        Some(_) if rules.is_empty() => {
-            "The client has no permission, so it can neither publish nor subscribe. Give its user a role."
-        }
-        Some(_) => "The client may do what one of these permissions allows.",
-    };
-    ClientPermissions { detail: detail.to_owned(), rules }
-}
+const ASKED_WITHOUT_LOGIN: &str = " The client is not connected as this user, so the request lacked its listener and what only a login gives.";
 
 /// The topic as a filter, and the levels of QoS to try.
 fn parse(request: &CheckRequest) -> Result<(SubscriptionFilter, Vec<QoS>), ApiError> {
@@ -61,46 +44,34 @@ fn parse(request: &CheckRequest) -> Result<(SubscriptionFilter, Vec<QoS>), ApiEr
     }
 }
 
-fn decide(principal: Option<&Principal>, request: &CheckRequest) -> Result<CheckResponse, ApiError> {
-    let ((filter, levels), is_publish) = (parse(request)?, request.activity == CheckedActivity::Publish);
-    let answer = |allowed, rule, detail: &str| CheckResponse {
-        allowed,
-        known: principal.is_some(),
-        rule,
-        detail: detail.to_owned(),
-        ..CheckResponse::default()
-    };
-    let Some(principal) = principal else { return Ok(answer(false, None, &format!("{UNKNOWN} Name a user to check it."))) };
-    let is_allowed = |qos: &QoS| match is_publish {
-        true => principal.may_publish(&request.topic, *qos, request.retain),
-        false => principal.may_subscribe(&filter, *qos),
-    };
-    let Some(qos) = levels.into_iter().find(is_allowed) else { return Ok(answer(false, None, "No permission allows it.")) };
-    let rule = if is_publish {
-        principal.rule_to_publish(&request.topic, qos, request.retain)
+fn mount_refusal(code: ReasonCode) -> &'static str {
+    if code == ReasonCode::NotAuthorized {
+        "A client with a mount point can use no topic that begins with $, except the reports about its messages."
     } else {
-        principal.rule_to_subscribe(&filter, qos)
-    };
-    Ok(match rule.map(rule_view) {
-        Some(rule) => {
-            let of_role = if rule.role.is_empty() { String::new() } else { format!(" of the role {}", rule.role) };
-            let detail = format!("The permission {}{of_role} allows it.", rule.permission.topic);
-            answer(true, Some(rule), &detail)
-        }
-        None => answer(true, None, if principal.has_acl() { "The Mosquitto ACL file allows it." } else { UNRESTRICTED }),
-    })
+        "With the mount point, the topic is too long or not valid."
+    }
 }
 
 impl Admin {
     /// The permissions that a login would get now. `None` if only a login can tell.
-    pub(in crate::admin) fn stored_principal(&self, client_id: &str, user: Option<&str>) -> Option<Principal> {
-        let Some(service) = self.node.auth_service() else { return Some(Principal::anonymous()) };
-        service.rbac()?.principal(&user?.into(), &Login { client_id: client_id.into(), ..Login::default() })
+    pub(in crate::admin) fn stored_principal(&self, id: &str, user: Option<&str>) -> Option<Principal> {
+        let login = Login { client_id: split_key(id).1.into(), ..Login::default() };
+        let principal = match self.node.auth_service() {
+            Some(service) => service.rbac()?.principal(&user?.into(), &login)?,
+            None => Principal::anonymous(),
+        };
+        Some(self.node.stored_principal(principal, self.mount_point(id).as_ref().map(MountPoint::prefix)))
     }
 
     pub(crate) async fn check_permission(&self, request: &CheckRequest) -> Result<CheckResponse, ApiError> {
-        let ((asked, _), id) = (parse(request)?, request.client_id.as_str());
+        let mut request = request.clone();
+        if request.activity == CheckedActivity::Subscribe {
+            request.topic = self.expand_queue_prefix(&request.topic);
+        }
+        let ((own, _), id) = (parse(&request)?, request.client_id.as_str());
         self.catch_up([self.node.shard_of(id), troupemq_core::replica::access::SHARD]).await?;
+        let mounted = self.mount_point(id).map(|mount_point| mount_point.mount_filter(&own)).transpose();
+        let asked = mounted.clone().ok().flatten().unwrap_or_else(|| own.clone());
         let session = self.read(self.node.shard_of(id), |state| {
             let session = state.session(id).filter(|_| !is_internal(id))?;
             let matching = session
@@ -115,24 +86,76 @@ impl Admin {
                 refusal: None,
                 matching: matching.take(MATCHES_MAX).map(|(filter, record)| (filter.clone(), record.options.qos)).collect(),
             };
-            Some((session.connection, session.facts.username.clone(), situation))
+            Some((session.connection, Some(session.facts.clone()), situation))
         })?;
-        let (connection, own_user, mut situation) = session.unwrap_or_default();
+        let (connection, facts, mut situation) = session.unwrap_or_default();
         situation.is_prevented = match request.activity {
             CheckedActivity::Publish => self.node.settings.prevented.is_inbound(&asked.filter, id),
             CheckedActivity::Subscribe => self.node.settings.prevented.is_outbound(&asked.filter, id),
         };
-        situation.refusal = self.refusal_of(request, &asked.filter);
-        let user = request.username.as_deref().filter(|name| !name.is_empty()).or(own_user.as_deref());
-        let live: Option<CheckResponse> = match connection.filter(|_| user == own_user.as_deref()) {
+        situation.refusal = self.refusal_of(&request, &own.filter).or_else(|| mounted.err().map(mount_refusal));
+        let own_user = facts.as_ref().and_then(|facts| facts.username.as_deref());
+        let user = request.username.as_deref().filter(|name| !name.is_empty()).or(own_user);
+        let live: Option<CheckResponse> = match connection.filter(|_| user == own_user) {
             Some(connection) => {
-                self.ask(connection.node, &Request::CheckPermission(connection, request.clone()), TIMEOUT).await?
+                self.ask(connection.node, &Request::CheckPermission(connection, request.clone()), self.check_timeout()).await?
             }
             None => None,
         };
         situation.refuses_messages |= live.as_ref().is_some_and(|live| live.succeeds == Some(false));
-        let answer = live.map_or_else(|| decide(self.stored_principal(id, user).as_ref(), request), Ok)?;
-        Ok(topic_check::complete(request, &situation, answer))
+        let answer = match live {
+            Some(answer) => answer,
+            None => self.decide_without_connection(&request, user, facts.as_deref()).await?,
+        };
+        request.topic = asked.full().to_string();
+        let mut response = topic_check::complete(&request, &situation, answer);
+        if asked != own {
+            response.explanation = format!("With the mount point, the topic is {}. {}", request.topic, response.explanation);
+        }
+        Ok(response)
+    }
+
+    /// Asks the service if there is a `subject`. It is enough that one QoS is allowed.
+    async fn decide(
+        &self,
+        request: &CheckRequest,
+        principal: Option<&Principal>,
+        subject: Option<&Subject>,
+    ) -> Result<CheckResponse, ApiError> {
+        let ((filter, levels), is_publish) = (parse(request)?, request.activity == CheckedActivity::Publish);
+        let service = self.node.authorizer().zip(subject);
+        let mut responses = Vec::new();
+        for qos in levels {
+            let attempt = Attempt { is_publish, filter: &filter, qos, retain: request.retain };
+            let answer = OptionFuture::from(service.map(|(service, subject)| service.ask(subject, &attempt.question())));
+            responses.push(async move { attempt.decide(principal, answer.await) });
+        }
+        let responses = join_all(responses).await;
+        Ok(responses.into_iter().min_by_key(|it| (!it.allowed, it.known)).unwrap_or_default())
+    }
+
+    async fn decide_without_connection(
+        &self,
+        request: &CheckRequest,
+        user: Option<&str>,
+        facts: Option<&ConnectionFacts>,
+    ) -> Result<CheckResponse, ApiError> {
+        let id = request.client_id.as_str();
+        let principal = self.stored_principal(id, user);
+        let subject = Subject {
+            client_id: split_key(id).1.into(),
+            user_name: user.map(Into::into),
+            address: facts.and_then(|facts| facts.client_ip.clone()),
+            common_name: facts.and_then(|facts| facts.tls.common_name()).map(Into::into),
+            attributes: principal.as_ref().map(|it| it.attributes().clone()).unwrap_or_default(),
+            mount_point: self.mount_point(id).map(|it| it.prefix().into()),
+            ..Subject::default()
+        };
+        let mut response = self.decide(request, principal.as_ref(), Some(&subject)).await?;
+        if response.source == DecisionSource::Service && response.known {
+            response.detail.push_str(ASKED_WITHOUT_LOGIN);
+        }
+        Ok(response)
     }
 
     /// Why the broker accepts no such message, whatever the permissions are.
@@ -140,6 +163,9 @@ impl Admin {
         let settings = &self.node.settings.session;
         let is_reserved = topic_name::is_reserved(topic) && !self.node.bridged_topics.contains(topic);
         if request.activity == CheckedActivity::Subscribe {
+            if let Some(prefix) = EmqxPrefix::of(topic).filter(|_| is_reserved) {
+                return Some(text::unreachable(prefix).0);
+            }
             if is_reserved && topic.split('/').next().is_some_and(|level| self.control.is_topic_off(level)) {
                 return Some("The broker publishes nothing there, because its configuration does not turn this topic on.");
             }
@@ -166,6 +192,7 @@ impl Admin {
         let Some(view) = self.inspect(connection).await else { return Ok(None) };
         let queued = inspection::queue(&self.node, connection.connection, 0, false).await.len;
         let is_full = !self.node.settings.queue.discard_oldest && Condition::of_memory_queue(&self.node, queued).is_some();
-        Ok(Some(CheckResponse { succeeds: is_full.then_some(false), ..decide(Some(&view.principal), request)? }))
+        let response = self.decide(request, Some(&view.principal), view.subject.as_deref()).await?;
+        Ok(Some(CheckResponse { succeeds: is_full.then_some(false), ..response }))
     }
 }

@@ -123,7 +123,9 @@ impl Admin {
                     qos0.map(|it| (it, disconnected_at(state, session).unwrap_or(Timestamp(session.facts.connected_at_ms))));
                 let backlog = session.connection.map_or(0, |_| session.queue.entries.len());
                 let is_in_memory = !session.is_persistent() && session.subscriptions.values().next().is_some();
-                (backlog > 0 || is_in_memory || full.is_some() || qos0.is_some()).then_some((backlog, is_in_memory, [full, qos0]))
+                let unreachable = Condition::of_emqx_subscriptions(&self.node, session).map(|it| Some((it?, now)));
+                let conditions: Vec<_> = [full, qos0].into_iter().chain(unreachable).flatten().collect();
+                (backlog > 0 || is_in_memory || !conditions.is_empty()).then_some((backlog, is_in_memory, conditions))
             })
         };
         let mut backlogged = Vec::new();
@@ -133,7 +135,7 @@ impl Admin {
         while let Ok(Some(found)) = scan.next().await {
             for (client, (backlog, is_in_memory, conditions)) in found {
                 let id = ShownId::of(&client);
-                conditions.iter().flatten().for_each(|(condition, at)| survey.add(id.clone(), condition, *at));
+                conditions.iter().for_each(|(condition, at)| survey.add(id.clone(), condition, *at));
                 if is_in_memory && id.is_exact && in_memory.len() < INSPECTED_MAX {
                     in_memory.push(id.text.clone());
                 }

@@ -4,10 +4,10 @@ use serde::Deserialize;
 use serde::de::value::{self, U32Deserializer};
 use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
-use troupemq_server::actor::auth::explain::{DISABLED_USER, NO_VERIFIER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
+use troupemq_server::actor::auth::explain::{AUTHORIZATION_UNAVAILABLE, DISABLED_USER, MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE, WILL_DENIED_BY_SERVICE, NO_VERIFIER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
 use troupemq_server::actor::findings::{Finding, Kind};
 
-use super::condition::Condition;
+use super::condition::{Condition, EmqxPrefix};
 use crate::rest::model::{ClientCounters, ClientFinding, FindingKind, Timestamp};
 
 type Text = (String, &'static str);
@@ -15,6 +15,8 @@ type Text = (String, &'static str);
 const QUEUE_REMEDY: &str = "Bring the client online, make it read faster, or raise mqtt/queued-messages/max-queue-size.";
 const PROTOCOL_REMEDY: &str = "Correct the client, or update its MQTT library. A trace shows the packets that it sends.";
 const LIMIT_REMEDY: &str = "Make the client stay within the limit, or change the setting.";
+const UNAVAILABLE_REMEDY: &str = "Check the authorization service. `troupemq connector list` shows its last error.";
+const SERVICE_REMEDY: &str = "Allow the topic in the service. `troupemq client reauthorize` then discards the cached denial.";
 const AUDIT_REMEDY: &str = "`troupemq audit` and the console's audit log show who did it.";
 
 pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
@@ -33,12 +35,34 @@ pub(super) fn of_present(condition: &Condition, last_at: Timestamp) -> ClientFin
         Condition::QueueFull { messages, limit, is_connected } => (*messages, queue_full(*messages, *limit, *is_connected)),
         Condition::HoldingPublishers { messages } => (*messages, holding_publishers()),
         Condition::Qos0Subscriptions { count, first } => (*count, qos0_subscriptions(*count, first)),
+        Condition::UnreachableSubscriptions { prefix, count, first } => {
+            let (why, remedy) = unreachable(*prefix);
+            (*count, (format!("The client subscribes to {first}{}. {why}", others(*count)), remedy))
+        }
     };
     ClientFinding { kind: condition.kind(), count: count.max(1) as u64, last_at, detail, remedy }
 }
 
+fn others(count: usize) -> String {
+    if count > 1 { format!(" and {} more", count - 1) } else { String::new() }
+}
+
+/// A sentence that says why no message arrives, and a remedy.
+pub(super) fn unreachable(prefix: EmqxPrefix) -> (&'static str, &'static str) {
+    match prefix {
+        EmqxPrefix::Queue => (
+            "Nothing can arrive on $queue/ while mqtt/shared-subscriptions/queue-prefix is off.",
+            "Subscribe to $share/<group>/<filter>, or turn that setting on and make the client start a new session.",
+        ),
+        EmqxPrefix::Stream => (
+            "Nothing can arrive on $stream/, because the broker does not have EMQX's streams.",
+            "Subscribe to the topic itself. A persistent session with QoS 1 keeps its messages while the client is offline.",
+        ),
+    }
+}
+
 fn qos0_subscriptions(count: usize, first: &str) -> Text {
-    let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+    let others = others(count);
     let detail =
         format!("The client subscribes to {first}{others} with QoS 0, so those messages are not queued while it is offline.");
     (detail, "Subscribe with QoS 1, if the client should get them when it returns.")
@@ -71,8 +95,9 @@ pub(super) fn kind_of(kind: Kind) -> Option<FindingKind> {
     Some(match kind {
         Kind::RefusedConnect => FindingKind::RefusedConnect,
         Kind::Banned => FindingKind::Banned,
-        Kind::DeniedSubscribe => FindingKind::DeniedSubscribe,
-        Kind::DeniedPublish => FindingKind::DeniedPublish,
+        Kind::DeniedSubscribe | Kind::SubscribeDeniedByService => FindingKind::DeniedSubscribe,
+        Kind::AuthorizationUnavailable => FindingKind::AuthorizationUnavailable,
+        Kind::DeniedPublish | Kind::PublishDeniedByService => FindingKind::DeniedPublish,
         Kind::Dropped => FindingKind::Dropped,
         Kind::Expired => FindingKind::Expired,
         Kind::TakenOver => FindingKind::TakenOver,
@@ -110,6 +135,17 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
             let detail =
                 format!("The client was denied {messages}, because no permission allows {who} to publish{}.", with(" to"));
             (detail, "Add a permission to one of the user's roles, or correct the client's topic.")
+        }
+        Kind::SubscribeDeniedByService => {
+            let subscriptions = counted(count, "subscription", "subscriptions");
+            let why = if cause.is_empty() { String::new() } else { format!(", because {cause}") };
+            (format!("The authorization service denied {subscriptions}{}{why}.", with(" to")), SERVICE_REMEDY)
+        }
+        Kind::PublishDeniedByService => (format!("The authorization service denied {messages}{}.", with(" to")), SERVICE_REMEDY),
+        Kind::AuthorizationUnavailable => {
+            let times = counted(count, "time", "times");
+            let detail = format!("{cause}{} failed {times}, because the authorization service did not answer.", with(" to"));
+            (detail, UNAVAILABLE_REMEDY)
         }
         Kind::Dropped => {
             let (why, remedy) = drop_cause(cause);
@@ -151,7 +187,14 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
         ),
         Kind::Unknown => return None,
     };
-    Some(ClientFinding { kind: kind_of(finding.kind)?, count, last_at: Timestamp(finding.last_at_ms), detail, remedy })
+    let kind = kind_of(finding.kind)?;
+    // A permission for such a filter would not help.
+    let prefix = finding.subjects.iter().find_map(|it| EmqxPrefix::of(it)).filter(|_| kind == FindingKind::DeniedSubscribe);
+    let (detail, remedy) = match prefix.map(unreachable) {
+        Some((why, remedy)) => (format!("{detail} {why}"), remedy),
+        None => (detail, remedy),
+    };
+    Some(ClientFinding { kind, count, last_at: Timestamp(finding.last_at_ms), detail, remedy })
 }
 
 fn refusal_remedy(cause: &str) -> &'static str {
@@ -163,6 +206,11 @@ fn refusal_remedy(cause: &str) -> &'static str {
         WRONG_PASSWORD_OR_USER => {
             "Check the device's user name and password against the password file or the authentication service."
         }
+        AUTHORIZATION_UNAVAILABLE => UNAVAILABLE_REMEDY,
+        WILL_DENIED_BY_SERVICE => "Allow the Will's topic in the authorization service, or change that topic.",
+        MOUNT_POINT_FULL => "Close other connections of this tenant, or raise the listener's max-connections-per-mount-point.",
+        MOUNT_POINTS_NEED_UPGRADE => "Upgrade the remaining nodes.",
+        _ if cause.contains("mount point") => "Give the login a valid value for each placeholder in the listener's mount-point.",
         _ if cause.contains("revoked") => "Give the device a new certificate, or remove the revocation.",
         _ if cause.starts_with("TLS") => {
             "Check that the device uses TLS, trusts the CA, and has a valid certificate if it needs one."

@@ -98,8 +98,8 @@ impl Admin {
         let client = &facts.client_id;
         let shard = self.node.shard_of(client);
         let will = self.read(shard, |state| Some(Arc::clone(&state.session(client)?.will.as_ref()?.message)))?;
-        let (Some(will), Some(service)) = (will, self.node.auth_service()) else { return Ok(()) };
-        let is_allowed = service.allows_delayed_will(facts, &will, deleted);
+        let Some(will) = will else { return Ok(()) };
+        let is_allowed = self.node.allows_delayed_will(facts, facts.mount_point(), &will, deleted);
         if !is_allowed && self.cluster.cluster_version() >= since::EXTENSIONS {
             let cancel = Extension::CancelWill { client: client.clone(), connected_at_ms: facts.connected_at_ms };
             self.cluster.submit(shard, cancel.into()).await?;

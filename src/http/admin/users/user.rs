@@ -1,8 +1,10 @@
 //! Users.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use troupemq_config::attributes;
 use troupemq_core::replica::{access, since};
 use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client_id_pattern};
 use troupemq_session::auth::password::PASSWORD_LEN_MAX;
@@ -16,6 +18,7 @@ use crate::rest::model::{User, UserRequest};
 
 const ROLES_MAX: usize = 64;
 const CLIENT_IDS_MAX: usize = 64;
+pub(super) const ATTRIBUTES_MAX: usize = 32;
 
 /// The warning for a name that contains `/`.
 pub(super) const NESTED_NAME: &str = "a name with / lies inside the topics of another user: a permission for devices/${{username}}/# \
@@ -70,6 +73,9 @@ pub(super) struct Change {
     pub(super) roles: Option<Vec<String>>,
     pub(super) is_enabled: Option<bool>,
     pub(super) client_ids: Option<Vec<String>>,
+    /// The attributes to set.
+    pub(super) attributes: Vec<(String, String)>,
+    pub(super) removes_other_attributes: bool,
 }
 
 impl Change {
@@ -99,6 +105,35 @@ impl Change {
         if self.secret.is_none() && !has_password { Err("the password is missing".to_owned()) } else { Ok(()) }
     }
 
+    pub(super) fn check_attributes(&self, present: Option<&str>) -> Result<(), String> {
+        for (name, value) in &self.attributes {
+            check_attribute_name(name)?;
+            if value.len() > attributes::VALUE_BYTES_MAX {
+                return Err(format!("the attribute {name} is longer than {} bytes", attributes::VALUE_BYTES_MAX));
+            }
+            if value.contains(char::is_control) {
+                return Err(format!("the attribute {name} contains a line break or another control character"));
+            }
+        }
+        let present = present.map(UserRecord::decode).unwrap_or_default();
+        if self.merge_attributes(present.attributes).len() > ATTRIBUTES_MAX {
+            return Err(format!("a user can have at most {ATTRIBUTES_MAX} attributes"));
+        }
+        Ok(())
+    }
+
+    /// The result is sorted by name, so that equal attributes give an equal record.
+    fn merge_attributes<'a>(&'a self, present: Vec<(&'a str, &'a str)>) -> Vec<(&'a str, &'a str)> {
+        let kept = present.into_iter().filter(|_| !self.removes_other_attributes);
+        let mut merged: BTreeMap<&str, &str> = kept.collect();
+        merged.extend(self.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        merged.into_iter().collect()
+    }
+
+    pub(super) fn attribute_bytes(&self) -> usize {
+        self.attributes.iter().map(|(name, value)| name.len() + value.len()).sum()
+    }
+
     /// Whether a user loses a role, gets other client ids, is disabled, or is enabled again, with roles that may have
     /// changed meanwhile.
     fn may_narrow(&self, present: &str) -> bool {
@@ -120,12 +155,21 @@ impl Change {
         if let Some(client_ids) = &self.client_ids {
             record.client_ids = client_ids.iter().map(String::as_str).collect();
         }
+        record.attributes = self.merge_attributes(record.attributes);
         record.encode()
     }
 }
 
+pub(super) fn check_attribute_name(name: &str) -> Result<(), String> {
+    if attributes::is_name(name) {
+        return Ok(());
+    }
+    let shown = &name[..name.floor_char_boundary(64)];
+    Err(format!("the attribute name {shown:?} is invalid; allowed: 1 to 64 ASCII letters, digits and signs of _-."))
+}
+
 fn view(name: &str, text: &str) -> User {
-    let UserRecord { is_enabled, hashes, roles, client_ids, .. } = UserRecord::decode(text);
+    let UserRecord { is_enabled, hashes, roles, client_ids, attributes, .. } = UserRecord::decode(text);
     let scram = [(Mechanism::Sha256, "SCRAM-SHA-256"), (Mechanism::Sha512, "SCRAM-SHA-512")].into_iter();
     let scram = scram.filter(|(mechanism, _)| hashes::verifier(hashes, *mechanism).is_some()).map(|(_, name)| name);
     User {
@@ -134,6 +178,7 @@ fn view(name: &str, text: &str) -> User {
         enabled: is_enabled,
         mechanisms: (!hashes.is_empty()).then_some("PLAIN").into_iter().chain(scram).collect(),
         client_ids: client_ids.into_iter().map(str::to_owned).collect(),
+        attributes: attributes.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         warnings: Vec::new(),
     }
 }
@@ -168,13 +213,14 @@ impl Admin {
         let invalid = |why: String| ApiError::invalid(format_args!("The user is invalid: {why}"));
         let users = self.catch_up_access().await?;
         let secret = Secret::new(request.password.as_deref(), request.password_hash.as_deref()).map_err(invalid)?;
-        let change = Change { secret, roles: request.roles, is_enabled: request.enabled, client_ids: request.client_ids };
-        self.check_binding_is_supported(&change)?;
+        let change = Change { secret, roles: request.roles, is_enabled: request.enabled, client_ids: request.client_ids, removes_other_attributes: request.attributes.is_some(), attributes: request.attributes.into_iter().flatten().collect() };
+        self.check_change_is_supported(&change)?;
         let check = |present: Option<&str>| {
             // A role that was deleted does not keep its users from being changed.
             let has_role = |id: &str| present.is_some_and(|text| UserRecord::decode(text).roles.contains(&id));
             change
                 .check(name, present.is_some() || users.is_password_optional, |id| has_role(id) || self.is_role(id))
+                .and_then(|()| change.check_attributes(present))
                 .map_err(invalid)
         };
         let (present, secret, iterations) = (users.user(name), change.secret.clone(), users.iterations);
@@ -196,13 +242,47 @@ impl Admin {
         Ok(())
     }
 
-    /// A node of an earlier release would accept any client id.
-    pub(super) fn check_binding_is_supported(&self, change: &Change) -> Result<(), ApiError> {
+    /// A node of an earlier release would accept any client id, and would take attributes for roles.
+    pub(super) fn check_change_is_supported(&self, change: &Change) -> Result<(), ApiError> {
         let binds = change.client_ids.as_ref().is_some_and(|ids| !ids.is_empty());
-        if binds && self.cluster.cluster_version() < since::EXTENSIONS { Err(ApiError::not_active()) } else { Ok(()) }
+        let version = self.cluster.cluster_version();
+        if (binds && version < since::EXTENSIONS) || (!change.attributes.is_empty() && version < since::MOUNT_POINTS) { Err(ApiError::not_active()) } else { Ok(()) }
     }
 
     pub(super) fn is_role(&self, id: &str) -> bool {
         self.access_record(ROLE, id).is_ok_and(|text| text.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn setting(name: &str, value: &str) -> Change {
+        Change { attributes: vec![(name.to_owned(), value.to_owned())], ..Change::default() }
+    }
+
+    #[test]
+    fn attributes_are_kept_merged_or_replaced() {
+        let present = setting("team", "a=b/").apply(None, None);
+        let after = |change: Change| serde_json::to_string(&view("u", &change.apply(Some(&present), None)).attributes).unwrap();
+        assert_eq!(after(Change::default()), r#"{"team":"a=b/"}"#);
+        assert_eq!(after(setting("site", "")), r#"{"site":"","team":"a=b/"}"#);
+        assert_eq!(after(Change { removes_other_attributes: true, ..setting("site", "7") }), r#"{"site":"7"}"#);
+    }
+
+    #[test]
+    fn attributes_are_limited_in_form_size_and_number() {
+        let attributes = (0..ATTRIBUTES_MAX).map(|n| (n.to_string(), String::new())).collect();
+        let full = Change { attributes, ..Change::default() }.apply(None, None);
+        assert_eq!(setting("0", "x").check_attributes(Some(&full)), Ok(()));
+        for (change, why) in [
+            (setting("a b", "x"), "name"),
+            (setting("0", "a\nb"), "line break"),
+            (setting("0", &"x".repeat(1025)), "longer"),
+            (setting("team", "x"), "at most 32"),
+        ] {
+            assert!(change.check_attributes(Some(&full)).unwrap_err().contains(why), "{why}");
+        }
     }
 }

@@ -44,7 +44,7 @@
  */
 /**
  * @typedef {{id: string, connected: boolean, node?: string, username?: string, sourceIp?: string, mqttVersion?: string,
- *   connectedAt?: string, messageQueueSize: number, subscriptionCount: number, findings?: string[]}} ClientItem
+ *   connectedAt?: string, messageQueueSize: number, subscriptionCount: number, findings?: string[], mountPoint?: string, clientId?: string}} ClientItem
  */
 /**
  * @typedef {{id: string, connected: boolean, sessionExpiryInterval: number, connectedAt?: string, messageQueueSize: number,
@@ -53,7 +53,7 @@
  *   restrictions?: {maxMessageSize?: number, maxQueueSize: number, queuedMessageStrategy: string},
  *   connection?: {keepAlive?: number, mqttVersion: string, connectedListenerId?: string, connectedNodeId: string,
  *   username?: string, cleanStart?: boolean, sourceIp?: string, tlsInformation?: {cipherSuite: string, tlsVersion: string,
- *   certificateInformation?: {commonName?: string, validUntil: string}}}}} Client
+ *   certificateInformation?: {commonName?: string, validUntil: string}}}, mountPoint?: string, clientId?: string}} Client
  */
 /**
  * @typedef {{at: string, type: "CONNECTED" | "DISCONNECTED", node: string, sourceIp?: string, username?: string,
@@ -106,11 +106,11 @@
 /** @typedef {{time: string, node: string, text: string}} TraceLine */
 /**
  * @typedef {{time: string, node: string, user: string, address: string | null, method: string, path: string,
- *   status: number | null, detail?: string}} AuditEntry
+ *   status: number | null, detail?: string, action: string[], sub?: string}} AuditEntry
  */
 /** @typedef {{node: string, level: string}} LogLevel */
 /** @typedef {{id: string, createdAt: string, bytes: number, node: string}} Archive */
-/** @typedef {{name: string, roles: string[], enabled: boolean, mechanisms: string[], clientIds?: string[]}} User */
+/** @typedef {{name: string, roles: string[], enabled: boolean, mechanisms: string[], clientIds?: string[], attributes?: Record<string, string>}} User */
 /** @typedef {Record<"topic" | "activity" | "qos" | "retain" | "sharedSubscription" | "sharedGroup", string>} Permission */
 /** @typedef {{id: string, permissions: Permission[]}} Role */
 /** @typedef {{sha256: string, revokedAt: string, revokedBy: string, note?: string}} RevokedCertificate */

@@ -131,10 +131,18 @@ export function dim(...content) {
   return h("span", { class: "dim" }, ...content);
 }
 
-/** @param {string} id A long one loses its middle, so that it does not fill a list. */
-export function clientLink(id) {
-  const characters = [...id];
-  const shown = characters.length > 100 ? `${characters.slice(0, 30).join("")}…${characters.slice(-30).join("")}` : id;
+/** @param {string | undefined} mountPoint */
+export function mountPointLink(mountPoint) {
+  return mountPoint ? h("a", { href: href("clients", { mountPoint }), title: "Its clients" }, code(mountPoint)) : dim("–");
+}
+
+/**
+ * @param {string} id
+ * @param {string} [label] A long one loses its middle, so that it does not fill a list.
+ */
+export function clientLink(id, label = id) {
+  const characters = [...label];
+  const shown = characters.length > 100 ? `${characters.slice(0, 30).join("")}…${characters.slice(-30).join("")}` : label;
   return h("a", { href: href("client", { id }) }, h("data", { value: id }, code(shown)));
 }
 

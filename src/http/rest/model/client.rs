@@ -35,11 +35,26 @@ pub struct ClientItem {
     pub subscription_count: Option<usize>,
 }
 
+/// Both fields are absent for a client without a mount point.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Tenancy {
+    /// The prefix of the client's topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) mount_point: Option<String>,
+    /// The id that the client itself uses. Paths take `id`, which is `mount:<prefix>#<client id>` unless the listener shares
+    /// client ids.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client_id: Option<String>,
+}
+
 // The released `ClientItem` cannot gain a field.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct ListedClient {
     #[serde(flatten)]
     pub(crate) client: ClientItem,
+    #[serde(flatten)]
+    pub(crate) tenancy: Tenancy,
     /// With `findings=true`, the kinds of its present findings and of those of the last hour.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) findings: Vec<FindingKind>,
@@ -104,6 +119,8 @@ pub(crate) struct ClientStatusResponse {
 pub(crate) struct ClientStatus {
     #[serde(flatten)]
     pub(crate) details: ClientDetails,
+    #[serde(flatten)]
+    pub(crate) tenancy: Tenancy,
     /// True while publishers wait for room in the client's queue, or in that of one of its shared subscriptions.
     /// Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]

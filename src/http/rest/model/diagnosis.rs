@@ -91,6 +91,8 @@ pub(crate) enum FindingKind {
     LimitExceeded,
     Disconnected,
     Qos0Subscription,
+    UnreachableSubscription,
+    AuthorizationUnavailable,
 }
 
 impl fmt::Display for FindingKind {
@@ -137,7 +139,7 @@ pub(crate) struct CheckRequest {
     pub(crate) client_id: String,
     /// Without it, the user of the client's session.
     pub(crate) username: Option<String>,
-    /// A topic. For `SUBSCRIBE` it may be a filter.
+    /// A topic as the client writes it, so without its mount point. For `SUBSCRIBE` it may be a filter.
     pub(crate) topic: String,
     pub(crate) activity: CheckedActivity,
     /// Without it, it is enough that one QoS is allowed.
@@ -171,11 +173,30 @@ pub(crate) struct CheckResponse {
     pub(crate) allowed: bool,
     /// Whether the permissions are known.
     pub(crate) known: bool,
+    #[serde(default)]
+    pub(crate) source: DecisionSource,
     /// The permission that allows it.
     pub(crate) rule: Option<PermissionRule>,
     pub(crate) detail: String,
     /// The first 100 filters of the client's session that match the topic.
     pub(crate) matching_subscriptions: Vec<String>,
+}
+
+/// What decides: the client's own permissions, or the authorization service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum DecisionSource {
+    #[default]
+    Permissions,
+    Service,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Reauthorized {
+    /// The connections and SSE streams that were selected.
+    pub(crate) connections: u64,
+    pub(crate) withdrawn_subscriptions: u64,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

@@ -1,5 +1,7 @@
 //! Built-in users, roles and revoked certificates.
 
+use std::collections::BTreeMap;
+
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,6 +19,9 @@ pub(crate) struct User {
     /// The client ids that it may connect with. Absent if it may use any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) client_ids: Vec<String>,
+    /// The values of `${{attr.NAME}}` in a mount point and in requests to the authorization service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) attributes: BTreeMap<String, String>,
     /// After it was added: what probably does not do what was meant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
@@ -34,6 +39,8 @@ pub(crate) struct UserRequest {
     /// The client ids that it may connect with; an empty list allows any. `${{username}}` stands for its name, and a final `*`
     /// for any text.
     pub(crate) client_ids: Option<Vec<String>>,
+    /// Replaces all attributes. They are the values of `${{attr.NAME}}` in a mount point, where an empty one means no prefix.
+    pub(crate) attributes: Option<BTreeMap<String, String>>,
     /// Ignored, so that a response can be sent back.
     #[serde(rename = "name")]
     #[schema(value_type = Option<String>)]

@@ -3,6 +3,7 @@
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, HttpResponse, delete, get, post};
 use serde::Deserialize;
+use troupemq_server::actor::auth::authorizer::Selector;
 use utoipa::IntoParams;
 
 use super::paging::{After, LIMIT_MAX, Limit, page, within};
@@ -10,7 +11,7 @@ use super::{Answer, module, no_content};
 use crate::admin::{Admin, ClientSearch, FindingSearch, Listing, parse_network};
 use crate::rest::model::{
     CheckRequest, CheckResponse, ClientStatus, ClientStatusResponse, ClientSubscription, ConnectionResponse, ConnectionState,
-    Diagnosis, FindingKind, FindingList, Links, ListTotals, ListedClient, NewSubscription, Page, Subscription,
+    Diagnosis, FindingKind, FindingList, Links, ListTotals, ListedClient, NewSubscription, Page, Reauthorized, Subscription,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 
@@ -31,7 +32,8 @@ pub(super) fn routes() -> Module {
         get_totals,
         list_findings,
         diagnose_client,
-        check_permission
+        check_permission,
+        clear_authorization_cache
     )
 }
 
@@ -55,6 +57,8 @@ struct ClientQuery {
     connected: Option<bool>,
     /// The name of the node that has the connection.
     node: Option<String>,
+    /// The prefix of a tenant, such as `acme/`. The final `/` is optional.
+    mount_point: Option<String>,
     /// Whether the items have more than the id.
     details: Option<bool>,
     /// Whether the items have the kinds of their findings. That asks all nodes, and can take a second.
@@ -98,6 +102,21 @@ struct FilterQuery {
     topic_filter: String,
 }
 
+/// A client must meet all conditions. A misspelled one is refused, because it would select every client.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct CacheQuery {
+    /// The whole user name.
+    username: Option<String>,
+    /// The `id` of one client, or the id that clients of any tenant connect with.
+    client_id: Option<String>,
+    /// Another spelling of `clientId`, which takes precedence.
+    clientid: Option<String>,
+    /// The prefix of a tenant, such as `acme/`.
+    mount_point: Option<String>,
+}
+
 /// List and search clients
 ///
 /// The list includes offline sessions, and is ordered by client id. A page may be short or empty;
@@ -114,18 +133,17 @@ async fn list_clients(
     query: Params<ClientQuery>,
     after: Params<After>,
 ) -> Answer<Page<ListedClient>> {
-    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, details, findings } = query.0;
+    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, mount_point, details, findings } = query.0;
     let limit = within("limit", limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MIN..=LIMIT_MAX)?;
     // A form sends its empty fields too.
-    let [client_id, username, address, topic, node] =
-        [client_id.or(clientid), username, address, topic, node].map(|text| text.filter(|text| !text.is_empty()));
+    let [client_id, username, address, topic, node, mount_point] =
+        [client_id.or(clientid), username, address, topic, node, mount_point].map(|text| text.filter(|text| !text.is_empty()));
     let address = address.as_deref().map(parse_network).transpose().map_err(|why| ApiError::invalid_query("address", why))?;
     if let Some(topic) = &topic {
         super::retained::check_filter("topic", topic)?;
     }
     let search = ClientSearch { client_id, username, address, topic, connected, node };
-    let Listing { items, next } = admin.clients(&search, after.get()?.as_ref(), limit, details.unwrap_or(false)).await?;
-    let mut items: Vec<_> = items.into_iter().map(|client| ListedClient { client, findings: Vec::new() }).collect();
+    let Listing { mut items, next } = admin.list_clients(&search, mount_point.as_deref(), after.get()?.as_ref(), limit, details.unwrap_or(false)).await?;
     if findings == Some(true) {
         admin.mark_findings(&mut items).await;
     }
@@ -157,7 +175,7 @@ async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientStatus
     let details = admin.client(&id).await?;
     let holding_publishers = (details.connected && admin.is_holding_publishers(&id).await).then_some(true);
     let last_connection = if details.connected { None } else { admin.last_connection(&id)? };
-    Ok(Json(ClientStatusResponse { client: ClientStatus { details, holding_publishers, last_connection } }))
+    Ok(Json(ClientStatusResponse { client: ClientStatus { details, tenancy: admin.tenancy(&id), holding_publishers, last_connection } }))
 }
 
 /// Delete a client's session
@@ -203,7 +221,8 @@ async fn list_subscriptions(
 
 /// Subscribe a client
 ///
-/// It needs the permission. A subscription to the same filter is replaced. No retained messages are sent.
+/// It needs the permission. The filter includes the client's mount point, if it has one.
+/// A subscription to the same filter is replaced. No retained messages are sent.
 #[utoipa::path(
     tag = "Clients",
     request_body = NewSubscription,
@@ -250,11 +269,36 @@ async fn diagnose_client(admin: Data<Admin>, id: Path<String>) -> Json<Diagnosis
 
 /// Check whether a client may use a topic
 ///
-/// It changes nothing, so a viewer may call it.
+/// It changes nothing, so a viewer may call it. An authorization service is asked anew, whatever is cached.
 #[utoipa::path(tag = "Clients", request_body = CheckRequest, responses((status = 200, description = "The result.", body = CheckResponse)))]
 #[post("/api/v1/access/check")]
 async fn check_permission(admin: Data<Admin>, request: Body<CheckRequest>) -> Answer<CheckResponse> {
     admin.check_permission(&request).await.map(Json)
+}
+
+/// Discard the cached answers of the authorization service
+///
+/// All nodes ask the service about the subscriptions of the selected connections again, and remove the denied ones. Without a
+/// parameter, every connection is selected. The subscriptions of an offline session are checked when it resumes.
+#[utoipa::path(
+    tag = "Clients",
+    params(CacheQuery),
+    responses(
+        (status = 200, description = "It is done on all serving nodes.", body = Reauthorized),
+        (status = 409, description = "No authorization service is configured."),
+        (status = 503, description = "A node or the service did not answer. Repeat the request.")
+    )
+)]
+#[delete("/api/v1/access/cache")]
+async fn clear_authorization_cache(admin: Data<Admin>, query: Params<CacheQuery>) -> Answer<Reauthorized> {
+    let CacheQuery { username, client_id, clientid, mount_point } = query.0;
+    let client_id = client_id.or(clientid);
+    for (name, value) in [("username", &username), ("clientId", &client_id), ("mountPoint", &mount_point)] {
+        if value.as_deref() == Some("") {
+            return Err(ApiError::invalid_query(name, "it is empty; leave it out to select every client"));
+        }
+    }
+    admin.reauthorize(Selector { user_name: username, client_id, mount_point }).await.map(Json)
 }
 
 /// List and search the subscriptions of all clients

@@ -11,6 +11,7 @@ mod clients;
 mod cluster;
 mod connectors;
 mod management;
+mod oidc;
 mod paging;
 mod queues;
 mod retained;
@@ -42,6 +43,7 @@ use module;
 pub(super) fn modules() -> Vec<Module> {
     vec![
         auth::routes(),
+        oidc::routes(),
         clients::routes(),
         abandoned::routes(),
         queues::routes(),

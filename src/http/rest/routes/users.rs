@@ -84,7 +84,7 @@ async fn get_user(admin: Data<Admin>, name: Path<String>) -> Answer<User> {
 
 /// Add or change a user
 ///
-/// Its connections are closed if it is disabled, gets another password, or may no longer use their client ids.
+/// Its connections are closed if it is disabled, gets another password or other attributes, or may no longer use their client ids.
 #[utoipa::path(
     tag = "Users",
     request_body = UserRequest,
@@ -93,7 +93,11 @@ async fn get_user(admin: Data<Admin>, name: Path<String>) -> Answer<User> {
 #[put("/api/v1/access/users/{name}")]
 async fn put_user(admin: Data<Admin>, caller: Caller, name: Path<String>, user: Body<UserRequest>) -> Answer<User> {
     let sets_password = user.password.is_some() || user.password_hash.is_some();
-    caller.note(serde_json::json!({ "setsPassword": sets_password, "enabled": user.enabled, "roles": user.roles, "clientIds": user.client_ids }).to_string());
+    let mut note = serde_json::json!({ "setsPassword": sets_password, "enabled": user.enabled, "roles": user.roles, "clientIds": user.client_ids });
+    if let Some(attributes) = &user.attributes {
+        note["attributes"] = serde_json::json!(attributes);
+    }
+    caller.note(note.to_string());
     admin.put_user(&name, user.0).await.map(Json)
 }
 

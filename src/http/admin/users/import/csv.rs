@@ -6,7 +6,7 @@ use csv::{ReaderBuilder, StringRecord};
 use troupemq_session::auth::built_in::hashes;
 
 use super::file::{Contents, HEAD_LINES, Problems, Row, WARNINGS_MAX};
-use crate::admin::users::user::{Change, Secret};
+use crate::admin::users::user::{ATTRIBUTES_MAX, Change, Secret, check_attribute_name};
 
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The header is searched for within this many bytes.
@@ -21,6 +21,8 @@ const ENABLED: &[&str] = &["enabled", "active", "isenabled", "isactive"];
 const DISABLED: &[&str] = &["disabled", "inactive", "blocked", "locked", "isdisabled", "isinactive", "isblocked", "islocked"];
 const CLIENT_IDS: &[&str] = &["clientids"];
 const COLUMNS: [&[&str]; 7] = [NAME, PASSWORD, HASH, ROLES, ENABLED, DISABLED, CLIENT_IDS];
+/// The title of an attribute's column is this and the attribute's name.
+const ATTRIBUTE: &str = "attr.";
 
 /// A column that is not read, because it may describe something else than the login.
 const STATUS: &[&str] = &["status", "state"];
@@ -64,6 +66,8 @@ struct Header {
     cells: StringRecord,
     /// The position of each of `COLUMNS`.
     positions: Positions,
+    /// The position and name of each attribute.
+    attributes: Vec<(usize, String)>,
 }
 
 type Positions = [Option<usize>; COLUMNS.len()];
@@ -103,15 +107,23 @@ fn positions(cells: &StringRecord) -> Positions {
     COLUMNS.map(|names| names.iter().find_map(|name| titles.iter().position(|title| title == name)))
 }
 
+fn attribute_columns(cells: &StringRecord) -> Vec<(usize, String)> {
+    let column = |(at, cell): (usize, &str)| {
+        let (start, name) = cell.trim().split_at_checked(ATTRIBUTE.len())?;
+        start.eq_ignore_ascii_case(ATTRIBUTE).then(|| (at, name.to_owned()))
+    };
+    cells.iter().enumerate().filter_map(column).collect()
+}
+
 /// The first row with the most known titles, of which one is the user name.
 fn find_header(text: &str) -> Option<Header> {
     let head = &text[..text.floor_char_boundary(HEAD_BYTES)];
     let candidate = |delimiter: u8, (line, cells, _): Located<'_>| {
         let positions = positions(&cells);
-        positions[0].map(|_| Header { delimiter, line, cells, positions })
+        positions[0].map(|_| Header { delimiter, line, attributes: attribute_columns(&cells), cells, positions })
     };
     let of = |delimiter: u8| records(head, delimiter).take(HEAD_LINES).filter_map(move |record| candidate(delimiter, record));
-    let known = |header: &Header| header.positions.iter().flatten().count();
+    let known = |header: &Header| header.used_positions().count();
     // A row of data may look like a header with one title, such as that of the user `user`.
     let candidates = DELIMITERS.into_iter().flat_map(of).filter(|header| known(header) > 1 || header.line == 1);
     candidates.min_by_key(|header| (known(header) < 2, header.line, std::cmp::Reverse(known(header))))
@@ -127,6 +139,10 @@ pub(super) fn read(
 ) -> Option<Contents> {
     let header = find_header(text)?;
     let mut contents = Contents::default();
+    if let Err(why) = header.check_attributes() {
+        problems.add(header.line, why);
+        return Some(contents);
+    }
     header.report_ignored_columns(&mut contents.warnings, problems);
     header.report_users_above(text, &mut contents.warnings);
     // Dashes underline the header in Markdown and in the output of database shells.
@@ -159,7 +175,41 @@ pub(super) fn read(
 
 impl Header {
     fn has(&self, position: usize) -> bool {
-        self.positions.contains(&Some(position))
+        self.used_positions().any(|used| used == position)
+    }
+
+    fn used_positions(&self) -> impl Iterator<Item = usize> {
+        self.positions.iter().flatten().copied().chain(self.attributes.iter().map(|(at, _)| *at))
+    }
+
+    fn check_attributes(&self) -> Result<(), String> {
+        if self.attributes.len() > ATTRIBUTES_MAX {
+            return Err(format!("a user can have at most {ATTRIBUTES_MAX} attributes"));
+        }
+        let mut seen = HashSet::new();
+        for (at, name) in &self.attributes {
+            check_attribute_name(name)?;
+            if !seen.insert(name) {
+                return Err(format!("column {} repeats the attribute {name}; remove one of them", at + 1));
+            }
+        }
+        Ok(())
+    }
+
+    /// An empty cell sets nothing, because an empty attribute would give its user the topics of all tenants.
+    fn attributes_of(&self, cells: &StringRecord) -> Result<Vec<(String, String)>, String> {
+        let mut attributes = Vec::new();
+        for (at, name) in &self.attributes {
+            let value = self.value("attribute", cells.get(*at).unwrap_or_default().trim())?;
+            if value.is_empty() {
+                continue;
+            }
+            if is_placeholder(value) {
+                return Err(format!("the attribute {name} stands for a missing value; enter it, or leave the cell empty"));
+            }
+            attributes.push((name.clone(), value.to_owned()));
+        }
+        Ok(attributes)
     }
 
     /// The position of one of `COLUMNS`.
@@ -214,7 +264,7 @@ impl Header {
     /// Whether the cell after the password is filled, and takes any text. It may be the rest of a password with a delimiter.
     fn may_continue_password(&self, cells: &StringRecord) -> bool {
         self.position(PASSWORD).map(|at| at + 1).is_some_and(|next| {
-            (!self.has(next) || self.position(CLIENT_IDS) == Some(next))
+            (!self.positions.contains(&Some(next)) || self.position(CLIENT_IDS) == Some(next))
                 && cells.get(next).is_some_and(|cell| !cell.trim().is_empty())
         })
     }
@@ -253,7 +303,7 @@ impl Header {
                 "the row has more cells than the header; put a value that contains {delimiter:?} in quotation marks"
             ));
         }
-        if cells.len() < self.positions.iter().flatten().max().map_or(0, |last| last + 1) {
+        if cells.len() < self.used_positions().max().map_or(0, |last| last + 1) {
             return Err(format!("the row has only {} of the header's {} cells", cells.len(), self.cells.len()));
         }
         Ok(())
@@ -263,10 +313,11 @@ impl Header {
         if self.position(ENABLED).or(self.position(DISABLED)).is_none() && self.has_disabled_status(cells) {
             return Err("the status says that the user is disabled; give that column the title enabled, or remove it".to_owned());
         }
-        let cells = self.positions.map(|position| cells.get(position?));
-        if !is_unicode && cells.iter().flatten().any(|cell| !cell.is_ascii()) {
+        if !is_unicode && self.used_positions().filter_map(|at| cells.get(at)).any(|cell| !cell.is_ascii()) {
             return Err("the text is not UTF-8; save the file as CSV UTF-8".to_owned());
         }
+        let attributes = self.attributes_of(cells)?;
+        let cells = self.positions.map(|position| cells.get(position?));
         let [name, password, hash, roles, enabled, disabled, client_ids] = cells;
         let name = self.value("user name", name.unwrap_or_default().trim())?;
         let is_number = |cell: &&str| cell.trim().bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte));
@@ -301,6 +352,8 @@ impl Header {
             roles,
             is_enabled: enabled.into_iter().chain(disabled).min(),
             client_ids: client_ids.map(|list| split_list(list).map(str::to_owned).collect()),
+            attributes,
+            removes_other_attributes: false,
         };
         Ok((name.to_owned(), change))
     }

@@ -121,3 +121,19 @@ fn what_is_not_imported_is_named_without_a_password() {
     assert_eq!(warnings("user,secret\nb,other\n"), ["column 2 is ignored"]);
     assert!(warnings("Devices,\nusername,password\nv,pw\n").is_empty());
 }
+
+#[test]
+fn a_column_sets_an_attribute_unless_its_cell_is_empty() {
+    let contents = read_with("user;Attr.teamId\na;acme/\nb;\nc;=\"\"\n", &ImportOptions::default()).unwrap();
+    let attributes: Vec<_> = contents.rows.into_iter().map(|row| row.change.attributes).collect();
+    assert_eq!(attributes, [vec![("teamId".to_owned(), "acme/".to_owned())], vec![], vec![]]);
+    assert!(contents.warnings.is_empty());
+    for (text, why) in [
+        ("user,attr.a b\na,x\n", "line 1: the attribute name"),
+        ("user,attr.a,attr.a\na,x,y\n", "line 1: column 3 repeats"),
+        ("user,attr.a\na,NULL\n", "line 2: the attribute a stands for"),
+        ("user,password,attr.a\na,se,cret,\n", "line 2: the row has more cells"),
+    ] {
+        assert!(read(text).unwrap_err().contains(why), "{text}");
+    }
+}

@@ -6,7 +6,7 @@ import { checkCard, counterTiles, findingsCard, permissionsCard } from "../diagn
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, badge, card, choice, code, connectionBadge, dim, facts, field, heading, href, live, messageOf, notice, time } from "../widgets.js";
+import { action, badge, card, choice, code, connectionBadge, dim, facts, field, heading, href, live, messageOf, mountPointLink, notice, time } from "../widgets.js";
 
 /** @import { Client, ClientEvent, Diagnosis, List, Message, Subscription } from "../model.js" */
 
@@ -49,13 +49,13 @@ export default function client(context) {
     then,
   });
 
-  const subscribe = () => action(context, {
+  const subscribe = (/** @type {Client} */ { mountPoint }) => action(context, {
     label: "Subscribe",
     title: ["Add a subscription to ", code(id)],
     harmless: true,
     body: () => [
       h("p", {}, "The client gets the messages that are published from now on. It needs the permission for the filter."),
-      field("Topic filter", "topicFilter", { required: true }),
+      field("Topic filter", "topicFilter", { required: true, value: mountPoint }),
       choice("QoS", "qos", [["0", "0"], ["1", "1"], ["2", "2"]], "1"),
     ],
     run: ({ topicFilter, qos }) => api.send("POST", `${path}/subscriptions`, { body: { topicFilter, qos: Number(qos) } }).then(() => `Subscribed to ${topicFilter}.`),
@@ -91,7 +91,7 @@ export default function client(context) {
     patch(
       lower,
       counterTiles(diagnosis),
-      card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN), context.operator && unsubscribe), part, subscribe()),
+      card("Subscriptions", subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN), context.operator && unsubscribe), part, subscribe(client)),
       permissionsCard(diagnosis),
       history,
       queueCard(context, { page: "client", path: `${path}/queue`, owner: id, length: client.messageQueueSize, list: queue, ifEmpty, then }),
@@ -102,7 +102,7 @@ export default function client(context) {
 }
 
 /** @param {Client} client */
-function details({ connected, connection, lastConnection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions, holdingPublishers }) {
+function details({ connected, connection, lastConnection, connectedAt, sessionExpiryInterval, messageQueueSize, willPresent, restrictions, holdingPublishers, mountPoint, clientId }) {
   const latest = connection ?? lastConnection;
   const tls = connection?.tlsInformation;
   const certificate = tls?.certificateInformation;
@@ -110,6 +110,8 @@ function details({ connected, connection, lastConnection, connectedAt, sessionEx
   const expiry = sessionExpiryInterval === 0 ? "On disconnect" : `${seconds(sessionExpiryInterval)} after disconnect`;
   return facts([
     ["State", connectionBadge(connected)],
+    mountPoint != null && ["Mount point", mountPointLink(mountPoint)],
+    clientId != null && ["Own client id", code(clientId)],
     lastConnection?.disconnectedAt != null && ["Offline since", time(lastConnection.disconnectedAt)],
     ["Node", connection?.connectedNodeId],
     lastConnection ? ["Last connected at", time(lastConnection.connectedAt)] : ["Connected at", connectedAt && time(connectedAt)],

@@ -6,7 +6,7 @@ import { findingBadge } from "../diagnosis.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { card, choice, clientLink, code, connectionBadge, dim, field, form, heading, href, live, meter, pager, size, time } from "../widgets.js";
+import { card, choice, clientLink, code, connectionBadge, dim, field, form, heading, href, live, meter, mountPointLink, pager, size, time } from "../widgets.js";
 
 /** @import { ClientItem, List, Queue } from "../model.js" */
 
@@ -16,6 +16,7 @@ const FIELDS = [
   ["Address or network", "address"],
   ["Subscribed to topic", "topic"],
   ["Node", "node"],
+  ["Mount point", "mountPoint"],
 ];
 
 /** @param {import("../widgets.js").Context} context */
@@ -49,7 +50,8 @@ export default function clients(context) {
  */
 export function clientTable(clients, none, query) {
   return table(clients, (client) => client.id, [
-    ["Client id", (client) => clientLink(client.id)],
+    ["Client id", (client) => clientLink(client.id, client.clientId)],
+    clients.some((client) => client.mountPoint) && ["Mount point", (client) => mountPointLink(client.mountPoint)],
     ["State", (client) => [connectionBadge(client.connected), (client.findings ?? []).map((kind) => [" ", findingBadge(kind)])]],
     ["Node", (client) => client.node ?? dim("–"), "minor"],
     ["User", (client) => code(client.username), "minor"],

@@ -47,6 +47,7 @@ export default function users(context) {
         ["Roles", (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–")), "minor"],
         ["Client ids", (user) => (user.clientIds ? code(user.clientIds.join(", ")) : dim("Any")), "minor"],
         ["Login", (user) => user.mechanisms.map((name) => (name === "PLAIN" ? "Password" : name)).join(", ").replace("256, SCRAM-SHA-512", "256/512") || "Certificate or token", "minor"],
+        ["Attributes", (user) => code(attributeLines(user).join(", ") || null), "minor"],
         context.operator && ["Actions", (user) => [editAction(context, user, ids, then, show), stateAction(context, user, then), deleteAction(context, user, then)], "actions"],
       ], none, { name: "users", path: "access/users", query: { search } }),
       pager("users", context.query, list.next),
@@ -88,6 +89,7 @@ function importNotice(last) {
 function editAction(context, user, ids, then, show) {
   const offered = [...new Set([...ids, ...(user?.roles ?? [])])];
   const shownIds = (user?.clientIds ?? []).join("\n");
+  const shownAttributes = attributeLines(user).join("\n");
   const box = (/** @type {string} */ id) => field(format.visible(id), "role", { type: "checkbox", value: id, checked: user ? user.roles.includes(id) : ids.length === 1 });
   return action(context, {
     label: user ? "Change" : "Add user",
@@ -99,14 +101,17 @@ function editAction(context, user, ids, then, show) {
       h("fieldset", {}, h("legend", {}, "Roles"), offered.map(box), offered.length === 0 && dim("There are none yet. Without a role, a user can connect, but not publish or subscribe.")),
       h("label", {}, "Client ids (optional; one per line)", h("textarea", { name: "clientIds", rows: 3, autocapitalize: "none", spellcheck: "false" }, shownIds)),
       h("p", {}, dim("With an empty list, the user may use any client id. ", code("${{username}}"), " stands for its name, and a final ", code("*"), " for any text.")),
+      h("label", {}, "Attributes (optional; one per line)", h("textarea", { name: "attributes", rows: 2, placeholder: "team=acme", autocapitalize: "none", spellcheck: "false" }, shownAttributes)),
+      h("p", {}, dim("A mount point uses them as ", code("${{attr.team}}"), ". A change closes the user's connections.")),
     ],
-    run: async ({ name = user?.name ?? "", password, generated, clientIds: typedIds }, data) => {
+    run: async ({ name = user?.name ?? "", password, generated, clientIds: typedIds, attributes: typedAttributes }, data) => {
       const path = api.path`access/users/${name}`;
       if (!user && (await api.find(path))) throw new Error("This user exists. Change it in the list.");
       const lines = typedIds.split(/\r?\n/);
       // An unchanged list is not sent, so that it cannot undo another operator's change.
       const clientIds = lines.join("\n") === shownIds ? undefined : lines.filter((line) => line.trim());
-      await api.send("PUT", path, { body: { password: password || undefined, roles: data.getAll("role"), clientIds } });
+      const attributes = typedAttributes.replaceAll("\r", "") === shownAttributes ? undefined : parseAttributes(typedAttributes);
+      await api.send("PUT", path, { body: { password: password || undefined, roles: data.getAll("role"), clientIds, attributes } });
       const isGenerated = password !== "" && password === generated;
       if (isGenerated || (!user && password)) {
         await show({ username: name, password: isGenerated ? password : undefined, roles: data.getAll("role").map(String), clientIds: clientIds ?? user?.clientIds ?? [] });
@@ -115,6 +120,25 @@ function editAction(context, user, ids, then, show) {
     },
     then,
   });
+}
+
+/** @param {User | null} user */
+function attributeLines(user) {
+  return Object.entries(user?.attributes ?? {}).map(([name, value]) => `${name}=${value}`);
+}
+
+/** @param {string} text */
+function parseAttributes(text) {
+  /** @type {Map<string, string>} */
+  const attributes = new Map();
+  for (const line of text.split(/\r?\n/).filter((line) => line.trim())) {
+    const at = line.indexOf("=");
+    if (at < 0) throw new Error("Write each attribute as name=value, such as team=acme.");
+    const name = line.slice(0, at).trim();
+    if (attributes.has(name)) throw new Error(`The attribute ${name} is given twice. Remove one of them.`);
+    attributes.set(name, line.slice(at + 1).trim());
+  }
+  return Object.fromEntries(attributes);
 }
 
 /** @param {string} label */
