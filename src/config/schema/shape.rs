@@ -80,7 +80,9 @@ fn group<'a>(element: &'a Element, path: &str, schema: &'a Schema, report: &Repo
 /// must not invalidate a file that loaded before.
 fn unknown(element: &Element, parent: &str, parent_enabled: bool, schema: &Schema, report: &Report) {
     let path: String = path::join(parent, &element.shown_name()).chars().take(UNKNOWN_PATH_LEN_MAX).collect();
-    if let Some(home) = only_parent(schema, schema.builtin_rules(), &element.name) {
+    // `<oidc>` shares names with `<jwt>` and with custom sections, and must not change how those are treated.
+    let builtin = schema.builtin_rules().iter().filter(|rule| !rule.path.starts_with("rest-api/auth/oidc/"));
+    if let Some(home) = only_parent(schema, builtin, &element.name) {
         return report.error(element.line, &path, format!("misplaced element; move it into <{home}>"));
     }
     if let Some(advice) = lost_protection(element, parent, schema).filter(|_| parent_enabled) {
@@ -152,8 +154,8 @@ fn is_disabled(element: &Element) -> bool {
 }
 
 /// Returns the parent of the element `name`, if exactly one rule has that name.
-fn only_parent<'a>(schema: &Schema, rules: &'a [Rule], name: &str) -> Option<&'a str> {
-    let mut parents = rules.iter().filter(|rule| path::name(&rule.path) == name).map(|rule| path::parent(&rule.path));
+fn only_parent<'a>(schema: &Schema, rules: impl IntoIterator<Item = &'a Rule>, name: &str) -> Option<&'a str> {
+    let mut parents = rules.into_iter().filter(|rule| path::name(&rule.path) == name).map(|rule| path::parent(&rule.path));
     match (parents.next()?, parents.next()) {
         ("", None) => Some(schema.root()),
         (parent, None) => Some(parent),
