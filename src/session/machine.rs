@@ -701,11 +701,18 @@ impl Machine {
 
     /// Processes the backlog until an input has to wait again.
     fn drain_backlog(&mut self, now: Now, out: &mut Vec<Effect>) {
+        if !self.backlog.is_empty() {
+            self.drain_backlog_besides(0, now, out);
+        }
+    }
+
+    /// `held` is as in [`Self::wants_input_besides`].
+    fn drain_backlog_besides(&mut self, held: usize, now: Now, out: &mut Vec<Effect>) {
         while let Some(next) = self.backlog.front() {
             let State::Connected(connected) = &mut self.state else { return self.backlog.clear() };
             if let Input::Packet(packet, is_bridged) = next {
                 // These packets were read ahead, when the connection still had capacity.
-                let is_full = connected.access.get().is_some() && !next.ends_connection() && !connected.has_capacity(0);
+                let is_full = connected.access.get().is_some() && !next.ends_connection() && !connected.has_capacity(held);
                 if is_full || connected.waits_for_subscriptions(packet) {
                     return;
                 }

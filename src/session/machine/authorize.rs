@@ -62,6 +62,19 @@ impl Machine {
         }
     }
 
+    /// Processes a further batch of the packets that were read ahead, if `held` of the pending publishes wait in
+    /// the caller. Returns true if it processed any. See [`Self::wants_input_besides`].
+    pub fn continue_besides(&mut self, held: usize, now: Now, out: &mut Vec<Effect>) -> bool {
+        let State::Connected(connected) = &self.state else { return false };
+        let before = self.backlog.len();
+        self.drain_backlog_besides(held.min(connected.inbound.awaited_len()), now, out);
+        let has_advanced = self.backlog.len() < before;
+        if has_advanced {
+            self.restart_keep_alive(now);
+        }
+        has_advanced
+    }
+
     /// Lets a DISCONNECT or the end of the stream pass the packets that wait for the service. Those are then
     /// discarded without an acknowledgement.
     pub fn stop_asking(&mut self, now: Now, out: &mut Vec<Effect>) {

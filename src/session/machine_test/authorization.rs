@@ -179,6 +179,8 @@ fn a_waiting_client_keeps_receiving_and_is_read_up_to_a_limit() {
     assert!((1000..2048).contains(&read), "{read}");
     assert_eq!(answer(&mut rig, "t", Allow).len(), 256, "the limit of pending requests");
     assert_eq!(briefs(&rig.published(1, ReasonCode::Success)), ["PUBACK 1 00", "publish t as 257"]);
+    let batch = rig.run(|machine, now, out| assert!(machine.continue_besides(10_000, now, out)));
+    assert_eq!(batch.len(), 256, "messages that the caller holds do not count");
 }
 
 #[test]
