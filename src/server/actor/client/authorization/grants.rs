@@ -12,6 +12,7 @@ use crate::actor::auth::authorizer::{Question, ServiceAnswer};
 use crate::actor::client::Client;
 use crate::mqtt::{SubscriptionFilter, topic_filter};
 use crate::replica::session::Session;
+use crate::session::Subscription;
 use crate::session::authorization::Decision;
 
 /// The filters of ended subscriptions are removed after at least this many bytes of new ones.
@@ -129,8 +130,22 @@ impl Client {
         }
     }
 
-    /// Keeps the grants in proportion to the session's subscriptions. Call it for each SUBSCRIBE.
-    pub(in crate::actor::client) fn prune_grants(&mut self) {
+    /// Call it for each SUBSCRIBE that the machine has allowed. Its answers may be cached for longer than their grants were kept.
+    pub(in crate::actor::client) fn grant_subscribed(&mut self, subscriptions: &[Subscription]) {
+        self.prune_grants();
+        let Some(authorization) = self.extras.existing().and_then(|it| it.authorization.0.as_deref_mut()) else { return };
+        for Subscription { filter, options, .. } in subscriptions {
+            if !authorization.grants.contains(&filter.filter) {
+                // Assume the narrower answer, if it explains the decision.
+                let question = self.principal.question_about_subscription(filter, options.qos);
+                let is_own = question.is_some_and(|it| self.principal.decide(&it, ServiceAnswer::Ignore) == Decision::Allowed);
+                authorization.grants.insert(filter.filter.clone(), if is_own { ServiceAnswer::Ignore } else { ServiceAnswer::Allow });
+            }
+        }
+    }
+
+    /// Keeps the grants in proportion to the session's subscriptions.
+    fn prune_grants(&mut self) {
         let filters = |session: &Session| session.subscriptions.keys().map(|it| it.filter.clone()).collect();
         if self.authorization().is_some_and(|it| it.grants.needs_pruning())
             && let Some(stored) = self.read_session(filters)

@@ -14,7 +14,7 @@ static AT_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(5));
 impl Client {
     /// Stores the subscriptions, unless the session would then have too many.
     pub(in crate::actor::client) fn subscribe_within_limit(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
-        self.prune_grants();
+        self.grant_subscribed(&subscriptions);
         // Each filter that is not stored yet counts at least this much in `storing_bytes`.
         let pending_at_most = self.inbound.storing_bytes() / size_of::<SubscriptionRecord>();
         let (stored, _) = self.count_subscriptions(&[]);
