@@ -16,6 +16,7 @@ impl SharedSubscription {
         }
         self.finished += 1;
         self.prefetch.finished();
+        self.note_progress(&seqs);
         // The shard removes entries fastest from the head of the queue.
         seqs.sort();
         let are_of_members = self.dispatcher.done_together(&seqs);

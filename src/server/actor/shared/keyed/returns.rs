@@ -46,6 +46,7 @@ impl SharedSubscription {
         if !received.is_empty() {
             self.finished += 1;
             self.prefetch.finished();
+            self.note_progress(&received);
         }
         for seq in received {
             self.moving.remove(&seq);

@@ -72,6 +72,18 @@ impl SharedSubscription {
         })
     }
 
+    /// Ends the stalls of the members that have finished these entries. A member with one long job does not hang.
+    pub(in crate::actor::shared) fn note_progress(&mut self, seqs: &[u64]) {
+        let Some(keyed) = self.keyed.as_mut().filter(|keyed| !keyed.stalls.members.is_empty()) else { return };
+        for seq in seqs {
+            if let Some(key) = self.dispatcher.holder(*seq) {
+                keyed.stalls.members.remove(&key);
+            } else if let Some(moving) = self.moving.get(seq) {
+                keyed.stalls.members.retain(|key, _| self.members.get(key).is_some_and(|it| it.route.client != moving.client));
+            }
+        }
+    }
+
     pub(super) fn trim_if_grown(&mut self) {
         let is_reached = |(entries, bytes)| self.dispatcher.waiting() > entries || self.dispatcher.waiting_bytes() > bytes;
         if self.keyed.as_ref().and_then(|keyed| keyed.stalls.trim_at).is_some_and(is_reached) {
