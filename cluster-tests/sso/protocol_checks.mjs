@@ -184,6 +184,8 @@ async function wrongCodesAreThrottled() {
 async function aNewKeyWorksAtOnce() {
   const old = bearer(provider.token());
   provider.rotateKey();
+  assert.equal(await caller(bearer(provider.token())), "olga operator");
+  provider.rotateKey(provider.key.kid);
   assert.equal(await caller(await logIn("vera")), "vera viewer");
   const before = provider.requests["/jwks"];
   await Promise.all(Array.from({ length: 10 }, () => refused(session(old), 401, /key of the token is unknown/)));

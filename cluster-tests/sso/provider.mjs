@@ -45,8 +45,8 @@ export class TestProvider {
   }
 
   /** Replaces the signing key, and withdraws the old one. */
-  rotateKey() {
-    this.key = { ...generateKeyPairSync("rsa", { modulusLength: 2048 }), kid: randomUUID() };
+  rotateKey(kid = randomUUID()) {
+    this.key = { ...generateKeyPairSync("rsa", { modulusLength: 2048 }), kid };
     const provider = new Provider(setup.issuer, this.#configuration());
     provider.use(async (context, next) => {
       this.requests[context.path] = (this.requests[context.path] ?? 0) + 1;

@@ -13,9 +13,9 @@ use actix_web::{HttpRequest, ResponseError};
 use futures_util::future::LocalBoxFuture;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
-use troupemq_config::jwt::{JwtSettings, Key};
+use troupemq_config::jwt::Key;
 use troupemq_config::settings::{OidcSettings, Secret};
-use troupemq_session::auth::jwt::bearer::{self, Verified};
+use troupemq_session::auth::jwt::bearer::{self, Invalid, Verified};
 use url::Url;
 
 pub(super) use identity::Identity;
@@ -75,10 +75,12 @@ impl Oidc {
         Self { settings: settings.clone(), fingerprint: fingerprint(settings), provider }
     }
 
-    async fn verify(&self, token: &str, conditions: &JwtSettings) -> Result<Verified, ApiError> {
-        let verify = || bearer::verify(token, &self.provider.keys(), conditions, Timestamp::now().0);
+    /// After an error that `needs_refresh`, it fetches the keys and verifies once more.
+    async fn verify(&self, token: &str, audiences: Vec<String>, needs_refresh: fn(Invalid) -> bool) -> Result<Verified, ApiError> {
+        let conditions = self.settings.token_settings(audiences);
+        let verify = || bearer::verify(token, &self.provider.keys(), &conditions, Timestamp::now().0);
         let (is_current, result) = match verify() {
-            Err(invalid) if invalid.is_key_unknown => (self.provider.refresh().await, verify()),
+            Err(invalid) if needs_refresh(invalid) => (self.provider.refresh().await, verify()),
             result => (true, result),
         };
         result.map_err(|invalid| {
@@ -87,7 +89,7 @@ impl Oidc {
     }
 
     async fn credential(&self, token: &str) -> Result<Credential, Failure> {
-        let verified = self.verify(token, &self.settings.token_settings(self.settings.audiences.clone())).await?;
+        let verified = self.verify(token, self.settings.audiences.clone(), |invalid| invalid.is_key_unknown).await?;
         Ok(Credential::Signed {
             identity: Identity::from_claims(&verified.claims, &self.settings)?,
             expires_at_ms: verified.expires_at_ms.unwrap_or(0),
