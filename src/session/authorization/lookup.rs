@@ -6,8 +6,8 @@ use super::cache::{Cache, ENTRIES_MAX};
 use super::{Key, Question, ServiceAnswer};
 
 /// After a request has taken this long to fail, the other filters of its SUBSCRIBE are not asked about.
-/// Each could take another timeout.
-const SLOW_FAILURE_MS: u64 = 1000;
+/// Each could take another timeout. After two such failures in a row, that holds for all packets that wait.
+const SLOW_FAILURE_MS: u64 = 500;
 
 #[derive(Debug, Default)]
 pub(crate) struct Lookup {
@@ -19,7 +19,10 @@ pub(crate) struct Lookup {
     awaited: Option<u64>,
     /// The answers for the next packet: one for a PUBLISH, and one for each filter of a SUBSCRIBE.
     answers: Vec<ServiceAnswer>,
+    /// Whether the last awaited request failed slowly.
     had_slow_failure: bool,
+    /// The number of packets, from the next one on, that get only cached answers after such a failure.
+    unasked: usize,
     /// Each question that got no answer, with the number of packets that have waited since before that.
     /// Those packets share the failure, as if their requests had been merged.
     failures: Vec<(Question, usize)>,
@@ -59,7 +62,7 @@ impl Lookup {
 
     /// Makes the next packet wait for an answer, unless it shares an earlier failure.
     pub(crate) fn ask(&mut self, key: Key<'_>, now_ms: u64) {
-        if self.had_slow_failure || self.failures.iter().any(|(question, _)| question.key() == key) {
+        if self.unasked > 0 || self.failures.iter().any(|(question, _)| question.key() == key) {
             self.answers.push(ServiceAnswer::Unavailable);
         } else {
             self.awaited = Some(self.request(key, now_ms));
@@ -88,14 +91,16 @@ impl Lookup {
         let was_awaited = self.awaited.take_if(|awaited| *awaited == id).is_some();
         if was_awaited {
             self.answers.push(answer);
+            let is_slow_failure = answer == ServiceAnswer::Unavailable && now_ms.saturating_sub(asked_at_ms) >= SLOW_FAILURE_MS;
+            if is_slow_failure {
+                self.unasked = if self.had_slow_failure { waiting } else { 1 };
+            }
+            self.had_slow_failure = is_slow_failure;
         }
         if answer != ServiceAnswer::Unavailable {
             self.cache.insert(question, answer, now_ms, ttl_ms);
-        } else if was_awaited {
-            self.had_slow_failure = now_ms.saturating_sub(asked_at_ms) >= SLOW_FAILURE_MS;
-            if self.failures.len() < ENTRIES_MAX {
-                self.failures.push((question, waiting));
-            }
+        } else if was_awaited && self.failures.len() < ENTRIES_MAX {
+            self.failures.push((question, waiting));
         }
     }
 
@@ -103,7 +108,7 @@ impl Lookup {
     pub(crate) fn finish_packet(&mut self) {
         self.answers.clear();
         self.answers.shrink_to(ENTRIES_MAX);
-        self.had_slow_failure = false;
+        self.unasked = self.unasked.saturating_sub(1);
         self.failures.retain_mut(|(_, waiting)| {
             *waiting = waiting.saturating_sub(1);
             *waiting > 0

@@ -121,6 +121,20 @@ fn only_equal_messages_that_already_wait_share_a_failure() {
 }
 
 #[test]
+fn no_packet_waits_for_more_than_two_timeouts() {
+    let mut rig = client(V5);
+    assert!(asks(&mut rig, "cached"));
+    for topic in ["a", "b", "c", "cached", "d"] {
+        rig.publish(publish(topic, Q0, 0));
+    }
+    for (topic, expected) in [("a", &[][..]), ("b", &["publish cached as 2"])] {
+        rig.advance(5000);
+        assert_eq!(answer(&mut rig, topic, Unavailable), expected);
+    }
+    assert!(rig.machine.next_timeout().is_some() && asks(&mut rig, "d"));
+}
+
+#[test]
 fn each_filter_gets_its_own_answer_until_a_request_times_out() {
     let mut rig = Rig::with_principal(connect(V5), tenant("x/").asking_service(0));
     rig.subscribe(&["$share/g/a", "$SYS/#", "b", "c", "d", "e", "f"].map(|filter| (filter, Q1)));
