@@ -10,6 +10,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
 use crate::rest::api::{self, Api, OPERATOR_TOKEN, VIEWER_TOKEN};
 
 const FILTERS: &[&str] = &["allow/kept", "allow/secret", "$share/pool/allow/jobs"];
@@ -61,7 +62,12 @@ async fn a_permission_is_withdrawn_from_clients_that_are_offline_or_on_other_nod
     }
 
     trio.nodes[2].kill();
-    api::refused(api.delete("access/cache?username=ann").await, 503, "node3");
+    wait::until_async("the cluster no longer counts on the killed node", SOON, async || {
+        let (status, body) = api.delete("access/cache?username=ann").await;
+        assert!(status == 200 && body["connections"] == 1 || status == 503, "{status} {body}");
+        (status == 200).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
