@@ -20,7 +20,9 @@ async fn requests_have_the_default_members_and_the_configured_headers_and_fields
                 <field><name>clientId</name><value>${{clientid}}</value></field>";
     let authorize = "<field><name>path</name><value>${{attr.team}}:${{topic}}</value></field>\
                      <field><name>cn</name><value>${{cert_common_name}}</value></field>";
-    let mut node = Node::new(Config { more: backend.sections(http, authorize), ..Config::default() });
+    let with_line_breaks = "<security><utf8-validation><enabled>false</enabled></utf8-validation>";
+    let more = backend.sections(http, authorize).replace("<security>", with_line_breaks);
+    let mut node = Node::new(Config { more, ..Config::default() });
     node.env.push(("TOKEN".to_owned(), "s3cret".to_owned()));
     node.start();
     let mut watcher = watcher(&node).await;
