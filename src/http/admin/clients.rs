@@ -14,7 +14,7 @@ use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{ReasonCode, codec, topic_filter};
 use troupemq_server::actor::mailbox::transport::{CertificateDetails, ProxyDetails, TlsDetails};
 use troupemq_server::actor::worker::inspection;
-use troupemq_session::mount::{MountPoint, split_key};
+use troupemq_session::mount::{MountPoint, own_client_id};
 
 use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, Chunk, PAGE_BYTES_MAX, Scan};
@@ -119,7 +119,7 @@ fn is_mounted_at(session: &Session, wanted: &str) -> bool {
 }
 
 fn tenancy(id: &str, prefix: Option<&str>) -> Tenancy {
-    Tenancy { mount_point: prefix.map(str::to_owned), client_id: prefix.map(|_| split_key(id).1.to_owned()) }
+    Tenancy { mount_point: prefix.map(str::to_owned), client_id: prefix.map(|_| own_client_id(id, prefix).to_owned()) }
 }
 
 /// When an offline session lost its connection. A session from a backup or an older release has no such time, so
@@ -222,8 +222,8 @@ impl Admin {
 
     /// The mount point of a client's session. Without a session, its id may still name one.
     pub(super) fn mount_point(&self, id: &str) -> Option<MountPoint> {
-        let stored = self.cluster.read(self.node.shard_of(id), |state| MountPoint::new(state.session(id)?.mount_point()?));
-        stored.flatten().or_else(|| MountPoint::of_key(id))
+        let stored = self.cluster.read(self.node.shard_of(id), |state| Some(state.session(id)?.mount_point().and_then(MountPoint::new)));
+        stored.flatten().unwrap_or_else(|| MountPoint::of_key(id))
     }
 
     pub(crate) fn tenancy(&self, id: &str) -> Tenancy {

@@ -10,7 +10,7 @@ use troupemq_server::actor::context::bridged_topics::is_brokers_own;
 use troupemq_server::actor::worker::inspection;
 use troupemq_session::auth::{Principal, Request as Login};
 use troupemq_session::kubemq;
-use troupemq_session::mount::{MountPoint, split_key};
+use troupemq_session::mount::{MountPoint, own_client_id};
 
 use super::condition::{Condition, EmqxPrefix};
 use super::decision::Attempt;
@@ -55,12 +55,14 @@ fn mount_refusal(code: ReasonCode) -> &'static str {
 impl Admin {
     /// The permissions that a login would get now. `None` if only a login can tell.
     pub(in crate::admin) fn stored_principal(&self, id: &str, user: Option<&str>) -> Option<Principal> {
-        let login = Login { client_id: split_key(id).1.into(), ..Login::default() };
+        let mount_point = self.mount_point(id);
+        let prefix = mount_point.as_ref().map(MountPoint::prefix);
+        let login = Login { client_id: own_client_id(id, prefix).into(), ..Login::default() };
         let principal = match self.node.auth_service() {
             Some(service) => service.rbac()?.principal(&user?.into(), &login)?,
             None => Principal::anonymous(),
         };
-        Some(self.node.stored_principal(principal, self.mount_point(id).as_ref().map(MountPoint::prefix)))
+        Some(self.node.stored_principal(principal, prefix))
     }
 
     pub(crate) async fn check_permission(&self, request: &CheckRequest) -> Result<CheckResponse, ApiError> {
@@ -142,13 +144,15 @@ impl Admin {
     ) -> Result<CheckResponse, ApiError> {
         let id = request.client_id.as_str();
         let principal = self.stored_principal(id, user);
+        let mount_point = self.mount_point(id);
+        let prefix = mount_point.as_ref().map(MountPoint::prefix);
         let subject = Subject {
-            client_id: split_key(id).1.into(),
+            client_id: own_client_id(id, prefix).into(),
             user_name: user.map(Into::into),
             address: facts.and_then(|facts| facts.client_ip.clone()),
             common_name: facts.and_then(|facts| facts.tls.common_name()).map(Into::into),
             attributes: principal.as_ref().map(|it| it.attributes().clone()).unwrap_or_default(),
-            mount_point: self.mount_point(id).map(|it| it.prefix().into()),
+            mount_point: prefix.map(Into::into),
             ..Subject::default()
         };
         let mut response = self.decide(request, principal.as_ref(), Some(&subject)).await?;
