@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::AuthService;
 use crate::auth::{Principal, Request};
 use crate::mqtt::Message;
-use crate::session::mount::split_key;
+use crate::session::mount::own_client_id;
 use crate::signal::ConnectionFacts;
 
 /// The reloads of credential files that have not been applied to the offline sessions yet.
@@ -56,7 +56,7 @@ impl AuthService {
             return false;
         }
         let Some(rbac) = &self.rbac else { return true };
-        let request = Request { client_id: split_key(&facts.client_id).1.into(), ..Request::default() };
+        let request = Request { client_id: own_client_id(&facts.client_id, facts.mount_point()).into(), ..Request::default() };
         // A built-in user has no principal while it is disabled.
         let Some(principal) = rbac.principal(&user.into(), &request) else { return !is_built_in };
         let file_decides = rbac.settings().listener_names.is_none() && !rbac.settings().next_instead_of_fail;

@@ -87,7 +87,7 @@ impl ServerContext {
 
     /// Adds a mount point and the authorization service to what an authenticator has granted.
     pub(crate) fn scoped(&self, principal: Principal, mount_point: Option<MountPoint>) -> Principal {
-        let principal = principal.with_mount_point(mount_point);
+        let principal = principal.with_mount_point(mount_point).beside_tenants(!self.topic_access.mounted.is_empty());
         match self.authorizer() {
             Some(authorizer) => authorizer.apply_to(principal),
             None => principal,

@@ -77,6 +77,11 @@ impl Grants {
         self.by_start.get(literal_levels(filter)).is_some_and(|grants| grants.contains_key(filter))
     }
 
+    /// Whether any filter matches, whatever its answer was.
+    pub(super) fn matches(&self, topic: &str) -> bool {
+        self.allow(topic, || true)
+    }
+
     fn allow(&self, topic: &str, is_permitted: impl FnOnce() -> bool) -> bool {
         if self.last.borrow().as_ref().is_some_and(|filter| matches(filter, topic)) {
             return true;
@@ -145,7 +150,7 @@ impl Client {
     }
 
     /// Keeps the grants in proportion to the session's subscriptions.
-    fn prune_grants(&mut self) {
+    pub(super) fn prune_grants(&mut self) {
         let filters = |session: &Session| session.subscriptions.keys().map(|it| it.filter.clone()).collect();
         if self.authorization().is_some_and(|it| it.grants.needs_pruning())
             && let Some(stored) = self.read_session(filters)

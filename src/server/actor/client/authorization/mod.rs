@@ -86,6 +86,7 @@ impl Client {
             self.discard_answers();
             has_changed = true;
         }
+        has_changed |= self.continue_behind_held();
         has_changed |= self.drive_questions(ctx, cx);
         has_changed |= self.drive_review(ctx, cx);
         if has_changed {

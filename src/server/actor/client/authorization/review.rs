@@ -2,12 +2,15 @@
 //!
 //! A review runs before a session is resumed, after a withdrawal or a change of the client's own permissions, and before the first
 //! delivery for a subscription that the client did not make itself. Nothing is removed without an answer.
+//!
+//! A queued message may belong to a subscription that the client has ended [MQTT-3.10.4-3]. The service is then asked about its topic.
 
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
+use std::time::{Duration, Instant};
 
 use actix::Context;
-use ahash::AHashSet;
+use ahash::{AHashMap, AHashSet};
 use bytestring::ByteString;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -17,13 +20,19 @@ use crate::actor::auth::explain::{AUTHORIZATION_UNAVAILABLE, WILL_DENIED_BY_SERV
 use crate::actor::client::{Client, reauthorize};
 use crate::actor::findings::Kind;
 use crate::auth::{Principal, Refusal};
-use crate::mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_filter};
+use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
 use crate::replica::session::Session;
 use crate::session::authorization::Decision;
 use crate::session::{Registration, kubemq};
 
+use super::grants::Grants;
+
 /// The requests of one review that are in flight at once.
 const CONCURRENT_MAX: usize = 4;
+/// A review ends after a request that took this long to fail, because each further one may take a whole timeout.
+const SLOW_FAILURE: Duration = Duration::from_millis(250);
+/// Above this size the denied filters are forgotten, which only costs further requests.
+const DENIED_BYTES_MAX: usize = 64 * 1024;
 /// A client that has closed its connection after a longer wait for CONNACK has given up.
 const HALF_CLOSE_GRACE_MS: u64 = 250;
 
@@ -32,6 +41,10 @@ pub(super) struct Reviews {
     phase: Phase,
     /// Set if another review must run, with the withdrawals that wait for it.
     wanted: Option<Replies>,
+    /// The topics of delayed messages that no subscription matches. The send window bounds them.
+    topics: AHashMap<ByteString, QoS>,
+    /// The filters and topics that reviews have denied. Their messages are dropped without a further question.
+    denied: Grants,
     is_retry_scheduled: bool,
     delays_deliveries: bool,
     /// The result of the review at CONNECT, until the CONNECT is submitted.
@@ -54,6 +67,7 @@ struct Reviewed {
     position: usize,
     allowed: Vec<(ByteString, ServiceAnswer)>,
     denied: Vec<SubscriptionFilter>,
+    denied_topics: Vec<SubscriptionFilter>,
     unanswered: AHashSet<ByteString>,
     will: Option<Decision>,
 }
@@ -69,6 +83,15 @@ impl Reviews {
     pub(super) fn request_for(&mut self, replies: Replies) {
         self.wanted.get_or_insert_default().append(replies);
     }
+
+    fn note_denials(&mut self, reviewed: &Reviewed) {
+        if self.denied.position() > DENIED_BYTES_MAX {
+            self.denied = Grants::default();
+        }
+        for denied in reviewed.denied.iter().chain(&reviewed.denied_topics) {
+            self.denied.insert(denied.filter.clone(), ServiceAnswer::Deny);
+        }
+    }
 }
 
 impl Reviewer {
@@ -79,13 +102,15 @@ impl Reviewer {
         (self.principal.decide(&question, answer), answer)
     }
 
-    /// Stops at the first question without an answer, because each further one may take a whole timeout.
     async fn review(&self, subscriptions: &[(SubscriptionFilter, QoS)]) -> Reviewed {
         let mut reviewed = Reviewed { position: self.position, ..Reviewed::default() };
         let asked = subscriptions.iter().map(|(filter, qos)| self.ask(self.principal.question_about_subscription(filter, *qos)));
         let mut answers = stream::iter(asked).buffered(CONCURRENT_MAX);
+        let mut is_down = false;
         for (filter, _) in subscriptions {
-            let next = if reviewed.unanswered.is_empty() { answers.next().await } else { None };
+            let start = Instant::now();
+            let next = if is_down { None } else { answers.next().await };
+            is_down |= matches!(next, Some((Decision::Unavailable, _))) && start.elapsed() >= SLOW_FAILURE;
             match next {
                 Some((Decision::Allowed, answer)) => reviewed.allowed.push((filter.filter.clone(), answer)),
                 Some((Decision::Denied, _)) => reviewed.denied.push(filter.clone()),
@@ -133,6 +158,7 @@ impl Client {
             return self.refuse_with(&registration, refusal);
         }
         let Some(authorization) = self.authorization_mut() else { return };
+        authorization.reviews.note_denials(&reviewed);
         reviewed.allowed.into_iter().for_each(|(filter, answer)| authorization.grants.insert(filter, answer));
         authorization.reviews.denied_at_resume = Some(reviewed.denied);
         self.register(registration);
@@ -148,22 +174,31 @@ impl Client {
         self.reviews().map(|reviews| reviews.request_for(Replies::default())).is_some()
     }
 
-    /// Delays all deliveries until a review, and returns true, if the topic matches a subscription that the service has not been
-    /// asked about. An operator or a restore may have added it.
+    /// Delays all deliveries until a review, and returns true, if the service has not decided about this one. An operator or a
+    /// restore may have added its subscription, or the client may have ended it.
     #[cold]
-    pub(in crate::actor::client) fn delay_for_review(&mut self, topic: &str) -> bool {
-        if self.authorization().is_none() || self.principal.is_hidden(topic) {
-            return false;
-        }
+    pub(in crate::actor::client) fn delay_for_review(&mut self, delivery: &Delivery) -> bool {
+        let topic = &delivery.message.topic;
+        let Some(authorization) = self.authorization().filter(|_| !self.principal.is_hidden(topic)) else { return false };
+        let is_decided = authorization.grants.matches(topic) || authorization.reviews.denied.matches(topic);
+        let is_owed = delivery.qos != QoS::AtMostOnce && matches!(delivery.source, Source::Queue { .. } | Source::Local);
         let is_new = |it: &SubscriptionFilter| topic_filter::matches(&it.filter, topic) && !kubemq::is_marker(it) && !self.is_granted(&it.filter);
-        if !self.awaits_review() && self.read_session(|session| session.subscriptions.keys().any(is_new)) == Some(true) {
-            self.reviews().into_iter().for_each(|reviews| reviews.delays_deliveries = true);
-            self.outbound.begin_subscribing();
-            self.request_review();
-            // Deliveries are also sent after the step of the turn that starts a review.
-            self.waker.iter().for_each(|waker| waker.wake_by_ref());
+        if self.read_session(|session| session.subscriptions.keys().any(is_new)) == Some(true) {
+            if !self.awaits_review() {
+                self.request_review();
+            }
+        } else if is_decided || !is_owed {
+            return self.awaits_review();
+        } else if let Some(reviews) = self.reviews() {
+            // A copy, because a slice would keep the whole message in memory.
+            reviews.topics.insert(ByteString::from(&**topic), delivery.qos);
         }
-        self.awaits_review()
+        if self.reviews().is_some_and(|reviews| !std::mem::replace(&mut reviews.delays_deliveries, true)) {
+            self.outbound.begin_subscribing();
+        }
+        // Deliveries are also sent after the step of the turn that starts a review.
+        self.waker.iter().for_each(|waker| waker.wake_by_ref());
+        true
     }
 
     pub(in crate::actor::client) fn awaits_review(&self) -> bool {
@@ -185,6 +220,7 @@ impl Client {
                 reviews.phase = Phase::Queued;
                 self.defer(std::future::ready(()), |(), client, _| client.start_review());
             }
+            Phase::Idle if is_accepted && !reviews.topics.is_empty() => self.review_topics(),
             Phase::Idle | Phase::Queued => return false,
             Phase::Running(review, replies) => {
                 let Poll::Ready(reviewed) = review.poll_unpin(cx) else { return false };
@@ -203,7 +239,7 @@ impl Client {
         let (node, connection) = (Arc::clone(self.local.node()), self.connection);
         let review = async move {
             let mut reviewed = reviewer.review(&subscriptions).await;
-            if let Some(will) = will.filter(|_| reviewed.unanswered.is_empty()) {
+            if let Some(will) = will {
                 reviewed.will = Some(reviewer.ask(reviewer.principal.question_about_will(&will)).await.0);
             }
             if !reviewed.denied.is_empty() {
@@ -216,21 +252,36 @@ impl Client {
         }
     }
 
+    fn review_topics(&mut self) {
+        self.prune_grants();
+        let (Some(reviewer), Some(reviews)) = (self.reviewer(), self.reviews()) else { return };
+        let as_filter = |(filter, qos)| (SubscriptionFilter { share: None, filter }, qos);
+        let topics: Vec<_> = std::mem::take(&mut reviews.topics).into_iter().map(as_filter).collect();
+        let review = async move {
+            // The position 0 keeps all other grants.
+            let Reviewed { allowed, denied, unanswered, .. } = reviewer.review(&topics).await;
+            Some(Reviewed { position: 0, allowed, denied_topics: denied, unanswered, ..Reviewed::default() })
+        };
+        reviews.phase = Phase::Running(review.boxed_local(), Replies::default());
+    }
+
     fn finish_review(&mut self, reviewed: Option<Reviewed>, replies: Replies, ctx: &mut Context<Self>) {
         let (Some(reviewed), Some(authorization)) = (reviewed, self.authorization_mut()) else {
             self.unavailable();
             return replies.send(0, false);
         };
+        authorization.reviews.note_denials(&reviewed);
         authorization.grants.remove_before(reviewed.position, &reviewed.unanswered);
         reviewed.allowed.into_iter().for_each(|(filter, answer)| authorization.grants.insert(filter, answer));
         let is_complete = reviewed.unanswered.is_empty() && reviewed.will != Some(Decision::Unavailable);
-        if is_complete {
-            self.release_deliveries();
-        } else if !std::mem::replace(&mut authorization.reviews.is_retry_scheduled, true) {
+        if !is_complete && !std::mem::replace(&mut authorization.reviews.is_retry_scheduled, true) {
             Self::after(RETRY_INTERVAL, ctx, |client, _| {
                 client.reviews().into_iter().for_each(|reviews| reviews.is_retry_scheduled = false);
                 client.request_review();
             });
+        }
+        if reviewed.unanswered.iter().all(|filter| self.is_granted(filter)) {
+            self.release_deliveries();
         }
         if reviewed.will == Some(Decision::Denied) {
             // Only the end of a connection can discard a Will.
@@ -271,7 +322,7 @@ mod tests {
     use crate::session::mount::MountPoint;
 
     #[test]
-    fn a_review_asks_without_the_prefix_and_denies_nothing_after_a_failure() {
+    fn a_review_asks_without_the_prefix_and_continues_after_a_quick_failure() {
         let authorizer = Arc::new(Authorizer::new(Arc::new(ByTopic)));
         let principal = Arc::new(authorizer.apply_to(Principal::anonymous().with_mount_point(MountPoint::new("a/"))));
         let reviewer = Reviewer { authorizer, subject: Arc::default(), principal, position: 0 };
@@ -279,7 +330,7 @@ mod tests {
         let stored = stored.map(|text| (SubscriptionFilter::parse(&text.into()).unwrap(), QoS::AtLeastOnce));
         let reviewed = actix_rt::System::new().block_on(reviewer.review(&stored));
         assert_eq!(reviewed.allowed, [("a/allow".into(), ServiceAnswer::Allow)]);
-        assert_eq!(reviewed.denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["a/deny", "a/ignore", "b/allow"]);
-        assert_eq!(reviewed.unanswered, AHashSet::from_iter(["a/fail".into(), "a/deny/later".into()]));
+        assert_eq!(reviewed.denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["a/deny", "a/ignore", "b/allow", "a/deny/later"]);
+        assert_eq!(reviewed.unanswered, AHashSet::from_iter(["a/fail".into()]));
     }
 }

@@ -36,7 +36,7 @@ impl Client {
             }
         };
         *principal = Arc::new(node.scoped(Principal::clone(principal), mount_point));
-        if self.identity.is_none() && options.is_some() && self.refuse_if_banned(&principal.session_key(client_id)) {
+        if self.identity.is_none() && self.refuse_if_banned(&principal.session_key(client_id)) {
             return;
         }
         if self.may_become(principal) {

@@ -208,6 +208,12 @@ impl Client {
         !self.is_busy_storing() && self.machine.wants_input_besides(OWED_ACKS_MAX)
     }
 
+    /// Applies the limits of `wants_input` to packets that were read during a wait for the authorization service. Returns true
+    /// if the machine has handled any.
+    pub(in crate::actor::client) fn continue_behind_held(&mut self) -> bool {
+        self.holds_messages() && !self.holds_too_much() && self.machine.continue_besides(OWED_ACKS_MAX, self.now, &mut self.effects)
+    }
+
     pub(in crate::actor::client) fn holds_messages(&self) -> bool {
         self.extras.get().is_some_and(|extras| extras.inbound.held.is_some())
     }

@@ -19,7 +19,7 @@ impl Client {
     /// Returns a delivery from a queue, unless the client may not read it. The caller must delay it while `awaits_review`.
     pub(super) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
         let topic = &delivery.message.topic;
-        if self.may_receive(topic) || self.delay_for_review(topic) {
+        if self.may_receive(topic) || self.delay_for_review(&delivery) {
             return Some(delivery);
         }
         // An ACL or a mount point can exclude a topic from a subscription that stays, so the message would come back.
@@ -39,7 +39,7 @@ impl Client {
 
     /// Like `readable`, for a delivery that has waited since that check.
     pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.may_receive(it)) || self.delay_for_review(&delivery.message.topic) {
+        if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.may_receive(it)) || self.delay_for_review(&delivery) {
             return Some(delivery);
         }
         match &delivery.source {
