@@ -38,6 +38,8 @@ pub struct Principal {
     is_superuser: bool,
     /// The attributes are those of a built-in user.
     has_user_attributes: bool,
+    /// The node has a mount point, though perhaps not for this client.
+    is_beside_tenants: bool,
     scope: Option<Box<Scope>>,
 }
 
@@ -119,7 +121,7 @@ impl Principal {
     /// Whether no authenticator has accepted the client.
     #[doc(hidden)]
     pub fn is_anonymous(&self) -> bool {
-        *self == Self { certificate: self.certificate.clone(), scope: self.scope.clone(), ..Self::anonymous() }
+        *self == Self { certificate: self.certificate.clone(), scope: self.scope.clone(), is_beside_tenants: self.is_beside_tenants, ..Self::anonymous() }
     }
 
     /// Whether the client's entry in a Mosquitto password file was removed or changed since its login.

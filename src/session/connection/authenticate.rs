@@ -208,7 +208,7 @@ impl Authentication {
             connack.response_information =
                 connack.response_information.take().and_then(|_| settings.response_information_of(client_id));
         }
-        if let Some(key) = key::wrapped(principal.key_prefix(), &registration.client_id) {
+        if let Some(key) = principal.key_prefix().and_then(|prefix| key::wrapped(prefix, &registration.client_id)) {
             // Reports carry the key as an MQTT string.
             if key.len() > usize::from(u16::MAX) {
                 return Err(Violation::ClientIdTooLong);
@@ -269,7 +269,10 @@ impl Connected {
     pub(crate) fn auth(&mut self, auth: Auth, now: Now, out: &mut Vec<Effect>) -> Result<(), Violation> {
         // [MQTT-4.12.0-7]
         let Some(enhanced) = &mut self.enhanced else { return Err(Violation::UnexpectedAuth) };
-        let client_id = self.client_id.slice_ref(split_key(&self.client_id).1);
+        let client_id = match self.principal.key_prefix() {
+            Some(_) => self.client_id.slice_ref(split_key(&self.client_id).1),
+            None => self.client_id.clone(),
+        };
         if let Some(again) = &mut enhanced.again {
             let data = continued(auth, Some(&enhanced.method))?;
             again.turn = further(again.turn, &client_id, Some(&enhanced.method), data, out)?;

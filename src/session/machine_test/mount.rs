@@ -31,8 +31,16 @@ fn the_session_and_the_will_have_the_prefix_and_the_client_sees_its_own_id() {
         assert_eq!((&*registration.client_id, &*will.topic, &will.origin), (key, "a/will", &Origin::Client(key.into())));
         assert_eq!(rig.connack(Ok(Registered::default())).properties.assigned_client_identifier.unwrap(), "assigned-1");
     }
-    let other = Rig::new(settings()).connect(Connect { client_id: "mount:a/#c".into(), ..connect(V5) });
-    assert_eq!(other.client_id, "mount:#mount:a/#c");
+}
+
+#[test]
+fn an_id_that_looks_like_a_key_is_wrapped_only_on_a_node_with_tenants() {
+    for (has_tenants, key) in [(true, "mount:#mount:a/#c"), (false, "mount:a/#c")] {
+        let principal = Principal::anonymous().beside_tenants(has_tenants);
+        let connect = Connect { client_id: "mount:a/#c".into(), ..connect(V5) };
+        assert_eq!(principal.session_key(&connect.client_id), key);
+        assert_eq!(briefs(&Rig::new(settings()).log_in(connect, principal)), [format!("register {key}")]);
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-pub use key::{session_key, split_key};
+pub use key::{own_client_id, session_key, split_key};
 
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter, UserProperties};
 use crate::signal::namespace::{TOPIC_BYTES_MAX, chain};

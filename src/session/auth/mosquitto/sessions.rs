@@ -2,7 +2,7 @@
 
 use super::MosquittoPolicy;
 use super::grant::Subject;
-use crate::mount::split_key;
+use crate::mount::own_client_id;
 use crate::signal::ConnectionFacts;
 
 /// The policies that can apply to a session, by the port of its last connection.
@@ -30,9 +30,9 @@ impl SessionAcls {
     }
 
     fn none_allows(&self, facts: &ConnectionFacts, allows: impl Fn(&Subject<'_>, &MosquittoPolicy) -> bool) -> bool {
-        let (prefix, client_id) = split_key(&facts.client_id);
+        let client_id = own_client_id(&facts.client_id, None);
         // The ACL does not know the prefix. The client's connection checks each message.
-        if prefix.is_some() {
+        if facts.mount_point().is_some() {
             return false;
         }
         let subject =

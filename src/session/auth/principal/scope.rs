@@ -51,13 +51,24 @@ impl Principal {
         self.scope.as_ref()?.mount_point.as_ref()
     }
 
-    /// The key of the session of a client that has this id in CONNECT.
-    pub fn session_key(&self, client_id: &ByteString) -> ByteString {
-        session_key(self.key_prefix(), self.imposed_client_id().unwrap_or(client_id))
+    /// Keeps a client without a prefix from naming a tenant's session. Set it if the node has any mount point.
+    #[must_use]
+    pub fn beside_tenants(self, is_beside_tenants: bool) -> Self {
+        Self { is_beside_tenants, ..self }
     }
 
-    pub(crate) fn key_prefix(&self) -> &str {
-        self.mount_point().filter(|mount_point| !mount_point.shares_client_ids()).map_or("", MountPoint::prefix)
+    /// The key of the session of a client that has this id in CONNECT.
+    pub fn session_key(&self, client_id: &ByteString) -> ByteString {
+        let client_id = self.imposed_client_id().unwrap_or(client_id);
+        self.key_prefix().map_or_else(|| client_id.clone(), |prefix| session_key(prefix, client_id))
+    }
+
+    /// `None` on a node without mount points, where any client id is its own key.
+    pub(crate) fn key_prefix(&self) -> Option<&str> {
+        match self.mount_point() {
+            Some(mount_point) => Some(if mount_point.shares_client_ids() { "" } else { mount_point.prefix() }),
+            None => self.is_beside_tenants.then_some(""),
+        }
     }
 
     #[must_use]
