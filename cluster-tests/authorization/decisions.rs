@@ -59,10 +59,15 @@ async fn each_answer_has_its_reason_code_and_only_allowed_messages_arrive() {
 
     // This SUBSCRIBE has more filters than the cache has entries.
     let mut ann = Client::connect(node.mqtt(), &user("ann")).await;
-    let options =
-        SubscriptionOptions { qos: AtMostOnce, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };
+    let options = SubscriptionOptions {
+        qos: AtMostOnce,
+        no_local: false,
+        retain_as_published: false,
+        retain_handling: RetainHandling::Send,
+    };
     let levels = ["allow", "deny", "500"].repeat(20).into_iter().enumerate();
-    let filters = levels.map(|(number, level)| SubscriptionRequest { filter: format!("{level}/{number}").into(), options }).collect();
+    let filters =
+        levels.map(|(number, level)| SubscriptionRequest { filter: format!("{level}/{number}").into(), options }).collect();
     let packet_id = ann.session.next_id();
     let subscribe = Subscribe { packet_id, subscription_identifier: None, user_properties: Vec::new(), filters };
     ann.send(&Packet::Subscribe(Box::new(subscribe))).await.unwrap();
@@ -118,7 +123,9 @@ async fn the_diagnosis_and_the_access_check_name_the_service() {
     owner.publish("deny/door", b"m", AtLeastOnce).await;
     owner.publish("500/door", b"m", AtLeastOnce).await;
     owner.subscribe("deny/#", AtLeastOnce).await;
-    for (kind, topic) in [("denied-publish", "deny/door"), ("denied-subscribe", "deny/#"), ("authorization-unavailable", "500/door")] {
+    for (kind, topic) in
+        [("denied-publish", "deny/door"), ("denied-subscribe", "deny/#"), ("authorization-unavailable", "500/door")]
+    {
         let find = async || {
             let diagnosis = api.json("mqtt/clients/owner/diagnosis").await;
             diagnosis["findings"].as_array()?.iter().find(|finding| finding["kind"] == kind).map(ToString::to_string)
@@ -126,9 +133,12 @@ async fn the_diagnosis_and_the_access_check_name_the_service() {
         let finding = wait::until_async(kind, SOON, find).await;
         assert!(finding.contains("authorization service") && finding.contains(topic), "{finding}");
     }
-    for (topic, allowed, source) in
-        [("allow/a", true, "SERVICE"), ("deny/own", false, "SERVICE"), ("500/own", false, "SERVICE"), ("ignore/own", true, "PERMISSIONS")]
-    {
+    for (topic, allowed, source) in [
+        ("allow/a", true, "SERVICE"),
+        ("deny/own", false, "SERVICE"),
+        ("500/own", false, "SERVICE"),
+        ("ignore/own", true, "PERMISSIONS"),
+    ] {
         let (_, checked) = api.post("access/check", &json!({"clientId": "owner", "topic": topic, "activity": "PUBLISH"})).await;
         assert!(checked["allowed"] == allowed && checked["source"] == source, "{topic}: {checked}");
     }

@@ -1,7 +1,9 @@
 //! A service that hangs or fails.
 
 use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
-use troupemq_mqtt::ReasonCode::{KeepAliveTimeout, NotAuthorized, ServerUnavailable, SessionTakenOver, Success, UnspecifiedError};
+use troupemq_mqtt::ReasonCode::{
+    KeepAliveTimeout, NotAuthorized, ServerUnavailable, SessionTakenOver, Success, UnspecifiedError,
+};
 
 use super::{Backend, LONG_TIMEOUT, by_first_level, mqtt_3_user, send_numbers, user, watcher};
 use crate::harness::client::{Client, Gone, publish};

@@ -57,7 +57,8 @@ async fn a_permission_is_withdrawn_from_clients_that_are_offline_or_on_other_nod
     for (ann, id) in anns.iter_mut().zip(["clean", "stored", "sleeper"]) {
         assert_eq!([ann.line().await, ann.line().await], ["allow/kept first", "allow/kept second"], "{id}");
         assert_eq!(ann.publish("allow/commands", b"m", AtLeastOnce).await, NotAuthorized);
-        let subscriptions = Api::of(&trio.nodes[if id == "clean" { 1 } else { 2 }]).all(&format!("mqtt/clients/{id}/subscriptions")).await;
+        let subscriptions =
+            Api::of(&trio.nodes[if id == "clean" { 1 } else { 2 }]).all(&format!("mqtt/clients/{id}/subscriptions")).await;
         assert_eq!(subscriptions.len(), 1, "{id}: {subscriptions:?}");
     }
 

@@ -23,8 +23,8 @@ use crate::harness::roamer::Roamer;
 use crate::harness::script::{self, Finished};
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, program, repository, wait};
-use crate::rest::api::Api;
 use crate::http_auth::code;
+use crate::rest::api::Api;
 use crate::webhook::receiver::Receiver;
 
 /// A Will Delay Interval in seconds: longer than making the fixture takes, shorter than it is old when it is used.

@@ -83,7 +83,8 @@ fn every_listener_gets_the_mount_point_and_single_sign_on_reaches_its_provider()
     let Some(tools) = tools("tenants and single sign-on in a pod") else { return };
     let (manifest, root) = (one(rendered(&tools), "tenants and single sign-on"), tempfile::tempdir().unwrap());
     let checked = Pod::new(manifest, 0, root.path(), &Pki::new()).check(manifest);
-    for setting in ["https://mqtt.example/console/", "realm_access.roles", "R&D", "3210", "https://app.example/acl", "hash_topic"] {
+    for setting in ["https://mqtt.example/console/", "realm_access.roles", "R&D", "3210", "https://app.example/acl", "hash_topic"]
+    {
         assert!(checked.stdout.contains(setting), "no {setting} in {checked:?}");
     }
     assert_eq!(manifest.config().matches("<mount-point>t/${{attr.team}}/<").count(), 5, "four listeners and SSE");

@@ -545,11 +545,7 @@ async fn a_policy_without_the_sighup_setting_reloads_a_changed_file() {
 #[test]
 fn a_protection_that_is_not_carried_over_keeps_the_result_from_starting() {
     let site = Site::new();
-    for line in [
-        "plugin /usr/lib/mosquitto_dynamic_security.so",
-        "require_certificate true",
-        "bind_interface eth1",
-    ] {
+    for line in ["plugin /usr/lib/mosquitto_dynamic_security.so", "require_certificate true", "bind_interface eth1"] {
         site.put("mosquitto.conf", format!("listener 1883 127.0.0.1\nallow_anonymous true\n{line}\n"));
         assert_says(&site.try_shell(IMPORT), 2, &["mosquitto.conf:3: ", "restricts access and is not carried over"]);
         assert_says(&site.try_shell(&format!("troupemq start --config {IMPORTED} --data data")), 2, &["remove this element"]);

@@ -21,12 +21,26 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
     ("k8s/components/monitoring/prometheusrule.yaml", "{namespace=\"mqtt\",service=\"troupemq-peers\"}", ["", ""]),
     ("k8s/helm/troupemq/templates/monitoring.yaml", "{{ $of }}", ["{{ `", "` }}"]),
 ];
-pub const FILES: [&str; 8] =
-    [ALERTS, "config/monitoring/dashboard.json", "docs/monitoring.md", "docs/metrics.md", "docs/hivemq-metrics.md", "docs/undelivered.md", KUBERNETES[0].0, KUBERNETES[1].0];
+pub const FILES: [&str; 8] = [
+    ALERTS,
+    "config/monitoring/dashboard.json",
+    "docs/monitoring.md",
+    "docs/metrics.md",
+    "docs/hivemq-metrics.md",
+    "docs/undelivered.md",
+    KUBERNETES[0].0,
+    KUBERNETES[1].0,
+];
 
 /// Series that exist only with a configured feature.
-const OPTIONAL: &[&str] =
-    &["troupemq_connector_", "troupemq_sse_", "troupemq_postgresql_", "troupemq_tls_expiry_", "troupemq_backup_", "troupemq_http_authorization_"];
+const OPTIONAL: &[&str] = &[
+    "troupemq_connector_",
+    "troupemq_sse_",
+    "troupemq_postgresql_",
+    "troupemq_tls_expiry_",
+    "troupemq_backup_",
+    "troupemq_http_authorization_",
+];
 
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";

@@ -29,8 +29,12 @@ async fn no_client_takes_over_or_resumes_a_session_of_another_tenant() {
         assert!(!connack.session_present && connack.properties.assigned_client_identifier.is_none(), "{prefix}, {id}");
         clients.push(client);
     }
-    let no_local =
-        SubscriptionOptions { qos: AtLeastOnce, no_local: true, retain_as_published: false, retain_handling: RetainHandling::Send };
+    let no_local = SubscriptionOptions {
+        qos: AtLeastOnce,
+        no_local: true,
+        retain_as_published: false,
+        retain_handling: RetainHandling::Send,
+    };
     clients[0].subscribe_as("door", no_local, None).await;
     clients[0].publish("door", b"own", AtLeastOnce).await;
     clients[2].publish("acme/door", b"from the backend", AtLeastOnce).await;
@@ -52,7 +56,8 @@ async fn no_client_takes_over_or_resumes_a_session_of_another_tenant() {
 #[tokio::test(flavor = "multi_thread")]
 async fn with_shared_client_ids_a_resume_under_another_prefix_starts_a_new_session() {
     let _permit = acquire(Weight::Node);
-    let mut platform = Platform::start_with(|config| config.listener_options += "<share-client-ids>true</share-client-ids>").await;
+    let mut platform =
+        Platform::start_with(|config| config.listener_options += "<share-client-ids>true</share-client-ids>").await;
     let pump = |prefix: &str| tenant(prefix, "pump").persistent().manual_ack();
     let mut backend = platform.connect(tenant(BACKEND, "backend"), &[]).await;
     let mut previous = platform.connect(pump(ACME), &[]).await;

@@ -42,7 +42,8 @@ async fn tenants_stay_separate_after_a_node_is_killed_a_backup_is_restored_and_a
     api.put("access/roles/device", &json!({"permissions": [{"topic": "in/#"}]})).await;
     api.put("access/users/nobody", &json!({"password": "pw", "roles": ["all"]})).await;
     for (user, role, prefix) in [("ann", "device", ACME), ("bob", "device", BOLT), ("backend", "all", BACKEND)] {
-        api.put(&format!("access/users/{user}"), &json!({"password": "pw", "roles": [role], "attributes": {"team": prefix}})).await;
+        api.put(&format!("access/users/{user}"), &json!({"password": "pw", "roles": [role], "attributes": {"team": prefix}}))
+            .await;
     }
     assert_eq!(code(&trio.nodes[0], login("nobody", "pw")).await, NotAuthorized);
     let mut backend = Client::subscribed(trio.mqtt(0), &login("backend", "pw"), &["+/in/will"]).await;

@@ -18,8 +18,18 @@ use crate::harness::{SOON, wait};
 /// A tenant replaces `SECRET` in these names with its secret.
 const CLIENT_IDS: [&str; 3] = ["pump", "valve", "SECRET"];
 const TOPICS: &[&str] = &["a", "a/b", "a/SECRET", "SECRET/b", "/a", "1/a", "../a"];
-const FILTERS: &[&str] =
-    &["#", "+", "+/+", "a/#", "$share/g/#", "$share/g/a/+", "$share/SECRET/+", "$share/g/$dropped/#", "$client-events/#", "$SYS/#"];
+const FILTERS: &[&str] = &[
+    "#",
+    "+",
+    "+/+",
+    "a/#",
+    "$share/g/#",
+    "$share/g/a/+",
+    "$share/SECRET/+",
+    "$share/g/$dropped/#",
+    "$client-events/#",
+    "$SYS/#",
+];
 
 /// Each tenant must receive packets with these texts. Only shared subscriptions have a Subscription Identifier.
 const COVERAGE: &[&str] = &[
@@ -79,7 +89,8 @@ impl Tenant {
         let Some(mut client) = self.clients[index].take() else {
             let is_clean = random.below(4) == 0;
             let options = self.login(CLIENT_IDS[index]).clean_start(is_clean).maximum_packet_size(random.one_of(&[300, 3000]));
-            let client = platform.connect(options.will(&topic, &format!("will of {}", self.secret), 0).retained_will(), &[]).await;
+            let client =
+                platform.connect(options.will(&topic, &format!("will of {}", self.secret), 0).retained_will(), &[]).await;
             assert_eq!(client.session_present(), self.has_session[index] && !is_clean);
             (self.clients[index], self.has_session[index]) = (Some(Box::new(client)), true);
             return;
@@ -97,8 +108,12 @@ impl Tenant {
             }
             2 => client.unsubscribe(&filter).await,
             3..=5 => {
-                let options =
-                    SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::Send };
+                let options = SubscriptionOptions {
+                    qos,
+                    no_local: false,
+                    retain_as_published: false,
+                    retain_handling: RetainHandling::Send,
+                };
                 client.subscribe_as(&filter, options, filter.starts_with("$share/").then_some(1)).await;
             }
             _ => {

@@ -22,7 +22,8 @@ async fn a_missing_or_invalid_attribute_refuses_the_login() {
     let platform = Platform::start().await;
     let longest = "a".repeat(255) + "/";
     let invalid = ["acme", "+/", "a/#/", "a\0/", "$SYS/", "$share/g/", &format!("a{longest}")].map(password);
-    let missing = [json!(null), json!({"other": "acme/"}), json!({"team": null}), json!({"team": []})].map(|value| value.to_string());
+    let missing =
+        [json!(null), json!({"other": "acme/"}), json!({"team": null}), json!({"team": []})].map(|value| value.to_string());
     for (number, attributes) in invalid.iter().chain(&missing).enumerate() {
         let options = login(&format!("user{number}"), attributes).user_property("team", ACME);
         assert_eq!(code(&platform.node, options).await, NotAuthorized, "{attributes}");
@@ -39,7 +40,8 @@ async fn a_missing_or_invalid_attribute_refuses_the_login() {
 #[tokio::test]
 async fn a_token_gives_the_user_name_and_the_attribute() {
     let _permit = acquire(Weight::Node);
-    let more = format!("<security><authentication><jwt><secret>{SECRET}</secret></jwt></authentication></security>{}", api::xml(""));
+    let more =
+        format!("<security><authentication><jwt><secret>{SECRET}</secret></jwt></authentication></security>{}", api::xml(""));
     let listener_options = "<mount-point>${{attr.team}}/${{username}}/</mount-point>".to_owned();
     let node = Node::ready(Config { listener_options, more, ..Config::default() });
     let with_token = |mut claims: Value| {
@@ -58,7 +60,9 @@ async fn a_token_gives_the_user_name_and_the_attribute() {
 
 #[test]
 fn a_template_that_gives_no_valid_prefix_is_a_configuration_error() {
-    for (template, expected) in [("${{username}}", "must end in /"), ("a/+/", "must not contain +"), ("${{clientid}}/", "clientid")] {
+    for (template, expected) in
+        [("${{username}}", "must end in /"), ("a/+/", "must not contain +"), ("${{clientid}}/", "clientid")]
+    {
         let listener_options = MOUNT_POINT.replace("${{attr.team}}", template);
         let refusal = Node::new(Config { listener_options, ..Config::default() }).refused();
         assert!(refusal.status.code() == Some(2) && refusal.stderr.contains(expected), "{template}: {refusal:?}");

@@ -22,7 +22,8 @@ async fn messages_wills_and_filters_get_the_prefix_and_the_backend_sees_it() {
     let mut backend = platform.connect(tenant(BACKEND, "backend"), &["+/up/#"]).await;
     let mut bolt = platform.connect(tenant(BOLT, "reader"), &["#"]).await;
     for version in [ProtocolVersion::V3_1_1, ProtocolVersion::V5] {
-        let mut acme = platform.connect(tenant(ACME, "reader").with(|connect| connect.protocol = version), &["+/a", "last"]).await;
+        let mut acme =
+            platform.connect(tenant(ACME, "reader").with(|connect| connect.protocol = version), &["+/a", "last"]).await;
         for qos in [AtMostOnce, AtLeastOnce, ExactlyOnce] {
             acme.publish("up/a", b"m", qos).await;
             assert_eq!([acme.line().await, backend.line().await], ["up/a m", "acme/up/a m"]);
@@ -58,7 +59,8 @@ async fn messages_wills_and_filters_get_the_prefix_and_the_backend_sees_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn aliases_limits_and_permissions_apply_to_the_topic_without_the_prefix() {
     let _permit = acquire(Weight::Node);
-    let limits = "<restrictions><max-topic-length>10</max-topic-length><max-client-id-length>7</max-client-id-length></restrictions>";
+    let limits =
+        "<restrictions><max-topic-length>10</max-topic-length><max-client-id-length>7</max-client-id-length></restrictions>";
     let platform = Platform::start_with(|config| config.more += limits).await;
     let mut backend = platform.connect(tenant(BACKEND, "backend"), &["#"]).await;
     let with_aliases = tenant(ACME, "aliases").with(|connect| connect.properties.topic_alias_maximum = Some(5));

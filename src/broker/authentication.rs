@@ -101,7 +101,8 @@ pub(super) fn build(
     let has_remote = config.and_then(Config::section).is_some_and(HttpAuthSettings::is_enabled)
         || config.and_then(Config::section).is_some_and(PostgresAuthSettings::is_enabled);
     let remotes = |jwt: Option<&Jwt>, rbac: Option<&FileRbac>| {
-        let remotes = config.map_or_else(|| Ok(Remotes::default()), |config| Remotes::new(config, jwt, rbac, !policies.is_empty()));
+        let remotes =
+            config.map_or_else(|| Ok(Remotes::default()), |config| Remotes::new(config, jwt, rbac, !policies.is_empty()));
         remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))
     };
     if settings.is_off() && policies.is_empty() && !has_remote && iterations.is_none() {

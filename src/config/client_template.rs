@@ -23,7 +23,9 @@ pub fn parse(text: &str, allowed: &[&'static str]) -> Result<Vec<Piece>, String>
     while let Some((before, inside)) = rest.split_once("${{") {
         let (name, after) = inside.split_once("}}").ok_or("has a placeholder that is not closed; end it with }}")?;
         pieces.extend(literal(before));
-        pieces.push(placeholder(name, allowed).ok_or_else(|| format!("has an unknown placeholder; allowed: {}", list(allowed, "")))?);
+        pieces.push(
+            placeholder(name, allowed).ok_or_else(|| format!("has an unknown placeholder; allowed: {}", list(allowed, "")))?,
+        );
         rest = after;
     }
     pieces.extend(literal(rest));

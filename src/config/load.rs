@@ -224,7 +224,19 @@ impl Schema {
         }
         let loaded = Loaded { settings, warnings };
         let custom_summary = summary.into_text();
-        Ok(Config { loaded, custom, custom_summary, listener_options, extensions, home, added_authenticators, zone, tls_blocks, on_denied_publish, topic_access })
+        Ok(Config {
+            loaded,
+            custom,
+            custom_summary,
+            listener_options,
+            extensions,
+            home,
+            added_authenticators,
+            zone,
+            tls_blocks,
+            on_denied_publish,
+            topic_access,
+        })
     }
 }
 

@@ -32,7 +32,13 @@ pub(crate) struct Effective<'a> {
 impl<'a> Effective<'a> {
     /// Uses the defaults for the values that `settings` lacks.
     fn of(settings: &'a Settings) -> Self {
-        Self { settings, resources: ResourceSettings::default(), zone: None, added_authenticators: &[], on_denied_publish: OnDeniedPublish::default() }
+        Self {
+            settings,
+            resources: ResourceSettings::default(),
+            zone: None,
+            added_authenticators: &[],
+            on_denied_publish: OnDeniedPublish::default(),
+        }
     }
 
     pub(crate) fn has_authenticator(&self) -> bool {

@@ -20,8 +20,8 @@ use bytestring::ByteString;
 use parking_lot::Mutex;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::actor::auth::{AuthService, log_refusal};
 use crate::actor::auth::authorizer::Subject;
+use crate::actor::auth::{AuthService, log_refusal};
 use crate::actor::context::{ServerContext, topic_access};
 use crate::actor::mailbox::clock;
 use crate::auth::principal::Refreshed;
@@ -32,9 +32,9 @@ use crate::mqtt::codec::has_discouraged;
 use crate::mqtt::{QoS, ReasonCode, SubscriptionFilter};
 use crate::telemetry::native_metrics::LoginFailure;
 
+use authorization::Authorization;
 #[doc(hidden)]
 pub use authorization::Denial;
-use authorization::Authorization;
 
 /// How long accepted credentials are not checked again, so that a series of calls hashes its
 /// password once. A reload of the credentials file ends this time.
@@ -170,10 +170,11 @@ impl Callers {
     fn scope(&self, caller: Caller, credentials: &Credentials, ip: Option<&str>) -> Result<Caller, Refusal> {
         let claimed_name = credentials.user_name.as_ref().filter(|_| caller.service.is_none());
         let user_name = caller.user_name().or(claimed_name).map(|name| &**name);
-        let mount_point = topic_access::resolve(self.mount_point.as_ref(), user_name, &caller.principal).inspect_err(|refusal| {
-            self.node.metrics.own.login_failed(LoginFailure::of(refusal.code));
-            log_refusal(ip, &credentials.client_id, user_name, refusal.reason);
-        })?;
+        let mount_point =
+            topic_access::resolve(self.mount_point.as_ref(), user_name, &caller.principal).inspect_err(|refusal| {
+                self.node.metrics.own.login_failed(LoginFailure::of(refusal.code));
+                log_refusal(ip, &credentials.client_id, user_name, refusal.reason);
+            })?;
         let principal = Principal::clone(&caller.principal).with_mount_point(mount_point);
         self.check_ban(&principal.session_key(&credentials.client_id), ip)?;
         let subject = || Subject {
@@ -185,7 +186,8 @@ impl Callers {
             attributes: principal.attributes().clone(),
             mount_point: principal.mount_point().map(|it| it.prefix().into()),
         };
-        let authorization = self.node.authorizer().filter(|_| !principal.is_superuser()).map(|it| Authorization::new(it, subject()));
+        let authorization =
+            self.node.authorizer().filter(|_| !principal.is_superuser()).map(|it| Authorization::new(it, subject()));
         Ok(Caller { principal: Arc::new(principal), service: caller.service, authorization })
     }
 

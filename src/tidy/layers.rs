@@ -96,7 +96,17 @@ fn storage_folders_import_only_from_lower_layers() {
 
 #[test]
 fn session_folders_import_only_from_lower_layers() {
-    let layers = ["mount authorization", "auth", "interface", "kubemq", "limits", "outbound", "handshake", "connection", "machine compat lib"];
+    let layers = [
+        "mount authorization",
+        "auth",
+        "interface",
+        "kubemq",
+        "limits",
+        "outbound",
+        "handshake",
+        "connection",
+        "machine compat lib",
+    ];
     // Public modules re-export their old names from `compat`.
     check("session", "crate::", &layers, &["compat", "config", "lazy_box", "mqtt", "signal"]);
 }

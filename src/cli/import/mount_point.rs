@@ -60,7 +60,9 @@ fn without_prefix(acl: &str, prefix: &str) -> Result<String, u32> {
         match strip(filter, prefix, keyword == "pattern") {
             // In Mosquitto, `<prefix>$dropped/#` is an ordinary filter. Without the prefix, it would permit reports.
             Stripped::Filter(rest) if rest.is_empty() || rest.starts_with('$') => {}
-            Stripped::Filter(rest) if !rest.starts_with(char::is_whitespace) => converted.extend([keyword, " ", access, " ", rest, "\n"]),
+            Stripped::Filter(rest) if !rest.starts_with(char::is_whitespace) => {
+                converted.extend([keyword, " ", access, " ", rest, "\n"])
+            }
             Stripped::Outside => {}
             Stripped::Filter(_) | Stripped::DependsOnClient => return Err(number),
         }

@@ -105,7 +105,10 @@ impl Output {
 
     /// The content of a file that was added next to `config.xml`.
     pub(super) fn beside_config(&self, name: &str) -> &[u8] {
-        self.files.iter().find(|(path, _)| path.strip_prefix("conf/") == Some(name)).map_or(&[], |(_, content)| content.as_slice())
+        self.files
+            .iter()
+            .find(|(path, _)| path.strip_prefix("conf/") == Some(name))
+            .map_or(&[], |(_, content)| content.as_slice())
     }
 
     /// Copies the file that a line names next to `config.xml`, once, and returns the copy's name.

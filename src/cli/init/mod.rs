@@ -183,7 +183,10 @@ mod tests {
         let nodes = ["a.example", "B.example", "2001:DB8:0::1"].map(|text| node(text).unwrap());
         assert_eq!([node_index(&nodes, "b.example"), node_index(&nodes, "2001:db8::1")], [Ok(1), Ok(2)]);
         let file = xml::cluster(&nodes, "b.example", 2, "secret");
-        assert!(file.contains("<tcp><bind-address>0.0.0.0</bind-address><external-address>b.example</external-address>"), "{file}");
+        assert!(
+            file.contains("<tcp><bind-address>0.0.0.0</bind-address><external-address>b.example</external-address>"),
+            "{file}"
+        );
         for text in ["a:7000", "<a>", "a b", "10.0.0.256", ""] {
             assert!(node(text).is_err(), "{text}");
         }

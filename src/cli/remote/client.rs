@@ -246,7 +246,12 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
         let queued = |message: &MessageView| [message.topic.clone(), time(message.received_at), output::payload(message)];
         let last: Option<LastConnection> = parse(&all["client"]["lastConnection"])?;
         let parts = [
-            details(parse(&all["client"])?, last.unwrap_or_default(), all["client"]["holdingPublishers"] == true, parse(&all["client"]["mountPoint"])?),
+            details(
+                parse(&all["client"])?,
+                last.unwrap_or_default(),
+                all["client"]["holdingPublishers"] == true,
+                parse(&all["client"]["mountPoint"])?,
+            ),
             table(["SUBSCRIPTION", "QOS"], subscriptions, "no subscriptions"),
             table(["OLDEST QUEUED", "RECEIVED", "PAYLOAD"], parse::<Vec<_>>(&all["queue"])?.iter().map(queued), ""),
             table(["TIME", "EVENT", "NODE", "DETAILS"], parse::<Vec<_>>(&all["events"])?.into_iter().map(event), ""),

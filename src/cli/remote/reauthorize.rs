@@ -29,7 +29,10 @@ impl Reauthorize {
         let query = [("clientId", &self.id), ("username", &self.username), ("mountPoint", &self.mount_point)];
         let answer = api.json(api.request(Method::DELETE, "access/cache").query(&query).timeout(LONG))?;
         output::print(json, &answer, || {
-            Ok(format!("checked connections: {}; withdrawn subscriptions: {}", answer["connections"], answer["withdrawnSubscriptions"]))
+            Ok(format!(
+                "checked connections: {}; withdrawn subscriptions: {}",
+                answer["connections"], answer["withdrawnSubscriptions"]
+            ))
         })
     }
 }

@@ -238,7 +238,14 @@ struct User {
 fn user_row(User { name, roles, enabled, mechanisms, client_ids, attributes }: User) -> [String; 6] {
     let attributes: Vec<String> = attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let list = |items: Vec<String>| or_dash(Some(items.join(", ")).filter(|list| !list.is_empty()));
-    [name, if enabled { "enabled" } else { "disabled" }.to_owned(), list(mechanisms), list(roles), list(client_ids), attributes.join(", ")]
+    [
+        name,
+        if enabled { "enabled" } else { "disabled" }.to_owned(),
+        list(mechanisms),
+        list(roles),
+        list(client_ids),
+        attributes.join(", "),
+    ]
 }
 
 fn attribute(text: &str) -> Result<(String, String), &'static str> {

@@ -297,7 +297,9 @@ fn read_mount_point(listener: &View<'_>, options: &mut ListenerOptions) {
     options.shares_client_ids = listener.flag("share-client-ids");
     options.connections_per_mount_point_max = listener.optional("max-connections-per-mount-point");
     if options.connections_per_mount_point_max.is_some() && !mount_point.exists() {
-        listener.at("max-connections-per-mount-point").error("has no effect; add <mount-point> to the listener, or remove this element");
+        listener
+            .at("max-connections-per-mount-point")
+            .error("has no effect; add <mount-point> to the listener, or remove this element");
     }
 }
 

@@ -95,7 +95,9 @@ pub(super) fn section() -> Section {
         Rule::text("roles-claim", "The claim with the user's groups or roles.").format(CLAIM).default("groups"),
         Rule::text("operator", "A value of that claim that gives the role operator.").repeated().if_absent(one_role),
         Rule::text("viewer", "A value of that claim that gives the role viewer.").repeated().if_absent(one_role),
-        Rule::text("name-claim", "The claim with the user's name.").format(CLAIM).if_absent("`preferred_username`, `email` or `sub`"),
+        Rule::text("name-claim", "The claim with the user's name.")
+            .format(CLAIM)
+            .if_absent("`preferred_username`, `email` or `sub`"),
         Rule::text("audience", "An accepted value of `aud` in a bearer token.").repeated().if_absent("`client-id`"),
         Rule::word("header", "A header in which a proxy sends the token.").if_absent("only `Authorization`"),
         Rule::text("scopes", "The scopes that the login button requests, separated by spaces.").default("openid profile email"),
@@ -105,7 +107,10 @@ pub(super) fn section() -> Section {
     ];
     let intro = "The users of an OpenID Connect provider can use the REST API and the console. See \
                  [single-sign-on.md](single-sign-on.md).";
-    Section::new("rest-api/auth/oidc", "Single sign-on", intro).rules(rules).rules(ClientTls::rules("tls")).examples(EXAMPLE, MISTAKES)
+    Section::new("rest-api/auth/oidc", "Single sign-on", intro)
+        .rules(rules)
+        .rules(ClientTls::rules("tls"))
+        .examples(EXAMPLE, MISTAKES)
 }
 
 /// Returns `None` if the element is absent.
@@ -255,7 +260,8 @@ mod tests {
 
     #[test]
     fn the_section_turns_authentication_on_and_keeps_the_issuer_as_written() {
-        let more = "<client-secret>s3cret</client-secret><scopes>groups</scopes><console-url>https://a.example/mq/console</console-url>";
+        let more =
+            "<client-secret>s3cret</client-secret><scopes>groups</scopes><console-url>https://a.example/mq/console</console-url>";
         let access = load(&format!("{MINIMAL}{more}"), "").unwrap();
         assert!(access.authentication);
         let oidc = access.oidc.unwrap();
@@ -297,7 +303,8 @@ mod tests {
             ("", false),
         ] {
             let secret = "<secret>0123456789abcdef0123456789abcdef</secret>";
-            let loaded = load(MINIMAL, &format!("<security><authentication><jwt>{secret}{jwt}</jwt></authentication></security>"));
+            let loaded =
+                load(MINIMAL, &format!("<security><authentication><jwt>{secret}{jwt}</jwt></authentication></security>"));
             assert_eq!(loaded.err().map(|error| error.contains("a token for a device")), is_refused.then_some(true), "{jwt}");
         }
     }

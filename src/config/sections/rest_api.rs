@@ -104,8 +104,12 @@ impl CustomSection for RestApiSettings {
     fn section() -> Section {
         let role = "A viewer may read. An operator may also make changes and download files.";
         let access = [
-            Rule::flag("auth/enabled", false, "Requires a login or a token, also on loopback. Users, tokens or `oidc` turn it on too.")
-                .hivemq(),
+            Rule::flag(
+                "auth/enabled",
+                false,
+                "Requires a login or a token, also on loopback. Users, tokens or `oidc` turn it on too.",
+            )
+            .hivemq(),
             Rule::choice("auth/anonymous-role", ANONYMOUS_ROLES, "The role of callers without credentials, from any address."),
             Rule::group("auth/users/user", "A user of the API and the web console.").repeated().if_absent("none"),
             Rule::word("auth/users/user/name", "The user name.").if_absent("required"),

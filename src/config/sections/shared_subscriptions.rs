@@ -64,7 +64,11 @@ impl CustomSection for SharedSubscriptionSettings {
             Rule::text("group/name", "The name, such as `orders` for `$share/orders/#`.").if_absent("required"),
             Rule { default: None, ..Rule::choice("group/strategy", STRATEGIES, "Replaces `strategy` for this name.") }
                 .if_absent("required"),
-            Rule::flag("queue-prefix", false, "Accepts EMQX's `$queue/t` as a shared subscription to `t` with the group name `$queue`."),
+            Rule::flag(
+                "queue-prefix",
+                false,
+                "Accepts EMQX's `$queue/t` as a shared subscription to `t` with the group name `$queue`.",
+            ),
         ];
         let intro = "Chooses which member of a shared subscription gets a message. Use the same values on every node. See \
                      [shared-subscriptions.md](shared-subscriptions.md).";

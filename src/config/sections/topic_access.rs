@@ -70,7 +70,8 @@ fn refuse_kubemq<'a, 'b: 'a>(root: &View<'_>, options: &[ListenerOptions], eleme
         return;
     };
     for element in elements {
-        element.error(format!("cannot be used together with {other}, because KubeMQ's clients would bypass it; remove one of them"));
+        element
+            .error(format!("cannot be used together with {other}, because KubeMQ's clients would bypass it; remove one of them"));
     }
 }
 

@@ -64,7 +64,9 @@ impl HttpAuthorizer {
 impl RemoteAuthorizer for HttpAuthorizer {
     fn authorize(&self, subject: &Subject, question: &Question, generation: u64) -> BoxFuture<'static, ServiceAnswer> {
         let body = request_body(&self.0.system.settings.format, subject, question);
-        let Some(key) = self.0.key(&[&generation.to_be_bytes(), &body]) else { return Box::pin(ready(ServiceAnswer::Unavailable)) };
+        let Some(key) = self.0.key(&[&generation.to_be_bytes(), &body]) else {
+            return Box::pin(ready(ServiceAnswer::Unavailable));
+        };
         let mut waiter = self.0.join(key, body.into(), subject.address.as_deref());
         Box::pin(async move {
             let outcome = waiter.outcome().await;

@@ -20,7 +20,8 @@ const ROLES_MAX: usize = 100;
 /// Seconds since the epoch from which a date must be in the wrong unit.
 const EXPIRY_MAX_S: u64 = 100_000_000_000;
 
-const DEFAULT_MEMBERS: [&str; 7] = ["clientid", "username", "password", "password_base64", "peerhost", "listener", "cert_common_name"];
+const DEFAULT_MEMBERS: [&str; 7] =
+    ["clientid", "username", "password", "password_base64", "peerhost", "listener", "cert_common_name"];
 
 /// The body for a login.
 pub(super) fn request_body(settings: &HttpAuthSettings, request: &Request, address: Option<&str>) -> Vec<u8> {
@@ -137,7 +138,9 @@ mod tests {
 
     #[test]
     fn an_ambiguous_member_is_an_error() {
-        for member in [r#""is_superuser":"no""#, r#""acl":[]"#, r#""permissions":[{"topik":"a"}]"#, r#""expire_at":1893456000000"#] {
+        for member in
+            [r#""is_superuser":"no""#, r#""acl":[]"#, r#""permissions":[{"topik":"a"}]"#, r#""expire_at":1893456000000"#]
+        {
             assert!(grant(&format!("{{{member}}}")).is_err(), "{member}");
         }
     }

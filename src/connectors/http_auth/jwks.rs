@@ -31,12 +31,7 @@ impl JwksFetcher {
     pub fn new(settings: &JwksSettings, jwt: Jwt) -> Result<Option<Self>, StartError> {
         let Some(target) = &settings.target else { return Ok(None) };
         let (endpoint, refresh_interval) = (Endpoint::new(target, "jwks-url")?, settings.refresh_interval);
-        Ok(Some(Self(Arc::new(Inner {
-            jwt,
-            endpoint,
-            refresh_interval,
-            schedule: Schedule::default(),
-        }))))
+        Ok(Some(Self(Arc::new(Inner { jwt, endpoint, refresh_interval, schedule: Schedule::default() }))))
     }
 
     /// Fetches until the node stops.

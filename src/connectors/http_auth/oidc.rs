@@ -133,7 +133,9 @@ impl Inner {
         let url = Url::parse(&url).map_err(|error| format!("<oidc><issuer> is not a URL: {error}"))?;
         let client = match client {
             Some(client) => client,
-            None => self.build_client(&url).await.map_err(|error| format!("cannot set up the HTTP client for <oidc>: {error}"))?,
+            None => {
+                self.build_client(&url).await.map_err(|error| format!("cannot set up the HTTP client for <oidc>: {error}"))?
+            }
         };
         let discovery = key_set::get(&client, &url, JSON).await.and_then(|body| Discovery::parse(&body, &self.issuer));
         let discovery = discovery.map_err(|error| format!("cannot use the discovery document at {url}: {error}"))?;
@@ -160,7 +162,9 @@ impl Fetched {
         let (mut form, id) = (grant.to_vec(), settings.client_id.as_str());
         match &settings.client_secret {
             None => form.push(("client_id", id)),
-            Some(secret) if self.discovery.needs_secret_in_body => form.extend([("client_id", id), ("client_secret", secret.expose())]),
+            Some(secret) if self.discovery.needs_secret_in_body => {
+                form.extend([("client_id", id), ("client_secret", secret.expose())])
+            }
             Some(secret) => {
                 // RFC 6749 section 2.3.1 encodes both parts before Basic authentication does.
                 let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
@@ -176,11 +180,15 @@ impl Discovery {
     fn parse(body: &[u8], issuer: &str) -> Result<Self, String> {
         let document: Value = serde_json::from_slice(body).map_err(|error| format!("it is not JSON: {error}"))?;
         if document["issuer"] != issuer {
-            return Err(format!("its issuer is {}, but <issuer> is \"{issuer}\"; they must be exactly equal", document["issuer"]));
+            return Err(format!(
+                "its issuer is {}, but <issuer> is \"{issuer}\"; they must be exactly equal",
+                document["issuer"]
+            ));
         }
         let is_allowed = |url: &Url| url.scheme() == "https" || (url.scheme() == "http" && issuer.starts_with("http:"));
         let url = |name: &str| {
-            let parse = |text: &str| Url::parse(text).ok().filter(is_allowed).ok_or_else(|| format!("its {name} is not an https URL"));
+            let parse =
+                |text: &str| Url::parse(text).ok().filter(is_allowed).ok_or_else(|| format!("its {name} is not an https URL"));
             document[name].as_str().map(parse).transpose()
         };
         let methods = document["token_endpoint_auth_methods_supported"].as_array();
@@ -200,7 +208,9 @@ fn id_token(status: u16, body: &[u8]) -> Result<String, RedeemError> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     let cause = match (status, answer["id_token"].as_str(), answer["error"].as_str()) {
         (200, Some(token), _) => return Ok(token.to_owned()),
-        (.., Some(error @ ("invalid_client" | "unauthorized_client"))) => format!("{error}; check <client-id> and <client-secret>"),
+        (.., Some(error @ ("invalid_client" | "unauthorized_client"))) => {
+            format!("{error}; check <client-id> and <client-secret>")
+        }
         (.., Some(error)) => format!("{error:.64}"),
         (200, ..) => "its answer has no ID token".to_owned(),
         _ => format!("HTTP status {status}"),

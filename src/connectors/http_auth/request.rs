@@ -27,10 +27,12 @@ pub(super) struct RequestFormat {
 impl RequestFormat {
     pub(super) fn field_rules(path: &str, description: &str, placeholders: &[&str]) -> [Rule; 3] {
         let placeholders = client_template::list(placeholders, "`");
-        let value = format!("The member's value, which is sent as a string. It may contain {placeholders}. A missing value is empty.");
+        let value =
+            format!("The member's value, which is sent as a string. It may contain {placeholders}. A missing value is empty.");
         [
             Rule::group(path, description).repeated(),
-            Rule::text(&format!("{path}/name"), "The member's name. It replaces a default member of that name.").if_absent("required"),
+            Rule::text(&format!("{path}/name"), "The member's name. It replaces a default member of that name.")
+                .if_absent("required"),
             Rule::secret(&format!("{path}/value"), value).if_absent("required"),
         ]
     }

@@ -25,7 +25,9 @@ impl Response {
             200 => {}
             204 => return Ok(Reply::Allow(Map::new())),
             401 | 403 => return Ok(Reply::Deny),
-            404 => return Err("the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned()),
+            404 => {
+                return Err("the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned());
+            }
             status => return Err(format!("the service answered with HTTP status {status}")),
         }
         let members = match serde_json::from_slice(&self.body) {

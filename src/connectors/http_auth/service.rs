@@ -48,7 +48,8 @@ impl HttpAuthenticator {
     ) -> Result<Option<Self>, StartError> {
         let Some(target) = &settings.target else { return Ok(None) };
         let endpoint = Endpoint::new(target, "security/authentication/http")?;
-        let service = Service { settings: settings.clone(), endpoint, config: OnceLock::new(), unused_attributes_warning: Once::new() };
+        let service =
+            Service { settings: settings.clone(), endpoint, config: OnceLock::new(), unused_attributes_warning: Once::new() };
         Ok(Some(Self(RemoteLogins::new(service, settings.limits, rbac, Box::new(is_local))?)))
     }
 

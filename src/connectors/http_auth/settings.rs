@@ -13,8 +13,19 @@ use crate::http_headers;
 use crate::remote_login::LoginLimits;
 
 const LOGIN_PLACEHOLDERS: &[&str] = &["clientid", "username", "password", "peerhost", "listener", "cert_common_name"];
-const TOPIC_PLACEHOLDERS: &[&str] =
-    &["clientid", "username", "peerhost", "listener", "cert_common_name", "mountpoint", ATTRIBUTE, "topic", "action", "qos", "retain"];
+const TOPIC_PLACEHOLDERS: &[&str] = &[
+    "clientid",
+    "username",
+    "peerhost",
+    "listener",
+    "cert_common_name",
+    "mountpoint",
+    ATTRIBUTE,
+    "topic",
+    "action",
+    "qos",
+    "retain",
+];
 
 /// The server that a section names.
 #[derive(Clone)]
@@ -57,7 +68,9 @@ impl CustomSection for HttpAuthSettings {
     fn section() -> Section {
         let rules = [
             Rule::flag("enabled", true, "Asks the service, if `<http>` is present."),
-            Rule::text("url", "Receives a POST for each login.").format("an `http` or `https` URL").if_absent("required, unless there is `authorize`"),
+            Rule::text("url", "Receives a POST for each login.")
+                .format("an `http` or `https` URL")
+                .if_absent("required, unless there is `authorize`"),
             Rule::secret("authorization", "The `Authorization` header of all requests, such as `Bearer ${TOKEN}`.")
                 .if_absent("none"),
         ];
@@ -66,7 +79,8 @@ impl CustomSection for HttpAuthSettings {
             Rule::flag("send-address", true, "Sends the client's IP address."),
             Rule::choice("without-permissions", WITHOUT_PERMISSIONS, "The permissions of a client whose answer names none."),
         ];
-        let header = "A further header of all requests. With `Content-Type: application/x-www-form-urlencoded`, the body is a form.";
+        let header =
+            "A further header of all requests. With `Content-Type: application/x-www-form-urlencoded`, the body is a form.";
         let intro = "A web service decides on each login, and returns the client's permissions or decides on each topic. See \
                      [authentication.md](authentication.md#http-service) and [http-authorization.md](http-authorization.md).";
         Section::new("security/authentication/http", "Authentication by HTTP", intro)
@@ -136,9 +150,14 @@ pub(super) struct AuthorizeSettings {
 impl AuthorizeSettings {
     fn rules() -> impl Iterator<Item = Rule> {
         let own = [
-            Rule::group("authorize", "Asks the service about the topics of all clients except superusers, however they logged in.")
-                .if_absent("off"),
-            Rule::text("authorize/url", "Receives a POST for each topic.").format("an `http` or `https` URL").if_absent("required"),
+            Rule::group(
+                "authorize",
+                "Asks the service about the topics of all clients except superusers, however they logged in.",
+            )
+            .if_absent("off"),
+            Rule::text("authorize/url", "Receives a POST for each topic.")
+                .format("an `http` or `https` URL")
+                .if_absent("required"),
             Rule::number("authorize/cache-ttl", 0..=86_400, "How long a connection keeps an answer. With 0, it asks each time.")
                 .default(60)
                 .unit("s"),
@@ -164,7 +183,9 @@ impl AuthorizeSettings {
         let timeout_ms = authorize.optional("timeout-ms").unwrap_or_else(|| http.get("timeout-ms"));
         let risk = "anyone on the network path can grant permissions";
         let target = match login {
-            Some(login) => Target { url: read_url(&url, risk)?, tls: login.tls.clone(), timeout: Duration::from_millis(timeout_ms) },
+            Some(login) => {
+                Target { url: read_url(&url, risk)?, tls: login.tls.clone(), timeout: Duration::from_millis(timeout_ms) }
+            }
             None => target(&url, &http.at("tls"), timeout_ms, risk)?,
         };
         let cache_ttl = Duration::from_secs(authorize.get("cache-ttl"));

@@ -134,7 +134,9 @@ impl<B: Backend> RemoteLogins<B> {
         let Some(body) = is_asked.then(|| self.backend().request(request, address)).flatten() else {
             return RemoteAnswer::Now(None);
         };
-        let Some(key) = self.requests.key(&[&body]) else { return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE))) };
+        let Some(key) = self.requests.key(&[&body]) else {
+            return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE)));
+        };
         let mut cache = self.requests.system.cache.lock();
         if let Some(grant) = cache.get(&key, clock::now().mono_ms).filter(|grant| !grant.has_expired(request.wall_ms)).cloned() {
             drop(cache);
@@ -178,7 +180,13 @@ impl<B: Backend> System for Cached<B> {
         let answer = self.backend.ask(body).await;
         let result = match &answer {
             Ok((Decision::Allow(grant), bytes)) => {
-                self.cache.lock().insert(key, Arc::clone(grant), ENTRY_BYTES + 2 * bytes, clock::now().mono_ms, self.cache_ttl_ms);
+                self.cache.lock().insert(
+                    key,
+                    Arc::clone(grant),
+                    ENTRY_BYTES + 2 * bytes,
+                    clock::now().mono_ms,
+                    self.cache_ttl_ms,
+                );
                 "allow"
             }
             Ok((Decision::Deny, _)) => "deny",

@@ -222,7 +222,8 @@ impl Admin {
 
     /// The mount point of a client's session. Without a session, its id may still name one.
     pub(super) fn mount_point(&self, id: &str) -> Option<MountPoint> {
-        let stored = self.cluster.read(self.node.shard_of(id), |state| Some(state.session(id)?.mount_point().and_then(MountPoint::new)));
+        let stored =
+            self.cluster.read(self.node.shard_of(id), |state| Some(state.session(id)?.mount_point().and_then(MountPoint::new)));
         stored.flatten().unwrap_or_else(|| MountPoint::of_key(id))
     }
 

@@ -45,7 +45,8 @@ impl Admin {
     /// Adds or replaces a subscription of a session. Retained messages are not sent for it.
     pub(crate) async fn add_subscription(&self, id: &str, new: &NewSubscription) -> Result<Subscription, ApiError> {
         let limits = &self.node.settings.session;
-        let filter = SubscriptionFilter::parse(&super::publish::text("topicFilter", self.expand_queue_prefix(&new.topic_filter))?).ok();
+        let filter =
+            SubscriptionFilter::parse(&super::publish::text("topicFilter", self.expand_queue_prefix(&new.topic_filter))?).ok();
         let filter = filter.ok_or_else(|| ApiError::invalid("The field 'topicFilter' is not a topic filter"))?;
         if (filter.share.is_some() && !limits.shared_subscriptions)
             || (filter.filter.contains(['+', '#']) && !limits.wildcard_subscriptions)
@@ -66,15 +67,21 @@ impl Admin {
         }
         let is_allowed = match connection {
             Some(connection) => {
-                self.ask(connection.node, &Request::PrepareSubscription { connection, filter: filter.clone(), qos }, self.check_timeout())
-                    .await?
+                self.ask(
+                    connection.node,
+                    &Request::PrepareSubscription { connection, filter: filter.clone(), qos },
+                    self.check_timeout(),
+                )
+                .await?
             }
             // If the permissions are not known, the client's next connect checks them.
             None => self.stored_principal(id, user.as_deref()).is_none_or(|it| it.may_keep_subscription(&filter, qos)),
         };
         if !is_allowed {
             let place = if self.node.authorizer().is_some() { "the authorization service" } else { "a role of its user" };
-            return Err(ApiError::conflict(format_args!("The client has no permission for this subscription; add one to {place}")));
+            return Err(ApiError::conflict(format_args!(
+                "The client has no permission for this subscription; add one to {place}"
+            )));
         }
         let options =
             SubscriptionOptions { qos, no_local: false, retain_as_published: false, retain_handling: RetainHandling::DoNotSend };

@@ -430,8 +430,8 @@ impl<S: Source> Restorer<'_, S> {
         let node = &self.job.node;
         let has_users = node.auth_service().is_some_and(|service| service.built_in().is_some());
         let facts = self.facts.get(&client).filter(|_| has_users);
-        let is_allowed =
-            facts.is_none_or(|facts| node.allows_delayed_will(facts, facts.mount_point(), &will.message, &self.access.left_out_users));
+        let is_allowed = facts
+            .is_none_or(|facts| node.allows_delayed_will(facts, facts.mount_point(), &will.message, &self.access.left_out_users));
         let is_published = self.is_repeated && !self.created.contains(&client);
         Ok(match self.read(&client, |state| state.session(&client).map(compare))? {
             Some((true, _)) => Plan::Decided(Verdict::Skipped),

@@ -180,7 +180,9 @@ mod tests {
         let mut lacking = Vec::new();
         for (path, item) in document["paths"].as_object().unwrap() {
             let changes = item.as_object().unwrap().keys().filter(|method| *method != "get");
-            lacking.extend(changes.map(|method| format!("{method} {path}")).filter(|it| sentence(it, 200, None).starts_with("sent ")));
+            lacking.extend(
+                changes.map(|method| format!("{method} {path}")).filter(|it| sentence(it, 200, None).starts_with("sent ")),
+            );
         }
         assert_eq!(lacking, ["post /api/v1/access/check"]);
     }

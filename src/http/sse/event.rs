@@ -264,7 +264,8 @@ mod tests {
     #[test]
     fn a_tenant_sees_only_its_topics_and_shares_a_large_payload() {
         let tenant = MountPoint::new("a/");
-        let event = |topic| Arc::new(Event::new(Arc::new(test_message(topic, [b'x'; SHARED_BYTES_MIN], 7)), QoS::AtLeastOnce, false));
+        let event =
+            |topic| Arc::new(Event::new(Arc::new(test_message(topic, [b'x'; SHARED_BYTES_MIN], 7)), QoS::AtLeastOnce, false));
         for hidden in ["b/t", "a", "a/", "a/$x"] {
             assert!(event(hidden).seen_under(tenant.as_ref()).is_none(), "{hidden}");
         }

@@ -71,7 +71,9 @@ pub(super) async fn answer(service: &Service, request: &Request, peer: &Peer) ->
                 Route::Stream => open(service, request, caller).await.unwrap_or_else(Answer::from),
                 Route::LastValue => last_value(service, request, &caller).await.unwrap_or_else(|refusal| refusal).into(),
                 Route::Stats if caller.mount_point().is_some() => {
-                    Response::error("403 Forbidden", "the counters cover all tenants, so they need a login without a mount point").refused("forbidden").into()
+                    Response::error("403 Forbidden", "the counters cover all tenants, so they need a login without a mount point")
+                        .refused("forbidden")
+                        .into()
                 }
                 Route::Stats => stats(service).into(),
             };

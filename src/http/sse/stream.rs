@@ -79,7 +79,12 @@ struct Stream<'a> {
 }
 
 impl<'a> Stream<'a> {
-    fn new(service: &'a Service, socket: &'a mut StreamSocket, listener: &'a Listener, mount_point: Option<&'a MountPoint>) -> Self {
+    fn new(
+        service: &'a Service,
+        socket: &'a mut StreamSocket,
+        listener: &'a Listener,
+        mount_point: Option<&'a MountPoint>,
+    ) -> Self {
         let now_ms = clock::now().mono_ms;
         let encoder = Encoder::new(service.settings.is_envelope, listener.queue.qos);
         let stream = Self {
@@ -211,7 +216,10 @@ impl<'a> Stream<'a> {
         pipeline.flush(now, &mut |event| push(&mut output, event));
         for _ in 0..TURN_MESSAGES {
             let Some(event) = (output.len() < CHUNK_BYTES).then(|| self.listener.queue.pop()).flatten() else { break };
-            if !recent.was_sent(&event.message) && !event.message.is_expired(now.wall_ms) && let Some(event) = event.seen_under(self.mount_point) {
+            if !recent.was_sent(&event.message)
+                && !event.message.is_expired(now.wall_ms)
+                && let Some(event) = event.seen_under(self.mount_point)
+            {
                 pipeline.process(event, now, &mut |event| push(&mut output, event));
             }
         }

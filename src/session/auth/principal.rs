@@ -121,7 +121,13 @@ impl Principal {
     /// Whether no authenticator has accepted the client.
     #[doc(hidden)]
     pub fn is_anonymous(&self) -> bool {
-        *self == Self { certificate: self.certificate.clone(), scope: self.scope.clone(), is_beside_tenants: self.is_beside_tenants, ..Self::anonymous() }
+        *self
+            == Self {
+                certificate: self.certificate.clone(),
+                scope: self.scope.clone(),
+                is_beside_tenants: self.is_beside_tenants,
+                ..Self::anonymous()
+            }
     }
 
     /// Whether the client's entry in a Mosquitto password file was removed or changed since its login.

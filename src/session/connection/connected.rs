@@ -21,8 +21,8 @@ use crate::limits::keep_alive::KeepAlive;
 use crate::limits::lifetime::Lifetime;
 use crate::limits::peer::Peer;
 use crate::limits::settings::SessionSettings;
-use crate::mqtt::packet::PacketId;
 use crate::mqtt::Packet;
+use crate::mqtt::packet::PacketId;
 use crate::outbound::Outbound;
 use crate::outbound::sent_alias::SentAliases;
 
@@ -119,7 +119,8 @@ impl Connected {
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => self.principal.asks_service(),
             _ => false,
         };
-        is_ordered && self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
+        is_ordered
+            && self.pending.iter().any(|(_, q)| matches!(q, PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)))
     }
 
     /// Handles one packet. `is_bridged`: a bridge names its `$` topic.

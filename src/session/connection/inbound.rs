@@ -107,7 +107,8 @@ impl Inbound {
 
     /// Whether this is a QoS 2 message whose identifier is in use.
     pub(super) fn is_repeated(&self, publish: &Publish) -> bool {
-        publish.qos == QoS::ExactlyOnce && publish.packet_id.zip(self.exchanges.get()).is_some_and(|(id, all)| all.contains_key(&id))
+        publish.qos == QoS::ExactlyOnce
+            && publish.packet_id.zip(self.exchanges.get()).is_some_and(|(id, all)| all.contains_key(&id))
     }
 
     /// Number of pending acknowledgements.
@@ -306,7 +307,10 @@ impl Connected {
 
     /// Whether the code is a denial that ends the connection. KubeMQ and Mosquitto only refuse the message.
     fn is_fatal_denial(&self, code: ReasonCode) -> bool {
-        code == ReasonCode::NotAuthorized && !self.peer.kubemq && !self.principal.has_acl() && !self.inbound.switches.is_on(Switch::RefuseDeniedPublish)
+        code == ReasonCode::NotAuthorized
+            && !self.peer.kubemq
+            && !self.principal.has_acl()
+            && !self.inbound.switches.is_on(Switch::RefuseDeniedPublish)
     }
 
     /// Handles the routing result of a PUBLISH. For QoS 0 it is optional, and only a refusal has an

@@ -78,7 +78,10 @@ impl Connected {
     }
 
     /// The filter, and the options with the QoS that is granted [MQTT-3.8.4-7].
-    pub(super) fn check_request(&self, request: &SubscriptionRequest) -> Result<(SubscriptionFilter, SubscriptionOptions), Violation> {
+    pub(super) fn check_request(
+        &self,
+        request: &SubscriptionRequest,
+    ) -> Result<(SubscriptionFilter, SubscriptionOptions), Violation> {
         self.settings.check_text(&request.filter, "topic filter")?;
         let filter = self.parse_filter(&request.filter)?;
         if filter.has_wildcard() && !self.settings.wildcard_subscriptions {

@@ -173,9 +173,11 @@ impl Violation {
             | Self::SharedSubscription
             | Self::SubscriptionIdentifier
             | Self::BacklogFull => FaultKind::Limit,
-            Self::AuthenticationTimeout | Self::AnotherUser | Self::AnotherMountPoint | Self::NotAuthenticated(_) | Self::CredentialsExpired => {
-                FaultKind::Login
-            }
+            Self::AuthenticationTimeout
+            | Self::AnotherUser
+            | Self::AnotherMountPoint
+            | Self::NotAuthenticated(_)
+            | Self::CredentialsExpired => FaultKind::Login,
             Self::WillNotAuthorized | Self::WillDeniedByService => FaultKind::Permission,
             Self::Moved | Self::AuthenticationOverload | Self::AuthorizationUnavailable => FaultKind::Unavailable,
             Self::Refused(ReasonCode::NotAuthorized) => FaultKind::Permission,
@@ -216,7 +218,11 @@ impl Violation {
             Self::WillRetainNotSupported | Self::RetainNotSupported => ReasonCode::RetainNotSupported,
             Self::WillPayloadFormatInvalid | Self::PayloadFormatInvalid => ReasonCode::PayloadFormatInvalid,
             Self::AuthenticationMethodChanged => ReasonCode::BadAuthenticationMethod,
-            Self::AuthenticationTimeout | Self::AnotherUser | Self::AnotherMountPoint | Self::WillNotAuthorized | Self::WillDeniedByService => ReasonCode::NotAuthorized,
+            Self::AuthenticationTimeout
+            | Self::AnotherUser
+            | Self::AnotherMountPoint
+            | Self::WillNotAuthorized
+            | Self::WillDeniedByService => ReasonCode::NotAuthorized,
             Self::AuthorizationUnavailable => ReasonCode::ServerUnavailable,
             Self::AuthenticationOverload => ReasonCode::ServerBusy,
             Self::AuthTooLarge | Self::ConnackTooLarge => ReasonCode::PacketTooLarge,

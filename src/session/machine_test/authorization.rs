@@ -170,7 +170,10 @@ fn an_alias_is_resolved_before_the_question() {
         aliased.properties.topic_alias = Some(1);
         rig.publish(aliased);
     }
-    assert_eq!(["a", "b", "b"].map(|it| answer(&mut rig, it, Allow)).concat(), ["publish a as 1", "publish b as 2", "publish b as 3"]);
+    assert_eq!(
+        ["a", "b", "b"].map(|it| answer(&mut rig, it, Allow)).concat(),
+        ["publish a as 1", "publish b as 2", "publish b as 3"]
+    );
 }
 
 #[test]

@@ -56,7 +56,10 @@ fn the_prefix_follows_the_share_name_and_the_namespace() {
     for (own, full) in table {
         let mut rig = client();
         assert_eq!(briefs(&rig.subscribe(&[(own, Q0)])), [format!("subscribe {full}:0 as 1")]);
-        assert_eq!(briefs(&rig.packet(Packet::Unsubscribe(Box::new(unsubscribe(2, &[own]))))), [format!("unsubscribe {full} as 2")]);
+        assert_eq!(
+            briefs(&rig.packet(Packet::Unsubscribe(Box::new(unsubscribe(2, &[own]))))),
+            [format!("unsubscribe {full} as 2")]
+        );
     }
     for own in ["$SYS/#", "$client-events/#", "$presence/+", "$sparkplug/#", "$dead/$expired/#", "$dead", "$share/g/$SYS/#"] {
         assert_eq!(briefs(&client().subscribe(&[(own, Q0)])), ["SUBACK 1 87"], "{own}");

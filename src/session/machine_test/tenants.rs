@@ -127,7 +127,8 @@ impl Broker {
             Effect::Publish { message, .. } => self.route(&message),
             Effect::Subscribe { ticket, mut subscriptions } => {
                 let new = subscriptions.remove(0).filter;
-                let retained = self.retained.values().filter(|it| new.share.is_none() && topic_filter::matches(&new.filter, &it.topic));
+                let retained =
+                    self.retained.values().filter(|it| new.share.is_none() && topic_filter::matches(&new.filter, &it.topic));
                 session.queue.extend(retained.cloned());
                 session.filters.insert(new);
                 self.drive(key, |rig| rig.subscribed(ticket.0, &[ReasonCode::Success]));
@@ -200,7 +201,8 @@ proptest! {
 #[test]
 fn the_model_shows_a_leak_if_two_tenants_have_one_prefix() {
     for filter in ["#", "$share/g/#", "$dropped/#"] {
-        let mut steps = vec![((0, "@"), Step::Subscribe(filter)), ((1, "c"), Step::Subscribe("t")), ((1, "c"), Step::LoseConnection)];
+        let mut steps =
+            vec![((0, "@"), Step::Subscribe(filter)), ((1, "c"), Step::Subscribe("t")), ((1, "c"), Step::LoseConnection)];
         steps.extend(vec![((1, "@"), Step::Publish { topic: "t", retain: false }); 3]);
         let leaks = |prefixes| format!("{:?}", Broker::run(prefixes, &steps)[0]).contains(MARKS[1]);
         assert_eq!([leaks(["a/"; 2]), leaks(PREFIXES)], [true, false], "{filter}");

@@ -79,7 +79,14 @@ impl Outbound {
 
     /// Sends a delivery, or reports it as expired or dropped. Returns false, without any effect, if
     /// it has to wait.
-    pub(super) fn deliver(&mut self, delivery: Delivery, peer: &Peer, mount_point: Option<&MountPoint>, now: Now, out: &mut Vec<Effect>) -> bool {
+    pub(super) fn deliver(
+        &mut self,
+        delivery: Delivery,
+        peer: &Peer,
+        mount_point: Option<&MountPoint>,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         // A QoS 2 delivery that has begun completes even if the message has expired [MQTT-4.3.3-7].
         let begun = delivery.dup && delivery.qos == QoS::ExactlyOnce;
         if !begun && delivery.message.is_expired(now.wall_ms) {
@@ -121,7 +128,15 @@ impl Outbound {
     }
 
     /// See `Machine::encode_delivery`. `topic` is the one that the client sees.
-    pub(super) fn encode(&mut self, delivery: &Delivery, topic: &str, peer: &Peer, now: Now, max_bytes: usize, out: &mut BytesMut) -> bool {
+    pub(super) fn encode(
+        &mut self,
+        delivery: &Delivery,
+        topic: &str,
+        peer: &Peer,
+        now: Now,
+        max_bytes: usize,
+        out: &mut BytesMut,
+    ) -> bool {
         if delivery.message.is_expired(now.wall_ms) || self.aliases.applies_to(topic) {
             return false;
         }

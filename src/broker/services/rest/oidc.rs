@@ -31,7 +31,11 @@ impl IdentityProvider for Provider {
         Box::pin(self.0.refresh())
     }
 
-    fn redeem<'a>(&'a self, settings: &'a OidcSettings, grant: &'a [(&str, &str)]) -> LocalBoxFuture<'a, Result<String, ApiError>> {
+    fn redeem<'a>(
+        &'a self,
+        settings: &'a OidcSettings,
+        grant: &'a [(&str, &str)],
+    ) -> LocalBoxFuture<'a, Result<String, ApiError>> {
         Box::pin(async move { self.0.redeem(settings, grant).await.map_err(api_error) })
     }
 }

@@ -5,7 +5,10 @@ use crate::settings::{OnDeniedPublish, SharedStrategy, SharedSubscriptionSetting
 use crate::{Config, Schema};
 
 fn parse(xml: &str) -> Result<Config, String> {
-    Schema::new().with::<SharedSubscriptionSettings>().parse(xml.as_bytes(), "c.xml", &|_| None).map_err(|errors| errors.to_string())
+    Schema::new()
+        .with::<SharedSubscriptionSettings>()
+        .parse(xml.as_bytes(), "c.xml", &|_| None)
+        .map_err(|errors| errors.to_string())
 }
 
 fn listener(port: u16, inside: &str) -> String {

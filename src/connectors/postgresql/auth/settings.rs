@@ -57,9 +57,12 @@ impl CustomSection for PostgresAuthSettings {
     fn section() -> Section {
         let rules = [
             Rule::flag("enabled", true, "Asks the database, if `<postgresql>` is present."),
-            Rule::text("password-query", "Returns the user's password hash. `$1` is the user name, and `$2` the client id. A further column `NAME` gives \
-                 `${{attr.NAME}}` its value.")
-                .if_absent("required"),
+            Rule::text(
+                "password-query",
+                "Returns the user's password hash. `$1` is the user name, and `$2` the client id. A further column `NAME` gives \
+                 `${{attr.NAME}}` its value.",
+            )
+            .if_absent("required"),
             Rule::text("permissions-query", "Returns one row for each permission. It has the same parameters.")
                 .if_absent("each user may do everything"),
             Rule::choice("pbkdf2-digest", DIGESTS, "The digest of a PBKDF2 hash that is stored as bare hexadecimal digits."),

@@ -91,7 +91,12 @@ impl Attempt<'_> {
 
 /// `allowed` is `None` if it is not known.
 fn response(allowed: Option<bool>, detail: &str) -> CheckResponse {
-    CheckResponse { allowed: allowed == Some(true), known: allowed.is_some(), detail: detail.to_owned(), ..CheckResponse::default() }
+    CheckResponse {
+        allowed: allowed == Some(true),
+        known: allowed.is_some(),
+        detail: detail.to_owned(),
+        ..CheckResponse::default()
+    }
 }
 
 #[cfg(test)]

@@ -73,7 +73,8 @@ impl Admin {
             let conditions = [Condition::of_stored_queue(state, session), Condition::of_subscriptions(session), queue, stream];
             Some((Some(session.facts.clone()), session.connection.is_some(), session.queue.entries.len(), conditions))
         };
-        let (facts, connected, stored, [full_queue, qos0, queue, stream]) = self.cluster.read(shard, read).flatten().unwrap_or_default();
+        let (facts, connected, stored, [full_queue, qos0, queue, stream]) =
+            self.cluster.read(shard, read).flatten().unwrap_or_default();
 
         let mut found = Vec::new();
         let refusals = past.iter().position(|finding| finding.kind == Kind::Banned);

@@ -4,8 +4,8 @@ use bytestring::ByteString;
 use futures_util::future::{OptionFuture, join_all};
 use troupemq_core::replica::ConnectionRef;
 use troupemq_core::signal::ConnectionFacts;
-use troupemq_server::actor::auth::authorizer::Subject;
 use troupemq_mqtt::{QoS, ReasonCode, SubscriptionFilter, topic_filter, topic_name};
+use troupemq_server::actor::auth::authorizer::Subject;
 use troupemq_server::actor::context::bridged_topics::is_brokers_own;
 use troupemq_server::actor::worker::inspection;
 use troupemq_session::auth::{Principal, Request as Login};
@@ -23,7 +23,8 @@ use crate::rest::ApiError;
 use crate::rest::model::{CheckRequest, CheckResponse, CheckedActivity, DecisionSource};
 
 const MATCHES_MAX: usize = 100;
-const ASKED_WITHOUT_LOGIN: &str = " The client is not connected as this user, so the request lacked its listener and what only a login gives.";
+const ASKED_WITHOUT_LOGIN: &str =
+    " The client is not connected as this user, so the request lacked its listener and what only a login gives.";
 
 /// The topic as a filter, and the levels of QoS to try.
 fn parse(request: &CheckRequest) -> Result<(SubscriptionFilter, Vec<QoS>), ApiError> {

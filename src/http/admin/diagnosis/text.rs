@@ -4,7 +4,10 @@ use serde::Deserialize;
 use serde::de::value::{self, U32Deserializer};
 use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
-use troupemq_server::actor::auth::explain::{AUTHORIZATION_UNAVAILABLE, DISABLED_USER, MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE, WILL_DENIED_BY_SERVICE, NO_VERIFIER, UNKNOWN_USER, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER};
+use troupemq_server::actor::auth::explain::{
+    AUTHORIZATION_UNAVAILABLE, DISABLED_USER, MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE, NO_VERIFIER, UNKNOWN_USER,
+    WILL_DENIED_BY_SERVICE, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER,
+};
 use troupemq_server::actor::findings::{Finding, Kind};
 
 use super::condition::{Condition, EmqxPrefix};

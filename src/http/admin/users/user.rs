@@ -213,7 +213,14 @@ impl Admin {
         let invalid = |why: String| ApiError::invalid(format_args!("The user is invalid: {why}"));
         let users = self.catch_up_access().await?;
         let secret = Secret::new(request.password.as_deref(), request.password_hash.as_deref()).map_err(invalid)?;
-        let change = Change { secret, roles: request.roles, is_enabled: request.enabled, client_ids: request.client_ids, removes_other_attributes: request.attributes.is_some(), attributes: request.attributes.into_iter().flatten().collect() };
+        let change = Change {
+            secret,
+            roles: request.roles,
+            is_enabled: request.enabled,
+            client_ids: request.client_ids,
+            removes_other_attributes: request.attributes.is_some(),
+            attributes: request.attributes.into_iter().flatten().collect(),
+        };
         self.check_change_is_supported(&change)?;
         let check = |present: Option<&str>| {
             // A role that was deleted does not keep its users from being changed.
@@ -246,7 +253,11 @@ impl Admin {
     pub(super) fn check_change_is_supported(&self, change: &Change) -> Result<(), ApiError> {
         let binds = change.client_ids.as_ref().is_some_and(|ids| !ids.is_empty());
         let version = self.cluster.cluster_version();
-        if (binds && version < since::EXTENSIONS) || (!change.attributes.is_empty() && version < since::MOUNT_POINTS) { Err(ApiError::not_active()) } else { Ok(()) }
+        if (binds && version < since::EXTENSIONS) || (!change.attributes.is_empty() && version < since::MOUNT_POINTS) {
+            Err(ApiError::not_active())
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn is_role(&self, id: &str) -> bool {

@@ -8,7 +8,9 @@ pub(super) const LOGIN: &str = "troupemq_login";
 pub(super) fn get<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
     // Other applications on the same host may have cookies that are not ASCII.
     let cookies = request.headers().get_all(COOKIE).flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    cookies.filter_map(|cookie| str::from_utf8(cookie).ok()).find_map(|cookie| cookie.trim().strip_prefix(name)?.strip_prefix('='))
+    cookies
+        .filter_map(|cookie| str::from_utf8(cookie).ok())
+        .find_map(|cookie| cookie.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 /// The `Set-Cookie` value for a login.

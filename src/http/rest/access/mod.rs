@@ -22,8 +22,8 @@ use troupemq_config::settings::{ApiAccess, ApiRole, ApiUser};
 use troupemq_session::auth::{jwt, password};
 
 pub use caller::{Caller, Operator};
-pub(crate) use guard::may_view;
 pub(super) use guard::guard;
+pub(crate) use guard::may_view;
 pub(super) use oidc::{AuthorizationResponse, LoginFlow};
 pub use oidc::{IdentityProvider, StartProvider};
 
@@ -153,7 +153,9 @@ impl Access {
                 return self.authorize_signed(&oidc, value, request).await;
             }
             let blocked = self.throttle.lock().check_token(client_ip(request), Instant::now());
-            return Err(blocked.map_or_else(|| ApiError::unauthorized("The token is unknown or has expired"), ApiError::throttled));
+            return Err(
+                blocked.map_or_else(|| ApiError::unauthorized("The token is unknown or has expired"), ApiError::throttled)
+            );
         }
         let basic = STANDARD.decode(value).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
         let basic = basic.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();

@@ -133,7 +133,8 @@ async fn list_clients(
     query: Params<ClientQuery>,
     after: Params<After>,
 ) -> Answer<Page<ListedClient>> {
-    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, mount_point, details, findings } = query.0;
+    let ClientQuery { limit, client_id, clientid, username, address, topic, connected, node, mount_point, details, findings } =
+        query.0;
     let limit = within("limit", limit.unwrap_or(LIMIT_DEFAULT), LIMIT_MIN..=LIMIT_MAX)?;
     // A form sends its empty fields too.
     let [client_id, username, address, topic, node, mount_point] =
@@ -143,7 +144,8 @@ async fn list_clients(
         super::retained::check_filter("topic", topic)?;
     }
     let search = ClientSearch { client_id, username, address, topic, connected, node };
-    let Listing { mut items, next } = admin.list_clients(&search, mount_point.as_deref(), after.get()?.as_ref(), limit, details.unwrap_or(false)).await?;
+    let Listing { mut items, next } =
+        admin.list_clients(&search, mount_point.as_deref(), after.get()?.as_ref(), limit, details.unwrap_or(false)).await?;
     if findings == Some(true) {
         admin.mark_findings(&mut items).await;
     }
@@ -175,7 +177,9 @@ async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientStatus
     let details = admin.client(&id).await?;
     let holding_publishers = (details.connected && admin.is_holding_publishers(&id).await).then_some(true);
     let last_connection = if details.connected { None } else { admin.last_connection(&id)? };
-    Ok(Json(ClientStatusResponse { client: ClientStatus { details, tenancy: admin.tenancy(&id), holding_publishers, last_connection } }))
+    Ok(Json(ClientStatusResponse {
+        client: ClientStatus { details, tenancy: admin.tenancy(&id), holding_publishers, last_connection },
+    }))
 }
 
 /// Delete a client's session

@@ -46,7 +46,11 @@ async fn get_single_sign_on(access: Data<Access>) -> Answer<SingleSignOn> {
     responses((status = 302, description = "A redirect to the provider."), (status = 404, description = "The login button is off."))
 )]
 #[get("/api/v1/auth/oidc/login")]
-async fn begin_single_sign_on(request: HttpRequest, access: Data<Access>, to: Params<ReturnTo>) -> Result<HttpResponse, ApiError> {
+async fn begin_single_sign_on(
+    request: HttpRequest,
+    access: Data<Access>,
+    to: Params<ReturnTo>,
+) -> Result<HttpResponse, ApiError> {
     let begun = LoginFlow::new(&access)?.begin(to.page.as_deref().unwrap_or_default()).await;
     Ok(begun.unwrap_or_else(|error| error_response(&request, &error)))
 }

@@ -60,7 +60,10 @@ impl Selector {
     fn matches(&self, subject: &Subject) -> bool {
         let (prefix, own_id) = (subject.mount_point.as_deref(), &*subject.client_id);
         self.user_name.as_deref().is_none_or(|name| subject.user_name.as_deref() == Some(name))
-            && self.mount_point.as_deref().is_none_or(|wanted| matches!(prefix.unwrap_or_default().strip_prefix(wanted), Some("" | "/")))
+            && self
+                .mount_point
+                .as_deref()
+                .is_none_or(|wanted| matches!(prefix.unwrap_or_default().strip_prefix(wanted), Some("" | "/")))
             && self.client_id.as_deref().is_none_or(|id| id == own_id || split_key(id) == (prefix, own_id))
     }
 }

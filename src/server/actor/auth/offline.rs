@@ -45,7 +45,13 @@ impl AuthService {
     }
 
     /// Like `allows_delayed_will`. `scope` adds the session's mount point and the authorization service to its user.
-    pub(crate) fn allows_will_within(&self, scope: impl FnOnce(Principal) -> Principal, facts: &ConnectionFacts, will: &Message, deleted_users: &HashSet<String>) -> bool {
+    pub(crate) fn allows_will_within(
+        &self,
+        scope: impl FnOnce(Principal) -> Principal,
+        facts: &ConnectionFacts,
+        will: &Message,
+        deleted_users: &HashSet<String>,
+    ) -> bool {
         let topic = troupemq_session::kubemq::will_topic(&will.topic);
         if self.session_acls().is_some_and(|acls| acls.denies_write(facts, topic)) {
             return false;

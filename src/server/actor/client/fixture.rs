@@ -46,7 +46,8 @@ pub(super) fn awaiting_answer(bytes: usize) -> Client {
     client.set_subject(Some(Subject::default()));
     let mut client = log_in(client);
     let (payload, properties) = (vec![0; bytes].into(), PublishProperties::default());
-    let publish = Publish { dup: false, qos: QoS::AtMostOnce, retain: false, topic: "t".into(), packet_id: None, properties, payload };
+    let publish =
+        Publish { dup: false, qos: QoS::AtMostOnce, retain: false, topic: "t".into(), packet_id: None, properties, payload };
     client.machine.handle_packet(Packet::Publish(Box::new(publish)), &String::new, client.now, &mut client.effects);
     client
 }

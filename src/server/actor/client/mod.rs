@@ -128,7 +128,10 @@ impl Client {
         let Some(patterns) = local.node().patterns.get() else { return };
         let mut client = Self::new(&local, transport, accepted);
         let machine = Machine::new(local.node().with_current_keep_alive(patterns.session_settings()), client.now);
-        client.machine = machine.acknowledging_before_close().refusing_denied_publishes(local.node().topic_access.refuses_denied_publishes).with_kubemq_grammar(patterns.grammar());
+        client.machine = machine
+            .acknowledging_before_close()
+            .refusing_denied_publishes(local.node().topic_access.refuses_denied_publishes)
+            .with_kubemq_grammar(patterns.grammar());
         client.launch();
     }
 

@@ -36,7 +36,11 @@ impl TopicAccess {
 }
 
 /// Fills in a `<mount-point>` for an accepted login.
-pub(crate) fn resolve(template: Option<&Template>, user_name: Option<&str>, of: &Principal) -> Result<Option<MountPoint>, Refusal> {
+pub(crate) fn resolve(
+    template: Option<&Template>,
+    user_name: Option<&str>,
+    of: &Principal,
+) -> Result<Option<MountPoint>, Refusal> {
     let Some(template) = template else { return Ok(None) };
     let refusal = |reason| Refusal { code: ReasonCode::NotAuthorized, reason };
     let prefix = template.prefix(user_name, of.attributes()).map_err(refusal)?;
@@ -80,7 +84,13 @@ impl ServerContext {
     }
 
     /// Whether an offline session with this prefix may keep its Will.
-    pub fn allows_delayed_will(&self, facts: &ConnectionFacts, prefix: Option<&str>, will: &Message, deleted_users: &HashSet<String>) -> bool {
+    pub fn allows_delayed_will(
+        &self,
+        facts: &ConnectionFacts,
+        prefix: Option<&str>,
+        will: &Message,
+        deleted_users: &HashSet<String>,
+    ) -> bool {
         let scope = |principal| self.stored_principal(principal, prefix);
         self.auth_service().is_none_or(|service| service.allows_will_within(scope, facts, will, deleted_users))
     }

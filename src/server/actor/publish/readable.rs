@@ -86,7 +86,8 @@ pub(super) fn next_reader(node: &ServerContext, found: &GroupMatch, members: &[M
     {
         let mut readers = Readers::of(node);
         let allowed = members.iter().filter(|member| readers.as_mut().is_none_or(|readers| readers.may_read(member, message)));
-        let chosen = affinity::choose(affinity.key(message), allowed.map(|member| (member, affinity::hash(&member.route.client))));
+        let chosen =
+            affinity::choose(affinity.key(message), allowed.map(|member| (member, affinity::hash(&member.route.client))));
         return chosen.or(members.first()).cloned();
     }
     let next = node.routing.next_of(&found.group, members)?;

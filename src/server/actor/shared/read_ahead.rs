@@ -40,7 +40,10 @@ impl SharedSubscription {
         let (after, want) = (self.dispatcher.offered(), self.ahead_max.0 - self.dispatcher.waiting());
         let Some(cluster) = self.node.cluster() else { return };
         let read = cluster.read(self.shard, |state| {
-            (state.read_group_queue(&self.group, after, want), self.keyed.as_ref().map(|_| state.returned_to_group(&self.group, after)))
+            (
+                state.read_group_queue(&self.group, after, want),
+                self.keyed.as_ref().map(|_| state.returned_to_group(&self.group, after)),
+            )
         });
         let (QueueRead { queue, found, fetch }, returned) = read.unwrap_or_default();
         let mut found = found.into_iter();

@@ -38,7 +38,9 @@ pub fn verify(text: &str, keys: &[Key], settings: &JwtSettings, now_ms: u64) -> 
         return Err(match token.has_key(keys, &settings.algorithms) {
             None => invalid("Authentication failed because the algorithm or header of the token is not allowed"),
             Some(true) => invalid("Authentication failed because the signature of the token is wrong"),
-            Some(false) => Invalid { reason: "Authentication failed because the key of the token is unknown", is_key_unknown: true },
+            Some(false) => {
+                Invalid { reason: "Authentication failed because the key of the token is unknown", is_key_unknown: true }
+            }
         });
     };
     let expires_at_ms = claims::check_registered(&claims, settings, now_ms).map_err(|refusal| invalid(refusal.reason))?;

@@ -35,8 +35,7 @@ impl SessionAcls {
         if facts.mount_point().is_some() {
             return false;
         }
-        let subject =
-            Subject { user_name: facts.username.as_deref().filter(|name| !name.is_empty()), client_id };
+        let subject = Subject { user_name: facts.username.as_deref().filter(|name| !name.is_empty()), client_id };
         let port = facts.listener_port.filter(|port| self.0.iter().any(|(own, _)| own == port));
         let mut candidates = self.0.iter().filter(|(own, _)| port.is_none_or(|port| port == *own));
         candidates.all(|(_, policy)| policy.as_ref().is_some_and(|policy| !allows(&subject, policy)))

@@ -174,7 +174,10 @@ impl Admin {
                 // The cell is not quoted, because a stray delimiter may have moved a part of the password there.
                 if change.roles.iter().flatten().any(|id| !is_role(id)) {
                     problems.add_for_user(*line, name, "a role does not exist; create it first, or put a password that contains the delimiter in quotation marks");
-                } else if let Err(why) = change.check(name, users.is_password_optional || base.is_some(), is_role).and_then(|()| change.check_attributes(base.as_deref())) {
+                } else if let Err(why) = change
+                    .check(name, users.is_password_optional || base.is_some(), is_role)
+                    .and_then(|()| change.check_attributes(base.as_deref()))
+                {
                     problems.add_for_user(*line, name, &why);
                 }
             }
@@ -185,7 +188,12 @@ impl Admin {
         };
         let plan = in_background(read)?.await.map_err(ApiError::internal)??;
         plan.users.iter().try_for_each(|user| self.check_change_is_supported(&user.row.change))?;
-        self.check_access_room(plan.users.iter().map(|it| AccessTable::bytes_of_record(it.row.name.len() + it.row.change.attribute_bytes() + USER_BYTES)).sum())?;
+        self.check_access_room(
+            plan.users
+                .iter()
+                .map(|it| AccessTable::bytes_of_record(it.row.name.len() + it.row.change.attribute_bytes() + USER_BYTES))
+                .sum(),
+        )?;
         Ok(plan)
     }
 

@@ -79,7 +79,9 @@ mod tests {
         let target = |page: &str| Attempt::new(page, 0).return_url(&console);
         assert_eq!(target("/console/#/client?id=a%2Fb").as_str(), "https://mq.example/prefix/console/#/client?id=a%2Fb");
         let long = format!("/console/#{}", "a".repeat(PAGE_BYTES_MAX));
-        for page in ["", "https://other.example/", "/console///other.example", "/console/\\\\other.example", "/console/%2e%2e/api", &long] {
+        for page in
+            ["", "https://other.example/", "/console///other.example", "/console/\\\\other.example", "/console/%2e%2e/api", &long]
+        {
             assert_eq!(target(page), console, "{page}");
         }
     }

@@ -35,7 +35,8 @@ impl Identity {
             Some(claim) => text(claim),
             None => text("preferred_username").or_else(|| text("email")),
         };
-        let name = name.or_else(|| text("sub")).ok_or_else(|| ApiError::unauthorized("The token has neither a name nor 'sub'"))?;
+        let name =
+            name.or_else(|| text("sub")).ok_or_else(|| ApiError::unauthorized("The token has neither a name nor 'sub'"))?;
         let person = Person { name, sub: text("sub") };
         match role(claims, settings) {
             Ok(role) => Ok(Self { person, role }),

@@ -103,7 +103,12 @@ impl<'a> LoginFlow<'a> {
         response
     }
 
-    async fn identify(&self, request: &HttpRequest, answer: &AuthorizationResponse, attempt: &Attempt) -> Result<Identity, Failure> {
+    async fn identify(
+        &self,
+        request: &HttpRequest,
+        answer: &AuthorizationResponse,
+        attempt: &Attempt,
+    ) -> Result<Identity, Failure> {
         let settings = &self.oidc.settings;
         let token = self.redeem(request, answer.code(&settings.issuer)?, attempt).await?;
         // This token comes from the provider, so a wrong signature suggests a new key with the old id.
@@ -157,7 +162,9 @@ impl AuthorizationResponse {
         }
         if let Some(error) = &self.error {
             let description = self.error_description.as_ref().map(|text| format!(" ({text:.300})")).unwrap_or_default();
-            return Err(ApiError::unauthorized(format_args!("The identity provider refused the login: {error:.64}{description}")));
+            return Err(ApiError::unauthorized(format_args!(
+                "The identity provider refused the login: {error:.64}{description}"
+            )));
         }
         self.code.as_deref().ok_or_else(|| ApiError::missing_query("code"))
     }

@@ -40,7 +40,11 @@ pub trait IdentityProvider: Send + Sync {
     fn refresh(&self) -> LocalBoxFuture<'_, bool>;
 
     /// Sends `grant` to the token endpoint. Returns the ID token, unverified.
-    fn redeem<'a>(&'a self, settings: &'a OidcSettings, grant: &'a [(&str, &str)]) -> LocalBoxFuture<'a, Result<String, ApiError>>;
+    fn redeem<'a>(
+        &'a self,
+        settings: &'a OidcSettings,
+        grant: &'a [(&str, &str)],
+    ) -> LocalBoxFuture<'a, Result<String, ApiError>>;
 }
 
 /// Creates the provider for the `issuer` and `tls` of the settings, without waiting for it.
@@ -70,13 +74,19 @@ impl From<ApiError> for Failure {
 impl Oidc {
     /// Keeps the `previous` provider if possible, so that a reload during its outage loses no keys.
     pub(super) fn new(settings: &OidcSettings, previous: Option<&Self>, start: &StartProvider) -> Self {
-        let same = previous.filter(|previous| previous.settings.issuer == settings.issuer && previous.settings.tls == settings.tls);
+        let same =
+            previous.filter(|previous| previous.settings.issuer == settings.issuer && previous.settings.tls == settings.tls);
         let provider = same.map_or_else(|| start(settings), |previous| Arc::clone(&previous.provider));
         Self { settings: settings.clone(), fingerprint: fingerprint(settings), provider }
     }
 
     /// After an error that `needs_refresh`, it fetches the keys and verifies once more.
-    async fn verify(&self, token: &str, audiences: Vec<String>, needs_refresh: fn(Invalid) -> bool) -> Result<Verified, ApiError> {
+    async fn verify(
+        &self,
+        token: &str,
+        audiences: Vec<String>,
+        needs_refresh: fn(Invalid) -> bool,
+    ) -> Result<Verified, ApiError> {
         let conditions = self.settings.token_settings(audiences);
         let verify = || bearer::verify(token, &self.provider.keys(), &conditions, Timestamp::now().0);
         let (is_current, result) = match verify() {
@@ -100,7 +110,12 @@ impl Oidc {
 
 impl Access {
     /// Identifies the sender of a token that the provider has signed.
-    pub(super) async fn authorize_signed(self: &Arc<Self>, oidc: &Oidc, token: &str, request: &HttpRequest) -> Result<Caller, ApiError> {
+    pub(super) async fn authorize_signed(
+        self: &Arc<Self>,
+        oidc: &Oidc,
+        token: &str,
+        request: &HttpRequest,
+    ) -> Result<Caller, ApiError> {
         let credential = oidc.credential(token).await.map_err(|failure| self.refuse(request, failure))?;
         Caller::new(self, credential).ok_or_else(|| ApiError::unauthorized("The token is not valid anymore"))
     }
@@ -131,7 +146,8 @@ fn provider_unavailable() -> ApiError {
 /// It must be equal on all nodes, so it omits `tls`, whose paths may differ.
 fn fingerprint(settings: &OidcSettings) -> Vec<u8> {
     let OidcSettings { issuer, client_id, audiences, header, scopes, name_claim, roles_claim, operators, viewers, .. } = settings;
-    let (secret, console_url) = (settings.client_secret.as_ref().map(Secret::expose), settings.console_url.as_ref().map(Url::as_str));
+    let (secret, console_url) =
+        (settings.client_secret.as_ref().map(Secret::expose), settings.console_url.as_ref().map(Url::as_str));
     let client = json!([issuer, client_id, secret, audiences, header, console_url, scopes]);
     let all = json!([client, name_claim, roles_claim, operators, viewers, settings.login_lifetime_s]);
     digest(&SHA256, all.to_string().as_bytes()).as_ref().to_vec()

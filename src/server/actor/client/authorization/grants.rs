@@ -144,7 +144,9 @@ impl Client {
                 // Assume the narrower answer, if it explains the decision.
                 let question = self.principal.question_about_subscription(filter, options.qos);
                 let is_own = question.is_some_and(|it| self.principal.decide(&it, ServiceAnswer::Ignore) == Decision::Allowed);
-                authorization.grants.insert(filter.filter.clone(), if is_own { ServiceAnswer::Ignore } else { ServiceAnswer::Allow });
+                authorization
+                    .grants
+                    .insert(filter.filter.clone(), if is_own { ServiceAnswer::Ignore } else { ServiceAnswer::Allow });
             }
         }
     }

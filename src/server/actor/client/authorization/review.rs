@@ -136,7 +136,8 @@ impl Client {
     pub(in crate::actor::client) fn review_at_connect(&mut self, registration: Registration) {
         let Some(reviewer) = self.reviewer() else { return };
         let prefix = self.principal.mount_point().map(|it| it.prefix());
-        let resumed = |session: &Session| (!registration.clean_start && session.mount_point() == prefix).then(|| subscriptions_of(session));
+        let resumed =
+            |session: &Session| (!registration.clean_start && session.mount_point() == prefix).then(|| subscriptions_of(session));
         let subscriptions = self.read_session(resumed).flatten().unwrap_or_default();
         self.defer(async move { reviewer.review(&subscriptions).await }, move |reviewed, client, ctx| {
             client.reviewed_at_connect(reviewed, registration);
@@ -182,7 +183,9 @@ impl Client {
         let Some(authorization) = self.authorization().filter(|_| !self.principal.is_hidden(topic)) else { return false };
         let is_decided = authorization.grants.matches(topic) || authorization.reviews.denied.matches(topic);
         let is_owed = delivery.qos != QoS::AtMostOnce && matches!(delivery.source, Source::Queue { .. } | Source::Local);
-        let is_new = |it: &SubscriptionFilter| topic_filter::matches(&it.filter, topic) && !kubemq::is_marker(it) && !self.is_granted(&it.filter);
+        let is_new = |it: &SubscriptionFilter| {
+            topic_filter::matches(&it.filter, topic) && !kubemq::is_marker(it) && !self.is_granted(&it.filter)
+        };
         if self.read_session(|session| session.subscriptions.keys().any(is_new)) == Some(true) {
             if !self.awaits_review() {
                 self.request_review();
@@ -330,7 +333,10 @@ mod tests {
         let stored = stored.map(|text| (SubscriptionFilter::parse(&text.into()).unwrap(), QoS::AtLeastOnce));
         let reviewed = actix_rt::System::new().block_on(reviewer.review(&stored));
         assert_eq!(reviewed.allowed, [("a/allow".into(), ServiceAnswer::Allow)]);
-        assert_eq!(reviewed.denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["a/deny", "a/ignore", "b/allow", "a/deny/later"]);
+        assert_eq!(
+            reviewed.denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(),
+            ["a/deny", "a/ignore", "b/allow", "a/deny/later"]
+        );
         assert_eq!(reviewed.unanswered, AHashSet::from_iter(["a/fail".into()]));
     }
 }

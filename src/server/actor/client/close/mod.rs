@@ -123,7 +123,8 @@ impl Client {
 
     /// Disconnects a draining client if all its requests are answered.
     pub(super) fn finish_drain(&mut self, ctx: &mut Context<Self>) {
-        if self.lifecycle.phase == Phase::Draining && !self.holds_messages() && !self.has_unanswered() && self.deferred.is_empty() {
+        if self.lifecycle.phase == Phase::Draining && !self.holds_messages() && !self.has_unanswered() && self.deferred.is_empty()
+        {
             self.disconnect_for_drain();
             self.run_effects(ctx);
         }

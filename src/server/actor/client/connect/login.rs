@@ -258,7 +258,9 @@ impl Client {
 
     fn apply_verdict(&mut self, verdict: Verdict) {
         if let Verdict::Accept { principal, .. } = &verdict {
-            if self.has_ended() || principal.imposed_client_id().is_some_and(|id| self.refuse_if_banned(&principal.session_key(id))) {
+            if self.has_ended()
+                || principal.imposed_client_id().is_some_and(|id| self.refuse_if_banned(&principal.session_key(id)))
+            {
                 return;
             }
             if self.may_become(principal) {

@@ -125,7 +125,8 @@ async fn propose(
     window: usize,
 ) -> Result<Outcome, SubmitError> {
     // A connect with another prefix starts a new session too.
-    let has_moved = |state: &State| state.session(&command.facts.client_id).is_some_and(|it| it.mount_point() != command.facts.mount_point());
+    let has_moved =
+        |state: &State| state.session(&command.facts.client_id).is_some_and(|it| it.mount_point() != command.facts.mount_point());
     let is_new = command.clean_start || (!node.topic_access.is_plain() && cluster.read(shard, has_moved) == Some(true));
     let ends_subscriptions = is_new && !node.routing.subscriptions_of(&command.facts.client_id).is_empty();
     // The connection leaves no durable state and replaces none.

@@ -211,7 +211,9 @@ impl Client {
     /// Applies the limits of `wants_input` to packets that were read during a wait for the authorization service. Returns true
     /// if the machine has handled any.
     pub(in crate::actor::client) fn continue_behind_held(&mut self) -> bool {
-        self.holds_messages() && !self.holds_too_much() && self.machine.continue_besides(OWED_ACKS_MAX, self.now, &mut self.effects)
+        self.holds_messages()
+            && !self.holds_too_much()
+            && self.machine.continue_besides(OWED_ACKS_MAX, self.now, &mut self.effects)
     }
 
     pub(in crate::actor::client) fn holds_messages(&self) -> bool {

@@ -47,7 +47,12 @@ impl Client {
         }
         // The window is unknown (0) until registration completes. Nothing is refused until then, because the
         // dispatcher reads a refusal as a full window.
-        if qos != QoS::AtMostOnce && self.outbound.window > 0 && held.len() >= usize::from(self.outbound.window) && (self.local.node().affinity(group).is_none() || held.len() >= KEYED_WINDOWS_MAX * usize::from(self.outbound.window)) {
+        if qos != QoS::AtMostOnce
+            && self.outbound.window > 0
+            && held.len() >= usize::from(self.outbound.window)
+            && (self.local.node().affinity(group).is_none()
+                || held.len() >= KEYED_WINDOWS_MAX * usize::from(self.outbound.window))
+        {
             shared::refuse(self.local.node(), group, seq, self.connection);
             return false;
         }

@@ -23,7 +23,8 @@ impl Client {
             return Some(delivery);
         }
         // An ACL or a mount point can exclude a topic from a subscription that stays, so the message would come back.
-        let stays = |group: &GroupId| (self.principal.has_acl() && self.is_granted(&group.filter)) || self.principal.is_hidden(topic);
+        let stays =
+            |group: &GroupId| (self.principal.has_acl() && self.is_granted(&group.filter)) || self.principal.is_hidden(topic);
         match &delivery.source {
             Source::Share { group, seq } if delivery.qos != QoS::AtMostOnce && !stays(group) => {
                 self.return_to_group(group, *seq);
@@ -39,7 +40,10 @@ impl Client {
 
     /// Like `readable`, for a delivery that has waited since that check.
     pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if self.principal.is_unrestricted() || self.topic_to_check(&delivery).is_none_or(|it| self.may_receive(it)) || self.delay_for_review(&delivery) {
+        if self.principal.is_unrestricted()
+            || self.topic_to_check(&delivery).is_none_or(|it| self.may_receive(it))
+            || self.delay_for_review(&delivery)
+        {
             return Some(delivery);
         }
         match &delivery.source {

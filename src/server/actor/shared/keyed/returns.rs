@@ -85,9 +85,11 @@ impl SharedSubscription {
 
     /// Whether an entry is on its way to one of the chosen clients of a shard.
     fn is_assigning(&self, shard: ShardId, is_chosen: impl Fn(&ByteString) -> bool) -> bool {
-        self.is_under_way(self.shard, shard, |event| {
-            matches!(event, OutboxEvent::AssignedFrom { client, group, .. } if *group == self.group && is_chosen(client))
-        })
+        self.is_under_way(
+            self.shard,
+            shard,
+            |event| matches!(event, OutboxEvent::AssignedFrom { client, group, .. } if *group == self.group && is_chosen(client)),
+        )
     }
 
     /// Whether an entry is on its way back from a shard.
