@@ -108,4 +108,9 @@ async fn a_withdrawal_covers_queued_messages_wills_and_answers_that_are_on_their
     backend.deny(&[]);
     api.command(&["client", "reauthorize", "--all"]);
     assert_eq!(ann.publish("allow/commands", b"m", AtLeastOnce).await, Success);
+
+    // So is the cached login of a former superuser.
+    backend.logins.respond(|_| (204, String::new()));
+    let mut demoted = Client::connect(node.mqtt(), &user("root").named("publisher")).await;
+    assert_eq!(demoted.publish("deny/a", b"m", AtLeastOnce).await, NotAuthorized);
 }

@@ -6,7 +6,7 @@ mod grant;
 mod pending;
 mod requests;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, Opts};
 use troupemq_config::{Rule, View};
 use troupemq_core::bounded_cache::BoundedCache;
+use troupemq_server::actor::auth::authorizer::Authorizer;
 use troupemq_server::actor::auth::remote::RemoteAnswer;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::{ServiceContext, StartError};
@@ -91,6 +92,8 @@ pub(crate) struct RemoteLogins<B: Backend> {
     rbac: Option<FileRbac>,
     is_local: IsLocal,
     cache_hits: IntCounter,
+    /// Set at the start, if there is an authorization service.
+    authorizer: OnceLock<Arc<Authorizer>>,
 }
 
 /// A backend, and the logins that it has accepted.
@@ -114,7 +117,8 @@ impl<B: Backend> RemoteLogins<B> {
             ["cached", "allow", "deny", "ignore", "unavailable"].map(|result| logins.with_label_values(&[result]));
         let cache = Mutex::new(BoundedCache::new(limits.cache_len_max, CACHE_BYTES_MAX));
         let cached = Cached { backend, cache, cache_ttl_ms: limits.cache_ttl_ms, logins };
-        Ok(Arc::new(Self { requests: Requests::new(cached, limits.requests_max, limits.timeout), rbac, is_local, cache_hits }))
+        let requests = Requests::new(cached, limits.requests_max, limits.timeout);
+        Ok(Arc::new(Self { requests, rbac, is_local, cache_hits, authorizer: OnceLock::new() }))
     }
 
     pub(crate) fn backend(&self) -> &B {
@@ -123,6 +127,9 @@ impl<B: Backend> RemoteLogins<B> {
 
     /// Allows requests. Until then, clients are refused. Fails if it was started before.
     pub(crate) fn start(&self, context: &ServiceContext) -> Result<(), StartError> {
+        if let Some(authorizer) = context.node().authorizer() {
+            self.authorizer.get_or_init(|| Arc::clone(authorizer));
+        }
         self.requests.start(context);
         let logins = self.requests.system.logins.clone();
         context.node().metrics.register(Box::new(logins)).map_err(|error| StartError(error.to_string()))
@@ -134,7 +141,9 @@ impl<B: Backend> RemoteLogins<B> {
         let Some(body) = is_asked.then(|| self.backend().request(request, address)).flatten() else {
             return RemoteAnswer::Now(None);
         };
-        let Some(key) = self.requests.key(&[&body]) else {
+        // A withdrawal makes the cached logins unreachable, because they may name a former superuser or tenant.
+        let generation = self.authorizer.get().map_or(0, |authorizer| authorizer.generation());
+        let Some(key) = self.requests.key(&[&generation.to_be_bytes(), &body]) else {
             return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE)));
         };
         let mut cache = self.requests.system.cache.lock();

@@ -125,7 +125,8 @@ impl Authorizer {
         total
     }
 
-    pub(crate) fn generation(&self) -> u64 {
+    /// The number of withdrawals on this node so far.
+    pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::SeqCst)
     }
 
