@@ -30,6 +30,14 @@ pub struct MosquittoAccess {
     pub policies: Vec<Policy>,
 }
 
+impl MosquittoAccess {
+    /// Whether a client of this listener gets the user name in its CONNECT without a check.
+    pub(crate) fn accepts_any_name(&self, listener: &str) -> bool {
+        let policy = self.policies.iter().find(|policy| policy.covers(listener));
+        policy.is_some_and(|policy| policy.allow_anonymous && policy.password_file.is_none() && !policy.use_identity_as_username)
+    }
+}
+
 /// Mosquitto's security options for some listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]

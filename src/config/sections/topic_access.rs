@@ -8,7 +8,7 @@ use crate::client_template;
 use crate::mount_point::MountPoint;
 use crate::render::Summary;
 use crate::schema::View;
-use crate::settings::{ListenerOptions, TopicGrammar};
+use crate::settings::{ListenerOptions, ListenerSettings, TopicGrammar};
 
 #[derive(Debug)]
 pub(crate) struct TopicAccess {
@@ -23,7 +23,7 @@ pub(crate) struct TopicAccess {
 }
 
 /// `options` are in the order of the listeners.
-pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions], has_authenticator: bool) -> TopicAccess {
+pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess {
     let has_sse = authentication::is_enabled(root, "sse");
     let of_sse = custom(root, "sse/mount-point").filter(|_| has_sse);
     let listeners = listeners::elements(root);
@@ -32,12 +32,6 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions], has_authenticat
     let authorize = authentication::authorize(root);
     refuse_kubemq(root, options, mount_points.iter().chain(&authorize));
 
-    for element in mount_points.iter().filter(|element| !has_authenticator && depends_on_login(element)) {
-        element.warning(
-            "has a placeholder, but there is no authenticator, so a client can choose any user name and has no attributes; add \
-             <authentication>",
-        );
-    }
     if has_sse && of_sse.is_none() && mount_points.iter().any(depends_on_login) {
         root.at("sse").warning("has no <mount-point>, so tenants that log in here get no prefix; add that of their listener");
     }
@@ -48,6 +42,22 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions], has_authenticat
         attribute_names: attribute_names(&[mount_points, fields].concat()),
         sse_mount_point: has_sse.then(|| of_sse.and_then(|element| element.content()).unwrap_or("none").to_owned()),
         has_authorization_service: authorize.is_some(),
+    }
+}
+
+/// `verifies` says whether an authenticator checks the user names on the listener with this name.
+pub(crate) fn warn_of_unverified_names(root: &View<'_>, listeners: &[ListenerSettings], verifies: impl Fn(&str) -> bool) {
+    let (names, elements) = (listeners.iter().map(|listener| listener.name.as_str()), listeners::elements(root));
+    let sse = custom(root, "sse").filter(|sse| sse.flag("enabled")).map(|sse| ("sse", sse));
+    let unverified: Vec<_> = names.zip(elements).chain(sse).filter(|(name, _)| !verifies(name)).collect();
+    for element in unverified.iter().filter_map(|(_, listener)| custom(listener, "mount-point")).filter(depends_on_login) {
+        element.warning(
+            "has a placeholder, but no authenticator verifies clients here, so they can choose any user name and have no \
+             attributes; add <authentication> or a password file",
+        );
+    }
+    if let Some(authorize) = authentication::authorize(root).filter(|_| !unverified.is_empty()) {
+        authorize.warning("the service gets user names that no authenticator has verified; add one if it relies on them");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Mount points, denied messages and the strategies of shared subscriptions.
 
 use super::{error, file, listeners, nest};
+use crate::mosquitto::MosquittoAccess;
 use crate::settings::{OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings};
 use crate::{Config, Schema};
 
@@ -46,6 +47,17 @@ fn a_mount_point_that_would_not_separate_tenants_is_an_error() {
     ] {
         let found = error(&listeners(&inside));
         assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
+fn a_policy_that_lets_clients_choose_their_tenant_gets_a_warning() {
+    let mounted = nest("listeners", &listener(1883, "<mount-point>${{username}}/</mount-point>"));
+    for (flag, expected) in [("allow-anonymous", true), ("use-identity-as-username", false)] {
+        let policy = nest("mosquitto-access/policy", &nest(flag, "true"));
+        let xml = format!("<hivemq>{mounted}{policy}</hivemq>");
+        let config = Schema::new().with::<MosquittoAccess>().parse(xml.as_bytes(), "c.xml", &|_| None).unwrap();
+        assert_eq!(config.loaded.warnings.iter().any(|warning| warning.message.contains("any user name")), expected, "{flag}");
     }
 }
 
