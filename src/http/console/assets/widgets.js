@@ -131,9 +131,9 @@ export function dim(...content) {
   return h("span", { class: "dim" }, ...content);
 }
 
-/** @param {string | undefined} mountPoint */
+/** @param {string} mountPoint */
 export function mountPointLink(mountPoint) {
-  return mountPoint ? h("a", { href: href("clients", { mountPoint }), title: "Its clients" }, code(mountPoint)) : dim("–");
+  return h("a", { href: href("clients", { mountPoint }), title: "Its clients" }, code(mountPoint));
 }
 
 /**

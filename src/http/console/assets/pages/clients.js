@@ -50,8 +50,7 @@ export default function clients(context) {
  */
 export function clientTable(clients, none, query) {
   return table(clients, (client) => client.id, [
-    ["Client id", (client) => clientLink(client.id, client.clientId)],
-    clients.some((client) => client.mountPoint) && ["Mount point", (client) => mountPointLink(client.mountPoint)],
+    ["Client id", ({ id, clientId, mountPoint }) => [clientLink(id, clientId), mountPoint && h("div", {}, dim("in "), mountPointLink(mountPoint))]],
     ["State", (client) => [connectionBadge(client.connected), (client.findings ?? []).map((kind) => [" ", findingBadge(kind)])]],
     ["Node", (client) => client.node ?? dim("–"), "minor"],
     ["User", (client) => code(client.username), "minor"],
