@@ -34,7 +34,7 @@ pub(super) fn view(principal: Option<&Principal>, has_service: bool) -> ClientPe
         }
         Some(_) => "The client may do what one of these permissions allows.",
     };
-    let mounted = principal.and_then(Principal::mount_point).map(|it| format!(" All its topics get the prefix {}.", it.prefix()));
+    let mounted = principal.and_then(Principal::mount_point).map(|it| format!(" The client's mount point is {}.", it.prefix()));
     ClientPermissions { detail: format!("{detail}{}", mounted.unwrap_or_default()), rules }
 }
 

@@ -96,7 +96,8 @@ impl Admin {
             CheckedActivity::Publish => self.node.settings.prevented.is_inbound(&asked.filter, id),
             CheckedActivity::Subscribe => self.node.settings.prevented.is_outbound(&asked.filter, id),
         };
-        situation.refusal = self.refusal_of(&request, &own.filter).or_else(|| mounted.err().map(mount_refusal));
+        let of_mount_point = mounted.err().filter(|_| EmqxPrefix::of(&own.filter).is_none()).map(mount_refusal);
+        situation.refusal = of_mount_point.or_else(|| self.refusal_of(&request, &own.filter));
         let own_user = facts.as_ref().and_then(|facts| facts.username.as_deref());
         let user = request.username.as_deref().filter(|name| !name.is_empty()).or(own_user);
         let live: Option<CheckResponse> = match connection.filter(|_| user == own_user) {

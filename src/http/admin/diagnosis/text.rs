@@ -119,7 +119,7 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
     let (messages, connects) = (counted(count, "message", "messages"), counted(count, "connect was", "connects were"));
     let closed = format!("The broker closed {}", counted(count, "connection", "connections"));
     let refused = format!("The broker refused {}", counted(count, "packet", "packets"));
-    let (detail, remedy) = match finding.kind {
+    let (mut detail, mut remedy) = match finding.kind {
         Kind::RefusedConnect => {
             let user =
                 with(if matches!(cause, UNKNOWN_USER | DISABLED_USER | WRONG_PASSWORD_OR_USER) { "" } else { " for user" });
@@ -191,12 +191,13 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
         Kind::Unknown => return None,
     };
     let kind = kind_of(finding.kind)?;
-    // A permission for such a filter would not help.
-    let prefix = finding.subjects.iter().find_map(|it| EmqxPrefix::of(it)).filter(|_| kind == FindingKind::DeniedSubscribe);
-    let (detail, remedy) = match prefix.map(unreachable) {
-        Some((why, remedy)) => (format!("{detail} {why}"), remedy),
-        None => (detail, remedy),
-    };
+    for prefix in [EmqxPrefix::Stream, EmqxPrefix::Queue] {
+        // A permission for such a filter would not help.
+        if kind == FindingKind::DeniedSubscribe && finding.subjects.iter().any(|it| EmqxPrefix::of(it) == Some(prefix)) {
+            let (why, advice) = unreachable(prefix);
+            (detail, remedy) = (format!("{detail} {why}"), advice);
+        }
+    }
     Some(ClientFinding { kind, count, last_at: Timestamp(finding.last_at_ms), detail, remedy })
 }
 
