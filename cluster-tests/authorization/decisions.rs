@@ -3,7 +3,7 @@
 use serde_json::json;
 use troupemq_mqtt::Packet;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
-use troupemq_mqtt::ReasonCode::{NotAuthorized, ServerUnavailable, Success, UnspecifiedError};
+use troupemq_mqtt::ReasonCode::{BadUserNameOrPassword, NotAuthorized, ServerUnavailable, Success, UnspecifiedError};
 use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
 
 use super::{Backend, REFUSE, mqtt_3_user, user, watcher};
@@ -84,7 +84,7 @@ async fn users_of_another_authenticator_and_their_wills_are_asked_about() {
     let more = format!("<security>{}</security>", rbac.element().replace("</authentication>", &http));
     let node = Node::ready(Config { more, ..Config::default() });
     let mut reader = Client::subscribed(node.mqtt(), &user("ann").named("reader"), &["allow/#", "ignore/own"]).await;
-    assert_eq!(code(&node, Options::v5("anonymous")).await, NotAuthorized);
+    assert_eq!(code(&node, Options::v5("anonymous")).await, BadUserNameOrPassword);
     assert_eq!(code(&node, user("ann").named("reader").will("deny/own", "gone", 0)).await, NotAuthorized);
     assert_eq!(code(&node, user("ann").named("reader").will("500/own", "gone", 0)).await, ServerUnavailable);
 

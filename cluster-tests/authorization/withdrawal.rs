@@ -114,3 +114,20 @@ async fn a_withdrawal_covers_queued_messages_wills_and_answers_that_are_on_their
     let mut demoted = Client::connect(node.mqtt(), &user("root").named("publisher")).await;
     assert_eq!(demoted.publish("deny/a", b"m", AtLeastOnce).await, NotAuthorized);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_whose_subscription_has_ended_is_resent_only_if_its_topic_is_allowed() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let node = backend.node("");
+    let mut ann = Client::subscribed(node.mqtt(), &user("ann").persistent().manual_ack(), &["allow/#"]).await;
+    publish_to_each_filter(&mut watcher(&node).await, "in flight").await;
+    for _ in FILTERS {
+        ann.message().await;
+    }
+    ann.unsubscribe("allow/#").await;
+    ann.disconnect().await;
+    backend.deny(WITHDRAWN);
+    assert_eq!(Client::connect(node.mqtt(), &user("ann").persistent()).await.line().await, "allow/kept in flight");
+    assert_eq!(backend.requests_about("allow/kept"), 1);
+}

@@ -104,7 +104,8 @@ async fn serve(stream: TcpStream, state: Arc<State>) -> std::io::Result<()> {
         tokio::time::sleep(delay).await;
     }
     state.open.fetch_sub(1, Ordering::SeqCst);
-    let head =
-        format!("HTTP/1.1 {status} Test\r\nConnection: close\r\nLocation: /elsewhere\r\nContent-Length: {}\r\n\r\n", text.len());
+    let media_type = if text.starts_with("result=") { "Content-Type: application/x-www-form-urlencoded\r\n" } else { "" };
+    let headers = format!("Connection: close\r\nLocation: /elsewhere\r\n{media_type}Content-Length: {}", text.len());
+    let head = format!("HTTP/1.1 {status} Test\r\n{headers}\r\n\r\n");
     stream.write_all((head + &text).as_bytes()).await
 }

@@ -56,7 +56,10 @@ async fn clients_of_listeners_with_mount_points_see_the_same_on_both_brokers() {
     let expected = ["door 1, order 4", "secret 3, will 5", "acme/door 1, bolt/secret 3, acme/order 4, bolt/will 5", "door 1"];
 
     let mosquitto = site.start_until_logged("mosquitto", "mosquitto -c mosquitto.conf", " running");
-    assert_eq!(observe(ports.map(local)).await, expected, "on Mosquitto");
+    // Mosquitto 2.0.11 does not remove the prefix on delivery. Version 2.0.12 corrected that.
+    let with_prefix = ["acme/door 1, acme/order 4", "bolt/secret 3, bolt/will 5", expected[2], "acme/door 1"];
+    let on_mosquitto = if mosquitto.log().contains("version 2.0.11 ") { with_prefix } else { expected };
+    assert_eq!(observe(ports.map(local)).await, on_mosquitto, "on Mosquitto");
     drop(mosquitto);
     site.shell("troupemq config import mosquitto.conf");
     let _node = site.start_node("troupemq-config/conf/config.xml");

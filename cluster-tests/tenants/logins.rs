@@ -29,7 +29,7 @@ async fn a_missing_or_invalid_attribute_refuses_the_login() {
         assert_eq!(code(&platform.node, options).await, NotAuthorized, "{attributes}");
     }
     let mut backend = platform.connect(tenant(BACKEND, "backend"), &["#"]).await;
-    for prefix in [ACME, "ff/v1/7/c/", "${{username}}/", &longest, BACKEND] {
+    for prefix in [ACME, "ff/v1/7/c/", "a/${{username}}/", &longest, BACKEND] {
         let mut device = platform.connect(tenant(prefix, "device").user_property("team", BOLT), &[]).await;
         device.publish("door", b"open", AtLeastOnce).await;
         assert_eq!(backend.line().await, format!("{prefix}door open"));
@@ -61,7 +61,7 @@ async fn a_token_gives_the_user_name_and_the_attribute() {
 #[test]
 fn a_template_that_gives_no_valid_prefix_is_a_configuration_error() {
     for (template, expected) in
-        [("${{username}}", "must end in /"), ("a/+/", "must not contain +"), ("${{clientid}}/", "clientid")]
+        [("${{username}}", "must end in /"), ("a/+/", "must not contain +"), ("${{clientid}}/", "unknown placeholder")]
     {
         let listener_options = MOUNT_POINT.replace("${{attr.team}}", template);
         let refusal = Node::new(Config { listener_options, ..Config::default() }).refused();

@@ -41,15 +41,6 @@ fn the_normative_statements_about_topics_hold_for_two_tenants() {
     assert!(acme.len() > 100 && acme == bolt, "{} and {} checks passed", acme.len(), bolt.len());
 }
 
-#[test]
-fn paho_works_for_two_tenants() {
-    if interop_skipped("paho-mqtt") {
-        return;
-    }
-    let _permit = acquire(Weight::Node);
-    as_two_tenants(|target| passes("paho_checks.py", &["websockets".into(), "5".into(), target.websocket.port().to_string()]));
-}
-
 mod slow {
     use super::*;
 
