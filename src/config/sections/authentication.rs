@@ -143,7 +143,7 @@ pub(super) fn custom<'a>(parent: &View<'a>, relative: &str) -> Option<View<'a>> 
     Some(parent.at(relative)).filter(View::exists)
 }
 
-pub(super) fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
+fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
     custom(parent, relative).is_some_and(|section| section.flag("enabled"))
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct TopicAccess {
 
 /// `options` are in the order of the listeners.
 pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess {
-    let has_sse = authentication::is_enabled(root, "sse");
+    let has_sse = enabled_sse(root).is_some();
     let of_sse = custom(root, "sse/mount-point").filter(|_| has_sse);
     let listeners = listeners::elements(root);
     let mount_points: Vec<_> =
@@ -48,7 +48,7 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
 /// `verifies` says whether an authenticator checks the user names on the listener with this name.
 pub(crate) fn warn_of_unverified_names(root: &View<'_>, listeners: &[ListenerSettings], verifies: impl Fn(&str) -> bool) {
     let (names, elements) = (listeners.iter().map(|listener| listener.name.as_str()), listeners::elements(root));
-    let sse = custom(root, "sse").filter(|sse| sse.flag("enabled")).map(|sse| ("sse", sse));
+    let sse = enabled_sse(root).map(|sse| ("sse", sse));
     let unverified: Vec<_> = names.zip(elements).chain(sse).filter(|(name, _)| !verifies(name)).collect();
     for element in unverified.iter().filter_map(|(_, listener)| custom(listener, "mount-point")).filter(depends_on_login) {
         element.warning(
@@ -59,6 +59,12 @@ pub(crate) fn warn_of_unverified_names(root: &View<'_>, listeners: &[ListenerSet
     if let Some(authorize) = authentication::authorize(root).filter(|_| !unverified.is_empty()) {
         authorize.warning("the service gets user names that no authenticator has verified; add one if it relies on them");
     }
+}
+
+/// Another program's schema may have no `<sse>`, or one of its own.
+fn enabled_sse<'a>(root: &View<'a>) -> Option<View<'a>> {
+    root.schema().find("sse/mount-point").and(root.schema().find("sse/enabled"))?;
+    custom(root, "sse").filter(|sse| sse.flag("enabled"))
 }
 
 fn depends_on_login(element: &View<'_>) -> bool {

@@ -26,7 +26,9 @@ impl Response {
             204 => return Ok(Reply::Allow(Map::new())),
             401 | 403 => return Ok(Reply::Deny),
             404 => {
-                return Err("the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned());
+                return Err(
+                    "the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned()
+                );
             }
             status => return Err(format!("the service answered with HTTP status {status}")),
         }
