@@ -41,9 +41,10 @@ PAGES = (
     Page(
         "authentication",
         "Client authentication",
-        ("Authentication", "Built-in users", "Authentication by PostgreSQL", "Authentication by HTTP", "Mosquitto's password and ACL files"),
-        "Choose how clients log in. [JWT](#jwt) and [File RBAC](#file-rbac-credentialsxml) have their own pages.",
+        ("Authentication", "Built-in users", "Authentication by PostgreSQL", "Mosquitto's password and ACL files"),
+        "Choose how clients log in. [HTTP](#authentication-by-http), [JWT](#jwt) and [File RBAC](#file-rbac-credentialsxml) have their own pages.",
     ),
+    Page("http-authentication", "Authentication by HTTP"),
     Page(
         "jwt",
         "JSON Web Tokens",
@@ -77,9 +78,10 @@ PAGES = (
     Page(
         "http",
         "HTTP and REST API",
-        ("HTTP", "REST API", "Single sign-on"),
+        ("HTTP", "REST API"),
         "Open the ports for metrics, health checks, the REST API and the web console, and set who may use the API.",
     ),
+    Page("single-sign-on", "Single sign-on"),
     Page(
         "topics",
         "Add-on and $SYS topics",
