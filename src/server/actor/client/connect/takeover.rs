@@ -21,7 +21,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, SubmitError};
 use crate::replica::command::TakeOver;
-use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, NodeId, Outcome, ShardId, State, since};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, NodeId, Outcome, ShardId, since};
 
 /// How long a CONNECT waits for a flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -124,11 +124,7 @@ async fn propose(
     command: Arc<ConnectCommand>,
     window: usize,
 ) -> Result<Outcome, SubmitError> {
-    // A connect with another prefix starts a new session too.
-    let has_moved =
-        |state: &State| state.session(&command.facts.client_id).is_some_and(|it| it.mount_point() != command.facts.mount_point());
-    let is_new = command.clean_start || (!node.topic_access.is_plain() && cluster.read(shard, has_moved) == Some(true));
-    let ends_subscriptions = is_new && !node.routing.subscriptions_of(&command.facts.client_id).is_empty();
+    let ends_subscriptions = command.clean_start && !node.routing.subscriptions_of(&command.facts.client_id).is_empty();
     // The connection leaves no durable state and replaces none.
     let is_volatile = command.session_expiry_interval_s == 0
         && command.will.is_none()
