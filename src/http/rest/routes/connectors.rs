@@ -1,6 +1,6 @@
 //! Connectors.
 
-use actix_web::web::{Data, Json, Path, Query};
+use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, delete, get, post};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -10,7 +10,7 @@ use super::queues::{PeekQuery, removed};
 use super::{Answer, module};
 use crate::admin::Admin;
 use crate::rest::model::{Connector, MessageView, Page, Removed};
-use crate::rest::{Caller, Module};
+use crate::rest::{Caller, Module, Params};
 
 pub(super) fn routes() -> Module {
     module!(list_connectors, peek_connector, purge_connector, replay_dead_letters)
@@ -103,7 +103,7 @@ async fn replay_dead_letters(
     admin: Data<Admin>,
     caller: Caller,
     name: Path<String>,
-    query: Query<ReplayQuery>,
+    query: Params<ReplayQuery>,
 ) -> Answer<ReplayResult> {
     let done = admin.replay_dead_letters(&name, query.cursor).await?;
     caller.note(format!("{} replayed, {} remain", done.stored, done.refused));
