@@ -135,7 +135,7 @@ impl Admin {
 
     /// The text of a recorded finding, which for a ban depends on whether it still holds.
     fn describe(&self, id: &str, finding: &Finding) -> Option<ClientFinding> {
-        let mut described = text::of_past(finding)?;
+        let mut described = text::of_past(finding, self.node.has_queue_prefix())?;
         let mut addresses = finding.subjects.iter().map(|address| Some(address.as_str())).chain([None]);
         if finding.kind == Kind::Banned
             && let Some(reason) = addresses.find_map(|address| self.node.guard.ban_reason(id, address))

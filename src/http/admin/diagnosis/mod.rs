@@ -103,7 +103,7 @@ impl Admin {
             qos0,
         ];
         found.extend(conditions.iter().flatten().map(|condition| text::of_present(condition, Timestamp::now())));
-        found.extend(past.iter().filter_map(text::of_past));
+        found.extend(past.iter().filter_map(|finding| text::of_past(finding, self.node.has_queue_prefix())));
 
         let user = facts.as_ref().and_then(|facts| facts.username.as_deref());
         let has_service = self.node.authorizer().is_some();

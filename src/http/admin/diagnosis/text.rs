@@ -113,7 +113,8 @@ pub(super) fn kind_of(kind: Kind) -> Option<FindingKind> {
     })
 }
 
-pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
+/// `has_queue_prefix` tells whether `$queue/` is turned on.
+pub(super) fn of_past(finding: &Finding, has_queue_prefix: bool) -> Option<ClientFinding> {
     let (count, cause, subjects) = (finding.count, finding.cause.as_str(), finding.subjects.join(", "));
     let with = |words: &str| if subjects.is_empty() { String::new() } else { format!("{words} {subjects}") };
     let (messages, connects) = (counted(count, "message", "messages"), counted(count, "connect was", "connects were"));
@@ -191,7 +192,7 @@ pub(super) fn of_past(finding: &Finding) -> Option<ClientFinding> {
         Kind::Unknown => return None,
     };
     let kind = kind_of(finding.kind)?;
-    for prefix in [EmqxPrefix::Stream, EmqxPrefix::Queue] {
+    for prefix in [EmqxPrefix::Stream].into_iter().chain((!has_queue_prefix).then_some(EmqxPrefix::Queue)) {
         // A permission for such a filter would not help.
         if kind == FindingKind::DeniedSubscribe && finding.subjects.iter().any(|it| EmqxPrefix::of(it) == Some(prefix)) {
             let (why, advice) = unreachable(prefix);
@@ -297,3 +298,21 @@ const _: () = {
         reasons = rest;
     }
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_names_the_queue_prefix_only_while_that_is_off() {
+        let json = serde_json::json!({
+            "kind": Kind::SubscribeDeniedByService, "cause": "", "is_replicated": false, "count": 2, "last_at_ms": 0,
+            "subjects": ["$stream/a", "$queue/a"],
+        });
+        let finding: Finding = serde_json::from_value(json).unwrap();
+        for is_on in [false, true] {
+            let detail = of_past(&finding, is_on).unwrap().detail;
+            assert_eq!((detail.contains("arrive on $stream/"), detail.contains("arrive on $queue/")), (true, !is_on), "{detail}");
+        }
+    }
+}
