@@ -29,12 +29,22 @@ pub fn parse(text: &str, allowed: &[&'static str]) -> Result<Vec<Piece>, String>
         rest = after;
     }
     pieces.extend(literal(rest));
+    if pieces.iter().any(|piece| matches!(piece, Piece::Text(text) if text.contains("{{"))) {
+        return Err("has {{ without $, which would be the same text for all clients; begin a placeholder with ${{".to_owned());
+    }
     Ok(pieces)
 }
 
 /// Lists placeholders as a user writes them, each between two `quote`s.
 pub fn list(names: &[&str], quote: &str) -> String {
     names.iter().map(|name| [quote, "${{", *name, "}}", quote].concat()).collect::<Vec<_>>().join(", ")
+}
+
+/// Whether `${name}` is a value of the client in EMQX. Here, it is an environment variable.
+pub(crate) fn is_emqx_placeholder(name: &str) -> bool {
+    attribute(name).is_some()
+        || matches!(name, "clientid" | "username" | "password" | "peerhost" | "listener" | "cert_common_name")
+        || matches!(name, "mountpoint" | "topic" | "action" | "qos" | "retain")
 }
 
 /// The attributes that a valid text uses.

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use super::client_template;
 use super::diagnostic::{Report, quote};
 use super::limits::FILE_SIZE_MAX;
 use super::redact;
@@ -145,12 +146,17 @@ fn resolve(inside: &str, line: u32, place: Place, env: &dyn Fn(&str) -> Option<S
     }
     let value = env(name);
     if value.is_none() {
+        let hint = if client_template::is_emqx_placeholder(name) {
+            "for a value of each client, write two braces, as in ${{username}}; otherwise "
+        } else {
+            ""
+        };
         let name = if place == Place::InSecret { quote(redact::NAME) } else { quote(name) };
         report.error(
             line,
             "",
             format!(
-                "environment variable {} is not set; set it, or write the value in place of the placeholder \
+                "environment variable {} is not set; {hint}set it, or write the value in place of the placeholder \
                  (there is no syntax for a default, and placeholders in comments count too)",
                 name.trim_matches('"')
             ),

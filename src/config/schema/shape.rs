@@ -178,6 +178,9 @@ fn leaf(element: &Element, rule: &Rule, schema: &Schema, report: &Report) {
     let (text, path) = (element.text.as_str(), rule.path.as_str());
     let allowed = value::allowed(&rule.kind);
     if let Some(child) = element.children.first() {
+        if path == "security/authentication/http/authorization" && element.child("url").is_some() {
+            return report.error(element.line, path, "is the value of a header; to ask about topics, rename it to <authorize>");
+        }
         return report.error(child.line, path, format!("found element <{}>; allowed: {allowed}", child.shown_name()));
     }
     if value::is_valid(&rule.kind, text) {

@@ -78,6 +78,7 @@ fn a_service_that_only_authorizes_is_no_authenticator() {
 fn mistakes_are_errors_that_repeat_no_value() {
     for (inside, expected) in [
         ("<authorize/>".to_owned(), "<url> is missing"),
+        (authorize("").replace("authorize", "authorization"), "rename it to <authorize>"),
         (authorize("<cache_ttl>0</cache_ttl>"), "unknown element"),
         (authorize("").replace("authorize", "authorise"), "<authorize> has no effect in this place"),
         (authorize("").replace(".1/", ".1/${{topic}}"), "cannot have a placeholder"),

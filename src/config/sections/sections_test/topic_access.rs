@@ -40,6 +40,8 @@ fn a_mount_point_that_would_not_separate_tenants_is_an_error() {
     let mount_point = "<mount-point>a/</mount-point>";
     for (inside, expected) in [
         (listener(1, "<mount-point>${{username}}</mount-point>"), "must end in /"),
+        (listener(1, "<mount-point>{{username}}/</mount-point>"), "begin a placeholder with ${{"),
+        (listener(1, "<mount-point>${client_attrs.team}/</mount-point>"), "write two braces"),
         (listener(1, "<mountpoint>a/</mountpoint>"), "write it as <listeners/tcp-listener/mount-point>"),
         (listener(1, "") + mount_point, "has no effect in this place"),
         (listener(1, "<max-connections-per-mount-point>1</max-connections-per-mount-point>"), "add <mount-point>"),
