@@ -2,14 +2,12 @@
 
 import contextlib
 import json
-import re
-import subprocess
 import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
-from kube import PATIENCE, environment, until
+from kube import PATIENCE, until
 from paho.mqtt import client as mqtt
 from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
@@ -30,20 +28,13 @@ class Client:
     @contextlib.contextmanager
     def connected(self, pod: str) -> Iterator[None]:
         """Raises `ConnectionError` if the connection fails or breaks."""
-        command = ["kubectl", "--namespace", self.release.namespace, "port-forward", f"pod/{pod}", ":1883"]
-        with subprocess.Popen(command, env=environment(), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as forward:
-            try:
-                port = re.search(r"127\.0\.0\.1:(\d+)", forward.stdout.readline() if forward.stdout else "")
-                if not port:
-                    raise ConnectionError(f"cannot forward a port to {pod}")
-                properties = Properties(PacketTypes.CONNECT)
-                properties.SessionExpiryInterval = 3600
-                self.paho.connect("127.0.0.1", int(port[1]), keepalive=30, clean_start=False, properties=properties)
-                self.pump(self.paho.is_connected)
-                yield
-                self.paho.disconnect()
-            finally:
-                forward.kill()
+        with self.release.forwarded(f"pod/{pod}", 1883) as port:
+            properties = Properties(PacketTypes.CONNECT)
+            properties.SessionExpiryInterval = 3600
+            self.paho.connect("127.0.0.1", port, keepalive=30, clean_start=False, properties=properties)
+            self.pump(self.paho.is_connected)
+            yield
+            self.paho.disconnect()
 
     def pump(self, done: Callable[[], object], seconds: float = PATIENCE) -> None:
         deadline = time.monotonic() + seconds
@@ -63,7 +54,7 @@ class Client:
 class Backlog:
     """Acknowledged QoS 1 messages that wait for an offline session."""
 
-    PAYLOADS = tuple(str(number).encode() for number in range(20))
+    PAYLOADS = tuple(f"backlog {number:02};".encode() * 100 for number in range(20))
 
     def __init__(self, release: Release, password: str = "") -> None:
         # The password is read once, so `verify` also fails if it has changed.

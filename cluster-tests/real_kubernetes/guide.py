@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/kubernetes.md, docs/kubernetes-operations.md and docs/tutorial.md."""
+"""Runs the shell blocks of the manual's Kubernetes pages and of the tutorial."""
 
 import contextlib
 import os
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from kube import PATIENCE, REPOSITORY, environment
 from release import Release
 
-PAGES = ("docs/kubernetes.md", "docs/kubernetes-operations.md")
+PAGES = ("docs/kubernetes.md", "docs/kubernetes-operations.md", "docs/kubernetes-values.md")
 
 
 def blocks(heading: str, page: str, language: str = "sh") -> list[str]:

@@ -20,7 +20,7 @@ PATIENCE = 300
 
 T = TypeVar("T")
 
-local_only = unittest.skipUnless(LOCAL, "it changes machines or DNS, so it runs only on the local cluster")
+local_only = unittest.skipUnless(LOCAL, "it changes machines, disks or DNS, so it runs only on the local cluster")
 
 
 def environment() -> dict[str, str]:

@@ -1,11 +1,15 @@
-"""Scheduling on one, two and three workers, a drain and a dead machine."""
+"""Scheduling on one, two and three workers, a drain, a dead machine and a lost zone."""
 
+import contextlib
+
+from clients import Backlog
 from guide import follow
 from kube import CONTROL, attempt, local_only, run, until
 from release import BROKERS, ReleaseTest, is_ready
 from traffic import traffic
 
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane:NoSchedule"
+ZONE = "topology.kubernetes.io/zone"
 
 
 @local_only
@@ -62,3 +66,29 @@ class Machines(ReleaseTest):
                 follow(self.release, "Dead machine", 1, replace={'"$NODE"': "machine3"})
                 run("kubectl", "wait", "--for=condition=Ready", "node/machine3", "--timeout=3m")
             self.release.wait_ready()
+
+    def test_five_pods_in_three_zones_serve_without_the_fullest_zone(self) -> None:
+        for machine in ("machine1", "machine2", "machine3"):
+            run("kubectl", "label", "node", machine, f"{ZONE}=zone-of-{machine}")
+            self.addCleanup(run, "kubectl", "label", "node", machine, f"{ZONE}-")
+        self.release.install()
+        follow(self.release, "Zones", 0, replace={"replicas=7": "replicas=5"})
+        self.release.wait_rollout()
+        self.release.wait_ready(5)
+        self.release.wait_voters(5)
+        machines = self.release.machines()
+        self.assertEqual(self.release.status()["zones"], {pod: f"zone-of-{machine}" for pod, machine in machines.items()})
+        # The traffic runs on the first machine.
+        lost = max("machine2", "machine3", key=list(machines.values()).count)
+        survivors = sorted(pod for pod, machine in machines.items() if machine != lost)
+        self.assertEqual(len(survivors), 3, machines)
+        backlog = Backlog(self.release)
+        self.addCleanup(run, "kubectl", "wait", "--for=condition=Ready", f"node/{lost}", "--timeout=3m")
+        # The traffic ends, with every message delivered, while the zone is still down.
+        with contextlib.ExitStack() as outage, traffic(self.release):
+            run(CONTROL, "power-off", lost)
+            outage.callback(run, CONTROL, "power-on", lost)
+            until("Kubernetes notices the loss", lambda: self.release.ready_pods() == set(survivors))
+            backlog.verify(survivors[0])
+        self.release.wait_ready(5)
+        self.release.wait_voters(5)

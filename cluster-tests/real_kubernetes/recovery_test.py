@@ -1,8 +1,10 @@
-"""Deleted pods and lost volumes."""
+"""Deleted pods and lost or damaged volumes."""
+
+from pathlib import Path
 
 from clients import Backlog
 from guide import follow
-from kube import until
+from kube import local_only, until
 from release import ReleaseTest
 from traffic import traffic
 
@@ -46,6 +48,29 @@ class Recovery(ReleaseTest):
             self.release.wait_ready()
         self.assertEqual({self.release.status(ordinal)["cluster_id"] for ordinal in range(3)}, {cluster_id})
         backlog.verify("troupemq-1")
+
+    @local_only
+    def test_a_pod_with_a_damaged_volume_returns_without_a_command(self) -> None:
+        self.release.install()
+        backlog = Backlog(self.release)
+        volume = self.release.get("pvc", "data-troupemq-2")["spec"]["volumeName"]
+        directory = Path(self.release.get("pv", volume)["spec"]["local"]["path"])
+        with traffic(self.release):
+            self.scale(2)
+            self.release.wait_ready(2)
+            payload = Backlog.PAYLOADS[7]
+            files = [file for file in directory.rglob("*") if file.is_file() and payload in file.read_bytes()]
+            self.assertTrue(files, "the volume has the message")
+            for file in files:
+                file.write_bytes(file.read_bytes().replace(payload, b"c" + payload[1:]))
+            self.scale(3)
+            self.release.wait_ready()
+            self.release.wait_voters(3, ordinal=2)
+            backlog.verify("troupemq-2")
+            # The repaired pod now has to make the majority.
+            self.release.delete_pods(0)
+            self.release.wait_ready()
+        self.assertEqual(self.release.get("pvc", "data-troupemq-2")["spec"]["volumeName"], volume)
 
     def test_two_empty_pods_wait_for_the_pod_with_the_data(self) -> None:
         self.release.install()

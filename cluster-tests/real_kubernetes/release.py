@@ -1,6 +1,7 @@
 """A Helm release in a namespace of its own, and the base class of the tests."""
 
 import base64
+import contextlib
 import json
 import re
 import secrets
@@ -8,10 +9,11 @@ import shutil
 import subprocess
 import tempfile
 import unittest
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from kube import IMAGE, PROGRAM, REPOSITORY, attempt, output_of, run, until
+from kube import IMAGE, PROGRAM, REPOSITORY, attempt, environment, output_of, run, until
 
 Json = dict[str, Any]
 BROKERS = "app.kubernetes.io/name=troupemq"
@@ -69,8 +71,21 @@ class Release:
         found: Json = json.loads(self.kubectl("get", *what, "--output", "json"))
         return found
 
-    def password(self) -> str:
-        return base64.b64decode(self.get("secret", "troupemq-users")["data"]["password"]).decode()
+    def password(self, secret: str = "troupemq-users") -> str:
+        return base64.b64decode(self.get("secret", secret)["data"]["password"]).decode()
+
+    @contextlib.contextmanager
+    def forwarded(self, target: str, port: int) -> Iterator[int]:
+        """Yields a local port that leads to a pod or Service. Raises `ConnectionError` if that is not possible."""
+        command = ["kubectl", "--namespace", self.namespace, "port-forward", target, f":{port}"]
+        with subprocess.Popen(command, env=environment(), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as forward:
+            try:
+                local = re.search(r"127\.0\.0\.1:(\d+)", forward.stdout.readline() if forward.stdout else "")
+                if not local:
+                    raise ConnectionError(f"cannot forward a port to {target}")
+                yield int(local[1])
+            finally:
+                forward.kill()
 
     def pods(self) -> dict[str, Json]:
         return {pod["metadata"]["name"]: pod for pod in self.get("pods", "--selector", BROKERS)["items"]}

@@ -15,6 +15,8 @@ from release import Json, Release
 
 POD = "traffic"
 CLIENT_PREFIX = "traffic-"
+# The longest wait for an acknowledgement, in seconds. A Service sends new connections to a dead machine for about 50 s.
+SLOWEST_MAX = 60
 
 
 @contextlib.contextmanager
@@ -36,6 +38,7 @@ def traffic(release: Release, pairs: int = 4, rate: int = 20, password: str = ""
     assert figures["acknowledged"] == figures["sent"] > 0, figures
     slowest = result["times_ms"]["acknowledged"]["max"] / 1000
     report(f"{figures['acknowledged']} acknowledged, 0 lost, {figures['connections_lost']} reconnects, slowest {slowest:.1f} s")
+    assert slowest <= SLOWEST_MAX, f"a message waited {slowest:.1f} s for its acknowledgement"
     release.kubectl("delete", "pod", POD)
 
 

@@ -1,4 +1,4 @@
-"""Rolling restarts, invalid values, and the upgrade of a release of chart 0.1.0."""
+"""Rolling restarts, invalid values, and upgrades from the first and the last released chart."""
 
 import os
 import re
@@ -6,11 +6,12 @@ from pathlib import Path
 
 from clients import Backlog, Watcher
 from guide import follow
-from kube import CONTROL, IMAGE, LOCAL, REPOSITORY, attempt, report, run, until
+from kube import CONTROL, IMAGE, LOCAL, REPOSITORY, attempt, output_of, report, run, until
 from release import CHART, Json, ReleaseTest
 from traffic import CLIENT_PREFIX, traffic
 
-RELEASED = "5cd2421"
+FIRST_RELEASE = "5cd2421"
+LAST_RELEASE = "94c5fd8c"
 CLIENTS = int(os.environ.get("CLIENTS") or 5000)
 
 
@@ -28,6 +29,20 @@ class Upgrade(ReleaseTest):
             return any(container["lastState"].get("terminated", {}).get("exitCode") == 2 for container in containers)
 
         until(f"{pod} rejects its configuration", crashed)
+
+    def install_released(self, commit: str, program_variable: str, values: Json) -> None:
+        """Installs the chart of a commit, with the broker that the environment variable names."""
+        archive = self.release.home / "released.tar"
+        if attempt("git", "-C", REPOSITORY, "archive", "--prefix=released/", "--output", archive, commit, CHART).returncode:
+            self.skipTest(f"the git history has no commit {commit}")
+        run("tar", "--extract", "--file", archive, "--directory", self.release.home)
+        image = IMAGE
+        if LOCAL and (program := os.environ.get(program_variable)):
+            image = f"troupemq:release-{commit}"
+            run(CONTROL, "image", Path(program).resolve(), image)
+        else:
+            report(f"without {program_variable}, the old chart runs the current broker")
+        self.release.install(values | {"image": image_values(image)}, chart=f"released/{CHART}")
 
     def test_an_invalid_value_is_rejected_before_any_pod_changes(self) -> None:
         self.release.install()
@@ -51,19 +66,8 @@ class Upgrade(ReleaseTest):
             self.release.wait_ready()
 
     def test_a_release_of_the_first_chart_upgrades_with_its_values_and_data(self) -> None:
-        archive = self.release.home / "released.tar"
-        if attempt("git", "-C", REPOSITORY, "archive", "--prefix=released/", "--output", archive, RELEASED, CHART).returncode:
-            self.skipTest(f"the git history has no commit {RELEASED}")
-        run("tar", "--extract", "--file", archive, "--directory", self.release.home)
-        old_image = IMAGE
-        if LOCAL and (old_program := os.environ.get("TROUPEMQ_OLD_BIN")):
-            old_image = "troupemq:released"
-            run(CONTROL, "image", Path(old_program).resolve(), old_image)
-        else:
-            report("without TROUPEMQ_OLD_BIN, the old chart runs the current broker")
         declared = {"declaredSharedSubscriptions": [{"shareName": "archive", "topicFilter": "archive/#"}]}
-        values = queue_size(4321) | declared | {"minReadySeconds": 2, "image": image_values(old_image)}
-        self.release.install(values, chart=f"released/{CHART}")
+        self.install_released(FIRST_RELEASE, "TROUPEMQ_OLD_BIN", queue_size(4321) | declared | {"minReadySeconds": 2})
         cluster_id, backlog = self.release.status()["cluster_id"], Backlog(self.release)
         with traffic(self.release):
             # Pods of the old chart mount the shared ConfigMap, which even an unchecked value must not reach.
@@ -81,6 +85,18 @@ class Upgrade(ReleaseTest):
         settings = self.release.troupemq(0, "config", "check", "/etc/troupemq/conf/config.xml").stdout
         self.assertRegex(settings, r"max-queue-size +4,?321")
         self.assertIn("$share/archive/archive/#", settings)
+        backlog.verify()
+
+    def test_a_release_of_the_last_chart_upgrades_with_its_passwords_and_data(self) -> None:
+        self.install_released(LAST_RELEASE, "TROUPEMQ_LAST_BIN", {"restApi": {"enabled": True}})
+        cluster_id, backlog = self.release.status()["cluster_id"], Backlog(self.release)
+        password, before = self.release.password("troupemq-api"), self.release.uids()
+        with traffic(self.release):
+            self.release.upgrade({"image": image_values(IMAGE)})
+            self.release.wait_rollout()
+        self.assertFalse(before & self.release.uids())
+        self.assertEqual((self.release.status()["cluster_id"], self.release.password("troupemq-api")), (cluster_id, password))
+        self.assertIn("troupemq-2", output_of(self.release.troupemq(0, "top", "--once")))
         backlog.verify()
 
     def test_a_rolling_restart_loses_nothing_and_lifecycle_events_alternate(self) -> None:

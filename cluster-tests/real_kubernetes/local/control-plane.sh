@@ -8,7 +8,7 @@ callers_path=$PATH
 unset http_proxy https_proxy all_proxy HTTP_PROXY HTTPS_PROXY ALL_PROXY
 
 # Released volumes are not reused, so this limits the claims of one run.
-volumes=120
+volumes=200
 
 create_network() {
   echo "nameserver $control_address" >"$state/resolv.conf"
@@ -38,8 +38,8 @@ create_credentials() {
 start_control_plane() {
   local etcd=http://127.0.0.1:2379
   etcd --data-dir "$state/etcd" --listen-client-urls $etcd --advertise-client-urls $etcd &>"$logs/etcd.log" &
-  # With etcd 3.4, SizeBasedListCostEstimate floods the log with errors.
-  kube-apiserver --etcd-servers $etcd --feature-gates SizeBasedListCostEstimate=false \
+  # With etcd 3.4, SizeBasedListCostEstimate floods the log with errors. Pods get their machine's zone label by default from 1.35 on.
+  kube-apiserver --etcd-servers $etcd --feature-gates SizeBasedListCostEstimate=false,PodTopologyLabelsAdmission=true \
     --bind-address "$control_address" --advertise-address "$control_address" --service-cluster-ip-range "$service_network" \
     --tls-cert-file "$state/server.crt" --tls-private-key-file "$state/server.key" \
     --token-auth-file "$state/tokens.csv" --authorization-mode RBAC --kubelet-preferred-address-types InternalIP \
