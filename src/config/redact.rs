@@ -2,8 +2,16 @@
 
 /// Element names that are secret in every file, in addition to those of a `Rule::secret`.
 /// `secret-file` is listed because a user may write the secret there by mistake.
-pub(super) const SECRETS: &[&str] =
-    &["password", "password-hash", "private-key-password", "secret", "secret-file", "client-secret", "scram-sha-256", "scram-sha-512"];
+pub(super) const SECRETS: &[&str] = &[
+    "password",
+    "password-hash",
+    "private-key-password",
+    "secret",
+    "secret-file",
+    "client-secret",
+    "scram-sha-256",
+    "scram-sha-512",
+];
 
 /// Replaces a value.
 pub(super) const VALUE: &str = "a value that is not shown because it may be a secret";
