@@ -630,8 +630,8 @@ impl Machine {
         };
         match accepted {
             Ok((negotiated, registration)) => {
-                self.state = State::AwaitRegistration(Box::new(negotiated));
-                out.push(Effect::Register(Box::new(registration)));
+                self.state = State::AwaitRegistration(negotiated);
+                out.push(Effect::Register(registration));
             }
             Err(violation) => {
                 // The caller records that one as a failed login.

@@ -20,10 +20,18 @@ impl<const N: usize> PerThread<N> {
     /// Adds to the counter at `index`. An index out of range is ignored.
     #[inline]
     pub(super) fn add(&self, index: usize, count: usize) {
+        self.add_each([(index, count)]);
+    }
+
+    /// Like `add`, for several counters. It looks up the thread only once.
+    #[inline]
+    pub(super) fn add_each<const M: usize>(&self, counts: [(usize, usize); M]) {
         let Counts(local) = self.0.get().unwrap_or_else(|| self.init_local());
-        if let Some(counter) = local.get(index) {
-            // No other thread writes it.
-            counter.store(counter.load(Ordering::Relaxed).wrapping_add(count as u64), Ordering::Relaxed);
+        for &(index, count) in &counts {
+            if let Some(counter) = local.get(index) {
+                // No other thread writes it.
+                counter.store(counter.load(Ordering::Relaxed).wrapping_add(count as u64), Ordering::Relaxed);
+            }
         }
     }
 

@@ -116,8 +116,8 @@ const SNAPSHOT_MS: u64 = 60_000;
 /// A log-linear histogram of packet sizes.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    buckets: PerThread<BUCKETS>,
-    bytes: PerThread<1>,
+    /// The buckets, and then the sum of all sizes.
+    counters: PerThread<{ BUCKETS + 1 }>,
     snapshots: Mutex<Snapshots>,
 }
 
@@ -129,8 +129,7 @@ struct Snapshots {
 
 impl Sizes {
     pub(super) fn count(&self, bytes: usize) {
-        self.buckets.add(bucket(bytes), 1);
-        self.bytes.add(0, bytes);
+        self.counters.add_each([(bucket(bytes), 1), (BUCKETS, bytes)]);
     }
 
     /// Takes a snapshot of the counts once per minute. Call it regularly.
@@ -147,7 +146,7 @@ impl Sizes {
     }
 
     fn counts(&self) -> Vec<u64> {
-        self.buckets.sums().to_vec()
+        self.counters.sums().into_iter().take(BUCKETS).collect()
     }
 
     /// The summary of these sizes, merged with `others` if given.
@@ -159,7 +158,7 @@ impl Sizes {
             let snapshots = sizes.snapshots.lock();
             let now = sizes.counts();
             count += now.iter().sum::<u64>();
-            bytes += sizes.bytes.sum(0);
+            bytes += sizes.counters.sum(BUCKETS);
             let before = snapshots.counts.front();
             for (index, (recent, now)) in recent.iter_mut().zip(now).enumerate() {
                 *recent += now - before.and_then(|before| before.get(index)).copied().unwrap_or(0);

@@ -52,8 +52,8 @@ impl Turn {
 /// A CONNECT that is not answered yet.
 #[derive(Debug)]
 pub(crate) struct Authentication {
-    pub(crate) negotiated: Negotiated,
-    pub(crate) registration: Registration,
+    pub(crate) negotiated: Box<Negotiated>,
+    pub(crate) registration: Box<Registration>,
     /// Monotonic ms.
     pub(crate) deadline_ms: u64,
     turn: Turn,
@@ -80,8 +80,8 @@ pub(crate) enum Exchanged {
 impl Authentication {
     /// Requests authentication of an otherwise valid CONNECT.
     pub(crate) fn begin(
-        negotiated: Negotiated,
-        registration: Registration,
+        negotiated: Box<Negotiated>,
+        registration: Box<Registration>,
         password: Option<Bytes>,
         data: Option<Bytes>,
         now: Now,
@@ -196,7 +196,7 @@ impl Authentication {
         principal: Arc<Principal>,
         data: Option<Bytes>,
         settings: &SessionSettings,
-    ) -> Result<(Negotiated, Registration), Violation> {
+    ) -> Result<(Box<Negotiated>, Box<Registration>), Violation> {
         let Self { mut negotiated, mut registration, .. } = self;
         negotiated.claimed_name = registration.username.clone().filter(|_| negotiated.method.is_some());
         if let Some(client_id) = principal.imposed_client_id() {

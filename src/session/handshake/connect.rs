@@ -54,7 +54,7 @@ pub(crate) fn negotiate(
     announced_window_max: u16,
     assigned_id: &dyn Fn() -> String,
     wall_ms: u64,
-) -> Result<(Negotiated, Registration), Violation> {
+) -> Result<(Box<Negotiated>, Box<Registration>), Violation> {
     if settings.server_reference.as_ref().is_some_and(|server| server.refuse == RefuseConnections::Always) {
         return Err(Violation::Moved);
     }
@@ -86,7 +86,8 @@ pub(crate) fn negotiate(
 
     let window_max = settings.max_inflight.max(announced_window_max);
     let window = connect.properties.receive_maximum.map_or(settings.max_inflight, |announced| announced.min(window_max));
-    let negotiated = Negotiated {
+    // Both are large, and each step of the handshake moves them.
+    let negotiated = Box::new(Negotiated {
         peer,
         client_id: client_id.clone(),
         session_expiry_interval_s,
@@ -100,8 +101,8 @@ pub(crate) fn negotiate(
         claimed_name: None,
         principal: Arc::default(),
         denied_will: None,
-    };
-    let registration = Registration {
+    });
+    let registration = Box::new(Registration {
         client_id,
         client_id_assigned,
         protocol: connect.protocol,
@@ -111,7 +112,7 @@ pub(crate) fn negotiate(
         username: connect.username.as_deref().map(ByteString::from),
         user_properties: connect.properties.user_properties,
         send_window: negotiated.send_window,
-    };
+    });
     Ok((negotiated, registration))
 }
 
