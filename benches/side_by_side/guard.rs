@@ -59,6 +59,10 @@ impl Guard {
     /// One check for each count that was measured.
     pub fn check(&self, results: &Results<'_>) -> Vec<Check> {
         let check = |row: &Row<'_>| {
+            // It is only the base of the features' limits. `clean-message` guards the same code.
+            if row.figure == instructions::WARM_MESSAGE {
+                return None;
+            }
             if FEATURES.contains(&row.figure) {
                 let without = results.row(instructions::SCENE, instructions::WARM_MESSAGE).and_then(Row::ours);
                 let limit = without.map(|count| count * FEATURE_RATIO_MAX);
