@@ -7,6 +7,7 @@ mod file_wills;
 mod import;
 mod read_check;
 mod stored;
+mod stored_tenants;
 
 use std::net::SocketAddr;
 
