@@ -257,7 +257,7 @@ fn the_start_banner_names_the_status_page_once() {
 #[test]
 fn messages_are_published_followed_retained_and_restored() {
     let _permit = acquire(Weight::Cluster);
-    let ((_node, cli), (_empty, new_cli), folder) = (node_with_api(), node_with_api(), tempfile::tempdir().unwrap());
+    let ((node, cli), (_empty, new_cli), folder) = (node_with_api(), node_with_api(), tempfile::tempdir().unwrap());
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let mut sub = cli.command(&["sub", "plant/#", "-t", "other", "--count", "3", "--timeout", "60"]);
     let mut sub = sub.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -292,6 +292,11 @@ fn messages_are_published_followed_retained_and_restored() {
     assert!(cli.text(&["backup", "restore", id.as_str().unwrap()]).contains("retained 1"));
     cli.text(&["backup", "download", id.as_str().unwrap(), "--output", &path("again")]);
     assert_eq!(std::fs::read(path("again")).unwrap(), whole);
+    let mut damaged = whole.clone();
+    damaged[whole.len() / 2] ^= 1;
+    std::fs::write(node.data().join(format!("backup/{}.backup", id.as_str().unwrap())), damaged).unwrap();
+    cli.fails(&["backup", "download", id.as_str().unwrap(), "--output", &path("damaged")], 1, "checksum does not match");
+    assert!(!std::fs::exists(path("damaged")).unwrap());
     cli.text(&["backup", "delete", id.as_str().unwrap()]);
     assert_eq!(cli.text(&["backup", "list"]), "no backups\n");
 }

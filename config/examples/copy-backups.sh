@@ -18,6 +18,10 @@ rclone mkdir --quiet "$remote"
 present=$(rclone lsf "$remote")
 # A backup that is "in progress" or "failed" has no usable file.
 ids=$(troupemq backup list | awk '$1 ~ /-scheduled$/ && $2 ~ /^(completed|restore)$/ { print $1 }')
+if [ -z "$ids" ]; then
+  echo "copy-backups.sh: the cluster has no scheduled backup; check the schedule with: troupemq backup list" >&2
+  exit 1
+fi
 for id in $ids; do
   file=$id.backup
   if grep -q -x -F "$file" <<<"$present"; then

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, parse, segment};
-use super::download::{self, Download, progress_bar};
+use super::download::{Download, progress_bar};
 use super::output::{self, or_dash, table};
 
 const POLL: Duration = Duration::from_millis(200);
@@ -149,7 +149,7 @@ pub(super) fn run(arguments: &BackupArgs) -> Result<(), Error> {
         BackupCommand::Create { output } => create(&api, output.as_deref(), json),
         BackupCommand::List => list(&api, json),
         BackupCommand::Restore { backup, without_access } => restore(&api, backup, *without_access, json),
-        BackupCommand::Download { id, output } => download::save(&api, &file_of(id)?, output, json),
+        BackupCommand::Download { id, output } => Download::prepare_backup(output)?.save(&api, &file_of(id)?, json),
         BackupCommand::Delete { id } => {
             api.send(api.request(Method::DELETE, &format!("management/backups/{}", segment(id)?)))?;
             output::print(json, &json!({ "id": id, "deleted": true }), || Ok(format!("deleted backup {id}")))
@@ -163,7 +163,7 @@ fn file_of(id: &str) -> Result<String, Error> {
 
 fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
     // A mistake in the path is reported before the cluster does any work.
-    let download = path.map(Download::prepare).transpose()?;
+    let download = path.map(Download::prepare_backup).transpose()?;
     let (answer, backup) = finish(api, api.json(api.request(Method::POST, "management/backups"))?)?;
     if backup.state == "FAILED" {
         return Err(Error::Failed(format!("backup {} failed: {}", backup.id, or_dash(backup.fail_reason))));

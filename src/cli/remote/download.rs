@@ -12,13 +12,6 @@ use serde_json::json;
 use super::api::Api;
 use super::{Error, output};
 
-/// Downloads `source`, which is relative to `/api/v1/`, and prints where it is.
-pub(super) fn save(api: &Api, source: &str, path: &Path, json: bool) -> Result<(), Error> {
-    let bytes = Download::prepare(path)?.run(api, source)?;
-    let saved = json!({ "file": path.display().to_string(), "bytes": bytes });
-    output::print(json, &saved, || Ok(format!("saved as {} ({})", path.display(), output::bytes(bytes))))
-}
-
 /// It is drawn only if standard error is a terminal.
 pub(super) fn progress_bar(phase: &'static str, length: u64) -> ProgressBar {
     let style =
@@ -31,6 +24,7 @@ pub(super) struct Download<'a> {
     path: &'a Path,
     partial: PathBuf,
     file: File,
+    verify: fn(&Path) -> io::Result<()>,
 }
 
 impl<'a> Download<'a> {
@@ -43,7 +37,22 @@ impl<'a> Download<'a> {
         // The file may hold payloads, so only its owner may read it.
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial);
         let file = file.map_err(|error| Error::Usage(format!("cannot create {}: {error}", path.display())))?;
-        Ok(Self { path, partial: partial.into(), file })
+        Ok(Self { path, partial: partial.into(), file, verify: |_| Ok(()) })
+    }
+
+    /// Like `prepare`, but a damaged backup is not saved.
+    pub(super) fn prepare_backup(path: &'a Path) -> Result<Self, Error> {
+        let mut download = Self::prepare(path)?;
+        download.verify = troupemq_http::backup::verify_checksum;
+        Ok(download)
+    }
+
+    /// Downloads `source`, which is relative to `/api/v1/`, and prints where it is.
+    pub(super) fn save(self, api: &Api, source: &str, json: bool) -> Result<(), Error> {
+        let path = self.path;
+        let bytes = self.run(api, source)?;
+        let saved = json!({ "file": path.display().to_string(), "bytes": bytes });
+        output::print(json, &saved, || Ok(format!("saved as {} ({})", path.display(), output::bytes(bytes))))
     }
 
     /// Returns the size of the file.
@@ -55,6 +64,7 @@ impl<'a> Download<'a> {
             if expected.is_some_and(|expected| expected != bytes) {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+            (self.verify)(&self.partial)?;
             self.file.sync_all()?;
             std::fs::rename(&self.partial, self.path)?;
             File::open(Path::new(".").join(self.path.parent().unwrap_or(self.path)))?.sync_all()?;

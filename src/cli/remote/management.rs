@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Error;
 use super::api::{CommonArgs, LONG, parse, segment};
-use super::download::{self, Download};
+use super::download::Download;
 use super::output::{self, or_dash, time};
 use crate::edge::console::model::{UndeliveredKind, UndeliveredReason};
 use crate::edge::rest::model::{AuditEntry, DiagnosticArchive, LogLevel};
@@ -163,6 +163,6 @@ pub(super) fn diagnostics(arguments: &DiagnosticsArgs) -> Result<(), Error> {
             let row = |it: DiagnosticArchive| [it.id, time(it.created_at), it.node, output::bytes(it.bytes)];
             output::print_list(json, &api.list(ARCHIVES, &[], None)?, ["ARCHIVE", "CREATED", "NODE", ">SIZE"], row, "no archives")
         }
-        DiagnosticsCommand::Download { id, output } => download::save(&api, &file_of(id)?, output, json),
+        DiagnosticsCommand::Download { id, output } => Download::prepare(output)?.save(&api, &file_of(id)?, json),
     }
 }

@@ -7,9 +7,10 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::Error;
 use super::api::{Api, CommonArgs, parse, segment};
+use super::download::Download;
 use super::output::{self, table, time};
-use super::{Error, download};
 use crate::edge::rest::model::{Timestamp, TraceFilter, TraceRecording, TraceState};
 
 const TRACES: &str = "management/trace-recordings";
@@ -134,7 +135,7 @@ pub(super) fn run(arguments: &TraceArgs) -> Result<(), Error> {
             print_one(api.json(api.request(Method::PATCH, &path(name, "")?).json(&body))?)
         }
         TraceCommand::Download { name, output } => {
-            download::save(&api, &format!("management/files/trace-recordings/{}", segment(name)?), output, json)
+            Download::prepare(output)?.save(&api, &format!("management/files/trace-recordings/{}", segment(name)?), json)
         }
         TraceCommand::Delete { name } => {
             api.send(api.request(Method::DELETE, &path(name, "")?))?;

@@ -156,19 +156,29 @@ impl Archive {
         Ok(Self { file, summary: Summary { created_at_ms, bytes, counts }, digest })
     }
 
-    /// Checks the checksum and then every item. `progress` gets the fraction that is done, and may
-    /// stop the check. Returns the frames of the shared content, by number.
-    pub(super) fn verify(&self, mut progress: impl FnMut(f64) -> Result<(), BackupError>) -> Result<Vec<Frame>, BackupError> {
-        let covered = self.summary.bytes - DIGEST_BYTES - END.len() as u64;
+    /// The number of bytes that the checksum covers.
+    fn covered(&self) -> u64 {
+        self.summary.bytes - DIGEST_BYTES - END.len() as u64
+    }
+
+    /// `progress` gets the fraction that is done, and may stop the check.
+    pub(super) fn verify_checksum(&self, mut progress: impl FnMut(f64) -> Result<(), BackupError>) -> Result<(), BackupError> {
+        let covered = self.covered();
         let mut content = Section { file: &self.file, position: 0 }.take(covered);
         let (mut digest, mut buffer) = (Context::new(&SHA256), vec![0; BUFFER_BYTES]);
         while let read @ 1.. = content.read(&mut buffer)? {
             digest.update(&buffer[..read]);
-            progress(self.fraction(covered - content.limit()) / 2.0)?;
+            progress(self.fraction(covered - content.limit()))?;
         }
         if digest.finish().as_ref() != self.digest {
             return Err(BackupError::Checksum);
         }
+        Ok(())
+    }
+
+    /// Checks the checksum and then every item. Returns the frames of the shared content, by number.
+    pub(super) fn verify(&self, mut progress: impl FnMut(f64) -> Result<(), BackupError>) -> Result<Vec<Frame>, BackupError> {
+        self.verify_checksum(|done| progress(done / 2.0))?;
         let (mut shared, mut counts, mut items) = (Vec::new(), Counts::default(), self.items(None));
         while let Some((frame, item)) = items.next_item()? {
             if item.reference().is_some_and(|number| number >= shared.len() as u64) {
@@ -181,7 +191,10 @@ impl Archive {
             progress(0.5 + self.fraction(frame.offset) / 2.0)?;
         }
         if counts != self.summary.counts {
-            return Err(BackupError::Damaged { offset: covered - COUNTS_BYTES, what: "the counts do not match the content" });
+            return Err(BackupError::Damaged {
+                offset: self.covered() - COUNTS_BYTES,
+                what: "the counts do not match the content",
+            });
         }
         Ok(shared)
     }
