@@ -25,7 +25,8 @@ fn built_in_users_keep_the_generated_user_but_never_bring_it_back() {
         assert!(!upgrade(&removed, kinds, &[]).contains("/etc/troupemq/users"), "{kinds:?}");
     }
     let install = |more: &[&str]| succeeded("install", tools.template(BUILT_IN, more));
-    assert!(!install(&[]).contains("troupemq-users"));
+    let rendered = install(&[]);
+    assert!(!rendered.contains("troupemq-users") && rendered.contains("set authentication.generatedUser=true"));
     assert!(install(&["--set=authentication.generatedUser=true"]).contains("/etc/troupemq/users"));
 }
 

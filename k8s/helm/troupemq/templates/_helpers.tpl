@@ -1,5 +1,6 @@
+{{/* The chart's name is its alias in a parent chart, which may have capitals and underscores. */}}
 {{- define "troupemq.name" -}}
-{{- default .Chart.Name .Values.nameOverride | trunc 40 | trimSuffix "-" -}}
+{{- default (lower .Chart.Name | replace "_" "-") .Values.nameOverride | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
 {{/* Pod and node names derive from this name. Derived names add up to 10 characters. */}}

@@ -6,6 +6,11 @@ metadata:
   annotations:
     # An upgrade that keeps this checksum skips the configuration check.
     checksum/checked: {{ include "troupemq.checkedInputs" . }}
+    {{- with .Values.authentication }}
+    {{- if and (.builtIn).enabled (eq (include "troupemq.generatedUserMode" $) "auto") (not (or .anonymous (include "troupemq.hasUsers" $))) }}
+    secret/warning: There is no generated user. helm template and Argo CD cannot see whether there was one. If clients use it, set authentication.generatedUser=true.
+    {{- end }}
+    {{- end }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
