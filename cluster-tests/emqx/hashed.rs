@@ -4,7 +4,7 @@ use troupemq_core::routing::affinity;
 use troupemq_mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::workers::{KEYS, Workers, client_id, member, publish_rounds, topic};
-use crate::harness::client::{Client, Options, user_property};
+use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -28,10 +28,14 @@ fn filter(qos: QoS) -> String {
 
 /// The keys that `name` has in a group of `a` and `b`.
 fn keys_of(name: &str, qos: QoS) -> Vec<usize> {
+    keys_among(KEYS, name, qos)
+}
+
+fn keys_among(count: usize, name: &str, qos: QoS) -> Vec<usize> {
     let members = ["a", "b"].map(|name| (name, affinity::hash(&client_id(name, qos))));
     let is_own = |key: &usize| affinity::choose(affinity::hash(&topic(*key, qos)), members.into_iter()) == Some(name);
-    let keys: Vec<usize> = (0..KEYS).filter(is_own).collect();
-    assert!((1..KEYS).contains(&keys.len()), "both members have keys");
+    let keys: Vec<usize> = (0..count).filter(is_own).collect();
+    assert!((1..count).contains(&keys.len()), "both members have keys");
     keys
 }
 
@@ -121,6 +125,55 @@ async fn only_the_messages_of_a_member_that_hangs_overflow() {
     for key in &keys {
         workers.expect_key(*key, 100 / keys.len()).await;
     }
+}
+
+#[tokio::test]
+async fn a_member_that_hangs_with_a_long_backlog_does_not_stop_the_others() {
+    let _permit = acquire(Weight::Node);
+    let mqtt = format!("{STRATEGIES}<queued-messages><max-queue-size>100000</max-queue-size></queued-messages>");
+    // With this budget, the dispatcher reads 16,384 entries ahead.
+    let more = "<resources><memory-budget>128MiB</memory-budget></resources>".to_owned();
+    let (node, qos) = (Node::ready(Config { mqtt, more, ..Config::default() }), AtLeastOnce);
+    let mut working = member(node.mqtt(), "a", &filter(qos), qos).await;
+    let _hanging = member(node.mqtt(), "b", &filter(qos), qos).await;
+    let [free, held] = ["a", "b"].map(|name| topic(keys_of(name, qos)[0], qos));
+    // MQTT 3 has no Receive Maximum.
+    let mut publisher = Client::connect(node.mqtt(), &Options::v3("publisher")).await;
+    for _ in 0..34 {
+        let mut ids = Vec::new();
+        for _ in 0..500 {
+            ids.extend(publisher.start_publish(publish(&held, b"", qos)).await.unwrap());
+        }
+        for id in ids {
+            publisher.acknowledgement(id).await.unwrap();
+        }
+    }
+    publisher.publish(&free, b"last", qos).await;
+    assert_eq!(working.text().await, "last");
+}
+
+#[tokio::test]
+async fn a_new_dispatcher_delays_only_the_keys_with_unreceived_qos_2_messages() {
+    let _permit = acquire(Weight::Node);
+    let ((mut node, mut publisher), qos) = (start("").await, ExactlyOnce);
+    let keys = keys_among(100, "b", qos);
+    let (held, free) = (topic(keys[0], qos), topic(keys[1], qos));
+    let options = Options::v5(&client_id("a", qos)).persistent();
+    let mut previous = Client::connect(node.mqtt(), &options).await;
+    previous.subscribe(&filter(qos), qos).await;
+    publisher.publish(&held, b"first", qos).await;
+    previous.next_packet(SOON).await.unwrap(); // sends no PUBREC
+    node.kill();
+    node.start();
+
+    let mut previous = Client::connect(node.mqtt(), &options).await;
+    let mut joined = member(node.mqtt(), "b", &filter(qos), qos).await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    publisher.publish(&held, b"second", qos).await;
+    publisher.publish(&free, b"other key", qos).await;
+    assert_eq!(joined.text().await, "other key");
+    assert_eq!(previous.text().await, "first");
+    assert_eq!(joined.text().await, "second");
 }
 
 #[tokio::test]

@@ -1,9 +1,10 @@
 //! The dispatcher's turn for a group that keeps each publisher or topic with one member.
 //!
 //! To find entries for an idle member, the dispatcher reads past the backlogs of the others. It remembers their
-//! keys, and reads their messages again when it needs them (`reload`). `returns` keeps the order at QoS 2, and
+//! keys, and reads their messages again when it needs them (`reload`). `returns` and `inherited` keep the order at QoS 2, and
 //! `stalled` keeps the backlog of a member that hangs from filling the group's queue.
 
+mod inherited;
 mod reload;
 mod returns;
 mod stalled;
@@ -25,6 +26,7 @@ use crate::routing::affinity::{self, Affinity};
 
 use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 use super::{BUSY_RETRY, MEMBER_WINDOW, SharedSubscription};
+use inherited::Inherited;
 use returns::Returns;
 use stalled::Stalls;
 
@@ -44,6 +46,7 @@ pub(super) struct Keyed {
     /// An entry for a member waits until that member has received earlier ones at QoS 2.
     has_busy_member: bool,
     returns: Returns,
+    inherited: Inherited,
     stalls: Stalls,
 }
 
@@ -57,6 +60,7 @@ impl Keyed {
             fetched: Fetched::default(),
             has_busy_member: false,
             returns: Returns::default(),
+            inherited: Inherited::default(),
             stalls: Stalls::default(),
         })
     }
@@ -65,7 +69,8 @@ impl Keyed {
 impl SharedSubscription {
     pub(super) fn advance_keyed(&mut self, ctx: &mut Context<Self>) {
         self.forget_received();
-        if !self.offer_returned() {
+        self.release_inherited();
+        if !self.offer_returned() || !self.find_inherited(ctx) {
             return self.retry_after(BUSY_RETRY, ctx);
         }
         self.take_back_lost();
@@ -96,6 +101,7 @@ impl SharedSubscription {
         let nodes = keyed.members.iter().map(|(key, _)| ConnectionRef::from_key(*key).node);
         keyed.links = nodes.map(|node| (node, keyed.links.get(&node).copied().unwrap_or(0))).collect();
         keyed.returns.are_complete = false;
+        keyed.inherited.is_checked = false;
     }
 
     /// Adds an entry that was read ahead, unless `offer_returned` is responsible for it.
@@ -114,11 +120,12 @@ impl SharedSubscription {
         let choose = |seq: u64, key: u64| {
             // An entry that is unloaded now is checked again before it is sent.
             let message = readers.as_ref().and_then(|_| self.entries.message(seq));
-            let may_read = |(key, _): &(MemberKey, u64)| match (readers.as_mut(), &message) {
+            let mut may_read = |key: &MemberKey| match (readers.as_mut(), &message) {
                 (Some(readers), Some(message)) => self.members.get(key).is_some_and(|member| readers.may_read(member, message)),
                 _ => true,
             };
-            affinity::choose(key, keyed.members.iter().copied().filter(may_read))
+            let holder = keyed.inherited.holders(key).find(&mut may_read);
+            holder.or_else(|| affinity::choose(key, keyed.members.iter().copied().filter(|(member, _)| may_read(member))))
         };
         let (mut wanted, mut room) = (Vec::new(), AHashMap::<MemberKey, u32>::new());
         let path = |seq: u64, key: MemberKey| {
@@ -126,7 +133,8 @@ impl SharedSubscription {
             let qos = message.as_ref().map(|message| message.qos).or_else(|| Some(self.entries.unloaded(seq)?.0));
             let Some(qos) = qos.map(|qos| qos.min(member.options.qos)) else { return Some(Path::Direct) };
             if qos == QoS::ExactlyOnce {
-                let room = room.entry(key).or_insert_with(|| if self.takes_batch(key, member) { MEMBER_WINDOW } else { 0 });
+                let takes_batch = || !keyed.inherited.contains(key) && self.takes_batch(key, member);
+                let room = room.entry(key).or_insert_with(|| if takes_batch() { MEMBER_WINDOW } else { 0 });
                 *room = room.checked_sub(1)?;
             }
             let Some(message) = message else {
@@ -156,12 +164,13 @@ impl SharedSubscription {
         !missing.is_empty()
     }
 
-    /// Allows one further read while a member is idle.
+    /// Allows one further read while a member is idle. The backlogs of members that hang have their own limits.
     fn keyed_ahead_max(&self) -> (usize, usize) {
         if !self.dispatcher.has_idle_member() {
             return (AHEAD_MAX, AHEAD_BYTES_MAX);
         }
-        let entries = (self.dispatcher.waiting() + AHEAD_MAX).min(self.offered_bytes_max() / ENTRY_BYTES);
+        let exempt = self.keyed.as_ref().map_or(0, |keyed| keyed.stalls.exempt_entries);
+        let entries = (self.dispatcher.waiting() + AHEAD_MAX).min(self.offered_bytes_max() / ENTRY_BYTES + exempt);
         (entries, self.dispatcher.waiting_bytes() + AHEAD_BYTES_MAX)
     }
 

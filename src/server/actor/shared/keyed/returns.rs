@@ -78,7 +78,7 @@ impl SharedSubscription {
         true
     }
 
-    fn is_receiving(&self, client: &ByteString, shard: ShardId) -> bool {
+    pub(super) fn is_receiving(&self, client: &ByteString, shard: ShardId) -> bool {
         let read = |state: &State| state.is_receiving_assigned(client, &self.group);
         self.node.cluster().and_then(|cluster| cluster.read(shard, read)) == Some(true)
     }

@@ -28,6 +28,8 @@ pub(super) struct Stalls {
     members: BTreeMap<MemberKey, Stall>,
     /// The number and the size of the waiting entries at which backlogs are trimmed next.
     trim_at: Option<(usize, usize)>,
+    /// The waiting entries that the last check exempted. They do not count towards the limit for reading ahead.
+    pub(super) exempt_entries: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -66,10 +68,14 @@ impl SharedSubscription {
         self.trim();
         let (entries_max, bytes_max) = self.backlog_max();
         let sizes = self.stalled(EXEMPT_CHECKS).into_iter().map(|(key, _)| self.dispatcher.backlog_size(key));
-        sizes.fold(Held::default(), |held, (entries, bytes)| Held {
+        let held = sizes.fold(Held::default(), |held, (entries, bytes)| Held {
             entries: held.entries.saturating_add(u32::try_from(entries.min(entries_max)).unwrap_or(u32::MAX)),
             bytes: held.bytes + bytes.min(bytes_max) as u64,
-        })
+        });
+        if let Some(keyed) = &mut self.keyed {
+            keyed.stalls.exempt_entries = held.entries as usize;
+        }
+        held
     }
 
     /// Ends the stalls of the members that have finished these entries. A member with one long job does not hang.
