@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::actor::ServerContext;
-use crate::config::settings::RestApiSettings;
+use crate::config::settings::{OidcSettings, RestApiSettings};
 use crate::config::{self, Config};
 use crate::edge::rest::Access;
 use crate::service::ServiceContext;
@@ -15,6 +15,7 @@ use crate::service::ServiceContext;
 /// The settings that a reload applies, as `config check` names them.
 const RELOADED: [&str; 3] = [API_AUTH, API_HOSTS, KEEP_ALIVE];
 const API_AUTH: &str = "rest-api/auth/";
+const API_OIDC: &str = "rest-api/auth/oidc/";
 const API_HOSTS: &str = "rest-api/allowed-hosts/";
 const KEEP_ALIVE: &str = "mqtt/keep-alive/";
 
@@ -23,6 +24,7 @@ pub(super) fn start(context: &ServiceContext, access: Arc<Access>) -> watch::Rec
     let (running, file): (_, Option<PathBuf>) = (Arc::clone(context.config()), context.config_file().map(Path::to_owned));
     let node = Arc::clone(context.node());
     let (in_effect, receiver) = watch::channel(values(&running.render(), ""));
+    let mut oidc = oidc_of(&running).cloned();
     let mut reloads = context.reloads();
     actix_rt::spawn(context.stopping().run_until_cancelled_owned(async move {
         while reloads.changed().await.is_ok() {
@@ -30,10 +32,12 @@ pub(super) fn start(context: &ServiceContext, access: Arc<Access>) -> watch::Rec
             troupemq_server::reload::request();
             if let Some(file) = file.clone() {
                 let (running, access, node) = (Arc::clone(&running), Arc::clone(&access), Arc::clone(&node));
-                let before = in_effect.borrow().clone();
-                let reloading = actix_rt::task::spawn_blocking(move || reload(&file, &running, &access, &node, &before));
-                if let Ok(Some(now)) = reloading.await {
+                let (before, previous) = (in_effect.borrow().clone(), oidc.clone());
+                let reloading =
+                    actix_rt::task::spawn_blocking(move || reload(&file, &running, &access, &node, &before, previous));
+                if let Ok(Some((now, applied))) = reloading.await {
                     in_effect.send_replace(now);
+                    oidc = applied;
                 }
             }
         }
@@ -45,7 +49,14 @@ pub(super) fn start(context: &ServiceContext, access: Arc<Access>) -> watch::Rec
 type Values = BTreeMap<String, String>;
 
 /// Takes the settings that are in effect. Returns the new ones, or `None` if the file is invalid.
-fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, before: &Values) -> Option<Values> {
+fn reload(
+    file: &Path,
+    running: &Config,
+    access: &Access,
+    node: &ServerContext,
+    before: &Values,
+    mut oidc: Option<OidcSettings>,
+) -> Option<(Values, Option<OidcSettings>)> {
     let loaded = match crate::cli::sections::schema().load(file, config::process_env) {
         Ok(loaded) => loaded,
         Err(errors) => {
@@ -55,15 +66,26 @@ fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, 
         }
     };
     let mut in_effect = before.clone();
+    let keeps_oidc = oidc_needs_restart(running, &loaded, oidc.as_ref());
     let mut apply = |prefix: &str| {
-        in_effect.retain(|name, _| !name.starts_with(prefix));
-        in_effect.extend(values(&loaded.render(), prefix));
+        let is_kept = |name: &str| keeps_oidc && name.starts_with(API_OIDC);
+        in_effect.retain(|name, _| !name.starts_with(prefix) || is_kept(name));
+        in_effect.extend(values(&loaded.render(), prefix).into_iter().filter(|(name, _)| !is_kept(name)));
     };
     // Without its settings, a listener that is still open would serve loopback without a login.
-    if loaded.section::<RestApiSettings>().is_some_and(|api| api.enabled && access.reload(api.access.clone())) {
-        tracing::info!("reloaded the users, tokens and hosts of the REST API");
-        apply(API_AUTH);
-        apply(API_HOSTS);
+    if let Some(api) = loaded.section::<RestApiSettings>().filter(|api| api.enabled) {
+        let mut wanted = api.access.clone();
+        if keeps_oidc {
+            tracing::warn!("the change of <oidc> needs a restart, because <jwt> has changed too; keeping the previous <oidc>");
+            wanted.oidc.clone_from(&oidc);
+        } else {
+            oidc.clone_from(&wanted.oidc);
+        }
+        if access.reload(wanted) {
+            tracing::info!("reloaded the users, tokens and hosts of the REST API");
+            apply(API_AUTH);
+            apply(API_HOSTS);
+        }
     }
     reload_keep_alive(&loaded, node, before);
     apply(KEEP_ALIVE);
@@ -80,7 +102,20 @@ fn reload(file: &Path, running: &Config, access: &Access, node: &ServerContext, 
     } else {
         tracing::warn!(settings = changed.join(", "), "reloaded the configuration; these changes need a restart");
     }
-    Some(in_effect)
+    Some((in_effect, oidc))
+}
+
+fn oidc_of(config: &Config) -> Option<&OidcSettings> {
+    config.section::<RestApiSettings>()?.access.oidc.as_ref()
+}
+
+/// Loading checks that no token is valid for both `<oidc>` and `<jwt>` of one file. A reload does not apply `<jwt>`, so
+/// that check holds only if `<jwt>` is unchanged. Removing `<oidc>` is always safe.
+fn oidc_needs_restart(running: &Config, loaded: &Config, in_effect: Option<&OidcSettings>) -> bool {
+    let [before, now] = [running, loaded].map(|config| &config.loaded.settings.security.authentication.jwt);
+    // The URL of the key set is not part of those settings.
+    let has_other_url = changed_names(&running.render(), &loaded.render()).iter().any(|name| name.contains("jwks-url"));
+    (before != now || has_other_url) && oidc_of(loaded).is_some_and(|oidc| Some(oidc) != in_effect)
 }
 
 /// Applies `<mqtt><keep-alive>` to new connections, and logs the changes.
@@ -134,6 +169,27 @@ fn settings(text: &str) -> BTreeMap<String, Vec<&str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_oidc_needs_a_restart_if_jwt_has_changed() {
+        let config = |devices: &str, api: Option<&str>| {
+            let issuer = "<issuer>https://login.example</issuer>";
+            let oidc = |id: &str| format!("<auth><oidc>{issuer}<client-id>{id}</client-id><viewer>v</viewer></oidc></auth>");
+            let (auth, secret) = (api.map(oidc).unwrap_or_default(), "0123456789abcdef".repeat(4));
+            let xml = format!(
+                "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>\
+                 <rest-api><enabled>true</enabled><listeners><http/></listeners>{auth}</rest-api><security><authentication><jwt>\
+                 <secret>{secret}</secret>{issuer}<audience>{devices}</audience></jwt></authentication></security></hivemq>"
+            );
+            crate::cli::sections::schema().parse(xml.as_bytes(), "c.xml", &|_| None).unwrap()
+        };
+        let running = config("mq", Some("api"));
+        for (devices, api, expected) in
+            [("new", Some("mq"), true), ("mq", Some("new"), false), ("new", Some("api"), false), ("new", None, false)]
+        {
+            assert_eq!(oidc_needs_restart(&running, &config(devices, api), oidc_of(&running)), expected, "{devices} {api:?}");
+        }
+    }
 
     #[test]
     fn only_changes_that_are_not_reloaded_are_named() {
