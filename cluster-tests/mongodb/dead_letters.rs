@@ -42,7 +42,8 @@ async fn a_refused_document_becomes_a_dead_letter_and_can_be_replayed() {
         node_with(mongo.section(&[("s/#", "one"), ("s/#", "two")], "<id-strategy>payload-field</id-strategy>") + &api::xml(""));
     publish_all(&node, "s/bad", [r#"{"messageId":"m1"}"#; 2]).await;
     publish_all(&node, "s/good", [r#"{"messageId":"m2"}"#]).await;
-    connector::wait_for(&node, "delivered_total", 3);
+    connector::wait_for(&node, "backlog_messages", 0);
+    connector::wait_for(&node, "delivered_total", 1);
 
     assert_eq!(mongo.payloads("one", 1), [r#"{"messageId":"m2"}"#]);
     let letter = mongo.eval("db['mqtt-dead-letter'].find_one({'_id': 'm1'})");
@@ -86,6 +87,13 @@ async fn a_message_stays_queued_while_its_dead_letter_is_refused_too() {
     accept_all(&mut mongo, LETTERS);
     assert_eq!(mongo.payloads(LETTERS, 1), ["kept"]);
     connector::wait_for(&node, "backlog_messages", 0);
+
+    publish_all(&node, "s/bad", numbers(0..20)).await;
+    connector::wait_for(&node, "backlog_messages", 0);
+    connector::wait_for(&node, "failing", 1);
+    accept_all(&mut mongo, "c");
+    assert_eq!(replay(&node, &[]), (0, "21 replayed, 0 already stored, 0 remain".to_owned()));
+    connector::wait_for(&node, "running", 1);
 }
 
 #[tokio::test]

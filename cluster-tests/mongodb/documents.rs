@@ -103,7 +103,8 @@ async fn payload_field_converges_and_counts_its_fallbacks() {
     // As a filter, this id would match "m1".
     publish_all(&node, "t", [r#"{"messageId":{"$ne":0}}"#]).await;
     publish_all(&node, "u", [r#"{"messageId":1}"#, r#"{"messageId":2}"#]).await;
-    connector::wait_for(&node, "delivered_total", 10);
+    connector::wait_for(&node, "backlog_messages", 0);
+    connector::wait_for(&node, "delivered_total", 8);
 
     let documents = mongo.documents("c", 6);
     assert_eq!(documents[0]["_id"], json!({ "$numberInt": "7" }));

@@ -73,8 +73,12 @@ async fn check_replay(postgres: &Postgres, node: &Node) {
     assert_eq!((&listed["topics"], &listed["canReplay"]), (&json!(["checked/#"]), &json!(true)));
 
     publish_all(node, "checked", numbers(0..20)).await;
-    wait_for_error(node, "checked", "every message is refused");
-    wait_for_status(node, "checked", "state", "failing");
+    wait_for_error(node, "checked", "has accepted no later one");
+    // The first message may have been alone in its batch.
+    assert_eq!(postgres.sql("SELECT count(*) FROM troupemq_dead_letters WHERE sink = 'checked' AND payload <> '0'"), ["0"]);
+    publish_all(node, "checked", ["-1"]).await;
+    postgres.rows("SELECT n FROM checked", 1);
+    postgres.sql("DELETE FROM checked");
     let expected = postgres.sql(
         "SELECT convert_from(payload, 'UTF8'), 'publisher', received_at FROM troupemq_dead_letters WHERE sink = 'checked' ORDER BY id",
     );
@@ -85,6 +89,38 @@ async fn check_replay(postgres: &Postgres, node: &Node) {
     assert_eq!(connector::replay(node, "postgresql-checked"), (0, "9 replayed, 0 remain\n".to_owned()));
     assert_eq!(postgres.sql("SELECT n, client, at FROM checked ORDER BY n"), expected);
     assert_eq!(postgres.sql("SELECT DISTINCT sink FROM troupemq_dead_letters"), ["t"]);
-    publish_all(node, "checked", ["20"]).await;
+
+    publish_all(node, "checked", ["no number"; 20]).await;
+    wait_for_error(node, "checked", "every message is refused");
+    wait_for_status(node, "checked", "state", "failing");
+    postgres.sql("UPDATE troupemq_dead_letters SET payload = '1' WHERE sink = 'checked'");
+    assert_eq!(connector::replay(node, "postgresql-checked"), (0, "20 replayed, 0 remain\n".to_owned()));
     wait_for_status(node, "checked", "state", "running");
+}
+
+#[tokio::test]
+async fn a_row_that_a_trigger_routes_has_passed_and_one_that_it_discards_has_not() {
+    let _permit = acquire(Weight::Node);
+    let Some(postgres) = Postgres::ready() else { return };
+    let node = node_with(section(&postgres.url(), &sink("t", "t", &[("v", "${payload}")])));
+    publish_all(&node, "t", ["denied", "1", "2", "ping"]).await;
+    // The table is created afterwards, so that the first probe is the last message.
+    postgres.sql(
+        "CREATE TABLE t (v text); CREATE TABLE routed (id serial, v text); SELECT setval('routed_id_seq', 2147483647);
+         CREATE FUNCTION route() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+             IF NEW.v = 'denied' THEN RAISE insufficient_privilege; END IF;
+             IF NEW.v <> 'ping' THEN INSERT INTO routed (v) VALUES (NEW.v); END IF;
+             RETURN NULL;
+         END $$;
+         CREATE TRIGGER route BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION route();
+         GRANT ALL ON t, routed, routed_id_seq TO broker",
+    );
+    wait_for_error(&node, "t", "has accepted no later one");
+    postgres.sql("SELECT setval('routed_id_seq', 1)");
+    connector::wait_for(&node, "backlog_messages", 0);
+    assert_eq!(postgres.sql("SELECT v FROM routed ORDER BY id"), ["1", "2"]);
+    assert_eq!(postgres.payloads("troupemq_dead_letters", 1), ["denied"]);
+    connector::wait_for(&node, "delivered_total", 2);
+    let excluded = r#"troupemq_connector_left_out_total{connector="postgresql-t",kind="postgresql",reason="excluded"}"#;
+    assert_eq!(node.metric(excluded) as u64, 1);
 }

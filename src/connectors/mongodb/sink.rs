@@ -3,7 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use mongodb::bson::{RawDocumentBuf, doc};
 use mongodb::options::HostInfo;
+use tokio::time::timeout;
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::{ShardId, consumer};
 use troupemq_mqtt::topic_filter;
@@ -55,6 +57,7 @@ pub fn start(context: &ServiceContext, settings: &MongoSettings) -> Result<(), S
         nanos: Nanos::default(),
         waiting: Waiting::default(),
         cause: None,
+        left_out: 0,
         stored_at: None,
     })?;
     store.reporter.get_or_init(|| consumer.reporter().clone());
@@ -106,6 +109,8 @@ struct MongoSink {
     nanos: Nanos,
     waiting: Waiting,
     cause: Option<Cause>,
+    /// The finished messages of the last write that became dead letters or had a duplicate key.
+    left_out: u64,
     /// When a write last finished a message.
     stored_at: Option<Instant>,
 }
@@ -124,6 +129,22 @@ impl Sink for MongoSink {
             Err(_) => None,
         };
         written.unwrap_or_else(|error| Written::failed(Failure::new(error.to_string())))
+    }
+
+    fn take_left_out(&mut self) -> u64 {
+        std::mem::take(&mut self.left_out)
+    }
+
+    async fn has_dead_letters(&mut self) -> Option<bool> {
+        let (server, settings) = (self.server.as_ref()?, &self.store.settings);
+        for target in &settings.targets {
+            let letters = server.client.database(&target.database).collection::<RawDocumentBuf>(&settings.dead_letter_collection);
+            let first = letters.find_one(doc! { "_deadLetter.collection": target.collection.as_str() });
+            if timeout(SHORT_CONFIRMATION_WAIT, first.into_future()).await.ok()?.ok()?.is_some() {
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 
     fn take_cause(&mut self) -> Option<Cause> {
@@ -188,6 +209,7 @@ impl MongoSink {
         self.waiting
             .prune(|position| self.cluster.read(shard(&self.cluster), |state| state.is_queued(&client, position)) != Some(false));
         let stored = self.store.store(&server, &pending, None, &mut self.waiting).await?;
+        self.left_out = stored.left_out.iter().filter(|source| stored.verdicts[**source] == Verdict::Done).count() as u64;
         if stored.verdicts.contains(&Verdict::Done) {
             self.stored_at = Some(Instant::now());
         }

@@ -31,6 +31,8 @@ pub(super) struct Stored {
     pub verdicts: Vec<consumer::Verdict>,
     /// Why messages stay queued without a limit on their retries.
     pub kept_because: Option<String>,
+    /// The indexes of the messages with a document that was reported as left out.
+    pub left_out: BTreeSet<usize>,
 }
 
 /// One document.
@@ -63,7 +65,8 @@ impl Store {
             id_field::read(str::from_utf8(&reception.message.payload).ok()?, field)
         };
         let payload_ids: Vec<Option<RawBson>> = batch.iter().map(payload_id).collect();
-        let mut stored = Stored { verdicts: vec![consumer::Verdict::Done; batch.len()], kept_because: None };
+        let mut stored =
+            Stored { verdicts: vec![consumer::Verdict::Done; batch.len()], kept_because: None, left_out: BTreeSet::new() };
         let mut has_target = vec![false; batch.len()];
         let mut unfinished = Vec::new();
         for (index, target) in
@@ -85,7 +88,7 @@ impl Store {
             }
             let sources: Vec<usize> = records.iter().map(|record| record.source).collect();
             let mut kept = BTreeMap::new();
-            match self.write(server, target, records, batch).await {
+            match self.write(server, target, records, batch, &mut stored.left_out).await {
                 Ok(NotStored { refused, failed }) => {
                     for (source, reason) in failed {
                         kept.insert(source, None);
@@ -165,6 +168,7 @@ impl Store {
         target: &Target,
         records: Vec<Record<'a>>,
         batch: &[Reception<'_>],
+        left_out: &mut BTreeSet<usize>,
     ) -> Result<NotStored<'a>, WriteError> {
         let (upserts, inserts): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.payload_id.is_some());
         let mut not_stored = NotStored::default();
@@ -180,6 +184,7 @@ impl Store {
                             let detail =
                                 format!("{}.{} has another document with the same {key}", target.database, target.collection);
                             self.left_out(LeftOut::DuplicateKey, &detail, &batch[record.source]);
+                            left_out.insert(record.source);
                         }
                     }
                     Verdict::Refused(reason) => not_stored.refused.push((record, reason)),
@@ -218,6 +223,7 @@ impl Store {
                     self.counters.dead_letters.inc();
                     let detail = format!("{refusal}; stored a dead letter in {database}.{collection}");
                     self.left_out(LeftOut::DeadLetter, &detail, &batch[record.source]);
+                    stored.left_out.insert(record.source);
                 }
                 Filed::Outline => {
                     self.counters.dead_letters.inc();

@@ -33,7 +33,9 @@ impl Fault {
 
 /// Whether the data of a row can have caused an error of an INSERT.
 pub(super) fn may_be_caused_by_row(error: &DbError) -> bool {
-    !is_server_condition(error.code(), error.routine())
+    // A function may need a right for some values only.
+    let is_denied_in_function = *error.code() == SqlState::INSUFFICIENT_PRIVILEGE && error.where_().is_some();
+    is_denied_in_function || !is_server_condition(error.code(), error.routine())
 }
 
 /// Types and triggers refuse a value with almost any code. So this lists the conditions that can fail a good row while other
@@ -41,6 +43,8 @@ pub(super) fn may_be_caused_by_row(error: &DbError) -> bool {
 fn is_server_condition(state: &SqlState, routine: Option<&str>) -> bool {
     const CLASSES: [&str; 12] = ["08", "25", "26", "28", "40", "53", "55", "57", "58", "72", "HV", "XX"];
     match *state {
+        // The author of a trigger can give `RAISE` any code.
+        _ if routine == Some("exec_stmt_raise") => false,
         // A policy for rows and a missing right have the same code.
         SqlState::INSUFFICIENT_PRIVILEGE => routine != Some("ExecWithCheckOptions"),
         // `hstore` refuses a value with it.
@@ -85,6 +89,7 @@ mod tests {
         }
         for code in ["08006", "25006", "28P01", "40001", "40P01", "42501", "53100", "55P03", "57014", "57P01", "XX001"] {
             assert!(!is_row(code, Some("aclcheck_error")), "{code}");
+            assert!(is_row(code, Some("exec_stmt_raise")), "{code}");
         }
         assert!(is_row("42501", Some("ExecWithCheckOptions")));
     }

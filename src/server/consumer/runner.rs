@@ -142,6 +142,10 @@ impl Runner<'_> {
             progress.isolation.outage();
             return Err(Interruption::Failed(failure));
         }
+        // Any node or another program can replay, so only the external system knows of it.
+        if self.reporter.awaits_replay() && self.unless_stopped(sink.has_dead_letters()).await? == Some(false) {
+            self.reporter.replayed();
+        }
         self.note_check(checked.is_some());
         Ok(())
     }
@@ -274,12 +278,14 @@ impl Runner<'_> {
     async fn conclude(
         &self,
         progress: &mut Progress<'_>,
-        Ended { batch, written, skipped, cause, took, is_abandoned }: Ended,
+        Ended { batch, written, skipped, left_out, cause, took, is_abandoned }: Ended,
         kind: Kind,
         mut steps: Finished,
     ) -> Result<(), Interruption> {
         let is_retry = kind != Kind::New;
         let messages = self.record(&batch, &written, &skipped, &mut steps);
+        let passed = messages.iter().filter(|tried| tried.fate == Fate::Passed).count() as u64;
+        self.reporter.delivered(passed.saturating_sub(left_out));
         let unfinished = messages.iter().filter(|tried| tried.fate == Fate::Unfinished).count();
         let attempt = Attempt { messages, cause, took, is_abandoned };
         let decision = if attempt.cause.is_none() && (unfinished == batch.len() || (unfinished > 0 && written.failure.is_some()))
@@ -427,7 +433,6 @@ impl Runner<'_> {
             };
             messages.push(Tried { position, received_at_ms: item.message.received_at_ms, fate });
         }
-        self.reporter.delivered(messages.iter().filter(|tried| tried.fate == Fate::Passed).count() as u64);
         self.reporter.sample_refusals(&written.verdicts);
         messages
     }

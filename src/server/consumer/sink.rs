@@ -32,6 +32,18 @@ pub trait Sink: Send + 'static {
         Vec::new()
     }
 
+    /// How many further `Done` messages of the last write were not passed on. The sink has reported these itself.
+    #[doc(hidden)]
+    fn take_left_out(&mut self) -> u64 {
+        0
+    }
+
+    /// Whether dead letters remain in the external system, if that is known. It is called after a successful check.
+    #[doc(hidden)]
+    fn has_dead_letters(&mut self) -> impl Future<Output = Option<bool>> + Send {
+        std::future::ready(None)
+    }
+
     /// Why the last write left messages unfinished. With `None`, a failure counts as an outage.
     #[doc(hidden)]
     fn take_cause(&mut self) -> Option<Cause> {

@@ -113,6 +113,8 @@ pub(super) struct Reported {
 #[derive(Default)]
 struct Refusals {
     count: u64,
+    /// One of them was dropped, so a replay cannot store them all.
+    has_dropped: bool,
     /// When they reached `REFUSALS_FAILING`, in Unix ms.
     failing_since_ms: Option<u64>,
 }
@@ -310,10 +312,24 @@ impl Reporter {
             return;
         }
         refusals.count += finished;
+        refusals.has_dropped |= finished > done;
         if refusals.count >= REFUSALS_FAILING && refusals.failing_since_ms.is_none() {
             refusals.failing_since_ms = Some(clock::wall_ms());
             tracing::warn!(connector = status.name, messages = refusals.count, "every message of the connector is refused");
         }
+    }
+
+    /// Whether the connector is failing because all its recent messages became dead letters.
+    pub(super) fn awaits_replay(&self) -> bool {
+        let reported = self.0.lock();
+        reported.refusals.failing_since_ms.is_some() && !reported.refusals.has_dropped
+    }
+
+    /// No dead letter remains.
+    pub(super) fn replayed(&self) {
+        let mut reported = self.0.lock();
+        reported.refusals = Refusals::default();
+        tracing::info!(connector = reported.status.name, "the connector has no dead letters any more");
     }
 
     /// Whether a queued message has waited for longer than `limit`.
@@ -365,6 +381,7 @@ mod tests {
             let status = after_refusal_beside(Verdict::Retry);
             assert_eq!(status.state, ConnectorState::Failing);
             assert_eq!(status.last_error.unwrap(), "every message is refused: invalid");
+            assert_eq!(reporter.awaits_replay(), reason == LeftOut::DeadLetter);
             assert_eq!(after_refusal_beside(Verdict::Done).state, ConnectorState::Running);
         }
     }

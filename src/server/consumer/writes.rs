@@ -13,6 +13,7 @@ pub(super) struct Ended {
     pub(super) batch: Vec<Item>,
     pub(super) written: Written,
     pub(super) skipped: Vec<Skipped>,
+    pub(super) left_out: u64,
     pub(super) cause: Option<Cause>,
     pub(super) took: Duration,
     pub(super) is_abandoned: bool,
@@ -25,7 +26,7 @@ pub(super) async fn write(sink: &mut impl Sink, batch: Vec<Item>, deadline: Opti
     let written =
         written.unwrap_or_else(|_| Written::failed(Failure::new("after a timeout, a write took much longer than usual")));
     let cause = if is_abandoned { Some(Cause::TimedOut) } else { sink.take_cause() };
-    Ended { batch, written, skipped: sink.take_skipped(), cause, took, is_abandoned }
+    Ended { batch, written, skipped: sink.take_skipped(), left_out: sink.take_left_out(), cause, took, is_abandoned }
 }
 
 /// Dropping this abandons the writes.

@@ -17,7 +17,7 @@ use super::letter;
 use super::row::{self, Cell};
 use super::settings::{DEAD_LETTERS, POSITIONS, SinkSettings};
 use super::statements::Statements;
-use super::table::{Refused, Row, Table, create_if_missing};
+use super::table::{Blame, Refused, Row, Table, create_if_missing};
 use super::value::{Column, Part};
 use crate::local_queue::stored_at_ms;
 use crate::postgresql::connection::{Connection, Connector};
@@ -48,6 +48,10 @@ pub(super) struct History {
     pub refusals: BTreeMap<u64, Refusal>,
     /// The committed messages that the database no longer has, and that are not reported yet.
     pub lost: u64,
+    /// How many rows a trigger has discarded, by the last position of their transaction. They are added before the commit too.
+    pub discarded: BTreeMap<u64, u64>,
+    /// A row was refused, and none was stored in that transaction or since.
+    is_refusing: bool,
     committed: Committed,
     /// `None` until the first write.
     queue: Option<Arc<str>>,
@@ -148,7 +152,7 @@ impl Database {
         };
         // The server checks rights when a statement runs, not when it is prepared.
         database.connection.batch_execute("BEGIN").await?;
-        database.table.insert(&database.connection, iter::once(Vec::new()), 0).await?;
+        database.table.insert(&database.connection, iter::once(Vec::new()), Blame::ALL).await?;
         database.connection.batch_execute("COMMIT; BEGIN").await?;
         drop(database.store_dead_letters(&settings.name, &[], &[]).await?);
         database.connection.batch_execute("COMMIT").await?;
@@ -179,12 +183,17 @@ impl Database {
         Ok(&self.connection)
     }
 
-    /// Whether the table would take the message's row.
+    pub(super) async fn has_dead_letters(&self, sink: &str) -> Result<bool, Error> {
+        let query = format!("SELECT EXISTS (SELECT FROM {DEAD_LETTERS} WHERE sink = $1)");
+        self.connection.query_one(&query, &[&sink]).await?.try_get(0)
+    }
+
+    /// Whether the message's row would be stored. A row that a trigger discards does not show that the table works.
     pub(super) async fn probe(&self, item: &Item) -> Result<bool, Error> {
         let client = self.begin().await?;
-        let refused = self.insert(slice::from_ref(item), 1).await?;
+        let refused = self.insert(slice::from_ref(item), Blame::ALL).await?;
         client.batch_execute("ROLLBACK").await?;
-        Ok(refused.at_fault.is_empty())
+        Ok(refused.stored > 0)
     }
 
     /// Writes the messages that the database does not have yet. A refused message before the position `passed` is at fault,
@@ -210,12 +219,20 @@ impl Database {
         }
         let (old, new) = batch.split_at(written(batch, stored, skew_ms));
         self.recall_refusals(old, &mut history.refusals).await?;
-        let Refused { at_fault, unclear } = self.insert(new, new.partition_point(|item| item.id.position < passed)).await?;
+        // One invalid message must not leave a quiet sink failing until the next arrives. A second refusal needs a probe.
+        let violations = new.len() == 1 && !history.is_refusing;
+        let blame = Blame { below: new.partition_point(|item| item.id.position < passed), violations };
+        let Refused { at_fault, unclear, stored: rows } = self.insert(new, blame).await?;
+        let is_refusing = rows == 0 && (history.is_refusing || unclear.is_some() || !at_fault.is_empty());
         let new = unclear.as_ref().map_or(new, |(index, _)| &new[..*index]);
+        history.discarded.retain(|position, _| old.last().is_some_and(|last| *position <= last.id.position));
+        let discarded = ((new.len() - at_fault.len()) as u64).saturating_sub(rows);
+        history.discarded.extend(new.last().map(|last| (last.id.position, discarded)));
         self.store_refusals(&settings.name, new, at_fault, stored, &mut history.refusals).await?;
         self.store_position(new, stored, skew_ms).await?;
         // The position's row was updated even if no message is new, so this commit flushes an earlier one.
         self.connection.batch_execute("COMMIT").await?;
+        history.is_refusing = is_refusing;
         old.iter().chain(new).for_each(|item| history.committed.add(item.id.position));
         Ok(unclear.map(|(index, error)| (old.len() + index, error)))
     }
@@ -295,17 +312,24 @@ impl Database {
     }
 
     /// See [`Table::insert`]. The messages at fault are in order, and precede an unclear one.
-    pub(super) async fn insert(&self, batch: &[Item], blamed_below: usize) -> Result<Refused, Error> {
+    pub(super) async fn insert(&self, batch: &[Item], blame: Blame) -> Result<Refused, Error> {
+        let writes_before = self.table.count_writes(&self.connection).await?;
         let mut statements = Statements::new(&self.columns, &self.table.kinds, batch);
         let mut refused = Refused::default();
         while refused.unclear.is_none() && statements.start_round() {
-            let mut round = self.table.insert(&self.connection, &mut statements, blamed_below).await?;
+            let mut round = self.table.insert(&self.connection, &mut statements, blame).await?;
             refused.at_fault.append(&mut round.at_fault);
             refused.unclear = round.unclear;
+            refused.stored += round.stored;
         }
         let end = refused.unclear.as_ref().map_or(batch.len(), |(index, _)| *index);
         refused.at_fault.extend(statements.invalid.into_iter().filter(|(index, _)| *index < end));
         refused.at_fault.sort_unstable();
+        let accepted = (end - refused.at_fault.len()) as u64;
+        if refused.stored == 0 && accepted > 0 {
+            // The server does not report the rows that a trigger has routed to other tables.
+            refused.stored = self.table.count_writes(&self.connection).await?.saturating_sub(writes_before).min(accepted);
+        }
         Ok(refused)
     }
 
@@ -361,7 +385,7 @@ impl Database {
                 Err(problem) => _ = dropped.insert(index, problem),
             }
         }
-        dropped.extend(table.insert(&self.connection, iter::once(rows), batch.len()).await?.at_fault);
+        dropped.extend(table.insert(&self.connection, iter::once(rows), Blame::ALL).await?.at_fault);
         Ok(dropped)
     }
 }

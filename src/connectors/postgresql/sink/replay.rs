@@ -11,6 +11,7 @@ use troupemq_server::consumer::{DeadLetters, DeliveryId, Failure, Item, Replayed
 use super::database::Database;
 use super::letter;
 use super::settings::{DEAD_LETTERS, SinkSettings};
+use super::table::Blame;
 use crate::postgresql::connection::Connector;
 use crate::postgresql::error::{Fault, TIMED_OUT};
 
@@ -56,7 +57,7 @@ impl Replay {
                 Err(problem) => replayed.last_error = Some(format!("id {id}: {problem}")),
             }
         }
-        for (index, error) in database.insert(&batch, batch.len()).await?.at_fault.into_iter().rev() {
+        for (index, error) in database.insert(&batch, Blame::ALL).await?.at_fault.into_iter().rev() {
             replayed.last_error = Some(format!("id {}: {error}", batch.remove(index).id.position));
         }
         let stored: Vec<i64> = batch.iter().map(|item| item.id.position.cast_signed()).collect();

@@ -15,6 +15,11 @@ use crate::postgresql::error::may_be_caused_by_row;
 const ERROR_CHARS_MAX: usize = 1_000;
 const KEEP: &str = "RELEASE batch; SAVEPOINT batch";
 const UNDO: &str = "ROLLBACK TO batch";
+/// Only a trigger or a rule can redirect a row, so the sum is skipped for a plain table.
+const COUNT_WRITES: &str = "\
+    SELECT coalesce(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)), 0)::bigint \
+    FROM pg_class WHERE relkind = 'r' AND EXISTS ( \
+      SELECT FROM pg_class WHERE oid = to_regclass($1::text) AND (relhastriggers OR relhasrules OR relkind <> 'r'))";
 
 pub(super) struct Row<'a> {
     /// The index of its message in the batch.
@@ -28,10 +33,27 @@ pub(super) struct Refused {
     pub at_fault: Vec<(usize, String)>,
     /// The table may refuse every row like this one. No later row was inserted.
     pub unclear: Option<(usize, String)>,
+    /// How many of the other rows were stored. A trigger can discard a row without an error.
+    pub stored: u64,
+}
+
+/// Which refused rows are at fault without further evidence.
+#[derive(Clone, Copy)]
+pub(super) struct Blame {
+    /// Those with a lower index, whatever the error.
+    pub below: usize,
+    /// Those that violate a constraint, even if no other row has passed it.
+    pub violations: bool,
+}
+
+impl Blame {
+    pub(super) const ALL: Self = Self { below: usize::MAX, violations: true };
 }
 
 pub(super) struct Table {
+    name: String,
     insert: Statement,
+    count_writes: Statement,
     /// Only converts the values to the columns' types.
     convert: Statement,
     column_names: Vec<String>,
@@ -72,7 +94,9 @@ impl Table {
         let optional = columns.iter().position(|column| column.value == [Part::PayloadIfJson]);
         let convert = format!("SELECT {} IS NULL", values.join(" IS NULL, "));
         Ok(Self {
+            name: table.to_owned(),
             insert: client.prepare(&insert).await?,
+            count_writes: client.prepare(COUNT_WRITES).await?,
             convert: client.prepare(&convert).await?,
             column_names: columns.iter().map(|column| column.name.clone()).collect(),
             single: (single, described.params().to_vec()),
@@ -86,17 +110,20 @@ impl Table {
         Ok(client.prepare(&self.single.0).await?.params() == self.single.1)
     }
 
+    /// A counter of the rows that this connection has written to any table. Only its increase within a transaction has a meaning.
+    pub(super) async fn count_writes(&self, client: &Client) -> Result<u64, Error> {
+        client.query_one(&self.count_writes, &[&self.name]).await?.try_get(0).map(i64::cast_unsigned)
+    }
+
     /// Inserts the rows in order, except for those that the server refuses. It needs a transaction.
-    ///
-    /// A refused row whose index is below `blamed_below` is at fault, whatever the error.
     pub(super) async fn insert<'a>(
         &self,
         client: &Client,
         statements: impl Iterator<Item = Vec<Row<'a>>>,
-        blamed_below: usize,
+        blame: Blame,
     ) -> Result<Refused, Error> {
         let mut refused = Refused::default();
-        let mut left = self.insert_until_refusal(client, statements).await?;
+        let mut left = self.insert_until_refusal(client, statements, &mut refused.stored).await?;
         if left.is_empty() {
             return Ok(refused);
         }
@@ -104,9 +131,9 @@ impl Table {
         let mut parts: Vec<&mut [Row<'_>]> = left.iter_mut().rev().map(Vec::as_mut_slice).collect();
         let mut before = UNDO;
         while let Some(part) = parts.pop() {
-            let refusal = self.execute(client, before, &self.insert, part).await?;
-            before = if refusal.is_some() { UNDO } else { KEEP };
-            let Some(error) = refusal else { continue };
+            let answer = self.execute(client, before, &self.insert, part).await?;
+            before = if answer.is_err() { UNDO } else { KEEP };
+            let Err(error) = answer.map(|count| refused.stored += count) else { continue };
             let [row] = part else {
                 let (first, second) = part.split_at_mut(part.len() / 2);
                 parts.extend([second, first]);
@@ -116,9 +143,9 @@ impl Table {
             let optional = self.optional.filter(|_| is_conversion(&error)).and_then(|column| row.cells.get_mut(column));
             if optional.is_some_and(|cell| std::mem::replace(cell, Cell::Null) != Cell::Null) {
                 parts.push(part);
-            } else if index < blamed_below
-                || self.names_rule(&error)
-                || self.execute(client, UNDO, &self.convert, part).await?.is_some()
+            } else if index < blame.below
+                || ((blame.violations || refused.stored > 0) && self.names_rule(&error))
+                || self.execute(client, UNDO, &self.convert, part).await?.is_err()
             {
                 refused.at_fault.push((index, describe_refusal(&error)));
             } else {
@@ -147,6 +174,7 @@ impl Table {
         &self,
         client: &Client,
         statements: impl Iterator<Item = Vec<Row<'a>>>,
+        stored: &mut u64,
     ) -> Result<Vec<Vec<Row<'a>>>, Error> {
         let mut attempts = Vec::new();
         for rows in statements {
@@ -160,29 +188,38 @@ impl Table {
         }
         join_all(&mut attempts).await;
         let mut left = Vec::new();
-        for (refusal, rows) in attempts.iter_mut().filter_map(|attempt| attempt.as_mut().take_output()) {
-            if !left.is_empty() || refusal?.is_some() {
+        for (answer, rows) in attempts.iter_mut().filter_map(|attempt| attempt.as_mut().take_output()) {
+            if left.is_empty()
+                && let Ok(count) = answer?
+            {
+                *stored += count;
+            } else {
                 left.push(rows);
             }
         }
         Ok(left)
     }
 
-    /// Sends `before` and the statement together. Returns the error if a row may have caused one.
+    /// Sends `before` and the statement together. Returns the number of rows, or the error if a row may have caused one.
     async fn execute(
         &self,
         client: &Client,
         before: &str,
         statement: &Statement,
         rows: &[Row<'_>],
-    ) -> Result<Option<DbError>, Error> {
+    ) -> Result<Result<u64, Box<DbError>>, Error> {
         let array = |column: usize| rows.iter().map(|row| row.cells.get(column)).collect();
         let arrays: Vec<Vec<Option<&Cell<'_>>>> = (0..self.kinds.len()).map(array).collect();
         let parameters: Vec<&(dyn ToSql + Sync)> = arrays.iter().map(|array| array as &(dyn ToSql + Sync)).collect();
         let (prepared, inserted) = join(client.batch_execute(before), client.execute(statement, &parameters)).await;
         prepared?;
-        let Err(error) = inserted else { return Ok(None) };
-        error.as_db_error().filter(|error| may_be_caused_by_row(error) && !rows.is_empty()).cloned().map(Some).ok_or(error)
+        match inserted {
+            Ok(count) => Ok(Ok(count)),
+            Err(error) => {
+                let refusal = error.as_db_error().filter(|error| may_be_caused_by_row(error) && !rows.is_empty()).cloned();
+                refusal.map(Box::new).map(Err).ok_or(error)
+            }
+        }
     }
 }
 

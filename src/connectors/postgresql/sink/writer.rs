@@ -45,6 +45,7 @@ pub fn start(context: &ServiceContext, settings: &PostgresSettings) -> Result<()
             history: History::default(),
             passed_probe: 0,
             skipped: Vec::new(),
+            discarded: 0,
             cause: None,
         })?;
         let reporter = shared.reporter.get_or_init(|| consumer.reporter().clone());
@@ -73,6 +74,8 @@ struct Writer {
     /// The position of the last probe that passed.
     passed_probe: u64,
     skipped: Vec<Skipped>,
+    /// The rows of the last write that a trigger has discarded.
+    discarded: u64,
     cause: Option<Cause>,
 }
 
@@ -150,6 +153,10 @@ impl Sink for Writer {
             }
         }
         self.history.refusals.retain(|position, _| batch.last().is_none_or(|last| *position > last.id.position));
+        self.discarded = std::mem::take(&mut self.history.discarded).into_values().sum();
+        if let Some(reporter) = self.shared.reporter.get().filter(|_| self.discarded > 0) {
+            reporter.left_out(LeftOut::Excluded, self.discarded, "a trigger or a rule kept rows out of the table");
+        }
         written
     }
 
@@ -159,6 +166,17 @@ impl Sink for Writer {
 
     fn take_skipped(&mut self) -> Vec<Skipped> {
         std::mem::take(&mut self.skipped)
+    }
+
+    fn take_left_out(&mut self) -> u64 {
+        std::mem::take(&mut self.discarded)
+    }
+
+    async fn has_dead_letters(&mut self) -> Option<bool> {
+        let (database, settings) = (self.database.take()?, &self.shared.settings);
+        let answer = timeout(settings.timeout, Box::pin(database.has_dead_letters(&settings.name))).await.ok()?;
+        self.database = Some(database);
+        answer.ok()
     }
 
     fn take_cause(&mut self) -> Option<Cause> {
