@@ -63,7 +63,8 @@ async fn closed_connections_and_discarded_messages_are_listed_with_their_causes(
     assert!(client_command(&api, "check sleeper a").starts_with("Would not receive it. The subscription a matches, but"));
 
     assert!(client_command(&api, "check sleeper $SYS/broker/uptime").contains("does not turn this topic on"));
-    assert!(client_command(&api, "check sleeper $queue/t").contains("No client can publish"));
+    assert!(client_command(&api, "check sleeper $other/t").contains("No client can publish"));
+    assert!(client_command(&api, "check sleeper $queue/t").contains("Nothing can arrive on $queue/"));
 
     let mut first = connect(Options::v5("first").manual_ack()).await;
     let mut worker = connect(Options::v5("worker").manual_ack()).await;
