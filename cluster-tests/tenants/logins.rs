@@ -21,13 +21,6 @@ async fn a_missing_or_invalid_attribute_refuses_the_login() {
     let _permit = acquire(Weight::Node);
     let platform = Platform::start().await;
     let longest = "a".repeat(255) + "/";
-    let invalid = ["acme", "+/", "a/#/", "a\0/", "$SYS/", "$share/g/", &format!("a{longest}")].map(password);
-    let missing =
-        [json!(null), json!({"other": "acme/"}), json!({"team": null}), json!({"team": []})].map(|value| value.to_string());
-    for (number, attributes) in invalid.iter().chain(&missing).enumerate() {
-        let options = login(&format!("user{number}"), attributes).user_property("team", ACME);
-        assert_eq!(code(&platform.node, options).await, NotAuthorized, "{attributes}");
-    }
     let mut backend = platform.connect(tenant(BACKEND, "backend"), &["#"]).await;
     for prefix in [ACME, "ff/v1/7/c/", "a/${{username}}/", &longest, BACKEND] {
         let mut device = platform.connect(tenant(prefix, "device").user_property("team", BOLT), &[]).await;
@@ -35,6 +28,14 @@ async fn a_missing_or_invalid_attribute_refuses_the_login() {
         assert_eq!(backend.line().await, format!("{prefix}door open"));
     }
     assert!(!platform.node.stderr().contains("client_attrs that nothing uses"));
+
+    let invalid = ["acme", "+/", "a/#/", "a\0/", "$SYS/", "$share/g/", &format!("a{longest}")].map(password);
+    let missing =
+        [json!(null), json!({"other": "acme/"}), json!({"team": null}), json!({"team": []})].map(|value| value.to_string());
+    for (number, attributes) in invalid.iter().chain(&missing).enumerate() {
+        let options = login(&format!("user{number}"), attributes).user_property("team", ACME);
+        assert_eq!(code(&platform.node, options).await, NotAuthorized, "{attributes}");
+    }
 }
 
 #[tokio::test]
