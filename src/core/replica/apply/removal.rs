@@ -224,6 +224,10 @@ impl State {
         let Some(group) = self.groups.remove(id, next_seq, &mut self.dirty) else {
             return;
         };
+        // Before cluster version 8, older replicas number each queue from 1.
+        if self.waits.seconds.is_some() {
+            self.groups.raise_first_seq(next_seq, &mut self.dirty);
+        }
         self.remove_queue(
             scope,
             &QueueOwner::Group(id.clone()),

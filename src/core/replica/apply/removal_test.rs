@@ -318,6 +318,61 @@ fn a_message_that_returns_to_an_ended_group_is_counted_or_queued() {
     );
 }
 
+fn enqueue_for_workers() -> Command {
+    Command::Enqueue {
+        message: message("jobs"),
+        targets: vec![to_workers()],
+    }
+}
+
+fn remove_workers(next_seq: u64) -> Command {
+    Command::RemoveGroup {
+        group: workers(),
+        next_seq,
+    }
+}
+
+#[test]
+fn late_commands_for_a_removed_queue_leave_the_new_queue_unchanged() {
+    let mut bench = Bench::new();
+    let disk = Disk::default();
+    bench.run(Extension::SetMemberWait { seconds: 0 }.into());
+    bench.run(enqueue_for_workers());
+    bench.run(remove_workers(2));
+    disk.write(&mut bench.state);
+    assert_eq!(disk.records().get(b"\x2A".as_slice()), Some(&vec![1, 2]));
+    bench.state = disk.load(0);
+
+    bench.run(enqueue_for_workers());
+    let acknowledge = |seq| Command::AcknowledgeShared {
+        group: workers(),
+        steps: vec![(seq, QueueStep::Completed)],
+    };
+    let purge = Extension::Purge {
+        owner: QueueOwner::Group(workers()),
+        seqs: vec![1],
+    };
+    for late in [acknowledge(1), purge.into(), remove_workers(2)] {
+        bench.run(late.clone());
+        assert_eq!(bench.state.queued_count(), 1, "{late:?}");
+    }
+    bench.run(acknowledge(2));
+    assert_eq!(bench.state.queued_count(), 0);
+}
+
+#[test]
+fn before_cluster_version_8_each_shared_queue_is_numbered_from_1() {
+    let mut bench = Bench::new();
+    bench.run(enqueue_for_workers());
+    bench.run(remove_workers(2));
+    bench.run(enqueue_for_workers());
+    assert_eq!(
+        bench.state.group(&workers()).unwrap().queue_head.next_seq,
+        2
+    );
+    assert_eq!(bench.state.groups.first_seq, None);
+}
+
 /// A clean session on node 1 that is a member of `workers`.
 fn with_worker(wait_s: Option<u32>, qos: QoS) -> Bench {
     let mut bench = Bench::new();

@@ -197,6 +197,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Window(_)
             | RecordKey::Held(_)
             | RecordKey::GroupEpoch(_)
+            | RecordKey::FirstGroupSeq
             | RecordKey::Claim(_)
             | RecordKey::Group(_)
             | RecordKey::Declared(_)

@@ -19,7 +19,7 @@ pub enum Extension {
     /// Removes queued messages that no node can read, whatever their delivery state, and counts
     /// them. It reads nothing from disk, and skips messages that are gone.
     ///
-    /// It removes nothing unless the queue has this epoch, because a new queue uses the same
+    /// It removes nothing unless the queue has this epoch, because a new queue can use the same
     /// sequence numbers again. A session's epoch is the time of its last connect. A shared
     /// subscription gets one from its first such command.
     DiscardDamaged {

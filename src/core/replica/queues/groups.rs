@@ -36,8 +36,12 @@ pub(crate) struct Groups {
     /// The part of each queue that does not count towards its limits. It may exceed a queue that
     /// has shrunk since.
     pub held: BTreeMap<GroupId, Held>,
-    /// Distinguishes a queue from later ones of the same shared subscription. It is the log index
-    /// of the queue's first `Extension::DiscardDamaged`, so most queues have none.
+    /// The first `seq` of a new queue, which is above those of all removed queues. A former member
+    /// or leader may still acknowledge one of those, and must not remove a new message with it.
+    pub first_seq: Option<u64>,
+    /// Distinguishes a queue from later ones of the same shared subscription, also before the shard
+    /// keeps `first_seq`. It is the log index of the queue's first `Extension::DiscardDamaged`, so
+    /// most queues have none.
     pub epochs: BTreeMap<GroupId, u64>,
     pub returned: ReturnedEntries,
 }
@@ -63,11 +67,20 @@ impl Groups {
                 id.clone(),
                 Group {
                     queue: Queue::default(),
-                    queue_head: head.clone(),
+                    queue_head: QueueHead {
+                        next_seq: self.first_seq.unwrap_or(head.next_seq),
+                        ..*head
+                    },
                 },
             );
             dirty.created(RecordKey::Group(id.clone()));
         }
+    }
+
+    /// Keeps new queues from using the numbers below `seq`.
+    pub(crate) fn raise_first_seq(&mut self, seq: u64, dirty: &mut DirtyRecords) {
+        self.first_seq = self.first_seq.max(Some(seq));
+        dirty.mark(RecordKey::FirstGroupSeq);
     }
 
     /// The part of a queue that does not count towards its limits.

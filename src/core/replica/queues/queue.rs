@@ -27,7 +27,7 @@ pub(crate) const ALL_ENTRIES: u64 = u64::MAX;
 /// The part of a queue that is stored with its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueHead {
-    /// `seq` of the next entry; the first is 1.
+    /// `seq` of the next entry. A session's first is 1.
     pub next_seq: u64,
     /// For a session, the highest `seq` known to have been sent; entries up to it are resent with
     /// DUP. For a shared subscription, the end of the prefetch window (`Command::LendShared`).

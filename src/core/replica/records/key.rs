@@ -86,6 +86,8 @@ pub(crate) enum RecordKey {
     Held(GroupId),
     /// See `Groups::epochs`; since cluster version 8.
     GroupEpoch(GroupId),
+    /// See `Groups::first_seq`; since cluster version 8.
+    FirstGroupSeq,
     Retained(ByteString),
     /// The connection whose retained messages a shard accepts for a client id; since cluster
     /// version 8.
@@ -117,6 +119,7 @@ const MEMBER_WAIT: u8 = 0x23;
 const WAITING: u8 = 0x24;
 const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
+const FIRST_GROUP_SEQ: u8 = 0x2A;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
 const OUTBOX: u8 = 0x40;
@@ -213,6 +216,7 @@ impl RecordKey {
                 joined(DECLARED, &[&length(share), share.as_ref(), filter.as_ref()])
             }
             Self::MemberWait => vec![MEMBER_WAIT],
+            Self::FirstGroupSeq => vec![FIRST_GROUP_SEQ],
             Self::Waiting(GroupId { share, filter }) => {
                 joined(WAITING, &[&length(share), share.as_ref(), filter.as_ref()])
             }
@@ -246,7 +250,8 @@ impl RecordKey {
             HEAD if rest.is_empty() => Self::Head,
             LIMITS if rest.is_empty() => Self::Limits,
             MEMBER_WAIT if rest.is_empty() => Self::MemberWait,
-            HEAD | LIMITS | MEMBER_WAIT => return Err("the key is too long"),
+            FIRST_GROUP_SEQ if rest.is_empty() => Self::FirstGroupSeq,
+            HEAD | LIMITS | MEMBER_WAIT | FIRST_GROUP_SEQ => return Err("the key is too long"),
             PAYLOAD_PART => {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::PayloadPart(

@@ -92,6 +92,7 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Ended(0x6162),
         RecordKey::Declared(group("g", "t")),
         RecordKey::MemberWait,
+        RecordKey::FirstGroupSeq,
         RecordKey::Waiting(group("g", "t")),
         RecordKey::Held(group("g", "t")),
         RecordKey::Claim("c".into()),

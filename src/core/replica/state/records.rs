@@ -174,12 +174,17 @@ impl State {
             .epochs
             .iter()
             .map(|(id, epoch)| (RecordKey::GroupEpoch(id.clone()).encode(), encode(epoch)));
+        let first_seq = self
+            .groups
+            .first_seq
+            .map(|seq| (RecordKey::FirstGroupSeq.encode(), encode(&seq)));
         groups
             .chain(group_entries)
             .chain(declared)
             .chain(self.waits.records())
             .chain(held)
             .chain(epochs)
+            .chain(first_seq)
     }
 
     /// Loads one record. Pass records in key order or in the order of `records`, then call
@@ -221,7 +226,7 @@ impl State {
             }
             RecordKey::QueueHead(client) => {
                 let head = decode::<QueueHead>(key, value)?;
-                check_head(key, &head)?;
+                check_seq(key, head.next_seq)?;
                 let Stored {
                     session, layout, ..
                 } = self.stored_owner(key, &client)?;
@@ -297,7 +302,7 @@ impl State {
             RecordKey::Waiting(id) => _ = self.waits.until_ms.insert(id, decode(key, value)?),
             RecordKey::Group(id) => {
                 let group = decode::<Group>(key, value)?;
-                check_head(key, &group.queue_head)?;
+                check_seq(key, group.queue_head.next_seq)?;
                 let queue = Queue {
                     reserved_seq: group.queue_head.sent_seq,
                     ..Queue::default()
@@ -318,6 +323,11 @@ impl State {
                 self.groups.held.insert(id, decode(key, value)?);
             }
             RecordKey::GroupEpoch(id) => _ = self.groups.epochs.insert(id, decode(key, value)?),
+            RecordKey::FirstGroupSeq => {
+                let seq = decode(key, value)?;
+                check_seq(key, seq)?;
+                self.groups.first_seq = Some(seq);
+            }
             RecordKey::Claim(client) => self.retained.claims.insert(client, decode(key, value)?),
             RecordKey::Retained(topic) => {
                 let decoded =
@@ -504,6 +514,7 @@ impl State {
             }
             RecordKey::Held(id) => self.groups.held.get(id).map(encode),
             RecordKey::GroupEpoch(id) => self.groups.epochs.get(id).map(encode),
+            RecordKey::FirstGroupSeq => self.groups.first_seq.as_ref().map(encode),
             RecordKey::Claim(client) => self.retained.claims.by_client.get(client).map(encode),
             RecordKey::Retained(topic) => self
                 .retained
@@ -622,8 +633,8 @@ fn event_value(event: &OutboxEvent, id: Option<PayloadId>) -> Vec<u8> {
     }
 }
 
-fn check_head(key: &[u8], head: &QueueHead) -> Result<(), RecordError> {
-    if head.next_seq > SEQ_MAX {
+fn check_seq(key: &[u8], seq: u64) -> Result<(), RecordError> {
+    if seq > SEQ_MAX {
         Err(damaged(key, "its sequence number is too large"))
     } else {
         Ok(())

@@ -163,6 +163,7 @@ impl State {
                 | RecordKey::Window(_)
                 | RecordKey::Held(_)
                 | RecordKey::GroupEpoch(_)
+                | RecordKey::FirstGroupSeq
                 | RecordKey::Claim(_)
                 | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)
