@@ -190,6 +190,14 @@ async fn a_reader_of_a_store_misses_no_event_of_the_backup() {
             expected
         );
     }
+
+    // The restored position does not apply to a later store of the same name.
+    let new = Broker::start("");
+    api::restore(&new.node, &api::upload(&new.node, &file));
+    new.delete(STORE);
+    new.send("store/orders", &["first", "second"]).await;
+    let mut reader = new.connect(&persistent("reader")).await;
+    assert_eq!(reader.text().await, "first");
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::backup::Item;
 use troupemq_core::replica::channel::{
-    BackupPosition, ChannelKey, ChannelOutcome, Content, Pattern, Reader, Refusal,
+    BackupPosition, ChannelId, ChannelKey, ChannelOutcome, Content, Pattern, Reader, Refusal,
 };
 use troupemq_core::replica::{Outcome, State, since};
 
@@ -46,8 +46,8 @@ pub(super) fn from_item(item: &Item) -> Result<Option<BackupPosition>, BackupErr
 pub(super) struct Stores {
     hasher: RandomState,
     by_name: HashMap<ByteString, Store>,
-    /// The results of `has_same_sequences`.
-    checked: HashMap<ByteString, bool>,
+    /// The results of `matching_channel`.
+    checked: HashMap<ByteString, Option<ChannelId>>,
 }
 
 struct Store {
@@ -83,10 +83,14 @@ impl Stores {
             .hash_one((&content.id, &content.client_id, &content.body))
     }
 
-    /// Whether the store has only the backup's events up to the last of them.
-    fn has_same_sequences(&self, job: &Job, name: &ByteString) -> Result<bool, BackupError> {
+    /// The store's channel, if it has only the backup's events up to the last of them.
+    fn matching_channel(
+        &self,
+        job: &Job,
+        name: &ByteString,
+    ) -> Result<Option<ChannelId>, BackupError> {
         let Some(store) = self.by_name.get(name) else {
-            return Ok(false);
+            return Ok(None);
         };
         let key = ChannelKey::new(Pattern::Store, name.clone());
         let sequence = store.last.map_or(0, |(sequence, _)| sequence);
@@ -97,38 +101,51 @@ impl Stores {
             state
                 .read_events(summary.id, sequence..sequence.saturating_add(1))
                 .filter(|_| has_no_earlier)
+                .map(|(read, _)| (summary.id, read))
         })?;
-        let Some((read, _)) = found else {
-            return Ok(false);
+        let Some((channel, read)) = found else {
+            return Ok(None);
         };
         let last = read.run().map_err(std::io::Error::other)?.pop();
-        Ok(last.map(|event| (event.sequence, self.hash(event.content()))) == store.last)
+        let last = last.map(|event| (event.sequence, self.hash(event.content())));
+        Ok((last == store.last).then_some(channel))
     }
 
     /// Moves a position to the start of its store if the events have other sequences there. The
-    /// reader then gets some events again, and misses none.
+    /// reader then gets some events again, and misses none. Returns the position's channel, or 0
+    /// if it was moved.
     pub(super) fn adjust(
         &mut self,
         job: &Job,
         position: &mut BackupPosition,
-    ) -> Result<(), BackupError> {
-        let is_valid = match self.checked.get(&position.store) {
-            Some(is_valid) => *is_valid,
-            None => self.has_same_sequences(job, &position.store)?,
+    ) -> Result<ChannelId, BackupError> {
+        let channel = match self.checked.get(&position.store) {
+            Some(channel) => *channel,
+            None => self.matching_channel(job, &position.store)?,
         };
-        self.checked.insert(position.store.clone(), is_valid);
-        if !is_valid {
+        self.checked.insert(position.store.clone(), channel);
+        let Some((channel, store)) = channel.zip(self.by_name.get(&position.store)) else {
             position.sequence = 0;
-        }
-        Ok(())
+            return Ok(0);
+        };
+        // The backup may have read the session's shard later than the store's.
+        let end = store
+            .last
+            .map_or(store.first_sequence, |(last, _)| last.saturating_add(1));
+        position.sequence = position.sequence.min(end);
+        Ok(channel)
     }
 }
 
-pub(super) async fn restore(job: &Job, position: BackupPosition) -> Result<Verdict, BackupError> {
+pub(super) async fn restore(
+    job: &Job,
+    position: BackupPosition,
+    channel: ChannelId,
+) -> Result<Verdict, BackupError> {
     if job.cluster.cluster_version() < since::CHANNEL_POSITIONS {
         return Ok(Verdict::LeftOut(LeftOutReason::OldClusterVersion));
     }
-    let (shard, command) = position.clone().command(job.cluster.shards());
+    let (shard, command) = position.clone().command(job.cluster.shards(), channel);
     if let Some(sequence) = job.read(shard, |state| present(state, &position))? {
         let is_same = sequence == position.sequence
             || (position.sequence == 0

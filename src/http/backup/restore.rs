@@ -180,7 +180,7 @@ impl<S: Source> Restorer<'_, S> {
             let mut names = Vec::new();
             let mut submitted = Vec::new();
             for position in chunk {
-                self.stores.adjust(job, position)?;
+                let channel = self.stores.adjust(job, position)?;
                 let (name, client) = match &position.reader {
                     Reader::Group(group) => {
                         (format!("group {group}: store/{}", position.store), None)
@@ -196,7 +196,7 @@ impl<S: Source> Restorer<'_, S> {
                     job.record(ItemKind::StorePosition, &name, self.without_session(client));
                 } else {
                     names.push(name);
-                    submitted.push(positions::restore(job, position.clone()));
+                    submitted.push(positions::restore(job, position.clone(), channel));
                 }
             }
             for (name, verdict) in names.iter().zip(join_all(submitted).await) {

@@ -34,8 +34,8 @@ pub enum Reader {
 
 impl BackupPosition {
     /// The command that restores the position, unless the cluster has one. It must follow the
-    /// store's events and the session's subscriptions.
-    pub fn command(self, shards: u16) -> (ShardId, ChannelCommand) {
+    /// store's events and the session's subscriptions. For `channel`, see `SessionPosition`.
+    pub fn command(self, shards: u16, channel: ChannelId) -> (ShardId, ChannelCommand) {
         let Self {
             store,
             reader,
@@ -57,7 +57,7 @@ impl BackupPosition {
             Reader::Session { client, filter } => {
                 let position = SessionPosition {
                     store,
-                    channel: 0,
+                    channel,
                     sequence,
                     unsent: sequence,
                 };

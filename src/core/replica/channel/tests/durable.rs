@@ -407,11 +407,11 @@ fn positions_are_exported_and_restored() {
     exporter
         .finish()
         .into_iter()
-        .for_each(|position| _ = restored.run(position.command(1).1));
+        .for_each(|position| _ = restored.run(position.command(1, 1).1));
     let mut a = restored.join(1, 1, Start::New);
     assert_eq!(
         (restored.take_all(&mut a), restored.position()),
-        (vec![3, 4], Some((0, 2)))
+        (vec![3, 4], Some((1, 2)))
     );
 }
 
