@@ -788,30 +788,15 @@ impl Files {
             marked,
         };
         let state_closed_at = closed_at.map(|at| at.state);
-        let open_logs = |lost_tail: &mut dyn FnMut(StorageError) -> Result<(), StorageError>| {
-            let wal = Arc::new(Wal::new(path, groups));
-            Ok::<_, StorageError>((
-                FileLogs::open(path, Arc::clone(&wal), opening, health.clone(), lost_tail)?,
-                wal,
-            ))
+        let rebuild = |error: &StorageError| {
+            // A rebuild needs the states.
+            correct_journals();
+            purge_mark_of
+                .is_some_and(|it| log_repair::rebuild(path, error, opening, state_closed_at, it))
         };
-        let (logs, wal) = match open_logs(&mut Err) {
-            Err(error @ StorageError::Damaged { .. }) => {
-                // A rebuild needs the states.
-                correct_journals();
-                if purge_mark_of.is_some_and(|it| {
-                    log_repair::rebuild(path, &error, opening, state_closed_at, it)
-                }) {
-                    let damage = error.to_string().replace(DAMAGE_ADVICE, "");
-                    tracing::warn!(
-                        damage,
-                        "rebuilt the log without its damaged part, whose entries the state already holds"
-                    );
-                }
-                open_logs(&mut |error| accept_lost_tail(error, on_lost_tail, &mut stored, &file))?
-            }
-            opened => opened?,
-        };
+        let (logs, wal) = Self::open_logs(path, opening, health, rebuild, &mut |error| {
+            accept_lost_tail(error, on_lost_tail, &mut stored, &file)
+        })?;
         if initialised && stored.empty_replica && closed_at.is_none() && wal.is_active() {
             file_state::roll_back(&directory.state(), &wal)?;
         }
@@ -857,6 +842,35 @@ impl Files {
             },
             stored,
         ))
+    }
+
+    /// Opens the logs. If they are damaged, it tries `rebuild` before `lost_tail` decides whether
+    /// entries may be given up.
+    fn open_logs(
+        path: &Path,
+        opening: Opening,
+        health: &Arc<Health>,
+        rebuild: impl FnOnce(&StorageError) -> bool,
+        lost_tail: &mut dyn FnMut(StorageError) -> Result<(), StorageError>,
+    ) -> Result<(FileLogs, Arc<Wal>), StorageError> {
+        let open = |lost_tail: &mut dyn FnMut(StorageError) -> Result<(), StorageError>| {
+            let wal = Arc::new(Wal::new(path, opening.groups));
+            FileLogs::open(path, Arc::clone(&wal), opening, health.clone(), lost_tail)
+                .map(|logs| (logs, wal))
+        };
+        match open(&mut Err) {
+            Err(error @ StorageError::Damaged { .. }) => {
+                if rebuild(&error) {
+                    let damage = error.to_string().replace(DAMAGE_ADVICE, "");
+                    tracing::warn!(
+                        damage,
+                        "rebuilt the log without its damaged part, whose entries the state already holds"
+                    );
+                }
+                open(lost_tail)
+            }
+            opened => opened,
+        }
     }
 
     /// Reads the identity file, or writes it in a new directory. Fails if this node must not use
