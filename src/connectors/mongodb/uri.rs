@@ -204,10 +204,8 @@ pub(super) fn tls_files(uri: &str) -> Option<ClientTls> {
         password: Secret::default(),
     };
     let mut files = ClientTls::default();
-    (files.keystore, files.truststore) = (
-        options.cert_key_file_path.map(store),
-        options.ca_file_path.map(store),
-    );
+    files.keystore = options.cert_key_file_path.map(store);
+    files.truststore = options.ca_file_path.map(store);
     Some(files)
 }
 
