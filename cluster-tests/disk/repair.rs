@@ -531,12 +531,10 @@ async fn a_kubemq_message_without_a_good_copy_is_given_up_on_every_node_and_coun
     });
 }
 
-#[tokio::test]
-async fn the_directory_with_the_epoch_of_a_shared_queue_is_served() {
-    const EPOCH_KEY: &[u8] = b"\x29\0\0\0\x07workersjobs";
-    let _permit = acquire(Weight::Node);
+/// Starts a node from a fixture, and checks that it loads a record of the shared queue's shard.
+fn start_with_record(fixture: &str, record: &[u8]) -> Node {
     let mut node = Node::new(Config::default());
-    unpack("group-epoch-1", &node);
+    unpack(fixture, &node);
     {
         let shard = ShardId::of("$share/workers/jobs", SHARDS);
         let storage = Storage::open(&node.data(), Mode::File, "node1", SHARDS, 0).unwrap();
@@ -549,9 +547,23 @@ async fn the_directory_with_the_epoch_of_a_shared_queue_is_served() {
             })
             .unwrap();
         state.finish_load();
-        let (_, loaded) = state.records().find(|(key, _)| key == EPOCH_KEY).unwrap();
-        assert_eq!(store.get(EPOCH_KEY).unwrap(), Some(loaded));
+        let (_, loaded) = state.records().find(|(key, _)| key == record).unwrap();
+        assert_eq!(store.get(record).unwrap(), Some(loaded));
     }
     node.start();
+    node
+}
+
+#[tokio::test]
+async fn the_directory_with_the_epoch_of_a_shared_queue_is_served() {
+    let _permit = acquire(Weight::Node);
+    let node = start_with_record("group-epoch-1", b"\x29\0\0\0\x07workersjobs");
     drain(node.mqtt(), "member", [1, 3], SMALL).await;
+}
+
+#[tokio::test]
+async fn the_directory_with_a_shared_queue_that_was_created_again_is_served() {
+    let _permit = acquire(Weight::Node);
+    let node = start_with_record("first-group-seq-1", b"\x2A");
+    drain(node.mqtt(), "member", [2], SMALL).await;
 }
