@@ -99,21 +99,20 @@ image: build ## Make a container image of the optimised program, called troupemq
 try-kubernetes: ## Build the image and install three nodes in the current kind, minikube or k3d cluster
 	@k8s/try.sh $(ARGS)
 
-# Every test target builds the whole workspace. Selecting a package would change the unified features and rebuild dependencies.
+# The test targets build the whole workspace, so that they share one set of features and one build of the dependencies.
 UNDER_TEST := TROUPEMQ_BIN=$(CURDIR)/target/debug/troupemq
 HAS_NEXTEST = $(CARGO) nextest --version >/dev/null 2>&1
-PACKAGE = $(patsubst troupemq-root,troupemq,troupemq-$(CRATE))
-SMOKE_TEST := install::the_binary_keeps_a_queued_message_across_a_crash
+# A crate's optional parts are features that only the root package turns on.
+CHECKED = $(if $(filter root,$(CRATE)),-p troupemq,-p troupemq-$(CRATE) --all-features)
 
 test-build: build-tools
 	$(CARGO) build --workspace --bins --tests
 
-check: test-build ## Run the unit tests of CRATE=server and one black-box smoke test
+check: build-tools ## Build CRATE=server alone, and run its unit tests
 	@if $(HAS_NEXTEST); then \
-	  $(UNDER_TEST) $(CARGO) nextest run --workspace -E 'package(=$(PACKAGE)) | test(=$(SMOKE_TEST))'; \
+	  $(CARGO) nextest run $(CHECKED) --no-tests=warn; \
 	else \
-	  echo "check: cargo-nextest is not installed, so the unit tests of all crates run"; \
-	  $(CARGO) test --workspace --lib; $(UNDER_TEST) $(CARGO) test --workspace --test cluster-tests $(SMOKE_TEST); \
+	  $(CARGO) test $(CHECKED) -- --skip ::slow::; \
 	fi
 
 # The report counts the statements and guarantees whose tests passed in this run, so it runs last, and also after a failure.

@@ -18,7 +18,6 @@ use crate::harness::{program, repository};
 
 const WITHIN: Duration = Duration::from_secs(120);
 
-/// Also the smoke test of `make check`.
 #[tokio::test]
 async fn the_binary_keeps_a_queued_message_across_a_crash() {
     let _permit = acquire(Weight::Node);
