@@ -57,7 +57,10 @@ for release in "$@"; do
         build "$commit" "$program"
     fi
     echo "Upgrading from $release"
-    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
+    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-8" 2>/dev/null; then
+        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
+            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed
+    elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
             cluster::upgrade::a_cluster_admits_tenants_only_when_all_nodes_are_upgraded

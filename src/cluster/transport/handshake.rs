@@ -419,8 +419,8 @@ mod tests {
             who: who("a"),
             nonce: [0; 32],
         };
-        assert_eq!(ALL.common(&hello(1, 9)), Some(VERSION_MAX));
-        assert_eq!(ALL.common(&hello(VERSION_MAX + 1, 9)), None);
+        assert_eq!(ALL.common(&hello(1, u16::MAX)), Some(VERSION_MAX));
+        assert_eq!(ALL.common(&hello(VERSION_MAX + 1, u16::MAX)), None);
         assert_eq!(ALL.common(&hello(1, VERSION_MIN - 1)), None);
         assert_eq!(ALL.common(&hello(0, 0)), None);
         // The newest common version wins, in either role, but never one below the cluster version.
