@@ -60,6 +60,19 @@ pub trait Hooks: Send + Sync + 'static {
     fn member_wait_s(&self) -> Option<u32> {
         None
     }
+    /// Like `stored_limits`, for `Extension::Configure`.
+    #[doc(hidden)]
+    fn grace_period_s(&self) -> Option<u32> {
+        None
+    }
+    /// The space that stored queues can still take, if it is known.
+    #[doc(hidden)]
+    fn free_space(&self) -> Option<crate::replica::session::Held> {
+        None
+    }
+    /// Follows `applied`, with the index of the last entry that caused the events.
+    #[doc(hidden)]
+    fn applied_through(&self, _index: u64, _events: &[Event]) {}
     /// `Cluster::suspected_peers` has changed.
     #[doc(hidden)]
     fn suspects_changed(&self) {}

@@ -16,7 +16,7 @@ const ACTOR: &[&str] = &[
     "mod",
 ];
 const REPLICA: &[&str] = &[
-    "ids message since",
+    "ids message rules since",
     "meta",
     "records",
     "due presence",

@@ -66,6 +66,7 @@ pub struct Shard {
     leads: AtomicBool,
     /// Copies of the state's byte counts, which are read without its lock.
     stored_bytes: AtomicU64,
+    excess_bytes: AtomicU64,
     outbox_bytes: AtomicUsize,
     retained: RetainedTotals,
     /// See [`Self::last_connect_index`]. 0 stands for `None`.
@@ -134,6 +135,7 @@ impl Shard {
             id,
             node,
             stored_bytes: state.stored_bytes().into(),
+            excess_bytes: state.excess().bytes.into(),
             outbox_bytes: state.outbox_bytes().into(),
             retained: RetainedTotals::of(&state),
             connect_index: AtomicU64::new(0),
@@ -200,6 +202,12 @@ impl Shard {
         self.stored_bytes.load(Ordering::Relaxed)
     }
 
+    /// See `State::excess`.
+    #[doc(hidden)]
+    pub fn excess_bytes(&self) -> u64 {
+        self.excess_bytes.load(Ordering::Relaxed)
+    }
+
     /// See `State::outbox_bytes`.
     pub fn outbox_bytes(&self) -> usize {
         self.outbox_bytes.load(Ordering::Relaxed)
@@ -247,6 +255,8 @@ impl Shard {
     fn copy_byte_counts(&self, state: &State) {
         self.stored_bytes
             .store(state.stored_bytes(), Ordering::Relaxed);
+        self.excess_bytes
+            .store(state.excess().bytes, Ordering::Relaxed);
         self.outbox_bytes
             .store(state.outbox_bytes(), Ordering::Relaxed);
         self.retained.copy(state);
@@ -375,7 +385,7 @@ impl Machine for Shard {
         }
         // All nodes see this, but only the leader logs it.
         if let Some(owner) = filling.filter(|_| self.leads()) {
-            warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped or refused when it is full");
+            warn_limited!(NEARLY_FULL, %owner, "a queue has reached 80 % of its limit; messages will be dropped or refused when it is full, unless its grace-period lasts");
         }
         let Unpublished {
             applied: Applied { answers, events },
@@ -389,6 +399,7 @@ impl Machine for Shard {
         }
         if !events.is_empty() {
             self.hooks.applied(self.id, &events, self.leads());
+            self.hooks.applied_through(index, &events);
         }
         self.visibility.applied_here(self.id, index, &origins);
         if let Some(index) = connect_index {
@@ -441,6 +452,7 @@ impl Machine for Shard {
 fn is_restore(command: &Command) -> bool {
     match command {
         Command::Whole { command, .. } | Command::Unheard(command) => is_restore(command),
+        Command::Channel(_) => command.wrapped().is_some_and(|inner| is_restore(&inner)),
         command => matches!(
             command,
             Command::Restore(_)

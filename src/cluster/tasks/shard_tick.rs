@@ -48,6 +48,8 @@ struct InFlight {
     trim: bool,
     limits: bool,
     member_wait: bool,
+    rules: bool,
+    excess_max: bool,
     restart_waits: bool,
     dead: HashSet<(NodeId, Incarnation)>,
 }
@@ -86,9 +88,11 @@ async fn tick(node: Arc<ClusterState>) {
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
         for (shard, in_flight) in node.shards.iter().zip(&in_flight) {
             set_limits(&node, shard, in_flight);
+            configure(&node, shard, in_flight);
             set_member_wait(&node, shard, in_flight);
             restart_waits(&node, shard, in_flight);
             if shard.leads() {
+                set_excess_max(&node, shard, in_flight);
                 expire(&node, shard, in_flight);
                 end_dead(&node, shard, in_flight);
                 if trim || shard.outbox_bytes() >= TRIM_BYTES {
@@ -103,7 +107,7 @@ async fn tick(node: Arc<ClusterState>) {
 }
 
 fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(first) = due(node, shard, true) else {
+    let Some(first) = due(node, shard, true).or_else(|| excess_to_drop(node, shard)) else {
         return;
     };
     if std::mem::replace(&mut in_flight.lock().expire, true) {
@@ -125,7 +129,7 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
             if submitted.await.is_err() || !shard.leads() {
                 break;
             }
-            next = due(&node, &shard, false);
+            next = due(&node, &shard, false).or_else(|| excess_to_drop(&node, &shard));
         }
         in_flight.lock().expire = false;
     });
@@ -186,6 +190,52 @@ fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mute
             |in_flight| in_flight.limits = false,
         );
     }
+}
+
+/// Like `set_limits`, for the shard's rules and the grace period.
+fn configure(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
+    let version = node.cluster_version();
+    let Some(grace_s) = node
+        .hooks
+        .grace_period_s()
+        .filter(|_| version >= since::IDENTITIES)
+    else {
+        return;
+    };
+    let (present_version, present_grace_s) = shard.state.read().configured();
+    let is_due = present_version < version || (present_grace_s != grace_s && shard.leads());
+    if is_due && !std::mem::replace(&mut in_flight.lock().rules, true) {
+        let command = Extension::Configure { version, grace_s }.into();
+        submit(node, shard, command, in_flight, |in_flight| {
+            in_flight.rules = false
+        });
+    }
+}
+
+/// Adapts the room for queues beyond their limits to the free space.
+fn set_excess_max(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
+    let free = node
+        .hooks
+        .free_space()
+        .filter(|_| node.cluster_version() >= since::QUEUE_EXCESS);
+    if let Some(command) = free.and_then(|free| shard.state.read().excess_max_command(free))
+        && !std::mem::replace(&mut in_flight.lock().excess_max, true)
+    {
+        submit(node, shard, command, in_flight, |in_flight| {
+            in_flight.excess_max = false
+        });
+    }
+}
+
+/// The next command that frees space for other messages. Its reports are paced like those of expiry.
+fn excess_to_drop(node: &ClusterState, shard: &Shard) -> Option<Command> {
+    if shard.excess_bytes() == 0
+        || shard.outbox_bytes() >= shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION
+    {
+        return None;
+    }
+    let free = node.hooks.free_space()?;
+    shard.state.read().drop_excess_command(free.bytes)
 }
 
 /// Like `set_limits`, for the time that shared subscriptions wait for their members.

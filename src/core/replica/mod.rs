@@ -34,6 +34,7 @@ mod presence;
 mod queues;
 mod records;
 pub mod retained;
+mod rules;
 mod sessions;
 #[doc(hidden)]
 pub mod since;
@@ -45,9 +46,9 @@ mod testing;
 pub mod time;
 
 pub use apply::ExpiryBatch;
-#[doc(hidden)]
-pub use command::Extension;
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
+#[doc(hidden)]
+pub use command::{CommandOption, Extension, Identity, RoutingOptions, Subject};
 #[doc(hidden)]
 pub use event::QueueEvent;
 pub use event::{Event, OutboxEvent, Outcome, Position};

@@ -109,3 +109,16 @@ pub const FRAME_CHECKSUMS: u16 = 8;
 pub const MOUNT_POINTS: u16 = 8;
 /// A leader marks the appends whose response it does not wait for.
 pub const COMMIT_UPDATES: u16 = 8;
+
+/// `Extension::Configure` and `With`, `RoutingOptions`, and the identities of sessions.
+pub const IDENTITIES: u16 = 9;
+/// A queue may exceed its limit in messages during the grace period, and for a burst.
+pub const QUEUE_EXCESS: u16 = 9;
+/// A built-in user's record may hold a bcrypt, PBKDF2 or salted SHA-2 hash.
+pub const IMPORTED_HASHES: u16 = 9;
+/// A shared subscription waits for any member that leaves without UNSUBSCRIBE or DISCONNECT.
+pub const MEMBER_WAITS: u16 = 9;
+/// `Extension::RestartDeadlines`.
+pub const RESTARTED_DEADLINES: u16 = 9;
+/// A dispatcher asks the nodes which entries their members have.
+pub const DISPATCH_QUERIES: u16 = 9;

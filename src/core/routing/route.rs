@@ -34,6 +34,8 @@ struct Packed {
     connection: (u64, u64, u64),
     is_connected: bool,
     persistent: bool,
+    /// The low bytes of `session_index`, big-endian, or 0 while it is unknown.
+    session: [u8; 6],
 }
 
 impl From<RouteState> for Packed {
@@ -46,6 +48,7 @@ impl From<RouteState> for Packed {
             connection: connection.unwrap_or_default(),
             is_connected: connection.is_some(),
             persistent,
+            session: [0; 6],
         }
     }
 }
@@ -65,11 +68,33 @@ impl ClientRoute {
         &self.routed
     }
 
+    /// A log index of the client's shard from which its session exists, and no successor does. While
+    /// that is unknown, it is the highest index.
+    #[doc(hidden)]
+    pub fn session_index(&self) -> u64 {
+        let mut bytes = [0; 8];
+        bytes[2..].copy_from_slice(&self.state.lock().session);
+        match u64::from_be_bytes(bytes) {
+            0 => u64::MAX,
+            index => index,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn raise_session_index(&self, index: u64) {
+        let mut state = self.state.lock();
+        state.session = match index.max(1).to_be_bytes() {
+            [0, 0, low @ ..] => state.session.max(low),
+            _ => [0; 6],
+        };
+    }
+
     pub fn state(&self) -> RouteState {
         let Packed {
             connection,
             is_connected,
             persistent,
+            ..
         } = *self.state.lock();
         RouteState {
             connection: is_connected.then_some(connection),
@@ -78,7 +103,11 @@ impl ClientRoute {
     }
 
     pub(super) fn set_state(&self, state: RouteState) {
-        *self.state.lock() = state.into();
+        let mut packed = self.state.lock();
+        *packed = Packed {
+            session: packed.session,
+            ..state.into()
+        };
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytestring::ByteString;
 
+use super::identity::SessionChange;
 use super::scope::Scope;
 use crate::mqtt::ReasonCode;
 use crate::mqtt::packet::PacketId;
@@ -58,6 +59,12 @@ impl State {
         } else {
             self.create(command, window)
         };
+        let change = if session_present {
+            SessionChange::Resumed
+        } else {
+            SessionChange::Created
+        };
+        self.update_lifetime(scope, client, change);
 
         self.sessions
             .count_connection(command.connection, mount_point);

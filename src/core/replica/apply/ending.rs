@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::identity::SessionChange;
 use super::scope::Scope;
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::event::Event;
@@ -160,6 +161,7 @@ impl State {
                 ending.remove.unwrap_or(RemovalReason::SessionEnded),
             );
         } else {
+            self.update_lifetime(scope, client, SessionChange::Disconnected);
             scope.emit(Event::Disconnected {
                 client: client.clone(),
                 connection: ended.connection,
@@ -217,18 +219,17 @@ impl State {
         connected_at_ms: u64,
     ) {
         if self.sessions.get(client).is_some_and(|it| {
-            it.connection.is_none() && it.facts.connected_at_ms == connected_at_ms
+            it.connection.is_none()
+                && (scope.is_identified || it.facts.connected_at_ms == connected_at_ms)
         }) {
             self.remove_session(scope, client, RemovalReason::SessionDeleted);
         }
     }
 
-    pub(super) fn cancel_will(&mut self, client: &ByteString, connected_at_ms: u64) {
-        if self
-            .sessions
-            .get(client)
-            .is_some_and(|session| session.facts.connected_at_ms == connected_at_ms)
-        {
+    pub(super) fn cancel_will(&mut self, scope: &Scope, client: &ByteString, connected_at_ms: u64) {
+        if self.sessions.get(client).is_some_and(|session| {
+            scope.is_identified || session.facts.connected_at_ms == connected_at_ms
+        }) {
             self.sessions
                 .take_will(client, &mut self.due, &mut self.dirty);
         }

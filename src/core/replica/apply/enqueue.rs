@@ -6,7 +6,7 @@ use bytestring::ByteString;
 
 use super::scope::Scope;
 use crate::mqtt::{Message, QoS, ReasonCode};
-use crate::replica::command::Target;
+use crate::replica::command::{Identity, RoutingOptions, Subject, Target};
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Slot};
@@ -24,6 +24,8 @@ impl State {
         targets: &[Target],
         bounds: Bounds,
     ) -> Outcome {
+        let (options, targets) = RoutingOptions::split(targets);
+        let bounds = self.with_overflow(bounds, options.is_burst);
         self.payloads.message_arrived(message, targets.len());
         scope.refused = false;
         for target in targets {
@@ -35,6 +37,12 @@ impl State {
                     subscription_ids,
                     retained_origin,
                 } => {
+                    if self.is_replaced(&Identity {
+                        subject: Subject::Session(client.clone()),
+                        number: options.newest_session,
+                    }) {
+                        continue;
+                    }
                     let entry = QueueEntry {
                         seq: 0,
                         qos: *qos,
@@ -111,13 +119,13 @@ impl State {
         }
         let retained_origin = entry.retained_origin;
         let owner = || QueueOwner::Session(client.clone());
-        let pushed = self.queues.push(
-            (&mut session.queue, &mut session.queue_head),
-            entry,
-            bounds,
-            owner,
-            &mut self.due,
-        );
+        let pushed = if bounds.may_overflow(&session.queue, &session.queue_head) && !retained_origin
+        {
+            self.push_overflowing(&owner(), entry, bounds)
+        } else {
+            let queue = (&mut session.queue, &mut session.queue_head);
+            self.queues.push(queue, entry, bounds, owner, &mut self.due)
+        };
         scope.refused |= pushed == Pushed::Refused && !retained_origin;
         if pushed != Pushed::Refused {
             self.dirty.session_queue(client);
@@ -196,6 +204,7 @@ impl State {
             &mut self.dirty,
             &mut self.payloads,
         );
+        self.note_progress(scope, &owner, steps);
         self.report_lost(scope, &owner, lost);
         for (seq, _) in steps {
             self.sessions.forget_assigned(&owner, *seq, &mut self.dirty);

@@ -38,8 +38,7 @@ impl State {
                 Receiver::SharedSubscription(id.full()),
             );
         }
-        self.groups
-            .create_if_missing(id, &QueueHead::new(limit, discard_oldest), &mut self.dirty);
+        self.ensure_group(scope, id, &QueueHead::new(limit, discard_oldest));
         self.groups
             .update_held(id, Held::default(), &mut self.dirty);
         let bounds = self.groups.bounds_for(id, bounds);
@@ -49,13 +48,12 @@ impl State {
         group.queue_head.limit = limit;
         group.queue_head.discard_oldest = discard_oldest;
         let owner = || QueueOwner::Group(id.clone());
-        let pushed = self.queues.push(
-            (&mut group.queue, &mut group.queue_head),
-            entry,
-            bounds,
-            owner,
-            &mut self.due,
-        );
+        let pushed = if bounds.may_overflow(&group.queue, &group.queue_head) {
+            self.push_overflowing(&owner(), entry, bounds)
+        } else {
+            let queue = (&mut group.queue, &mut group.queue_head);
+            self.queues.push(queue, entry, bounds, owner, &mut self.due)
+        };
         scope.refused |= pushed == Pushed::Refused;
         self.dirty.group_queue(id);
         if pushed != Pushed::Refused {
@@ -83,6 +81,7 @@ impl State {
             &mut self.dirty,
             &mut self.payloads,
         );
+        self.note_progress(scope, &owner, steps);
         self.report_lost(scope, &owner, lost);
     }
 
@@ -193,8 +192,7 @@ impl State {
     /// only counted.
     pub(super) fn take_back(&mut self, scope: &mut Scope, id: &GroupId, message: &Arc<Message>) {
         if self.waits.seconds.is_some() && !message.is_expired(scope.now_ms) {
-            self.groups
-                .create_if_missing(id, &QueueHead::new(u32::MAX, false), &mut self.dirty);
+            self.ensure_group(scope, id, &QueueHead::new(u32::MAX, false));
         }
         let Some(group) = self.groups.get(id) else {
             return self.count_removed(
@@ -230,9 +228,12 @@ impl State {
 
     pub(super) fn declare(&mut self, scope: &mut Scope, declare: &DeclareCommand) {
         let head = QueueHead::new(declare.queue_limit, declare.discard_oldest);
+        for id in &declare.groups {
+            self.ensure_group(scope, id, &head);
+        }
         let emit = |group, declared| scope.emit(Event::GroupDeclared { group, declared });
         self.groups
-            .declare(declare.node, &declare.groups, &head, &mut self.dirty, emit);
+            .declare(declare.node, &declare.groups, &mut self.dirty, emit);
     }
 
     /// Makes the shared subscriptions of a client wait for it, except those that queue nothing for

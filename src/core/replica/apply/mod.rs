@@ -6,7 +6,9 @@ mod ending;
 mod enqueue;
 mod expiry;
 mod group;
+mod identity;
 mod outbox;
+mod overflow;
 mod presence;
 mod removal;
 mod restore;
@@ -26,9 +28,13 @@ mod consumer_test;
 #[cfg(test)]
 mod held_test;
 #[cfg(test)]
+mod identity_test;
+#[cfg(test)]
 mod large_payload_test;
 #[cfg(test)]
 mod limits_test;
+#[cfg(test)]
+mod overflow_test;
 #[cfg(test)]
 mod presence_test;
 #[cfg(test)]
@@ -291,10 +297,7 @@ impl State {
                     .apply_durable((node, incarnation), &command);
                 Outcome::Channel(applied.unwrap_or_else(ChannelOutcome::Refused))
             }
-            Operation::Extension(extension) => {
-                self.apply_extension(scope, &extension);
-                Outcome::Done
-            }
+            Operation::Extension(extension) => self.apply_extension(scope, &extension),
             Operation::MalformedAccess => Outcome::Stale,
             Operation::MalformedDurable => {
                 Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound))
@@ -303,7 +306,7 @@ impl State {
         }
     }
 
-    fn apply_extension(&mut self, scope: &mut Scope, extension: &Extension) {
+    fn apply_extension(&mut self, scope: &mut Scope, extension: &Extension) -> Outcome {
         match extension {
             Extension::DiscardDamaged { owner, epoch, seqs } => {
                 self.discard_damaged(scope, owner, *epoch, seqs)
@@ -339,12 +342,23 @@ impl State {
             Extension::CancelWill {
                 client,
                 connected_at_ms,
-            } => self.cancel_will(client, *connected_at_ms),
+            } => self.cancel_will(scope, client, *connected_at_ms),
             Extension::RemoveAbandoned {
                 client,
                 connected_at_ms,
             } => self.remove_abandoned(scope, client, *connected_at_ms),
+            Extension::Configure { version, grace_s } => {
+                self.rules.version = self.rules.version.max(*version);
+                self.rules.grace_s = *grace_s;
+                self.dirty.mark(RecordKey::Rules);
+            }
+            Extension::With { options, command } => {
+                return self.apply_with(scope, options, command);
+            }
+            Extension::SetExcessMax(max) => self.overflows.set_max(*max, &mut self.dirty),
+            Extension::DropExcess { owner } => self.drop_excess(scope, owner),
         }
+        Outcome::Done
     }
 
     fn store_clock_skew(&mut self, node: NodeId, skew_ms: i64) {

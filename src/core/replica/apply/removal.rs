@@ -16,10 +16,25 @@ use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
 use crate::signal::removal::{Removal, RemovalReason};
 use crate::signal::{DropReason, Receiver, withheld};
 
-/// One `EndGroup` removes this many entries, or ends with the one that reaches this many bytes.
-/// Changing either needs a new cluster version.
+/// One `EndGroup` or `DropExcess` removes this many entries, or ends with the one that reaches this
+/// many bytes. Changing either needs a new cluster version.
 const END_ENTRIES_MAX: usize = 256;
 const END_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The first of these entries, as many as one command removes and reports.
+pub(super) fn one_step<'a>(slots: impl Iterator<Item = &'a Slot>) -> Vec<u64> {
+    let mut bytes = 0;
+    let has_room = |slot: &&Slot| {
+        let has_room = bytes < END_BYTES_MAX;
+        bytes += slot.bytes();
+        has_room
+    };
+    slots
+        .take(END_ENTRIES_MAX)
+        .take_while(has_room)
+        .map(Slot::seq)
+        .collect()
+}
 
 impl State {
     /// Counts a message for each item of `messages`.
@@ -72,6 +87,7 @@ impl State {
             &mut self.dirty,
             &mut self.payloads,
         );
+        self.overflows.set(owner, None, &mut self.dirty);
         self.count_slots(scope, owner, &queue.entries, reason);
     }
 
@@ -104,6 +120,7 @@ impl State {
             self.sessions
                 .forget_assigned(owner, slot.seq(), &mut self.dirty);
         }
+        self.recount_overflow(owner);
         self.count_slots(scope, owner, &slots, reason);
         slots
     }
@@ -145,12 +162,14 @@ impl State {
         epoch: Option<u64>,
         seqs: &[u64],
     ) {
-        if let QueueOwner::Group(group) = owner {
-            self.groups
-                .ensure_epoch(group, scope.index, &mut self.dirty);
-        }
-        if self.epoch_of(owner) != epoch {
-            return;
+        if !scope.is_identified {
+            if let QueueOwner::Group(group) = owner {
+                self.groups
+                    .ensure_epoch(group, scope.index, &mut self.dirty);
+            }
+            if self.epoch_of(owner) != epoch {
+                return;
+            }
         }
         let sent_seq = self.last_possibly_sent(owner);
         let Some(queue) = queue_mut(&mut self.sessions, &mut self.groups, owner) else {
@@ -187,6 +206,7 @@ impl State {
         for seq in messages.keys() {
             self.sessions.forget_assigned(owner, *seq, &mut self.dirty);
         }
+        self.recount_overflow(owner);
         self.count_removed(
             scope,
             messages.into_values(),
@@ -249,20 +269,7 @@ impl State {
         let Some(group) = self.groups.removable(id, next_seq) else {
             return;
         };
-        let mut bytes = 0;
-        let has_room = |slot: &&Slot| {
-            let has_room = bytes < END_BYTES_MAX;
-            bytes += slot.bytes();
-            has_room
-        };
-        let seqs: Vec<u64> = group
-            .queue
-            .entries
-            .iter()
-            .take(END_ENTRIES_MAX)
-            .take_while(has_room)
-            .map(Slot::seq)
-            .collect();
+        let seqs = one_step(group.queue.entries.iter());
         let is_last = seqs.len() == group.queue.entries.len();
         let owner = QueueOwner::Group(id.clone());
         for slot in self.remove_entries(scope, &owner, &seqs, RemovalReason::GroupEnded) {

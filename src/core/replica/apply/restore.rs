@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::identity::SessionChange;
 use super::scope::Scope;
 use crate::replica::command::Operation;
 use crate::replica::command::restore::{Restore, Step};
@@ -26,6 +27,7 @@ const UNBOUNDED: Bounds = Bounds {
     bytes_max: u64::MAX,
     extra_entries: usize::MAX,
     may_discard: false,
+    overflow: None,
 };
 
 impl State {
@@ -118,6 +120,7 @@ impl State {
             &mut self.due,
             &mut self.dirty,
         );
+        self.update_lifetime(scope, client, SessionChange::Created);
         self.change_presence(scope, client, Status::Offline, None);
         // Routing tables learn from this event that the session is persistent and offline.
         let connection = ConnectionRef {

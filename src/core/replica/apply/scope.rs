@@ -25,6 +25,8 @@ pub(super) struct Scope {
     pub bypass_outbox: bool,
     /// The current command drops messages because their receiver may not read them.
     pub withholds: bool,
+    /// The current command carries an `Identity`, which has been checked.
+    pub is_identified: bool,
     /// A queue refused the current command's message.
     pub refused: bool,
     pub reported: Reported,
@@ -50,6 +52,7 @@ impl Scope {
             origin: (0, 0, 0),
             bypass_outbox: false,
             withholds: false,
+            is_identified: false,
             refused: false,
             reported: Reported::default(),
             queued: HashSet::default(),

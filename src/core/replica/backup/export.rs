@@ -18,7 +18,7 @@ use crate::replica::records::{
     AccessRecord, PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode,
     decode_part, decode_with_reference,
 };
-use crate::replica::sessions::{Session, decode_session, is_internal};
+use crate::replica::sessions::{Lifetime, Session, decode_session, is_internal};
 
 /// The state of an export. It holds a few numbers per session and shared payload of one shard, the
 /// messages that were between shards, and one payload.
@@ -129,7 +129,10 @@ impl<'a> Exporter<'a> {
             RecordKey::PayloadPart(id, _) if value.is_empty() => _ = self.shard.lost.insert(id),
             RecordKey::Entry(..) | RecordKey::Channel(_) if value.is_empty() => {}
             RecordKey::PayloadPart(id, _) => self.payload_part(id, key, value, out)?,
-            RecordKey::Session(_) => self.session(decode_session(key, value)?.0, out),
+            RecordKey::Session(_) => {
+                let (_, value) = Lifetime::split(key, value)?;
+                self.session(decode_session(key, value)?.0, out)
+            }
             RecordKey::QueueHead(client) => {
                 if let Some(session) = self.shard.sessions.get_mut(&client) {
                     session.sent_seq = decode::<QueueHead>(key, value)?.sent_seq;
@@ -190,6 +193,9 @@ impl<'a> Exporter<'a> {
             // outbox.
             RecordKey::Head
             | RecordKey::ClockSkew(_)
+            | RecordKey::Rules
+            | RecordKey::ExcessMax
+            | RecordKey::Overflow(_)
             | RecordKey::Limits
             | RecordKey::Consumer(_)
             | RecordKey::Ended(_)

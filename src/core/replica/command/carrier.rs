@@ -15,7 +15,8 @@
 //! | Only the session's owner may connect | `ConnectCommand` | The last user property is `\0owner`. |
 //! | The node is stopping or lagging | `Disconnect` | It has a reason code, although the initiator is `Unspecified`. |
 //!
-//! Do not add a row. A new command is a variant of `Extension`.
+//! Do not add a row. A new command is a variant of `Extension`, and a new fact is a
+//! `CommandOption`. Only the options of queued messages have their own encoding (`routing_options`).
 
 use std::sync::Arc;
 
@@ -246,8 +247,21 @@ fn declare(name: String, texts: Vec<ByteString>, number: u64) -> ConsumerCommand
     }
 }
 
-// Only `operation` may read the body of an envelope, because a large body is missing until the
-// command is applied (see `large_payload`).
+impl Command {
+    /// The command inside an `Extension::With`.
+    #[doc(hidden)]
+    pub fn wrapped(&self) -> Option<Box<Self>> {
+        if let Self::Channel(carrier) = self
+            && let Extension::With { command, .. } = carrier.extension()?
+        {
+            return Some(command);
+        }
+        None
+    }
+}
+
+// A large body of an envelope is missing from its submission until the command is applied (see
+// `large_payload`). So the order of commands must not depend on the body.
 impl ChannelCommand {
     pub(crate) fn operation(&self) -> Operation<'_> {
         match self.envelope() {
@@ -263,7 +277,9 @@ impl ChannelCommand {
     /// See `Command::since`.
     pub(crate) fn since(&self) -> u16 {
         match self.envelope() {
-            Some(envelope) if envelope.metadata == EXTENSION => since::EXTENSIONS,
+            Some(envelope) if envelope.metadata == EXTENSION => self
+                .extension()
+                .map_or(since::EXTENSIONS, |extension| extension.since()),
             Some(_) => since::CHANNEL_POSITIONS,
             None => since::CHANNELS,
         }
@@ -301,6 +317,11 @@ impl ChannelCommand {
             return Some(name);
         }
         None
+    }
+
+    fn extension(&self) -> Option<Extension> {
+        let envelope = self.envelope().filter(|it| it.metadata == EXTENSION)?;
+        decode(&[], &envelope.body).ok()
     }
 
     /// The content of an `Append` that carries another command.

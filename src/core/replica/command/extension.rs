@@ -5,14 +5,20 @@
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::{Command, Identity};
 use crate::mqtt::GroupId;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
 use crate::replica::records::QueueOwner;
+use crate::replica::since;
 use crate::signal::namespace::Annotation;
 
-/// Submit it with `into()`. The outcome is `Done`. The order of variants and fields is part of the
-/// disk and wire format, so a new command is a new variant at the end.
+/// Submit it with `into()`. The outcome is `Done` unless a variant names another. The order of
+/// variants and fields is part of the disk and wire format, so a new command is a new variant at
+/// the end.
+///
+/// The fields `epoch` and `connected_at_ms` are the guards of cluster version 8. They have no effect
+/// in a command that carries an `Identity`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Extension {
@@ -65,4 +71,57 @@ pub enum Extension {
         client: ByteString,
         connected_at_ms: u64,
     },
+    /// Makes the shard apply later commands by the rules of this cluster version, and sets the
+    /// grace period of its queues.
+    Configure { version: u16, grace_s: u32 },
+    /// Applies a command that has no message, with options. Outcome: that of `command`, or `Stale`.
+    With {
+        options: Vec<CommandOption>,
+        command: Box<Command>,
+    },
+    /// Sets how much the shard's queues together may hold beyond their limits in messages.
+    SetExcessMax(Held),
+    /// Drops and reports a part of what a queue holds beyond its limit in messages.
+    DropExcess { owner: QueueOwner },
+}
+
+/// A fact that a released command has no field for. A new option is a new variant at the end.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum CommandOption {
+    /// The command has no effect on a successor of this.
+    OnlyFor(Identity),
+}
+
+impl Extension {
+    /// See `Command::since`. An older node would skip the command, so its replica would differ.
+    pub(crate) fn since(&self) -> u16 {
+        match self {
+            Self::DiscardDamaged { .. }
+            | Self::Purge { .. }
+            | Self::EndGroup { .. }
+            | Self::SetMemberWait { .. }
+            | Self::AwaitMember { .. }
+            | Self::ExemptHeld { .. }
+            | Self::ClaimRetained { .. }
+            | Self::Withhold { .. }
+            | Self::WithholdShared { .. }
+            | Self::CancelWill { .. }
+            | Self::RemoveAbandoned { .. } => since::EXTENSIONS,
+            Self::Configure { version, .. } => since::IDENTITIES.max(*version),
+            Self::With { options, command } => options
+                .iter()
+                .map(CommandOption::since)
+                .fold(since::IDENTITIES.max(command.since()), u16::max),
+            Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
+        }
+    }
+}
+
+impl CommandOption {
+    fn since(&self) -> u16 {
+        match self {
+            Self::OnlyFor(_) => since::IDENTITIES,
+        }
+    }
 }

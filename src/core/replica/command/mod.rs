@@ -24,13 +24,19 @@ mod carrier;
 #[cfg(test)]
 mod carrier_test;
 mod extension;
+mod identity;
 pub(super) mod restore;
+mod routing_options;
 
 pub use crate::replica::queues::QueueStep;
 pub use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 pub(super) use carrier::{Operation, carries_node_condition};
 #[doc(hidden)]
-pub use extension::Extension;
+pub use extension::{CommandOption, Extension};
+#[doc(hidden)]
+pub use identity::{Identity, Subject};
+#[doc(hidden)]
+pub use routing_options::RoutingOptions;
 
 /// One Raft entry: the commands that arrived while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -411,6 +417,9 @@ impl Command {
             | Self::Declare(_)
             | Self::Restore(_) => true,
             Self::Consumer(command) => command.is_acknowledged_as_effective(),
+            Self::Channel(_) => self
+                .wrapped()
+                .is_some_and(|command| command.is_acknowledged_as_effective()),
             // Clean Start removes the previous session's subscriptions.
             Self::Connect(connect) | Self::ConnectWithin { connect, .. } => connect.clean_start,
             Self::Retain { message } => message.qos != QoS::AtMostOnce,
@@ -438,7 +447,6 @@ impl Command {
             | Self::ClockSkew { .. }
             | Self::SetLimits(_)
             | Self::ExpireUnheard { .. }
-            | Self::Channel(_)
             | Self::Kick { .. } => false,
         }
     }
@@ -536,6 +544,7 @@ impl Target {
     /// See `Command::since`.
     pub fn since(&self) -> u16 {
         match self {
+            Self::Session { .. } if RoutingOptions::of(self).is_some() => since::IDENTITIES,
             Self::Session { .. } | Self::Group { .. } => since::BASELINE,
             Self::Member { .. } | Self::Returned { .. } => since::RETURNED_ASSIGNMENTS,
         }

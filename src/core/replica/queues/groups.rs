@@ -39,9 +39,8 @@ pub(crate) struct Groups {
     /// The first `seq` of a new queue, which is above those of all removed queues. A former member
     /// or leader may still acknowledge one of those, and must not remove a new message with it.
     pub first_seq: Option<u64>,
-    /// Distinguishes a queue from later ones of the same shared subscription, also before the shard
-    /// keeps `first_seq`. It is the log index of the queue's first `Extension::DiscardDamaged`, so
-    /// most queues have none.
+    /// The numbers in the identities of the queues: the log index of their creation. In cluster
+    /// version 8, a queue got one only from its first `Extension::DiscardDamaged`.
     pub epochs: BTreeMap<GroupId, u64>,
     pub returned: ReturnedEntries,
 }
@@ -55,14 +54,16 @@ impl Groups {
         self.by_id.get_mut(id)
     }
 
+    /// Returns whether the queue is new.
     pub(crate) fn create_if_missing(
         &mut self,
         id: &GroupId,
         head: &QueueHead,
         dirty: &mut DirtyRecords,
-    ) {
+    ) -> bool {
         // The `entry` API would clone the id for every message.
-        if !self.by_id.contains_key(id) {
+        let is_missing = !self.by_id.contains_key(id);
+        if is_missing {
             self.by_id.insert(
                 id.clone(),
                 Group {
@@ -75,6 +76,7 @@ impl Groups {
             );
             dirty.created(RecordKey::Group(id.clone()));
         }
+        is_missing
     }
 
     /// Keeps new queues from using the numbers below `seq`.
@@ -151,14 +153,12 @@ impl Groups {
         dirty.mark(RecordKey::Group(id.clone()));
     }
 
-    /// Replaces a node's declared shared subscriptions in this shard, and creates their queues with
-    /// `head`. Calls `on_change` when one gets its first declaring node (true) or loses its last
-    /// (false).
+    /// Replaces a node's declared shared subscriptions in this shard. Calls `on_change` when one
+    /// gets its first declaring node (true) or loses its last (false).
     pub(crate) fn declare(
         &mut self,
         node: NodeId,
         groups: &[GroupId],
-        head: &QueueHead,
         dirty: &mut DirtyRecords,
         mut on_change: impl FnMut(GroupId, bool),
     ) {
@@ -188,7 +188,6 @@ impl Groups {
             if is_first {
                 on_change(id.clone(), true);
             }
-            self.create_if_missing(id, head, dirty);
         }
     }
 

@@ -19,6 +19,37 @@ pub struct Held {
 }
 
 impl Held {
+    pub(crate) const MAX: Self = Self {
+        entries: u32::MAX,
+        bytes: u64::MAX,
+    };
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            entries: self.entries.saturating_add(other.entries),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
+
+    pub(crate) fn minus(self, other: Self) -> Self {
+        Self {
+            entries: self.entries.saturating_sub(other.entries),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
+
+    pub(crate) fn half(self) -> Self {
+        Self {
+            entries: self.entries / 2,
+            bytes: self.bytes / 2,
+        }
+    }
+
+    /// Whether neither the number nor the size is larger.
+    pub(crate) fn fits(self, limit: Self) -> bool {
+        self.entries <= limit.entries && self.bytes <= limit.bytes
+    }
+
     /// The larger number and the larger size.
     pub(crate) fn max(self, other: Self) -> Self {
         Self {

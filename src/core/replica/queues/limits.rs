@@ -20,6 +20,16 @@ pub(crate) struct Bounds {
     /// Entries allowed beyond the queue's limit.
     pub extra_entries: usize,
     pub may_discard: bool,
+    /// `None` if the queue cannot exceed these bounds (see `overflow`).
+    pub overflow: Option<Arrival>,
+}
+
+/// How a message came to a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    Published,
+    /// See `RoutingOptions::is_burst`.
+    Burst,
 }
 
 impl Bounds {
@@ -28,5 +38,6 @@ impl Bounds {
         bytes_max: u64::MAX,
         extra_entries: 0,
         may_discard: true,
+        overflow: None,
     };
 }

@@ -5,6 +5,7 @@ mod groups;
 mod held;
 mod limits;
 mod on_disk;
+mod overflow;
 mod queue;
 mod read;
 pub(crate) mod returned;
@@ -21,8 +22,9 @@ pub use read::{Fetch, Found, QueueRead};
 pub use slot::{QueueEntry, QueueStep, Slot};
 
 pub(super) use groups::Groups;
-pub(super) use limits::Bounds;
+pub(super) use limits::{Arrival, Bounds};
 pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries};
+pub(super) use overflow::{Overflow, Overflows};
 pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
 pub(super) use shard::{Loss, NewEntries, Queues};
 pub(super) use slot::SEQ_MAX;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::Bounds;
 use super::slot::{QueueEntry, Slot};
 use crate::lazy_box::LazyBox;
-use crate::mqtt::{Message, QoS};
+use crate::mqtt::QoS;
 
 /// The default send window of a client, and the largest before cluster version 7. Entries are sent
 /// in order, so in-flight entries are always within the window at the head of the queue.
@@ -156,7 +156,7 @@ impl Queue {
         self.bytes
     }
 
-    fn is_full(&self, head: &QueueHead, bounds: Bounds) -> bool {
+    pub(crate) fn is_full(&self, head: &QueueHead, bounds: Bounds) -> bool {
         self.counted() >= (head.limit as usize).saturating_add(bounds.extra_entries)
     }
 
@@ -167,8 +167,8 @@ impl Queue {
             .min(self.bytes)
     }
 
-    pub(crate) fn is_full_for(&self, head: &QueueHead, message: &Message, bounds: Bounds) -> bool {
-        self.is_full(head, bounds) || self.excess_bytes(message.size_bytes(), bounds) > 0
+    pub(crate) fn is_full_for(&self, head: &QueueHead, bytes: usize, bounds: Bounds) -> bool {
+        self.is_full(head, bounds) || self.excess_bytes(bytes, bounds) > 0
     }
 
     /// Whether the queue has reached four fifths of its limit.

@@ -47,6 +47,9 @@ const FORMAT_INLINE: u8 = 4;
 /// The format of a head, an inline session or a lifecycle event whose fields follow a version of
 /// presence (see `presence`); since cluster version 7.
 const FORMAT_VERSIONED: u8 = 5;
+/// The format of a session that has a `Lifetime`, which precedes its record in another format;
+/// since cluster version 9.
+const FORMAT_PREFIXED: u8 = 6;
 
 /// A record's reference to the payload store.
 #[derive(Debug, Clone, Copy)]
@@ -153,6 +156,36 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 
 pub(crate) fn encode_versioned<V: Serialize, T: Serialize>(version: V, value: &T) -> Vec<u8> {
     encode_as(FORMAT_VERSIONED, &(version, value))
+}
+
+/// Puts a prefix before the value of a session's record.
+pub(crate) fn with_prefix<P: Serialize>(prefix: &P, mut value: Vec<u8>) -> Vec<u8> {
+    let length = value.len();
+    value.push(FORMAT_PREFIXED);
+    let mut value = encode_after(value, prefix);
+    value.rotate_left(length);
+    value
+}
+
+/// The inverse of `with_prefix`. A value in an older format has the default prefix.
+pub(crate) fn split_prefix<'a, P: DeserializeOwned + Default>(
+    key: &[u8],
+    value: &'a [u8],
+) -> Result<(P, &'a [u8]), RecordError> {
+    match value.split_first() {
+        Some((&FORMAT_PREFIXED, rest)) => {
+            let (prefix, length) =
+                bincode::serde::decode_from_slice(rest, bincode::config::standard())
+                    .map_err(|error| damaged(key, error))?;
+            Ok((prefix, &rest[length..]))
+        }
+        Some((&found, _)) if found > FORMAT_PREFIXED => Err(RecordError::NewerFormat {
+            key: shown(key),
+            found,
+            known: FORMAT_PREFIXED,
+        }),
+        Some(_) | None => Ok((P::default(), value)),
+    }
 }
 
 /// Decodes a record that has a version of presence. `None` if it has an older format.

@@ -60,6 +60,12 @@ pub(crate) enum RecordKey {
     /// The shard's time minus a node's wall clock, if they differ.
     ClockSkew(NodeId),
     Limits,
+    /// This and the next two exist since cluster version 9.
+    Rules,
+    /// See `Extension::SetExcessMax`.
+    ExcessMax,
+    /// A queue that may exceed its limit in messages.
+    Overflow(QueueOwner),
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -101,6 +107,8 @@ const HEAD: u8 = 0x01;
 const PAYLOAD_PART: u8 = 0x02;
 const CLOCK_SKEW: u8 = 0x03;
 const LIMITS: u8 = 0x04;
+const RULES: u8 = 0x05;
+const EXCESS_MAX: u8 = 0x06;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -112,6 +120,7 @@ const RETAINED_CURSOR: u8 = 0x17;
 const CONSUMER: u8 = 0x18;
 const CHECKPOINT: u8 = 0x19;
 const ENDED: u8 = 0x1A;
+const SESSION_OVERFLOW: u8 = 0x1B;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
@@ -120,6 +129,7 @@ const WAITING: u8 = 0x24;
 const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
 const FIRST_GROUP_SEQ: u8 = 0x2A;
+const GROUP_OVERFLOW: u8 = 0x2B;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
 const OUTBOX: u8 = 0x40;
@@ -178,6 +188,15 @@ impl RecordKey {
             }
             Self::ClockSkew(node) => joined(CLOCK_SKEW, &[&node.to_be_bytes()]),
             Self::Limits => vec![LIMITS],
+            Self::Rules => vec![RULES],
+            Self::ExcessMax => vec![EXCESS_MAX],
+            Self::Overflow(QueueOwner::Session(client)) => {
+                joined(SESSION_OVERFLOW, &[client.as_ref()])
+            }
+            Self::Overflow(QueueOwner::Group(GroupId { share, filter })) => joined(
+                GROUP_OVERFLOW,
+                &[&length(share), share.as_ref(), filter.as_ref()],
+            ),
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
             Self::QueueHead(client) => joined(QUEUE_HEAD, &[client.as_ref()]),
             Self::Subscription(client, SubscriptionFilter { share, filter }) => {
@@ -251,7 +270,11 @@ impl RecordKey {
             LIMITS if rest.is_empty() => Self::Limits,
             MEMBER_WAIT if rest.is_empty() => Self::MemberWait,
             FIRST_GROUP_SEQ if rest.is_empty() => Self::FirstGroupSeq,
-            HEAD | LIMITS | MEMBER_WAIT | FIRST_GROUP_SEQ => return Err("the key is too long"),
+            RULES if rest.is_empty() => Self::Rules,
+            EXCESS_MAX if rest.is_empty() => Self::ExcessMax,
+            HEAD | LIMITS | RULES | EXCESS_MAX | MEMBER_WAIT | FIRST_GROUP_SEQ => {
+                return Err("the key is too long");
+            }
             PAYLOAD_PART => {
                 let (id, ordinal) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::PayloadPart(
@@ -317,6 +340,8 @@ impl RecordKey {
                 [ACCESS_MERGED, key @ ..] => AccessRecord::Merged(Arc::from(&*name(key)?)),
                 _ => return Err("the key of an access record is malformed"),
             }),
+            SESSION_OVERFLOW => Self::Overflow(QueueOwner::Session(name(rest)?)),
+            GROUP_OVERFLOW => Self::Overflow(QueueOwner::Group(group(rest)?)),
             HELD => Self::Held(group(rest)?),
             GROUP_EPOCH => Self::GroupEpoch(group(rest)?),
             CLAIM => Self::Claim(name(rest)?),

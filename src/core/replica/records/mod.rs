@@ -16,7 +16,8 @@ pub use stored::{ReadError, StoredRecords};
 
 pub(super) use codec::{
     Reference, damaged, decode, decode_inline, decode_part, decode_versioned,
-    decode_with_reference, encode, encode_part, encode_referring, encode_versioned,
+    decode_with_reference, encode, encode_part, encode_referring, encode_versioned, split_prefix,
+    with_prefix,
 };
 pub(super) use dirty::DirtyRecords;
 pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, RecordKey};

@@ -8,6 +8,7 @@ use super::checkpoint::Checkpoint;
 use super::consumer::{is_internal, name_of};
 use super::keep_expired::reservation;
 use super::layout::Layout;
+use super::lifetime::Lifetime;
 use super::session::Session;
 use super::table::{SessionTable, Stored};
 use crate::mqtt::GroupId;
@@ -44,6 +45,10 @@ impl Sessions {
 
     pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
         self.table.get_mut(client)
+    }
+
+    pub(crate) fn lifetime(&self, client: &str) -> Option<Lifetime> {
+        self.table.stored(client).map(|stored| stored.lifetime)
     }
 
     /// The number of connections of each node incarnation that has any.
@@ -156,6 +161,7 @@ impl Sessions {
         own.map_or(bounds, |bytes_max| Bounds {
             bytes_max: *bytes_max,
             may_discard: true,
+            overflow: None,
             ..bounds
         })
     }

@@ -18,6 +18,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use super::layout::Layout;
+use super::lifetime::Lifetime;
 use super::session::Session;
 use super::slots::Slots;
 use crate::replica::ids::ConnectionRef;
@@ -44,6 +45,15 @@ pub(crate) struct Stored {
     pub session: Session,
     pub layout: Layout,
     pub stamp: Stamp,
+    pub lifetime: Lifetime,
+}
+
+impl Stored {
+    /// The value of the session's own record; `None` if it has none.
+    pub(crate) fn encode(&self) -> Option<Vec<u8>> {
+        let value = self.layout.encode(&self.session, self.stamp)?;
+        Some(self.lifetime.prepend_to(value))
+    }
 }
 
 /// Where a scan of the sessions continues.
@@ -153,6 +163,7 @@ impl SessionTable {
                         session,
                         layout,
                         stamp,
+                        lifetime: Lifetime::default(),
                     };
                 }
             }
@@ -164,6 +175,7 @@ impl SessionTable {
                     session,
                     layout,
                     stamp,
+                    lifetime: Lifetime::default(),
                 }));
                 self.len += 1;
             }

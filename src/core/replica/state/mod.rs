@@ -4,6 +4,8 @@
 mod channels;
 mod digest;
 mod disk;
+mod identity;
+mod overflow;
 pub(super) mod presence;
 mod queues;
 pub(super) mod received;
@@ -43,10 +45,11 @@ use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
 use crate::replica::payloads::{DiskReader, PayloadStore};
 use crate::replica::presence::PresenceLog;
-use crate::replica::queues::{Group, Groups, NewEntries, Queue, Queues, Waits};
+use crate::replica::queues::{Group, Groups, NewEntries, Overflows, Queue, Queues, Waits};
 use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
+use crate::replica::rules::Rules;
 use crate::replica::sessions::{
     Checkpoint, ConsumerCommand, ConsumerState, Declaration, Session, SessionFormat, Sessions,
     client_id, keep_expired_change, live_client_id, name_of,
@@ -60,10 +63,12 @@ pub use crate::replica::records::{Record, RecordError};
 pub struct State {
     pub(super) shard: ShardId,
     pub(super) head: Head,
+    pub(super) rules: Rules,
     pub(super) sessions: Sessions,
     pub(super) groups: Groups,
     pub(super) waits: Waits,
     pub(super) queues: Queues,
+    pub(super) overflows: Overflows,
     pub(crate) channels: ChannelTable,
     pub(super) access: AccessTable,
     pub(super) retained: RetainedStore,
@@ -137,10 +142,12 @@ impl State {
         Self {
             shard,
             head: Head::default(),
+            rules: Rules::default(),
             sessions: Sessions::default(),
             groups: Groups::default(),
             waits: Waits::default(),
             queues: Queues::default(),
+            overflows: Overflows::default(),
             channels: ChannelTable::default(),
             access: AccessTable::default(),
             retained: RetainedStore::default(),
@@ -326,6 +333,12 @@ impl State {
     #[doc(hidden)]
     pub fn member_wait_s(&self) -> Option<u32> {
         self.waits.seconds
+    }
+
+    /// The cluster version and the grace period of the last `Extension::Configure`, or 0.
+    #[doc(hidden)]
+    pub fn configured(&self) -> (u16, u32) {
+        (self.rules.version, self.rules.grace_s)
     }
 
     /// The rest of the last `apply`'s output.

@@ -16,31 +16,32 @@ use crate::replica::sessions::Session;
 
 impl State {
     pub(crate) fn queue_of(&self, owner: &QueueOwner) -> Option<&Queue> {
-        match owner {
-            QueueOwner::Session(client) => self.sessions.get(client).map(|session| &session.queue),
-            QueueOwner::Group(group) => self.groups.get(group).map(|group| &group.queue),
-        }
+        self.queue_and_head(owner).map(|(queue, _)| queue)
     }
 
     /// How many more messages a session's queue accepts. `None` if there is no such queue, or if it
-    /// discards its oldest entry when full.
+    /// discards its oldest entry when full, or is in its grace period.
     pub fn free_capacity(&self, client: &str) -> Option<usize> {
-        self.sessions
-            .get(client)
-            .and_then(|session| session.queue.free_capacity(&session.queue_head))
+        self.free_entries(&QueueOwner::Session(client.into()), 0)
     }
 
     /// Like `free_capacity`, for a shared subscription.
     pub fn group_free_capacity(&self, group: &GroupId) -> Option<usize> {
-        let kept = self.groups.get(group)?;
-        let limit = kept
-            .queue_head
+        self.free_entries(
+            &QueueOwner::Group(group.clone()),
+            self.groups.held(group).entries,
+        )
+    }
+
+    fn free_entries(&self, owner: &QueueOwner, held: u32) -> Option<usize> {
+        let (queue, head) = self
+            .queue_and_head(owner)
+            .filter(|_| !self.may_exceed_limit(owner))?;
+        let limit = head
             .limit
-            .saturating_add(self.groups.held(group).entries);
-        kept.queue.free_capacity(&QueueHead {
-            limit,
-            ..kept.queue_head
-        })
+            .saturating_add(held)
+            .saturating_add(self.exempt_entries(owner));
+        queue.free_capacity(&QueueHead { limit, ..*head })
     }
 
     /// The part of a shared queue that does not count towards its limits.
@@ -91,26 +92,27 @@ impl State {
     /// Whether a session's queue would reject the message.
     pub fn would_reject(&self, client: &str, message: &Message) -> bool {
         let session = self.sessions.get(client).filter(|_| self.queues.rejects());
-        let bounds = self.sessions.bounds_for(client, self.queues.bounds());
+        let bounds = self
+            .sessions
+            .bounds_for(client, self.with_overflow(self.queues.bounds(), false));
         let discards = |session: &Session| bounds.may_discard && session.queue_head.discard_oldest;
         session.is_some_and(|session| {
-            !discards(session)
-                && session
-                    .queue
-                    .is_full_for(&session.queue_head, message, bounds)
+            let owner = QueueOwner::Session(session.client.clone());
+            !discards(session) && self.is_full_for(&owner, message.size_bytes(), bounds)
         })
     }
 
     /// Like `would_reject`, for a shared subscription.
     pub fn group_would_reject(&self, group: &GroupId, message: &Message) -> bool {
-        let kept = self.groups.get(group).filter(|_| self.queues.rejects());
-        kept.is_some_and(|kept| {
-            kept.queue.is_full_for(
-                &kept.queue_head,
-                message,
-                self.groups.bounds_for(group, self.queues.bounds()),
+        let bounds = self
+            .groups
+            .bounds_for(group, self.with_overflow(self.queues.bounds(), false));
+        self.queues.rejects()
+            && self.is_full_for(
+                &QueueOwner::Group(group.clone()),
+                message.size_bytes(),
+                bounds,
             )
-        })
     }
 
     /// Whether a session's queue still has this entry.

@@ -22,7 +22,7 @@ use crate::replica::records::{
     encode_referring, encode_versioned,
 };
 use crate::replica::sessions::{
-    Layout, Session, SessionFormat, Stored, SubscriptionRecord, decode_session,
+    Layout, Lifetime, Session, SessionFormat, Stored, SubscriptionRecord, decode_session,
 };
 use crate::signal::Lifecycle;
 
@@ -48,6 +48,10 @@ impl State {
             .queues
             .limits
             .map(|limits| (RecordKey::Limits.encode(), encode(&limits)));
+        let rules = self
+            .rules
+            .stored()
+            .map(|rules| (RecordKey::Rules.encode(), encode(rules)));
         let retained = self.retained.tree.iter().map(|message| {
             let key = RecordKey::Retained(message.topic.clone());
             (
@@ -66,8 +70,10 @@ impl State {
             head.chain(payloads)
                 .chain(skews)
                 .chain(limits)
+                .chain(rules)
                 .chain(self.session_records())
                 .chain(self.group_records())
+                .chain(self.overflows.records())
                 .chain(retained)
                 .chain(claims)
                 .chain(outbox)
@@ -79,8 +85,13 @@ impl State {
     fn session_records(&self) -> impl Iterator<Item = Record> + '_ {
         let sorted = self.sessions.table.in_order();
         let sessions = || sorted.clone().into_iter();
-        let of_sessions =
-            sessions().map(|s| (RecordKey::Session(s.client.clone()).encode(), encode(s)));
+        let of_sessions = sessions().map(|s| {
+            let lifetime = self.sessions.lifetime(&s.client).unwrap_or_default();
+            (
+                RecordKey::Session(s.client.clone()).encode(),
+                lifetime.prepend_to(encode(s)),
+            )
+        });
         let queue_heads = sessions().map(|s| {
             (
                 RecordKey::QueueHead(s.client.clone()).encode(),
@@ -217,12 +228,17 @@ impl State {
             }
             RecordKey::Access(record) => self.access.load(&record, key, value)?,
             RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
+            RecordKey::Rules => self.rules = decode(key, value)?,
+            RecordKey::ExcessMax => self.overflows.max = Some(decode(key, value)?),
+            RecordKey::Overflow(owner) => self.overflows.load(owner, decode(key, value)?),
             RecordKey::Session(client) => {
+                let (lifetime, value) = Lifetime::split(key, value)?;
                 let (session, layout, stamp) = decode_session(key, value)?;
                 if session.client != client {
                     return Err(damaged(key, "its client id does not match the key"));
                 }
                 self.sessions.load(session, layout, stamp);
+                self.stored_owner(key, &client)?.lifetime = lifetime;
             }
             RecordKey::QueueHead(client) => {
                 let head = decode::<QueueHead>(key, value)?;
@@ -466,11 +482,12 @@ impl State {
             RecordKey::Channel(record) => self.channels.changed_value(record),
             RecordKey::Access(record) => self.access.value(record),
             RecordKey::Limits => self.queues.limits.as_ref().map(encode),
-            RecordKey::Session(client) => self
-                .sessions
-                .table
-                .stored(client)
-                .and_then(|stored| stored.layout.encode(&stored.session, stored.stamp)),
+            RecordKey::Rules => self.rules.stored().map(encode),
+            RecordKey::ExcessMax => self.overflows.max.as_ref().map(encode),
+            RecordKey::Overflow(owner) => self.overflows.get(owner).as_ref().map(encode),
+            RecordKey::Session(client) => {
+                self.sessions.table.stored(client).and_then(Stored::encode)
+            }
             RecordKey::QueueHead(client) => Some(encode(
                 &self
                     .session_with(client, |layout| layout.has_head_record)?

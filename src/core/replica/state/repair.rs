@@ -21,6 +21,7 @@ use crate::replica::records::{
     ChannelRecord, PayloadId, Position, QueueOwner, ReadError, RecordKey, decode, decode_part,
     decode_with_reference, encode, encode_part, encode_referring,
 };
+use crate::replica::sessions::is_internal;
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce};
 
 /// A damaged payload is asked for through at most this many of the queue entries that share it.
@@ -259,10 +260,15 @@ impl State {
         let discard = |(owner, seqs): (QueueOwner, Vec<u64>)| {
             let messages = seqs.len() as u64;
             let epoch = self.epoch_of(&owner);
-            (
-                Extension::DiscardDamaged { owner, epoch, seqs }.into(),
-                messages,
-            )
+            let is_consumer = matches!(&owner, QueueOwner::Session(client) if is_internal(client));
+            // A connector's queue is identified by its epoch in all its commands.
+            let identity = self.identity(owner.clone().into()).filter(|_| !is_consumer);
+            let discard = Extension::DiscardDamaged { owner, epoch, seqs };
+            let command = match identity {
+                Some(identity) => identity.guard(discard, self.rules.version),
+                None => discard.into(),
+            };
+            (command, messages)
         };
         self.dependants(keys).into_iter().map(discard).collect()
     }

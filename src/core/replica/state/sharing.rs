@@ -151,6 +151,9 @@ impl State {
                 | RecordKey::Entry(..)
                 | RecordKey::PayloadPart(..)
                 | RecordKey::ClockSkew(_)
+                | RecordKey::Rules
+                | RecordKey::ExcessMax
+                | RecordKey::Overflow(_)
                 | RecordKey::Limits
                 | RecordKey::Channel(_)
                 | RecordKey::Access(_)

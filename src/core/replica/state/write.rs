@@ -167,20 +167,13 @@ impl State {
     fn update_layouts(&mut self, dirty: &DirtyRecords, changes: &mut Vec<RecordChange>) {
         let mut moved = Vec::new();
         for client in dirty.sessions() {
-            let Some(Stored {
-                session,
-                layout,
-                stamp,
-            }) = self.sessions.table.stored_mut(client)
-            else {
+            let Some(stored) = self.sessions.table.stored_mut(client) else {
                 continue;
             };
-            let before = std::mem::replace(layout, Layout::of(session, self.session_format));
-            changes.push((
-                RecordKey::Session(client.clone()).encode(),
-                layout.encode(session, *stamp),
-            ));
-            layout.for_each_difference(before, session, |key| moved.push(key));
+            let layout = Layout::of(&stored.session, self.session_format);
+            let before = std::mem::replace(&mut stored.layout, layout);
+            changes.push((RecordKey::Session(client.clone()).encode(), stored.encode()));
+            layout.for_each_difference(before, &stored.session, |key| moved.push(key));
         }
         changes.extend(moved.iter().map(|key| (key.encode(), self.value(key))));
     }

@@ -1,0 +1,68 @@
+//! Gives sessions, connections and shared queues their identities, and applies the commands that
+//! carry one.
+
+use super::scope::Scope;
+use crate::mqtt::{GroupId, ReasonCode};
+use crate::replica::command::{Command, CommandOption};
+use crate::replica::event::Outcome;
+use crate::replica::queues::QueueHead;
+use crate::replica::since;
+use crate::replica::state::State;
+
+/// An event in the `Lifetime` of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SessionChange {
+    Created,
+    Resumed,
+    Disconnected,
+}
+
+impl State {
+    pub(super) fn apply_with(
+        &mut self,
+        scope: &mut Scope,
+        options: &[CommandOption],
+        command: &Command,
+    ) -> Outcome {
+        if command.wrapped().is_some() {
+            return Outcome::Refused(ReasonCode::UnspecifiedError);
+        }
+        let mut is_identified = false;
+        for option in options {
+            match option {
+                CommandOption::OnlyFor(identity) if self.is_replaced(identity) => {
+                    return Outcome::Stale;
+                }
+                CommandOption::OnlyFor(_) => is_identified = true,
+            }
+        }
+        scope.is_identified = is_identified;
+        let outcome = self.apply_command(scope, command);
+        scope.is_identified = false;
+        outcome
+    }
+
+    /// The caller marks the session's record.
+    pub(super) fn update_lifetime(&mut self, scope: &Scope, client: &str, change: SessionChange) {
+        if self.rules.has(since::IDENTITIES)
+            && let Some(stored) = self.sessions.table.stored_mut(client)
+        {
+            if change == SessionChange::Created {
+                stored.lifetime.created = scope.index;
+            }
+            if change != SessionChange::Disconnected {
+                stored.lifetime.connected = scope.index;
+            }
+            stored.lifetime.changed_ms = scope.now_ms;
+        }
+    }
+
+    /// Creates the queue of a shared subscription, unless it has one.
+    pub(super) fn ensure_group(&mut self, scope: &Scope, id: &GroupId, head: &QueueHead) {
+        if self.groups.create_if_missing(id, head, &mut self.dirty)
+            && self.rules.has(since::IDENTITIES)
+        {
+            self.groups.ensure_epoch(id, scope.index, &mut self.dirty);
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The rules by which a shard applies its commands.
+//!
+//! A released command must have the same effect on nodes of every release. So a shard changes that
+//! effect only after `Extension::Configure`, which all replicas apply at the same place in the log.
+
+use serde::{Deserialize, Serialize};
+
+/// The content of the last `Extension::Configure`, or all 0. The order of the fields is part of the
+/// data format.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rules {
+    /// A cluster version. It never decreases.
+    pub version: u16,
+    pub grace_s: u32,
+}
+
+impl Rules {
+    /// Whether a feature of `since` from version 9 on applies.
+    pub(crate) fn has(self, since: u16) -> bool {
+        self.version >= since
+    }
+
+    /// The value of the record, which older releases must not find.
+    pub(crate) fn stored(&self) -> Option<&Self> {
+        (self.version > 0).then_some(self)
+    }
+}

@@ -1,0 +1,181 @@
+//! Decides when a queue may exceed its limit in messages, and when its excess must give way.
+
+use super::State;
+use crate::replica::command::{Command, Extension};
+use crate::replica::queues::{Arrival, Bounds, Held, Overflow, Queue, QueueHead};
+use crate::replica::records::QueueOwner;
+use crate::replica::since;
+
+/// A subscriber that has acknowledged nothing for this long gets no more room for bursts. It
+/// outlasts a failover, in which no acknowledgement is applied. Changing it needs a new cluster
+/// version.
+const BURST_IDLE_MAX_MS: u64 = 10_000;
+
+impl State {
+    pub(crate) fn queue_and_head(&self, owner: &QueueOwner) -> Option<(&Queue, &QueueHead)> {
+        match owner {
+            QueueOwner::Session(client) => self
+                .sessions
+                .get(client)
+                .map(|it| (&it.queue, &it.queue_head)),
+            QueueOwner::Group(group) => {
+                self.groups.get(group).map(|it| (&it.queue, &it.queue_head))
+            }
+        }
+    }
+
+    /// The bounds for a routed message.
+    pub(crate) fn with_overflow(&self, bounds: Bounds, is_burst: bool) -> Bounds {
+        let arrival = if is_burst {
+            Arrival::Burst
+        } else {
+            Arrival::Published
+        };
+        Bounds {
+            overflow: self.rules.has(since::QUEUE_EXCESS).then_some(arrival),
+            ..bounds
+        }
+    }
+
+    /// The bounds for a message of `bytes`, and the state of the queue if it takes that message.
+    pub(crate) fn plan_overflow(
+        &self,
+        owner: &QueueOwner,
+        bytes: usize,
+        mut bounds: Bounds,
+    ) -> Option<(Bounds, Overflow)> {
+        let arrival = bounds.overflow?;
+        let (queue, head) = self.queue_and_head(owner)?;
+        let mut overflow = self.overflows.get(owner).unwrap_or(Overflow {
+            active_ms: self.head.last_at_ms,
+            ..Overflow::default()
+        });
+        if overflow.excess.entries == 0 {
+            overflow.base_bytes = queue.bytes();
+        }
+        let wanted = overflow.excess.plus(Held {
+            entries: 1,
+            bytes: bytes as u64,
+        });
+        if !wanted.fits(self.overflows.share(overflow.excess)) {
+            return Some((bounds, overflow));
+        }
+        let (idle_ms, is_offline) = self.idle_ms(owner, &overflow);
+        bounds.extra_entries = bounds
+            .extra_entries
+            .saturating_add(overflow.exempt as usize);
+        if arrival == Arrival::Burst && !is_offline && idle_ms < BURST_IDLE_MAX_MS {
+            overflow.exempt = overflow.exempt.saturating_add(1);
+            bounds.extra_entries = usize::MAX;
+        } else if idle_ms < self.grace_ms() && queue.is_full(head, bounds) {
+            overflow.is_catching_up = true;
+            bounds.extra_entries = usize::MAX;
+        }
+        Some((bounds, overflow))
+    }
+
+    fn grace_ms(&self) -> u64 {
+        u64::from(self.rules.grace_s) * 1000
+    }
+
+    /// The time since the subscriber was last active, and whether it is known to be offline. The
+    /// members of a shared subscription belong to other shards, so only their acknowledgements
+    /// count.
+    fn idle_ms(&self, owner: &QueueOwner, overflow: &Overflow) -> (u64, bool) {
+        let stored = match owner {
+            QueueOwner::Session(client) => self.sessions.table.stored(client),
+            QueueOwner::Group(_) => None,
+        };
+        let is_offline = stored.is_some_and(|it| it.session.connection.is_none());
+        let changed_ms = stored.map_or(0, |it| it.lifetime.changed_ms);
+        let active_ms = if is_offline {
+            changed_ms
+        } else {
+            changed_ms.max(overflow.active_ms)
+        };
+        (self.head.last_at_ms.saturating_sub(active_ms), is_offline)
+    }
+
+    /// Whether a queue has no room for a published message of `bytes`.
+    pub(super) fn is_full_for(&self, owner: &QueueOwner, bytes: usize, bounds: Bounds) -> bool {
+        let plan = self.plan_overflow(owner, bytes, bounds);
+        let bounds = plan.map_or(bounds, |(bounds, _)| bounds);
+        self.queue_and_head(owner)
+            .is_some_and(|(queue, head)| queue.is_full_for(head, bytes, bounds))
+    }
+
+    /// Whether a queue takes a published message beyond its limit in messages.
+    #[doc(hidden)]
+    pub fn may_exceed_limit(&self, owner: &QueueOwner) -> bool {
+        let mut bounds = self.with_overflow(Bounds::NONE, false);
+        if let QueueOwner::Session(client) = owner {
+            bounds = self.sessions.bounds_for(client, bounds);
+        }
+        self.plan_overflow(owner, 0, bounds)
+            .is_some_and(|(_, overflow)| {
+                let has_room =
+                    overflow.excess.entries < self.overflows.share(overflow.excess).entries;
+                has_room && self.idle_ms(owner, &overflow).0 < self.grace_ms()
+            })
+    }
+
+    /// The number of a queue's entries that do not count towards its limit, because of a burst.
+    #[doc(hidden)]
+    pub fn exempt_entries(&self, owner: &QueueOwner) -> u32 {
+        self.overflows.get(owner).map_or(0, |it| it.exempt)
+    }
+
+    /// The excess of a queue that is using the grace period, and the most that it may have.
+    #[doc(hidden)]
+    pub fn catching_up(&self, owner: &QueueOwner) -> Option<(Held, Held)> {
+        let overflow = self.overflows.get(owner).filter(|it| it.is_catching_up)?;
+        Some((overflow.excess, self.overflows.share(overflow.excess)))
+    }
+
+    /// What the shard's queues hold beyond their limits in messages.
+    #[doc(hidden)]
+    pub fn excess(&self) -> Held {
+        self.overflows.total()
+    }
+
+    /// The command that lets the excess grow until it equals the `free` space. `None` if the stored
+    /// maximum is within a quarter of that.
+    #[doc(hidden)]
+    pub fn excess_max_command(&self, free: Held) -> Option<Command> {
+        let wanted = free.plus(self.excess()).half();
+        let is_near = |max: Held| {
+            let difference = wanted.minus(max).plus(max.minus(wanted));
+            difference.fits(wanted.half().half())
+        };
+        (!self.overflows.max.is_some_and(is_near)).then(|| Extension::SetExcessMax(wanted).into())
+    }
+
+    /// The command that makes room for other messages, if the excess has more than twice the free
+    /// bytes. Abandoned queues give way first, and then the largest. With `reject`, a queue keeps
+    /// all that it has accepted.
+    #[doc(hidden)]
+    pub fn drop_excess_command(&self, free_bytes: u64) -> Option<Command> {
+        if self.excess().bytes / 2 <= free_bytes || self.queues.rejects() {
+            return None;
+        }
+        let (owner, _) = self
+            .overflows
+            .iter()
+            .filter(|(owner, overflow)| {
+                let may_drop =
+                    |queue: &Queue| queue.may_discard(queue.entries.len().saturating_sub(1));
+                overflow.excess.entries > 0 && self.queue_of(owner).is_some_and(may_drop)
+            })
+            .max_by_key(|(owner, overflow)| {
+                let is_abandoned = self.idle_ms(owner, overflow).0 >= self.grace_ms();
+                (is_abandoned, overflow.excess.bytes)
+            })?;
+        let drop = Extension::DropExcess {
+            owner: owner.clone(),
+        };
+        Some(
+            self.identity(owner.clone().into())?
+                .guard(drop, self.rules.version),
+        )
+    }
+}
