@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use futures_util::future::try_join_all;
-use troupemq_core::replica::{Extension, State, since};
+use troupemq_core::replica::{Extension, Identity, State, Subject, since};
 use troupemq_core::signal::ConnectionFacts;
 
 use super::Admin;
@@ -22,6 +22,7 @@ pub(crate) struct AbandonedSearch<'a> {
 }
 
 struct Offline {
+    connection: Identity,
     facts: Arc<ConnectionFacts>,
     since: Option<Timestamp>,
     messages: usize,
@@ -50,7 +51,9 @@ impl Admin {
                     .is_none()
                     .then(|| disconnected_at(state, session))?;
                 let is_old = since.unwrap_or(Timestamp(session.facts.connected_at_ms)) <= latest;
+                let connection = state.identity(Subject::Connection(session.client.clone()))?;
                 is_old.then(|| Offline {
+                    connection,
                     facts: Arc::clone(&session.facts),
                     since,
                     messages: session.queue.entries.len(),
@@ -88,6 +91,7 @@ impl Admin {
                     facts,
                     since,
                     messages,
+                    ..
                 },
             ) in found
             {
@@ -126,7 +130,9 @@ impl Admin {
             client: client.clone(),
             connected_at_ms: session.facts.connected_at_ms,
         };
-        self.cluster.submit(shard, remove.into()).await?;
+        self.cluster
+            .submit(shard, self.guard(&session.connection, remove))
+            .await?;
         self.read(shard, |state| state.session(client).is_none())
     }
 }

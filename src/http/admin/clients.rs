@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_config::settings::Network;
 use troupemq_core::replica::session::Session;
-use troupemq_core::replica::{Command, ConnectionRef, NodeId, State};
+use troupemq_core::replica::{Command, ConnectionRef, Identity, NodeId, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{ReasonCode, codec, topic_filter};
 use troupemq_server::actor::mailbox::transport::{CertificateDetails, ProxyDetails, TlsDetails};
@@ -499,16 +499,18 @@ impl Admin {
 
     pub(super) async fn kick(&self, client: ByteString, will: bool) -> Result<(), ApiError> {
         let shard = self.node.shard_of(&client);
-        self.cluster
-            .submit(
-                shard,
-                Command::Kick {
-                    client,
-                    reason_code: ReasonCode::AdministrativeAction as u8,
-                    will,
-                },
-            )
-            .await?;
+        if let Some(connection) =
+            self.read(shard, |state| state.connection_identity(&client, |_| true))?
+        {
+            let kick = Command::Kick {
+                client,
+                reason_code: ReasonCode::AdministrativeAction as u8,
+                will,
+            };
+            self.cluster
+                .submit(shard, self.guard(&connection, kick))
+                .await?;
+        }
         Ok(())
     }
 
@@ -519,8 +521,22 @@ impl Admin {
             reason_code: ReasonCode::AdministrativeAction as u8,
             will,
         };
+        let command = self.guard(&self.session_identity(id)?, command);
         self.cluster.submit(self.node.shard_of(id), command).await?;
         Ok(())
+    }
+
+    /// The session that the local replica has for a client id.
+    pub(super) fn session_identity(&self, id: &str) -> Result<Identity, ApiError> {
+        self.read(self.node.shard_of(id), |state| {
+            state.identity(Subject::Session(id.into()))
+        })?
+        .ok_or_else(|| ApiError::not_found(id))
+    }
+
+    /// See `Identity::guard`.
+    pub(super) fn guard(&self, identity: &Identity, command: impl Into<Command>) -> Command {
+        identity.guard(command, self.cluster.cluster_version())
     }
 }
 

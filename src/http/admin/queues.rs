@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use troupemq_core::replica::command::QueueStep;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
 use troupemq_core::replica::{
-    self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, since,
+    self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, Subject, since,
 };
 use troupemq_mqtt::{GroupId, Message, QoS};
 use troupemq_server::actor::worker::inspection;
@@ -39,6 +39,13 @@ impl QueueOwner {
             Self::Group(id) => state
                 .group(id)
                 .map(|group| (&group.queue, &group.queue_head)),
+        }
+    }
+
+    fn subject(&self) -> Subject {
+        match self {
+            Self::Client(id) => Subject::Session(id.clone()),
+            Self::Group(id) => Subject::Group(id.clone()),
         }
     }
 
@@ -170,22 +177,26 @@ impl Admin {
         {
             return Err(ApiError::not_active());
         }
-        let end = self.read(shard, |state| {
-            owner.queue(state).map_or(0, |(_, head)| head.next_seq)
+        let stored = self.read(shard, |state| {
+            Some((
+                state.identity(owner.subject())?,
+                owner.queue(state)?.1.next_seq,
+            ))
         })?;
         let mut after = 0;
         let mut removed = 0;
-        loop {
+        while let Some((identity, end)) = &stored {
             let read = |state: &State| {
-                owner
+                let (queue, _) = owner
                     .queue(state)
-                    .map(|(queue, _)| queue.discardable(after, PURGE_BATCH))
+                    .filter(|_| !state.is_replaced(identity))?;
+                Some(queue.discardable(after, PURGE_BATCH))
             };
             let mut seqs = self.read(shard, read)?.unwrap_or_default();
-            seqs.retain(|seq| *seq < end);
+            seqs.retain(|seq| seq < end);
             let Some(last) = seqs.last() else { break };
             after = *last;
-            removed += seqs.len();
+            let count = seqs.len();
             let command = match owner {
                 QueueOwner::Client(client) => Command::Discard {
                     client: client.clone(),
@@ -206,7 +217,14 @@ impl Admin {
                         .collect(),
                 },
             };
-            self.cluster.submit(shard, command).await?;
+            if self
+                .cluster
+                .submit(shard, self.guard(identity, command))
+                .await?
+                != replica::Outcome::Stale
+            {
+                removed += count;
+            }
         }
         if let Some(connection) = connection {
             removed += self

@@ -75,6 +75,7 @@ impl Admin {
             .ok_or_else(|| ApiError::invalid("The field 'qos' is invalid: allowed are 0 to 2"))?
             .min(limits.max_qos);
         let (connection, user) = self.session_to_change(id).await?;
+        let session = self.session_identity(id)?;
         if let Some(mount_point) = self
             .mount_point(id)
             .filter(|it| it.strip_filter(&filter).is_none())
@@ -131,7 +132,7 @@ impl Admin {
         };
         match self
             .cluster
-            .submit_everywhere(self.node.shard_of(id), command)
+            .submit_everywhere(self.node.shard_of(id), self.guard(&session, command))
             .await?
         {
             Outcome::Subscribed(_) => Ok(view),
@@ -184,6 +185,7 @@ impl Admin {
         let parsed = SubscriptionFilter::parse(&filter.into())
             .map_err(|_| ApiError::invalid_query("topicFilter", "it is not a topic filter"))?;
         self.session_to_change(id).await?;
+        let session = self.session_identity(id)?;
         let command = Command::Unsubscribe {
             client: id.into(),
             connection: ConnectionRef::OPERATOR,
@@ -191,7 +193,7 @@ impl Admin {
         };
         match self
             .cluster
-            .submit_everywhere(self.node.shard_of(id), command)
+            .submit_everywhere(self.node.shard_of(id), self.guard(&session, command))
             .await?
         {
             Outcome::Unsubscribed(existed) if existed == [true] => Ok(()),

@@ -213,9 +213,14 @@ impl<S: Source> Restorer<'_, S> {
                 reason_code: ReasonCode::AdministrativeAction as u8,
                 will: false,
             };
-            self.job
-                .submit(self.job.node.shard_of(client), &kick, false)
-                .await?;
+            if let Some(connection) =
+                self.read(client, |state| state.connection_identity(client, |_| true))?
+            {
+                let kick = connection.guard(kick, self.job.cluster.cluster_version());
+                self.job
+                    .submit(self.job.node.shard_of(client), &kick, false)
+                    .await?;
+            }
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use troupemq_core::replica::session::Session;
-use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State, since};
+use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State, Subject, since};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_server::actor::context::withdrawn;
 use troupemq_session::kubemq;
@@ -128,9 +128,13 @@ impl Admin {
         let client = &facts.client_id;
         let shard = self.node.shard_of(client);
         let will = self.read(shard, |state| {
-            Some(Arc::clone(&state.session(client)?.will.as_ref()?.message))
+            let session = state.session(client).filter(|it| *it.facts == *facts)?;
+            let will = Arc::clone(&session.will.as_ref()?.message);
+            Some((will, state.identity(Subject::Connection(client.clone()))?))
         })?;
-        let Some(will) = will else { return Ok(()) };
+        let Some((will, connection)) = will else {
+            return Ok(());
+        };
         let is_allowed = self
             .node
             .allows_delayed_will(facts, facts.mount_point(), &will, deleted);
@@ -139,7 +143,9 @@ impl Admin {
                 client: client.clone(),
                 connected_at_ms: facts.connected_at_ms,
             };
-            self.cluster.submit(shard, cancel.into()).await?;
+            self.cluster
+                .submit(shard, self.guard(&connection, cancel))
+                .await?;
         }
         Ok(())
     }
@@ -164,26 +170,27 @@ impl Admin {
         else {
             return Ok(());
         };
-        let filters = self.read(shard, |state| {
+        let forbidden = self.read(shard, |state| {
             let session = state
                 .session(&client)
                 .filter(|it| it.connection.is_none() && it.facts.username == facts.username);
             // Only its client can change the subscriptions of a session with KubeMQ's grammar.
             let session = session.filter(|it| !it.subscriptions.keys().any(kubemq::is_marker));
-            session
-                .map(|session| withdrawn::forbidden(session, &principal))
-                .unwrap_or_default()
+            let filters = withdrawn::forbidden(session?, &principal);
+            Some((filters, state.identity(Subject::Session(client.clone()))?))
         })?;
-        if filters.is_empty() {
+        let Some((filters, session)) = forbidden.filter(|(filters, _)| !filters.is_empty()) else {
             return Ok(());
-        }
+        };
         let command = Command::Unsubscribe {
             client,
             connection: ConnectionRef::OPERATOR,
             filters: filters.clone(),
         };
         if matches!(
-            self.cluster.submit_everywhere(shard, command).await?,
+            self.cluster
+                .submit_everywhere(shard, self.guard(&session, command))
+                .await?,
             Outcome::Unsubscribed(_)
         ) {
             withdrawn::report(&self.node, &facts, &filters);

@@ -58,9 +58,14 @@ impl Channels {
     pub async fn delete(&self, pattern: Pattern, channel: &str) -> Result<()> {
         let key = name::key(pattern, channel)?;
         self.submit_traffic(pattern);
-        self.submit(self.shard_of(&key)?, ChannelCommand::Delete { key }, None)
-            .await
-            .map(drop)
+        let identity = self.identity(&key).await?.ok_or(ChannelError::NotFound)?;
+        self.submit_for(
+            self.shard_of(&key)?,
+            &identity,
+            ChannelCommand::Delete { key },
+        )
+        .await
+        .map(drop)
     }
 
     pub async fn info(&self, pattern: Pattern, channel: &str) -> Result<ChannelInfo> {

@@ -8,7 +8,9 @@ use troupemq_cluster::{ChannelWatch, Cluster, PublishSequence};
 use troupemq_core::replica::channel::{
     ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, HolderId, MessageRead,
 };
-use troupemq_core::replica::{Outcome, ReadError, ShardId, State, since};
+use troupemq_core::replica::{
+    Command, Identity, Outcome, ReadError, ShardId, State, Subject, since,
+};
 
 use super::{ChannelError, Channels, Result};
 
@@ -53,9 +55,36 @@ impl Channels {
         command: ChannelCommand,
         sequence: Option<&Arc<PublishSequence>>,
     ) -> impl Future<Output = Result<ChannelOutcome>> + Send + use<> {
+        self.submit_command(shard, command.into(), sequence)
+    }
+
+    /// The channel that has this name now.
+    pub(in crate::patterns) async fn identity(&self, key: &ChannelKey) -> Result<Option<Identity>> {
+        let shard = self.shard_of(key)?;
+        self.sync(shard).await?;
+        self.read(shard, |state| state.identity(Subject::Channel(key.clone())))
+    }
+
+    /// Like `submit`, for a command that must not change a later channel of the same name.
+    pub(in crate::patterns) async fn submit_for(
+        &self,
+        shard: ShardId,
+        channel: &Identity,
+        command: ChannelCommand,
+    ) -> Result<ChannelOutcome> {
+        let command = channel.guard(command, self.cluster()?.cluster_version());
+        self.submit_command(shard, command, None).await
+    }
+
+    fn submit_command(
+        &self,
+        shard: ShardId,
+        command: Command,
+        sequence: Option<&Arc<PublishSequence>>,
+    ) -> impl Future<Output = Result<ChannelOutcome>> + Send + use<> {
         let submitted = self
             .cluster()
-            .map(|cluster| cluster.submit_in_sequence(shard, command.into(), sequence));
+            .map(|cluster| cluster.submit_in_sequence(shard, command, sequence));
         let channels_max = self.limits().channels_max;
         async move {
             match submitted?.await? {
@@ -63,6 +92,7 @@ impl Channels {
                     Err(ChannelError::of_refusal(refusal, channels_max))
                 }
                 Outcome::Channel(outcome) => Ok(outcome),
+                Outcome::Stale => Err(ChannelError::NotFound),
                 // The upload of a large body was discarded.
                 _ => Err(ChannelError::Unavailable),
             }

@@ -164,18 +164,21 @@ impl Queues {
     pub async fn purge(&self, channel: &str) -> Result<u64> {
         let key = name::key(Pattern::Queues, channel)?;
         let shard = self.channels.shard_of(&key)?;
+        let Some(identity) = self.channels.identity(&key).await? else {
+            return Ok(0);
+        };
         let mut purged = 0;
         let mut next = Some(u64::MAX);
         while let Some(before) = next.take() {
             match self
                 .channels
-                .submit(
+                .submit_for(
                     shard,
+                    &identity,
                     ChannelCommand::Purge {
                         name: key.name.clone(),
                         before,
                     },
-                    None,
                 )
                 .await
             {

@@ -343,7 +343,12 @@ fn disconnect_receivers(
             reason_code: ReasonCode::ServerBusy.byte(),
             will: true,
         };
-        let _ = cluster.submit_nowait(*shard, kick);
+        let on_peer = cluster.read(*shard, |state| {
+            state.connection_identity(client, |it| it.node == peer)
+        });
+        if let Some(identity) = on_peer.flatten() {
+            let _ = cluster.submit_nowait(*shard, identity.guard(kick, cluster.cluster_version()));
+        }
     }
     clients.is_empty()
 }

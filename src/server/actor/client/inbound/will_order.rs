@@ -255,30 +255,25 @@ fn barrier(connection: ConnectionRef) -> Command {
 /// The client that an edge node was before it connected with another client id.
 struct FormerEdgeClient {
     client: ByteString,
-    /// The broker still takes it for connected, and has the edge node's NDEATH as its Will.
-    is_connected: bool,
+    /// Set if the broker still takes it for connected, and has the edge node's NDEATH as its Will.
+    connection: Option<crate::replica::Identity>,
 }
 
 impl FormerEdgeClient {
     /// Finds it in the birth's certificate, if the new connection has the NDEATH as its Will.
     fn of(node: &ServerContext, identity: &Identity, (birth, death): (&str, &str)) -> Option<Self> {
         let cluster = node.cluster().filter(|_| node.is_sparkplug_aware)?;
-        let is_edge_node = |client: &str| {
+        let edge_connection = |client: &ByteString| {
             let read = |state: &State| {
-                let session = state
-                    .session(client)
-                    .filter(|session| session.connection.is_some())?;
-                session
-                    .will
-                    .as_ref()
-                    .map(|will| will.message.topic == death)
+                let will = state.session(client)?.will.as_ref()?;
+                state.connection_identity(client, |_| will.message.topic == death)
             };
-            cluster.read(node.shard_of(client), read).flatten() == Some(true)
+            cluster.read(node.shard_of(client), read).flatten()
         };
         let client =
             sparkplug::last_publisher(node, birth).filter(|client| client != identity.client())?;
-        is_edge_node(identity.client()).then(|| Self {
-            is_connected: is_edge_node(&client),
+        edge_connection(identity.client()).map(|_| Self {
+            connection: edge_connection(&client),
             client,
         })
     }
@@ -294,10 +289,9 @@ impl FormerEdgeClient {
             will: true,
         };
         // Without a connection, the command only brings this node's list of Wills up to date.
-        let command = if self.is_connected {
-            kick
-        } else {
-            barrier(connection)
+        let command = match &self.connection {
+            Some(identity) => identity.guard(kick, cluster.cluster_version()),
+            None => barrier(connection),
         };
         if cluster
             .submit(node.shard_of(&self.client), command)
