@@ -10,6 +10,7 @@ pub mod disks;
 mod drain;
 mod growth;
 mod large;
+mod late_commands;
 mod member_wait;
 mod membership;
 pub mod node_loss;

@@ -1,7 +1,9 @@
 //! Backpressure, windows, and delivery between nodes.
 
 mod backpressure;
+mod bursts;
 mod forwarding;
+mod grace_period;
 mod groups;
 mod hung_members;
 mod in_flight;

@@ -76,6 +76,7 @@ impl DiskMonitor {
         let Some((space, state)) = last.sample else {
             return;
         };
+        self.node.disk.set_reserved_bytes(usable_reserve(&space));
         self.set_gauges(&space, state);
         // Peers ignore the disk of a node that is still catching up, and that node reports a lack
         // of space itself.
@@ -164,15 +165,17 @@ fn next_state(before: DiskState, space: &DiskSpace) -> DiskState {
     }
 }
 
+/// The part of the reserve that the last messages may take. Otherwise large ones would be refused
+/// for good while the node is just above it.
+fn usable_reserve(space: &DiskSpace) -> u64 {
+    space.reserve_bytes / 4
+}
+
 fn allowance(space: &DiskSpace, state: DiskState) -> Allowance {
-    // The last messages may take a quarter of the reserve. Otherwise large ones would be refused
-    // for good while the node is just above it.
     let stored_bytes = if state == DiskState::Full {
         0
     } else {
-        space
-            .available_bytes
-            .saturating_add(space.reserve_bytes / 4)
+        space.available_bytes.saturating_add(usable_reserve(space))
     };
     Allowance {
         stored_bytes,

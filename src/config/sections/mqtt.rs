@@ -70,6 +70,7 @@ const DISCARD_OLDEST: &[(&str, bool); 3] = &[
 pub(crate) const STRATEGY: &str = "queued-messages/strategy";
 pub(crate) const REJECT: &str = "reject";
 pub(crate) const BACKPRESSURE: &str = "queued-messages/backpressure";
+pub(crate) const GRACE_PERIOD: &str = "queued-messages/grace-period";
 pub(crate) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
 const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
 pub(crate) const MEMBER_WAIT: &str = "shared-subscriptions/member-wait";
@@ -335,6 +336,16 @@ fn messaging_rules() -> Vec<Rule> {
         // `Settings` lacks this value and the next, so nodes cannot compare them.
         .per_node()
         .prints_effective(|e, out| out.value(word(BACKPRESSURE_MODES, &e.resources.backpressure))),
+        Rule::number(
+            GRACE_PERIOD,
+            0..=604_800,
+            "How long a subscriber may be away while its stored queue is [limited in bytes only](queues.md#the-grace-period). \
+             With 0, `max-queue-size` always applies. The built-in configuration has 300.",
+        )
+        .default(0)
+        .unit("s")
+        .per_node()
+        .prints_effective(|e, out| out.value(e.resources.grace_period_s)),
         Rule::number(
             MAX_IN_FLIGHT,
             1..=U16_MAX,

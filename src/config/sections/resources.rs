@@ -3,7 +3,7 @@
 //! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
 use super::mqtt::{
-    BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, MAX_IN_FLIGHT, MEMBER_WAIT,
+    BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, GRACE_PERIOD, MAX_IN_FLIGHT, MEMBER_WAIT,
     MEMBER_WAIT_DEFAULT_S, REJECT, STRATEGY,
 };
 use crate::schema::{CustomSection, Rule, Section, View};
@@ -32,6 +32,8 @@ pub struct ResourceSettings {
     pub backpressure: Backpressure,
     #[doc(hidden)]
     pub max_in_flight: Option<u16>,
+    #[doc(hidden)]
+    pub grace_period_s: u32,
     /// From `<mqtt/shared-subscriptions>`.
     #[doc(hidden)]
     pub member_wait_s: u32,
@@ -44,6 +46,7 @@ impl ResourceSettings {
             reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
             backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
             max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
+            grace_period_s: mqtt.get(GRACE_PERIOD),
             member_wait_s: mqtt.get(MEMBER_WAIT),
             ..self
         }
@@ -61,6 +64,7 @@ impl Default for ResourceSettings {
             reject_when_full: false,
             backpressure: Backpressure::Auto,
             max_in_flight: None,
+            grace_period_s: 0,
             member_wait_s: MEMBER_WAIT_DEFAULT_S,
         }
     }

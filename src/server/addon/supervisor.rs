@@ -100,7 +100,7 @@ impl AddonRenderer {
                 kind,
                 ?receiver,
                 suppressed,
-                "a full queue is dropping messages"
+                "a full queue is dropping messages; raise max-queue-size, or set a longer grace-period for subscribers that return"
             );
         }
     }

@@ -44,7 +44,7 @@ impl RoutingOptions {
     }
 
     /// Separates the options from the receivers.
-    pub(crate) fn split(targets: &[Target]) -> (Self, &[Target]) {
+    pub fn split(targets: &[Target]) -> (Self, &[Target]) {
         targets
             .split_last()
             .and_then(|(last, receivers)| Some((Self::of(last)?, receivers)))

@@ -13,6 +13,7 @@ use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
+use crate::replica::session::Held;
 
 /// Reads pause when more items than this wait for one arbiter.
 pub(crate) const HUB_ITEMS_MAX: usize = 20_000;
@@ -101,12 +102,39 @@ impl ServerContext {
             cluster
                 .local_shards()
                 .iter()
-                .map(|shard| shard.stored_bytes())
+                // Excess gives way to other messages.
+                .map(|shard| shard.stored_bytes().saturating_sub(shard.excess_bytes()))
                 .sum::<u64>()
         };
         self.resources()
             .stored_max_bytes
             .is_some_and(|max| self.cluster().map_or(0, stored) + bytes as u64 > max)
+    }
+
+    /// What stored queues can still take beyond their limits in messages, before the cluster would
+    /// refuse messages or run short of memory. `None` until the disks have been sampled.
+    pub(crate) fn free_space(&self) -> Option<Held> {
+        /// An entry takes about a quarter of this in memory.
+        const BUDGET_BYTES_PER_ENTRY: u64 = 192;
+        let shards = self.cluster()?.local_shards();
+        let resources = self.resources();
+        let stored: u64 = shards.iter().map(|shard| shard.stored_bytes()).sum();
+        let on_disk = match self.disk.free_bytes()? {
+            u64::MAX => (resources.memory_budget_bytes / 2).saturating_sub(stored),
+            bytes => bytes,
+        };
+        let below_limit = resources
+            .stored_max_bytes
+            .map_or(u64::MAX, |max| max.saturating_sub(stored));
+        let excess = shards
+            .iter()
+            .filter_map(|shard| shard.read(|state| u64::from(state.excess().entries)));
+        let entries =
+            (resources.memory_budget_bytes / BUDGET_BYTES_PER_ENTRY).saturating_sub(excess.sum());
+        Some(Held {
+            entries: u32::try_from(entries).unwrap_or(u32::MAX),
+            bytes: on_disk.min(below_limit),
+        })
     }
 
     /// Whether publishers on this node wait for a client, or for one of its shared subscriptions.

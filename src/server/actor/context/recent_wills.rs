@@ -3,7 +3,7 @@
 //! A client's next connection looks here before it publishes, so that it does not overtake the Will
 //! of an earlier one. Every node keeps the list, because the client may reconnect to any of them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -43,6 +43,8 @@ struct Entries {
     wills: BTreeMap<Key, RecentWill>,
     /// All recorded Wills, oldest first, including those that a later one has replaced in `wills`.
     history: VecDeque<Recorded>,
+    /// The time and the client of each Will in `history`.
+    published: BTreeSet<(u64, ByteString)>,
     bytes: usize,
 }
 
@@ -51,6 +53,7 @@ struct Recorded {
     shard: ShardId,
     position: Position,
     at: Instant,
+    published_at_ms: u64,
 }
 
 impl RecentWills {
@@ -72,11 +75,13 @@ impl RecentWills {
         };
         let mut entries = self.0.lock();
         entries.bytes += size_bytes(&key);
+        entries.published.insert((published_at_ms, key.0.clone()));
         entries.history.push_back(Recorded {
             key: key.clone(),
             shard,
             position,
             at: Instant::now(),
+            published_at_ms,
         });
         let known = entries.wills.entry(key).or_insert_with(|| recent.clone());
         // The entry also stands for the earlier Wills, which may have more receivers.
@@ -112,6 +117,16 @@ impl RecentWills {
             .wills
             .get(&key)
             .is_some_and(|will| will.published_at_ms == message.received_at_ms)
+    }
+
+    /// Whether the message is a recent Will, even one that has taken effect or has a later one.
+    pub(crate) fn was_published(&self, message: &Message) -> bool {
+        message.publisher().is_some_and(|client| {
+            self.0
+                .lock()
+                .published
+                .contains(&(message.received_at_ms, client.clone()))
+        })
     }
 
     /// Forgets Wills that are known to have taken effect everywhere.
@@ -152,6 +167,8 @@ impl RecentWills {
 impl Entries {
     fn forget_oldest(&mut self) {
         if let Some(oldest) = self.history.pop_front() {
+            self.published
+                .remove(&(oldest.published_at_ms, oldest.key.0.clone()));
             self.bytes -= size_bytes(&oldest.key);
             self.remove(&oldest.key, oldest.position);
         }

@@ -30,6 +30,7 @@ pub struct Resources {
     /// The in-flight window, if it is configured.
     pub(crate) max_in_flight: Option<u16>,
     pub(crate) member_wait_s: u32,
+    pub(crate) grace_period_s: u32,
 }
 
 impl Default for Resources {
@@ -59,6 +60,7 @@ impl Resources {
             backpressure: settings.backpressure,
             max_in_flight: settings.max_in_flight,
             member_wait_s: settings.member_wait_s,
+            grace_period_s: settings.grace_period_s,
             stored_max_bytes: settings.stored_max_bytes,
             memory_queue_max_bytes: settings
                 .memory_queue_max_bytes

@@ -16,8 +16,9 @@ use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
 use crate::replica::access::{self, AccessChanges};
+use crate::replica::session::Held;
 use crate::replica::{
-    ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, consumer,
+    ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, Subject, consumer,
 };
 use crate::routing::RouteState;
 use crate::signal::removal::{Removal, RemovalReason};
@@ -44,6 +45,16 @@ impl Hooks for NodeHooks {
                     routing.unsubscribe(&session.client, &filter);
                 }
             }
+            let created = state.number_of(&Subject::Session(session.client.clone()));
+            let state = RouteState {
+                connection: session.connection.map(ConnectionRef::key),
+                persistent: session.is_persistent(),
+            };
+            routing.set_state(shard.0, &session.client, state);
+            // The route may be that of an earlier session.
+            if let Some((route, created)) = routing.client(&session.client).zip(created) {
+                route.raise_session_index(created);
+            }
             for record in session.subscriptions.values() {
                 routing.subscribe(
                     shard.0,
@@ -53,11 +64,6 @@ impl Hooks for NodeHooks {
                     record.identifier,
                 );
             }
-            let state = RouteState {
-                connection: session.connection.map(ConnectionRef::key),
-                persistent: session.is_persistent(),
-            };
-            routing.set_state(shard.0, &session.client, state);
         }
         for client in routing.clients_of(shard.0) {
             if state.session(&client).is_none() {
@@ -377,6 +383,24 @@ impl Hooks for NodeHooks {
 
     fn member_wait_s(&self) -> Option<u32> {
         Some(self.0.resources().member_wait_s)
+    }
+
+    fn grace_period_s(&self) -> Option<u32> {
+        Some(self.0.resources().grace_period_s)
+    }
+
+    fn free_space(&self) -> Option<Held> {
+        self.0.free_space()
+    }
+
+    fn applied_through(&self, index: u64, events: &[Event]) {
+        for event in events {
+            if let Event::Subscribed { client, .. } = event
+                && let Some(route) = self.0.routing.client(client)
+            {
+                route.raise_session_index(index);
+            }
+        }
     }
 
     fn suspects_changed(&self) {

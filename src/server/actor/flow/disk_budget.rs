@@ -60,6 +60,10 @@ struct Samples {
     /// `DiskBudget::completed` at the last samples, oldest first.
     completed: [u64; CHARGED_SAMPLES],
     full_nodes: Vec<NodeId>,
+    /// The smallest `Allowance::stored_bytes`.
+    smallest: Option<u64>,
+    /// The part of an allowance that is within the disk reserve.
+    reserved_bytes: u64,
 }
 
 /// The charge for an admitted message. Drop it when the message is stored.
@@ -151,6 +155,7 @@ impl DiskBudget {
             share(|allowance| allowance.transient_bytes.max(allowance.stored_bytes)),
             Ordering::Relaxed,
         );
+        samples.smallest = all.iter().map(|(_, it)| it.stored_bytes).min();
         samples.full_nodes = all
             .iter()
             .filter(|(_, allowance)| allowance.stored_bytes == 0)
@@ -162,6 +167,20 @@ impl DiskBudget {
         );
         samples.completed.rotate_left(1);
         self.charged.fetch_sub(oldest, Ordering::Relaxed);
+    }
+
+    /// Sets the part of an allowance that is within the disk reserve. Peers are taken to have the
+    /// same.
+    #[doc(hidden)]
+    pub fn set_reserved_bytes(&self, bytes: u64) {
+        self.samples.lock().reserved_bytes = bytes;
+    }
+
+    /// The bytes until the first node reaches its reserve, or `u64::MAX` without disks. `None`
+    /// before the first sample.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let samples = self.samples.lock();
+        Some(samples.smallest?.saturating_sub(samples.reserved_bytes))
     }
 
     /// The live nodes that were below their disk reserve at the last sample.

@@ -44,7 +44,7 @@ use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
-use crate::replica::{Command, ConnectionRef, NodeId, ShardId, Target, consumer};
+use crate::replica::{Command, ConnectionRef, NodeId, RoutingOptions, ShardId, Target, consumer};
 use crate::routing::{ClientMatch, GroupMatch, Matches, Member, RouteState};
 use crate::signal::{DropReason, Receiver};
 
@@ -364,6 +364,27 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
     })
 }
 
+/// Completes a message's targets in one shard, so that no successor of a matched session gets it.
+fn add_options(
+    (shard, targets): (ShardId, &mut Vec<Target>),
+    matches: &Matches,
+    is_burst: bool,
+    cluster: &Cluster,
+) {
+    let routes = matches.clients.iter().map(|found| &found.route);
+    let newest = routes
+        .filter(|route| route.shard == shard.0)
+        .map(|route| route.session_index())
+        .max();
+    if newest.is_some() || is_burst {
+        let options = RoutingOptions {
+            newest_session: newest.unwrap_or(0),
+            is_burst,
+        };
+        options.append_to(targets, cluster.cluster_version());
+    }
+}
+
 fn is_stored_for(message: &Message, found: &ClientMatch) -> bool {
     is_stored_if_persistent(message, found) && found.route.state().persistent
 }
@@ -447,7 +468,12 @@ impl Plan {
     fn add_target(&mut self, shard: ShardId, target: Target) {
         match self.shards.iter_mut().find(|(s, _)| *s == shard) {
             Some((_, targets)) => targets.push(target),
-            None => self.shards.push((shard, vec![target])),
+            None => {
+                // The second place is for the options.
+                let mut targets = Vec::with_capacity(2);
+                targets.push(target);
+                self.shards.push((shard, targets));
+            }
         }
     }
 }

@@ -29,7 +29,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
-use crate::replica::{Command, OutboxEvent, Position, ShardId, Target, since};
+use crate::replica::{Command, OutboxEvent, Position, RoutingOptions, ShardId, Target, since};
 use crate::routing::{GroupMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
@@ -528,6 +528,9 @@ impl OutboxConsumer {
             self.refuse(cluster, &message, &mut targets, capacities, refused, now_ms);
         }
         if !targets.is_empty() {
+            let is_burst = event.is_will()
+                || matches!(event, OutboxEvent::Lifecycle(_) | OutboxEvent::Expired(_));
+            publish::add_options((self.shard, &mut targets), &matches, is_burst, cluster);
             command.enqueue.push((message, targets));
         }
     }
@@ -720,7 +723,7 @@ impl OutboxConsumer {
         let enqueued: Vec<(Arc<Message>, usize)> = command
             .enqueue
             .iter()
-            .map(|(message, targets)| (Arc::clone(message), targets.len()))
+            .map(|(message, targets)| (Arc::clone(message), RoutingOptions::split(targets).1.len()))
             .collect();
         let submitted = cluster.submit(self.shard, Command::Take(Box::new(command)));
         ctx.spawn(

@@ -18,7 +18,8 @@ use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Held, Queue, QueueHead};
 use crate::replica::{
-    Command, ConnectionRef, NodeId, OutboxEvent, Position, ShardId, State, consumer, since,
+    Command, ConnectionRef, NodeId, OutboxEvent, Position, QueueOwner, ShardId, State, consumer,
+    since,
 };
 use crate::routing::{ClientRoute, GroupMatch, Matches, RouteState};
 
@@ -55,6 +56,13 @@ impl Watched {
             node.limits.windows.group(group)
         };
         Some((Self::Group(group.clone(), counter), *qos))
+    }
+
+    fn owner(&self) -> QueueOwner {
+        match self {
+            Self::Client(route) => QueueOwner::Session(route.client.clone()),
+            Self::Group(group, _) => QueueOwner::Group(group.clone()),
+        }
     }
 
     pub(super) fn usage(&self) -> Usage<'_> {
@@ -222,12 +230,19 @@ fn last_event_for(
 /// Reads a replicated queue from the local replica. Returns `None` if the receiver has none.
 pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueReading> {
     let bytes_max = node.resources().queue_max_bytes;
-    let reading = |queue: &Queue, head: &QueueHead, held: Held, position| {
+    let owner = receiver.owner();
+    let reading = |state: &State, queue: &Queue, head: &QueueHead, held: Held, position| {
         let messages = u32::try_from(queue.entries.len())
             .unwrap_or(u32::MAX)
-            .saturating_sub(queue.retained_count + held.entries);
-        let fill = fraction(messages.into(), head.limit.into())
-            .max(fraction(queue.bytes() - held.bytes, bytes_max));
+            .saturating_sub(queue.retained_count + held.entries)
+            .saturating_sub(state.exempt_entries(&owner));
+        // Publishers do not wait while a subscriber works off the backlog of its grace period.
+        let fill = match state.catching_up(&owner) {
+            Some((excess, max)) => fraction(u64::from(excess.entries) + 1, max.entries.into())
+                .max(fraction(excess.bytes + 1, max.bytes)),
+            None => fraction(messages.into(), head.limit.into()),
+        };
+        let fill = fill.max(fraction(queue.bytes() - held.bytes, bytes_max));
         QueueReading {
             fill,
             messages,
@@ -246,6 +261,7 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
             let window = session.window();
             let last = queue.entries.get(window.saturating_sub(1));
             reading(
+                state,
                 queue,
                 head,
                 Held::default(),
@@ -261,6 +277,7 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
             let is_at_limit = queue.entries.len() - held.entries as usize >= head.limit as usize
                 || queue.bytes() - held.bytes > bytes_max / 8 * 7;
             reading(
+                state,
                 queue,
                 head,
                 held,
@@ -291,7 +308,7 @@ pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Optio
             Watched::Client(route) => &state.session(&route.client)?.queue_head,
             Watched::Group(group, _) => &state.group(group)?.queue_head,
         };
-        Some((head.limit, head.discard_oldest))
+        (!state.may_exceed_limit(&receiver.owner())).then_some((head.limit, head.discard_oldest))
     };
     let (limit, discards_oldest) = match receiver.shard(node) {
         Some(shard) => node.cluster()?.read(shard, head)??,

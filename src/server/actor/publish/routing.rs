@@ -20,7 +20,7 @@ use crate::routing::Matches;
 
 use super::admission::Reservations;
 use super::run::{Joining, share_of_run};
-use super::{Plan, Published, Submitted, code_of, forward, hand_to_hubs};
+use super::{Plan, Published, Submitted, add_options, code_of, forward, hand_to_hubs};
 
 /// An admitted message whose destinations are known.
 pub(crate) struct Routing<'a> {
@@ -76,6 +76,9 @@ impl<'a> Routing<'a> {
         }
         if !may_queue {
             plan.shards.clear();
+        }
+        for (shard, targets) in &mut plan.shards {
+            add_options((*shard, targets), matches, false, cluster);
         }
         routing
     }

@@ -10,11 +10,12 @@ use std::time::Duration;
 use bytestring::ByteString;
 
 use crate::actor::context::memory::{Backlog, NEARLY_FULL_PERCENT};
-use crate::mqtt::{Delivery, Message, QoS};
+use crate::mqtt::{Delivery, Message, Origin, QoS};
 use crate::queue::byte_limits::Usage;
-use crate::queue::{ClientQueue, End, Pop, Push};
+use crate::queue::{ClientQueue, End, Pop, Push, QueueLimits};
 use crate::session::LazyBox;
 use crate::signal::DropReason;
+use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::telemetry::RateLimited;
 
 use super::hub::Local;
@@ -25,6 +26,8 @@ const TURN_BYTES: usize = 256 * 1024;
 const UNWRITTEN_BYTES_MIN: usize = 4096;
 /// A receiver is stalled after this many ticks without progress.
 const STALLED_TICKS: u8 = 2;
+/// A receiver gets no more room for bursts after this many, which is 10 s as for stored queues.
+const BURST_IDLE_TICKS: u8 = 20;
 /// Shedding pauses while the signal bus is fuller than this, so that every drop can be reported.
 const SHED_SIGNALS_MAX: f64 = 0.25;
 
@@ -48,6 +51,9 @@ pub(super) struct MemoryQueue {
     weight: usize,
     /// Ticks since the receiver last made progress.
     idle_ticks: u8,
+    /// The number of messages that do not count towards `max_queue_size`, because of a burst. Each
+    /// message that leaves the queue takes one.
+    exempt: u32,
     behind: LazyBox<Behind>,
 }
 
@@ -88,9 +94,8 @@ impl MemoryQueue {
         let qos0_before = self.queue.qos0_bytes();
         self.add(local, &delivery, size);
         let in_flight = u32::try_from(receiving.in_flight).unwrap_or(u32::MAX);
-        let outcome = self
-            .queue
-            .push(delivery, retained, in_flight, &local.node().settings.queue);
+        let limits = self.limits_for(local, (&delivery, retained), in_flight);
+        let outcome = self.queue.push(delivery, retained, in_flight, &limits);
         self.count_qos0(local, qos0_before);
         let Push::Dropped {
             delivery,
@@ -103,6 +108,41 @@ impl MemoryQueue {
         self.remove(local, &delivery);
         dropped(&delivery, reason);
         pushed_accepted
+    }
+
+    /// The limits for a delivery. If a message of a burst finds the queue full, it does not count.
+    /// The first one also exempts those before it, so that published messages still have room.
+    fn limits_for(
+        &mut self,
+        local: &Local,
+        (delivery, retained): (&Delivery, bool),
+        in_flight: u32,
+    ) -> QueueLimits {
+        let mut limits = local.node().settings.queue;
+        let counted = u32::try_from(self.queue.counted_len())
+            .unwrap_or(u32::MAX)
+            .saturating_add(in_flight);
+        self.exempt = self.exempt.min(counted);
+        if (counted >= limits.max_queue_size || self.exempt > 0)
+            && delivery.qos != QoS::AtMostOnce
+            && !retained
+            && self.idle_ticks < BURST_IDLE_TICKS
+            && is_burst(local, &delivery.message)
+        {
+            self.exempt = if self.exempt == 0 {
+                counted
+            } else {
+                self.exempt
+            }
+            .saturating_add(1);
+            limits.max_queue_size = u32::MAX;
+        }
+        limits.max_queue_size = limits.max_queue_size.saturating_add(self.exempt);
+        limits
+    }
+
+    pub(super) fn exempt(&self) -> u32 {
+        self.exempt
     }
 
     /// Whether the byte limits admit the delivery, after `discard-oldest` has been applied.
@@ -178,6 +218,9 @@ impl MemoryQueue {
                 if delivery.qos != QoS::AtMostOnce || self.queue.counted_len() == 0 {
                     self.idle_ticks = 0;
                 }
+                self.exempt = self
+                    .exempt
+                    .saturating_sub(u32::from(delivery.qos != QoS::AtMostOnce));
                 self.hold(local, &delivery.message, delivery.qos != QoS::AtMostOnce);
                 self.remove(local, delivery);
             }
@@ -429,6 +472,15 @@ impl MemoryQueue {
         } else if after < before {
             total.fetch_sub(before - after, Ordering::Relaxed);
         }
+    }
+}
+
+/// See `RoutingOptions::is_burst`.
+fn is_burst(local: &Local, message: &Message) -> bool {
+    match message.origin {
+        Origin::Client(_) => local.node().wills.was_published(message),
+        Origin::Broker => message.topic.starts_with("$client-events/"),
+        Origin::Extension => is_in_namespace(&message.topic, Namespace::Expired),
     }
 }
 

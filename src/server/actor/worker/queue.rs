@@ -321,7 +321,8 @@ impl Queue {
         let node = self.local.node();
         let messages =
             u32::try_from(self.waiting.queue().counted_len() + self.own.fast_path.in_flight())
-                .unwrap_or(u32::MAX);
+                .unwrap_or(u32::MAX)
+                .saturating_sub(self.waiting.exempt());
         let fill = fraction(messages.into(), node.settings.queue.max_queue_size.into());
         let fill = fill.max(fraction(
             self.waiting.percent_of_bytes(&self.local) as u64,
