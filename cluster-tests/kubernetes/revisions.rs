@@ -180,3 +180,35 @@ fn an_upgrade_checks_a_changed_configuration_first() {
     );
     assert_eq!(job["spec"]["volumes"], rendered[0].pod()["spec"]["volumes"]);
 }
+
+#[test]
+fn the_grace_period_joins_the_extra_configuration_unless_that_limits_the_queues() {
+    let Some(tools) = tools("the grace period") else {
+        return;
+    };
+    let _permit = acquire(Weight::Node);
+    let queues = |inside: &str| format!("<mqtt><queued-messages>{inside}</queued-messages></mqtt>");
+    let cases = [
+        ("<!-- <mqtt> -->".to_owned(), true),
+        ("<mqtt><keep-alive/></mqtt>".to_owned(), true),
+        (queues("<strategy>reject</strategy>"), true),
+        (queues("<max-queue-size>5</max-queue-size>"), false),
+        (queues("<grace-period>0</grace-period>"), false),
+    ]
+    .map(|(extra, has_default)| (format!("extraConfig: '{extra}'"), has_default));
+    let rendered = upgrades(
+        &tools,
+        &cases
+            .each_ref()
+            .map(|(values, _)| (&[][..], values.as_str())),
+    );
+    for ((values, has_default), manifest) in cases.iter().zip(&rendered) {
+        let config = manifest.config();
+        assert_eq!(config.matches("</mqtt>").count(), 1, "{values}");
+        assert_eq!(
+            config.contains("<grace-period>300<"),
+            *has_default,
+            "{values}"
+        );
+    }
+}

@@ -63,6 +63,13 @@
         <mode>file</mode>
     </persistence>
 
+    <mqtt>
+        <queued-messages>
+            <!-- A subscriber that returns within this many seconds finds all its messages. -->
+            <grace-period>300</grace-period>
+        </queued-messages>
+    </mqtt>
+
     <mqtt-addons>
         <expired-messages-topic>
             <enabled>true</enabled>

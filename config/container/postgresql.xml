@@ -45,6 +45,13 @@
         <folder>/opt/hivemq/log</folder>
     </event-log>
 
+    <mqtt>
+        <queued-messages>
+            <!-- A subscriber that returns within this many seconds finds all its messages. -->
+            <grace-period>300</grace-period>
+        </queued-messages>
+    </mqtt>
+
     <mqtt-addons>
         <expired-messages-topic>
             <enabled>true</enabled>

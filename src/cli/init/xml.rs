@@ -15,6 +15,7 @@ pub(super) fn local() -> String {
         SECURITY,
         LOCAL_API,
         &health("127.0.0.1"),
+        QUEUES,
         ADD_ONS,
     ])
 }
@@ -58,7 +59,14 @@ pub(super) fn secure(password_hash: &str) -> String {
         </auth>
     </rest-api>"
     );
-    document(&[&listeners, SECURITY, &api, &health("127.0.0.1"), ADD_ONS])
+    document(&[
+        &listeners,
+        SECURITY,
+        &api,
+        &health("127.0.0.1"),
+        QUEUES,
+        ADD_ONS,
+    ])
 }
 
 pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &str) -> String {
@@ -111,6 +119,7 @@ pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &s
         SECURITY,
         LOCAL_API,
         &health(any),
+        QUEUES,
         ADD_ONS,
     ])
 }
@@ -148,6 +157,12 @@ const LOCAL_API: &str = "
             <http><port>8888</port><bind-address>127.0.0.1</bind-address></http>
         </listeners>
     </rest-api>";
+
+const QUEUES: &str = "
+    <mqtt>
+        <!-- A subscriber that returns within this many seconds finds all its messages. -->
+        <queued-messages><grace-period>300</grace-period></queued-messages>
+    </mqtt>";
 
 const ADD_ONS: &str = "
     <!-- Topics that report the messages that a subscriber misses, and the clients that are online. -->

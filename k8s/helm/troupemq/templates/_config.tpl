@@ -85,6 +85,25 @@ with your own users or authenticators, so those get the minimum.
 </tls>
 {{- end -}}
 
+{{/* extraConfig without its comments. */}}
+{{- define "troupemq.extraElements" -}}
+{{- regexReplaceAll `(?s)<!--.*?-->` (.Values.extraConfig | default "") "" -}}
+{{- end -}}
+
+{{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one or a queue length. */}}
+{{- define "troupemq.extraConfig" -}}
+{{- $text := .Values.extraConfig | default "" -}}
+{{- $queues := regexFind `(?s)<queued-messages\s*(/>|>.*?</queued-messages)` (include "troupemq.extraElements" .) -}}
+{{- $grace := "<grace-period>300</grace-period>" -}}
+{{- if regexMatch `<(grace-period|max-queue-size)\b` $queues -}}
+{{- $text -}}
+{{- else if $queues -}}
+{{- regexReplaceAll `<queued-messages\s*>` $text (printf "<queued-messages>%s" $grace) -}}
+{{- else -}}
+{{- regexReplaceAll `<mqtt\s*>` $text (printf "<mqtt><queued-messages>%s</queued-messages>" $grace) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* With default values, this must equal k8s/base/config.xml. */}}
 {{- define "troupemq.config" -}}
 <?xml version="1.0" encoding="UTF-8"?>
@@ -252,6 +271,15 @@ with your own users or authenticators, so those get the minimum.
         <keep>{{ .Values.backups.keep | default 7 | int }}</keep>
     </scheduled-backups>
     {{- end }}
+    {{- if not (regexMatch `<mqtt[\s/>]` (include "troupemq.extraElements" .)) }}
+
+    <mqtt>
+        <queued-messages>
+            <!-- A subscriber that returns within this many seconds finds all its messages. -->
+            <grace-period>300</grace-period>
+        </queued-messages>
+    </mqtt>
+    {{- end }}
 
     <mqtt-addons>
         <expired-messages-topic>
@@ -280,7 +308,7 @@ with your own users or authenticators, so those get the minimum.
     {{- with include "troupemq.serviceConfig" . | trim }}
     {{- . | nindent 4 }}
     {{- end }}
-    {{- with .Values.extraConfig }}
+    {{- with include "troupemq.extraConfig" . }}
 
     {{- . | trim | nindent 4 }}
     {{- end }}
