@@ -494,7 +494,7 @@ impl Job {
         publisher.until_received = plan.waits_for_receipts();
         publisher.schedule = plan
             .rate
-            .map(|rate| Schedule::new(rate, plan.shape.publishers(), number));
+            .map(|rate| Schedule::new(rate, plan.shape.publishers()));
         publisher
     }
 

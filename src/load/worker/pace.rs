@@ -2,7 +2,6 @@
 //!
 //! It uses a `timerfd`, because tokio's millisecond timers are coarser than a message's latency.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,6 @@ use tokio::io::unix::AsyncFd;
 use super::control::Control;
 use super::thread::Thread;
 use crate::failure::Failure;
-use crate::measure::latency::Latency;
 use crate::measure::units::whole;
 
 /// Minimum interval between wake-ups. Messages due in between go with the next one.
@@ -33,13 +31,13 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule of publisher number `place`. Together, the publishers send `per_second` evenly
-    /// spaced messages.
-    pub(crate) fn new(per_second: f64, publishers: usize, place: usize) -> Self {
+    /// The schedule of one of `publishers` that together send `per_second` messages. Its phase is
+    /// random, because evenly spaced messages never overlap in the server, as those of devices do.
+    pub(crate) fn new(per_second: f64, publishers: usize) -> Self {
         let interval_ns = 1e9 / per_second * publishers as f64;
         Self {
             start_ns: 0,
-            first_ns: interval_ns / publishers.max(1) as f64 * place as f64,
+            first_ns: interval_ns * rand::random::<f64>(),
             interval_ns,
         }
     }
@@ -118,14 +116,13 @@ pub(crate) struct Paced {
 }
 
 /// Wakes publishers when their messages are due, until the thread stops publishing. Records its own
-/// lag.
+/// lag. All schedules must have the same interval.
 pub(crate) async fn keep_pace(
     thread: Rc<Thread>,
     mut publishers: Vec<Paced>,
 ) -> Result<(), Failure> {
     let timer = PreciseTimer::new()?;
     publishers.sort_by(|one, other| one.schedule.first_ns.total_cmp(&other.schedule.first_ns));
-    let lags = RefCell::new(Latency::new());
     let count = publishers.len() as u64;
     let due = |number: u64| {
         let place = usize::try_from(number % count.max(1)).unwrap_or(0);
@@ -148,13 +145,11 @@ pub(crate) async fn keep_pace(
         let now = thread.clock.now_ns();
         while let Some((due_ns, control)) = due(number).filter(|(due_ns, _)| *due_ns <= now) {
             if thread.clock.counts(due_ns) {
-                lags.borrow_mut().record(now - due_ns);
+                thread.counters.times.lock().lag.record(now - due_ns);
             }
             control.wake();
             number += 1;
         }
-        let lags = lags.replace(Latency::new());
-        thread.counters.times.lock().lag.add(lags);
         // Let the publishers run even if the loop is behind schedule.
         tokio::task::yield_now().await;
     }
@@ -166,22 +161,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_all_publishers_are_evenly_spread() {
-        let schedules: Vec<Schedule> = (0..4)
-            .map(|place| Schedule {
-                start_ns: 1_000,
-                ..Schedule::new(1000.0, 4, place)
-            })
-            .collect();
-        let mut all: Vec<u64> = schedules
-            .iter()
-            .flat_map(|schedule| (0..3).map(|n| schedule.due_ns(n)))
-            .collect();
-        all.sort_unstable();
-        assert_eq!(
-            all,
-            (0..12).map(|n| 1_000 + n * 1_000_000).collect::<Vec<_>>()
+    fn publishers_keep_the_rate_and_have_random_phases() {
+        let schedules: Vec<Schedule> = (0..1000).map(|_| Schedule::new(1000.0, 1000)).collect();
+        assert!(
+            schedules
+                .iter()
+                .all(|schedule| schedule.due_count(3_000_000_000) == 3)
         );
+        let mut firsts: Vec<u64> = schedules
+            .iter()
+            .map(|schedule| schedule.due_ns(0))
+            .collect();
+        firsts.sort_unstable();
+        // 39 % of exponentially distributed gaps are shorter than half of their mean.
+        let short = firsts
+            .windows(2)
+            .filter(|pair| pair[1] - pair[0] < 500_000)
+            .count();
+        assert!((250..550).contains(&short), "{short}");
     }
 
     #[test]
