@@ -1,5 +1,6 @@
 //! `troupemq bench`: the command line of the load generator.
 
+mod fleet;
 mod help;
 mod output;
 mod patterns;
@@ -102,12 +103,13 @@ pub struct ServerArgs {
     #[arg(long, value_name = "PREFIX", help_heading = "Connection")]
     pub client_id: Option<String>,
 
-    /// Keep Alive in seconds, or 0 for none; idle clients ping after half of it
+    /// Keep Alive in seconds, or 0 for none; idle clients ping after half of it; default 300, or 10
+    /// in failover and fleet
     #[arg(long, value_name = "SECONDS", help_heading = "Connection")]
     pub keep_alive: Option<u16>,
 
     /// Time limit from the first SYN to CONNACK, in seconds or with a unit (500ms, 2m); default 20,
-    /// or 2 for reconnects in failover
+    /// and for reconnects 2 in failover and 10 in fleet
     #[arg(long, value_name = "TIME", value_parser = duration, help_heading = "Connection")]
     pub connect_timeout: Option<Duration>,
 

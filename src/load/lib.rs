@@ -56,6 +56,7 @@ pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
 #[doc(hidden)]
 pub use {
     plan::ConnectSteps,
+    plan::fleet::FleetPlan,
     report::chart::{RUNS_MAX, storm_svg},
     report::file::RunResult,
     report::html::html_report,
@@ -123,6 +124,15 @@ pub fn record(plan: &Plan, steps: ConnectSteps) -> Result<RunResult, Failure> {
 #[doc(hidden)]
 pub fn record_pattern(plan: &PatternPlan) -> Result<RunResult, Failure> {
     dated(|| play_pattern(plan, &mut NoObserver))
+}
+
+/// Like [`record`], for the `fleet` scene. The observer gets `Begin` and `End`.
+#[doc(hidden)]
+pub fn record_fleet(plan: &FleetPlan, observer: &mut dyn Observer) -> Result<RunResult, Failure> {
+    plan.check()?;
+    raise_file_limit(plan.clients())?;
+    let target = Target::find(&plan.target)?;
+    dated(|| runtime()?.block_on(scene::run_fleet(plan, target, observer)))
 }
 
 #[expect(

@@ -99,6 +99,18 @@ Units: milliseconds; a gap is the longest time a client went without an acknowle
 interval between a client's messages are meaningful.
 Exit status: 0 success, 1 persistent sessions were lost, messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
+pub const FLEET: &str = "\
+Examples:
+  troupemq bench fleet 10.0.0.1,10.0.0.2,10.0.0.3 --devices 9000 --rate 2000 --html fleet.html
+      Kill, freeze or restart a server during the run; the first server has the first backend
+  troupemq bench fleet 10.0.0.1,10.0.0.2,10.0.0.3 --backends 3 --shared
+  troupemq bench fleet broker.example --tls --logins devices.csv --user backend --password secret
+
+Each device has a persistent session, a retained Will and birth message, and a subscription for commands. Backends read the readings
+and send the commands. Dashboards subscribe to the states. A watcher reads $client-events, if the server has that topic.
+Units: milliseconds from a message's scheduled send time; seconds until all clients were back.
+Exit status: 0 success, 1 a reading, command, event, session or client is missing, a state is wrong, or the scenario failed, 2 usage error.";
+
 pub const QUEUE: &str = "\
 Examples:
   troupemq bench queue 127.0.0.1:1884 --publishers 100 --members 10 --until-received

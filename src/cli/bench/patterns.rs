@@ -1,5 +1,5 @@
 //! The scenes for KubeMQ's patterns. `BenchCommand` is released and cannot gain variants, so
-//! `cli::program` adds these, and `report` with them, to `troupemq bench`.
+//! `cli::program` adds these, and `fleet` and `report` with them, to `troupemq bench`.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::fleet::FleetArgs;
 use super::report::ReportArgs;
 use super::scenes::FlowArgs;
 use super::values::duration;
@@ -17,6 +18,9 @@ use crate::load::{self, Failure, PatternPlan, PatternScene, ReplayPlan, RunResul
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 #[non_exhaustive]
 pub enum PatternCommand {
+    /// Check that a fleet of devices, backends and dashboards loses nothing while you stop a server
+    #[command(after_long_help = help::FLEET)]
+    Fleet(FleetArgs),
     /// Measure KubeMQ queues
     #[command(after_long_help = help::QUEUE)]
     Queue(QueueArgs),
@@ -229,6 +233,7 @@ impl PatternCommand {
                     },
                 )
             }
+            Self::Fleet(arguments) => return arguments.run(out, err),
             Self::Report(arguments) => return arguments.run(out, err),
         };
         let common = server.common(topic.clone(), handshakes);

@@ -32,6 +32,8 @@ pub(crate) mod users;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub use users::import::fuzz;
+#[doc(hidden)]
+pub use users::import::logins::plain_logins;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -76,17 +76,22 @@ impl Client {
         id: &str,
         session: &Session,
     ) -> Result<Self, Failure> {
-        Self::open_within(target.connect_timeout, target, number, id, session).await
+        Self::open_within(
+            target.connect_timeout,
+            target,
+            number,
+            connect_packet(target, id, session),
+        )
+        .await
     }
 
     pub(crate) async fn open_within(
         within: Duration,
         target: &Target,
         number: usize,
-        id: &str,
-        session: &Session,
+        connect: Box<Connect>,
     ) -> Result<Self, Failure> {
-        let opened = timeout(within, Self::opened(target, number, id, session)).await;
+        let opened = timeout(within, Self::opened(target, number, connect)).await;
         opened.map_err(|_| Failure::Timeout {
             what: "CONNACK",
             ms: within.as_millis(),
@@ -96,8 +101,7 @@ impl Client {
     async fn opened(
         target: &Target,
         number: usize,
-        id: &str,
-        session: &Session,
+        connect: Box<Connect>,
     ) -> Result<Self, Failure> {
         let server = target
             .server(number)
@@ -110,7 +114,7 @@ impl Client {
             session_present: false,
             receive_maximum: u16::MAX,
         };
-        client.send(&connect(target, id, session)).await?;
+        client.send(&Packet::Connect(connect)).await?;
         match client.next_packet().await? {
             Packet::Connack(connack) => client.accept_connack(&connack, server.address)?,
             other => return Err(unexpected("CONNACK", &other)),
@@ -171,22 +175,8 @@ impl Client {
         qos: QoS,
         retain_handling: RetainHandling,
     ) -> Result<(), Failure> {
-        let options = SubscriptionOptions {
-            qos,
-            no_local: false,
-            retain_as_published: false,
-            retain_handling,
-        };
-        let subscribe = Subscribe {
-            packet_id: NonZeroU16::MIN,
-            subscription_identifier: None,
-            user_properties: UserProperties::new(),
-            filters: vec![SubscriptionRequest {
-                filter: filter.into(),
-                options,
-            }],
-        };
-        self.send(&Packet::Subscribe(Box::new(subscribe))).await
+        self.send(&subscribe_packet(filter, qos, retain_handling))
+            .await
     }
 
     /// Sends a QoS 1 PUBLISH without waiting for the PUBACK.
@@ -323,9 +313,9 @@ async fn open_stream(target: &Target, server: &Server, number: usize) -> Result<
     )))
 }
 
-fn connect(target: &Target, id: &str, session: &Session) -> Packet {
+pub(crate) fn connect_packet(target: &Target, id: &str, session: &Session) -> Box<Connect> {
     let kept = session.expiry_s > 0;
-    Packet::Connect(Box::new(Connect {
+    Box::new(Connect {
         protocol: target.version,
         clean_start: if target.version.is_v5() {
             session.clean_start
@@ -345,6 +335,24 @@ fn connect(target: &Target, id: &str, session: &Session) -> Packet {
             receive_maximum: session.receive_maximum,
             ..ConnectProperties::default()
         },
+    })
+}
+
+pub(crate) fn subscribe_packet(filter: &str, qos: QoS, retain_handling: RetainHandling) -> Packet {
+    let options = SubscriptionOptions {
+        qos,
+        no_local: false,
+        retain_as_published: false,
+        retain_handling,
+    };
+    Packet::Subscribe(Box::new(Subscribe {
+        packet_id: NonZeroU16::MIN,
+        subscription_identifier: None,
+        user_properties: UserProperties::new(),
+        filters: vec![SubscriptionRequest {
+            filter: filter.into(),
+            options,
+        }],
     }))
 }
 

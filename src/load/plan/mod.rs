@@ -1,5 +1,6 @@
 //! The description of a run, validated before anything starts.
 
+pub(crate) mod fleet;
 pub(crate) mod pattern;
 
 use std::time::Duration;
@@ -204,24 +205,7 @@ impl Plan {
     /// # Errors
     /// `Plan`, naming the invalid or conflicting options.
     pub fn check(&self) -> Result<(), Failure> {
-        let Common {
-            threads,
-            handshakes,
-            slice,
-            ..
-        } = &self.common;
-        in_range("threads", *threads, THREADS_MAX)?;
-        in_range("handshakes", *handshakes, CLIENTS_MAX)?;
-        if *slice < Duration::from_millis(10) {
-            return invalid("the interval of the time series must be at least 10 ms");
-        }
-        if let Some(topic) = &self.common.topic
-            && (topic.is_empty() || topic.contains(['+', '#', '\0']) || topic.len() > 60_000)
-        {
-            return invalid(
-                "the topic prefix must be 1 to 60,000 bytes long and must not contain +, # or NUL",
-            );
-        }
+        self.common.check()?;
         in_range("clients", self.clients(), CLIENTS_MAX)?;
         match &self.scene {
             Scene::Connect(plan) => plan.check(),
@@ -265,6 +249,30 @@ impl Plan {
             Scene::Retained(plan) => plan.payload_bytes,
             Scene::Offline(plan) => plan.payload_bytes,
         }
+    }
+}
+
+impl Common {
+    fn check(&self) -> Result<(), Failure> {
+        let Self {
+            threads,
+            handshakes,
+            slice,
+            ..
+        } = self;
+        in_range("threads", *threads, THREADS_MAX)?;
+        in_range("handshakes", *handshakes, CLIENTS_MAX)?;
+        if *slice < Duration::from_millis(10) {
+            return invalid("the interval of the time series must be at least 10 ms");
+        }
+        if let Some(topic) = &self.topic
+            && (topic.is_empty() || topic.contains(['+', '#', '\0']) || topic.len() > 60_000)
+        {
+            return invalid(
+                "the topic prefix must be 1 to 60,000 bytes long and must not contain +, # or NUL",
+            );
+        }
+        Ok(())
     }
 }
 

@@ -76,7 +76,7 @@ fn charts(runs: &[RunResult]) -> Markup {
     // In other scenarios, connects are only the setup.
     if runs
         .iter()
-        .any(|run| run.scene == "connect" || run.scene == "failover")
+        .any(|run| ["connect", "failover", "fleet"].contains(&run.scene.as_str()))
     {
         quantities.push(chart::CONNECTS);
     }

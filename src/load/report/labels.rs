@@ -4,6 +4,17 @@ use serde_json::{Map, Value};
 
 /// Key, label and unit.
 const FIGURES: &[(&str, &str, &str)] = &[
+    ("readings_missing", "readings missing", ""),
+    ("commands_missing", "commands missing", ""),
+    ("events_missing", "lifecycle events missing", ""),
+    ("states_wrong", "wrong states", ""),
+    ("not_back", "clients not back", ""),
+    ("all_back_s", "time until all were back", "s"),
+    ("readings", "readings acknowledged", ""),
+    ("commands", "commands acknowledged", ""),
+    ("events", "lifecycle events received", ""),
+    ("states", "states checked", ""),
+    ("wills", "Wills received", ""),
     ("connects_per_s", "connects", "per second"),
     ("connected", "clients connected", ""),
     ("not_connected", "clients not connected", ""),
@@ -42,6 +53,15 @@ const TIMES: &[(&str, &str)] = &[
     ("subscribe", "SYN to SUBACK"),
     ("latency", "scheduled until received"),
     ("acknowledged", "scheduled until acknowledged"),
+    (
+        "others_latency",
+        "other devices in an outage: until received",
+    ),
+    (
+        "others_acknowledged",
+        "other devices in an outage: until acknowledged",
+    ),
+    ("command_latency", "commands: until received"),
     ("reconnect", "time to reconnect"),
     (
         "publisher_gap",
@@ -75,6 +95,8 @@ pub(super) fn unit(key: &str) -> &'static str {
 
 pub(super) fn times<'a>(scene: &str, key: &'a str) -> &'a str {
     match (scene, key) {
+        ("fleet", "latency") => "readings: until received",
+        ("fleet", "acknowledged") => "readings: until acknowledged",
         ("retained" | "offline", "acknowledged") => "sent until acknowledged",
         _ => TIMES
             .get(times_position(key))
@@ -112,6 +134,10 @@ pub(super) fn setting(key: &str) -> (String, &str) {
     });
     (
         words.collect::<Vec<_>>().join(" "),
-        if key == "rate" { "per second" } else { unit },
+        if key.ends_with("rate") {
+            "per second"
+        } else {
+            unit
+        },
     )
 }

@@ -317,7 +317,13 @@ impl Clients {
 
     async fn remove_offline_sessions(&self) {
         let remove = |number: usize| async move {
-            forget(&self.names, number, &self.names.client("", number)).await
+            forget(
+                &self.thread,
+                &self.names,
+                number,
+                &self.names.client("", number),
+            )
+            .await
         };
         stream::iter(self.offline.take())
             .for_each_concurrent(self.names.handshakes_of(&self.thread), remove)
@@ -514,7 +520,13 @@ impl Clients {
                     .disconnect_with(removes.then_some(0))
                     .await;
                 if removes && !self.names.target.version.is_v5() {
-                    forget(&self.names, number, &self.names.client("", number)).await;
+                    forget(
+                        &self.thread,
+                        &self.names,
+                        number,
+                        &self.names.client("", number),
+                    )
+                    .await;
                 }
             }
             Err(failure) => {

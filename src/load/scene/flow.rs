@@ -11,7 +11,8 @@ use tokio::task::spawn_local;
 use super::rpc::Requester;
 use super::verdict::{Records, Rules};
 use super::{
-    ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all, serve,
+    ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all,
+    report_lost_connections, serve, start_publishing,
 };
 use crate::measure::latency::Latency;
 use crate::measure::reasons::Reasons;
@@ -27,7 +28,7 @@ use crate::traffic::numbering::Numbering;
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
 use crate::worker::control::Control;
-use crate::worker::pace::{Paced, Schedule, keep_pace};
+use crate::worker::pace::Schedule;
 use crate::worker::thread::{Phase, Thread};
 use crate::worker::worker_pool::{
     self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool, enter_at,
@@ -197,7 +198,7 @@ fn report(
         outcome.add_times("acknowledged", pool.times.acknowledged.times());
     }
     if plan.failover {
-        outcome.add("connections_lost", totals.lost as f64);
+        report_lost_connections(totals.lost, outcome);
         if let Some(gap) = longest_gap {
             outcome.add("gap_start_s", seconds(gap.start_ns));
         }
@@ -247,7 +248,6 @@ async fn work(
             client,
         )));
     }
-    let mut paced = Vec::new();
     for (number, client) in group.publishers {
         let Some(control) = job.controls.get(number) else {
             continue;
@@ -256,10 +256,6 @@ async fn work(
         let mut publisher = job.publisher(number, control, thread.run);
         publisher.narrow(client.receive_maximum);
         let machine = Rc::new(RefCell::new(publisher));
-        paced.extend(machine.borrow().schedule.map(|schedule| Paced {
-            control: Arc::clone(control),
-            schedule,
-        }));
         publishers.push(Rc::clone(&machine));
         let thread = Rc::clone(&thread);
         let link = link.clone();
@@ -290,7 +286,7 @@ async fn work(
     }
     link.done(READY).await;
     if link.wait(GO).await {
-        start_publishing(&thread, &link, &publishers, paced);
+        start_publishing(&thread, &link, &publishers);
         enter_at(&thread, &mut link, STOP, Phase::Stopping).await;
         link.done(STOP).await;
         link.wait(FINISH).await;
@@ -312,34 +308,6 @@ async fn work(
         part.subscribers.push(subscriber.service_gap);
     }
     Ok(part)
-}
-
-/// Starts all schedules at the same instant, and the task that paces them.
-fn start_publishing(
-    thread: &Rc<Thread>,
-    link: &WorkerLink,
-    publishers: &[Rc<RefCell<Publisher>>],
-    mut paced: Vec<Paced>,
-) {
-    let start_ns = thread.clock.now_ns();
-    for publisher in publishers {
-        if let Some(schedule) = &mut publisher.borrow_mut().schedule {
-            schedule.start_ns = start_ns;
-        }
-    }
-    paced
-        .iter_mut()
-        .for_each(|paced| paced.schedule.start_ns = start_ns);
-    thread.enter(Phase::Publishing);
-    if !paced.is_empty() {
-        let thread = Rc::clone(thread);
-        let link = link.clone();
-        spawn_local(async move {
-            if let Err(failure) = keep_pace(thread, paced).await {
-                link.failed(failure);
-            }
-        });
-    }
 }
 
 /// One thread's clients, connected and subscribed.

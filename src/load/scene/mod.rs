@@ -2,6 +2,7 @@
 //! reporting.
 
 mod connect;
+mod fleet;
 mod flow;
 mod offline;
 mod rate_limit;
@@ -21,25 +22,31 @@ use rand::Rng;
 use serde_json::json;
 
 use super::report::{Outcome, ToolUse};
-use super::{Common, ConnectSteps, Failure, Observer, PatternPlan, PatternScene, Plan, Scene};
+use super::{
+    Common, ConnectSteps, Failure, Observer, PatternPlan, PatternScene, Plan, Scene, TargetPlan,
+};
 use crate::measure::counters::add;
 use crate::measure::latency::Latency;
 use crate::measure::reasons::{FailureKind, Reasons};
 use crate::measure::stamp::topic;
 use crate::mqtt::QoS;
-use crate::net::client::{Client, Session};
+use crate::mqtt::packet::Connect;
+use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::net::target::Target;
 use crate::report::progress::Progress;
 use crate::traffic::numbering::share;
+use crate::traffic::publisher::Publisher;
 use crate::worker::control::Control;
 use crate::worker::drive::{Machine, drive};
-use crate::worker::thread::Thread;
+use crate::worker::pace::{Paced, keep_pace};
+use crate::worker::thread::{Phase, Thread};
 use crate::worker::worker_pool::{PoolSettings, SLICES_MAX, WorkerLink, WorkerPool};
+pub(super) use fleet::run as run_fleet;
 
 /// Time allowed for connecting and subscribing all clients.
 const SETUP_WITHIN: Duration = Duration::from_secs(600);
-/// Minimum timeout for the first connection of a `failover` client.
+/// Minimum timeout for the first connection of a `failover` or `fleet` client.
 const SETUP_CONNECT: Duration = Duration::from_secs(20);
 /// Delay between reconnect attempts.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -59,7 +66,7 @@ pub(super) async fn run(
         names.setup_timeout = names.setup_timeout.max(SETUP_CONNECT);
     }
     let names = Arc::new(names);
-    let setting = pool_settings(plan, tag);
+    let setting = pool_settings(&plan.common, &plan.target, plan.payload_bytes(), tag);
     let mut outcome = Outcome {
         scene: plan.name(),
         settings: settings::of_plan(plan, steps),
@@ -122,7 +129,7 @@ pub(super) async fn run_pattern(
             scene,
             Some(&plan.scene),
             Arc::new(names),
-            pool_settings(&plain, tag),
+            pool_settings(&plan.common, &plan.target, plain.payload_bytes(), tag),
             &mut outcome,
             observer,
         )
@@ -139,15 +146,20 @@ pub(super) async fn run_pattern(
     Ok((outcome, reasons))
 }
 
-fn pool_settings(plan: &Plan, run: u32) -> PoolSettings {
+fn pool_settings(
+    common: &Common,
+    target: &TargetPlan,
+    payload_bytes: usize,
+    run: u32,
+) -> PoolSettings {
     PoolSettings {
-        threads: plan.common.threads,
+        threads: common.threads,
         run,
-        keep_alive_s: plan.target.keep_alive,
+        keep_alive_s: target.keep_alive,
         // Leave space for the topic and for properties that a server adds.
-        packet_bytes_max: plan.payload_bytes() + 256 * 1024,
-        slice: plan.common.slice,
-        progress: Progress::new(plan.common.progress),
+        packet_bytes_max: payload_bytes + 256 * 1024,
+        slice: common.slice,
+        progress: Progress::new(common.progress),
     }
 }
 
@@ -196,6 +208,28 @@ impl Names {
         share(self.handshakes, thread.threads, thread.index).max(1)
     }
 
+    /// Connects to the first server that accepts the client, beginning with `server`, which is left
+    /// at that one. Each server is tried once.
+    async fn open_any(
+        &self,
+        thread: &Thread,
+        server: &mut usize,
+        connect: impl Fn() -> Box<Connect>,
+    ) -> Result<Client, Failure> {
+        let last = *server + self.target.servers.len() - 1;
+        loop {
+            match Client::open_within(self.setup_timeout, &self.target, *server, connect()).await {
+                Err(failure) if failure.is_transient() && *server < last => {
+                    thread
+                        .counters
+                        .add_reason(FailureKind::FailedAttempt, &failure);
+                    *server += 1;
+                }
+                opened => return opened,
+            }
+        }
+    }
+
     /// Connects the clients in `numbers` concurrently and subscribes those that have a filter.
     /// `name` maps a number to its server, client id and filter.
     async fn open_all(
@@ -208,9 +242,16 @@ impl Names {
     ) -> Result<Vec<(usize, Client)>, Failure> {
         let name = &name;
         let open = |number: usize| async move {
-            let Identity { server, id, filter } = name(number);
-            let mut client =
-                Client::open_within(self.setup_timeout, &self.target, server, &id, session).await?;
+            let Identity {
+                mut server,
+                id,
+                filter,
+            } = name(number);
+            let mut client = self
+                .open_any(thread, &mut server, || {
+                    connect_packet(&self.target, &id, session)
+                })
+                .await?;
             add(&thread.counters.connected, 1);
             if let Some(filter) = filter {
                 client.subscribe(&filter, qos).await?;
@@ -244,6 +285,14 @@ struct ClientState<M> {
     reconnect_times: Option<Rc<RefCell<Latency>>>,
 }
 
+impl<M: Machine> ClientState<M> {
+    fn connect_packet(&self, target: &Target, session: &Session) -> Box<Connect> {
+        let mut connect = connect_packet(target, &self.identity.id, session);
+        self.machine.borrow_mut().prepare_connect(&mut connect);
+        connect
+    }
+}
+
 /// Runs a client until the thread finishes, then disconnects it and ends its session.
 async fn serve<M: Machine>(
     thread: Rc<Thread>,
@@ -267,6 +316,10 @@ async fn serve<M: Machine>(
                 return;
             }
             Err(failure) => {
+                state
+                    .machine
+                    .borrow_mut()
+                    .connection_lost(&failure, thread.clock.now_ns());
                 add(&thread.counters.lost, 1);
                 thread
                     .counters
@@ -299,27 +352,31 @@ async fn reconnect<M: Machine>(
     names: &Names,
     state: &mut ClientState<M>,
 ) -> Option<Client> {
+    let target = &names.target;
+    // An attempt can create a new session and then fail, so that the next one finds a session.
+    let mut has_session = true;
     while !thread.is_finishing() {
+        let pause = state.machine.borrow().reconnect_pause();
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
         state.identity.server += 1;
         let session = Session {
             clean_start: false,
             ..state.session.clone()
         };
         let attempt = async {
-            let mut client = Client::open(
-                &names.target,
+            let connect = state.connect_packet(target, &session);
+            let mut client = Client::open_within(
+                target.connect_timeout,
+                target,
                 state.identity.server,
-                &state.identity.id,
-                &session,
+                connect,
             )
             .await?;
-            if let Some(filter) = state
-                .identity
-                .filter
-                .as_deref()
-                .filter(|_| !client.session_present)
-            {
-                client.subscribe(filter, state.qos).await?;
+            has_session &= client.session_present;
+            if let Some(filter) = state.identity.filter.as_deref().filter(|_| !has_session) {
+                client.subscribe_discarding(filter, state.qos).await?;
             }
             Ok::<_, Failure>(client)
         };
@@ -328,10 +385,10 @@ async fn reconnect<M: Machine>(
                 add(&thread.counters.connected, 1);
                 state.control.reset();
                 // A session with an expiry of 0 is not expected to be present.
-                state.machine.borrow_mut().resume(
-                    client.session_present || session.expiry_s == 0,
-                    client.receive_maximum,
-                );
+                state
+                    .machine
+                    .borrow_mut()
+                    .resume(has_session || session.expiry_s == 0, client.receive_maximum);
                 return Some(client);
             }
             Err(failure) => thread
@@ -343,7 +400,7 @@ async fn reconnect<M: Machine>(
     None
 }
 
-async fn disconnect<M>(
+async fn disconnect<M: Machine>(
     thread: &Thread,
     names: &Names,
     state: &ClientState<M>,
@@ -355,20 +412,78 @@ async fn disconnect<M>(
     // Errors during the final DISCONNECT do not affect the result.
     _ = client.disconnect_with(is_kept.then_some(0)).await;
     if is_kept && !names.target.version.is_v5() {
-        forget(names, state.identity.server, &state.identity.id).await;
+        let connect = || {
+            let mut connect = state.connect_packet(&names.target, &Session::CLEAN);
+            connect.will = None;
+            connect
+        };
+        end_session(thread, names, state.identity.server, connect).await;
     }
 }
 
 /// Ends an MQTT 3 session by connecting with Clean Session.
-async fn forget(names: &Names, server: usize, id: &str) {
-    if let Ok(client) = Client::open(&names.target, server, id, &Session::CLEAN).await {
+async fn forget(thread: &Thread, names: &Names, server: usize, id: &str) {
+    let connect = || connect_packet(&names.target, id, &Session::CLEAN);
+    end_session(thread, names, server, connect).await;
+}
+
+async fn end_session(
+    thread: &Thread,
+    names: &Names,
+    mut server: usize,
+    connect: impl Fn() -> Box<Connect>,
+) {
+    if let Ok(client) = names.open_any(thread, &mut server, connect).await {
         _ = client.disconnect_with(None).await;
+    }
+}
+
+/// Starts all schedules at the same instant, and the task that paces them.
+fn start_publishing(thread: &Rc<Thread>, link: &WorkerLink, publishers: &[Rc<RefCell<Publisher>>]) {
+    let start_ns = thread.clock.now_ns();
+    let mut paced = Vec::new();
+    for publisher in publishers {
+        let Publisher {
+            schedule, control, ..
+        } = &mut *publisher.borrow_mut();
+        if let Some(schedule) = schedule {
+            schedule.start_ns = start_ns;
+            paced.push(Paced {
+                control: Arc::clone(control),
+                schedule: *schedule,
+            });
+        }
+    }
+    thread.enter(Phase::Publishing);
+    if !paced.is_empty() {
+        let thread = Rc::clone(thread);
+        let link = link.clone();
+        tokio::task::spawn_local(async move {
+            if let Err(failure) = keep_pace(thread, paced).await {
+                link.failed(failure);
+            }
+        });
+    }
+}
+
+/// Without the note, a run in which no server was stopped would look like a perfect failover.
+fn report_lost_connections(count: u64, outcome: &mut Outcome) {
+    outcome.add("connections_lost", count as f64);
+    if count == 0 {
+        outcome.notes.insert(
+            0,
+            "no connection was lost, so this run did not test a failover".into(),
+        );
     }
 }
 
 /// The numbers of this thread's clients.
 fn client_numbers(thread: &Thread, all: usize) -> impl Iterator<Item = usize> + use<> {
     (thread.index..all).step_by(thread.threads)
+}
+
+fn stream_of(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
 }
 
 /// Waits for the tasks, and aborts those still running after `within`.

@@ -12,7 +12,7 @@ use tokio::task::spawn_local;
 use super::verdict::{Records, Rules};
 use super::{
     ClientState, Identity, Names, SESSION_S, SETUP_WITHIN, client_numbers, conclude, forget,
-    join_all, serve,
+    join_all, serve, stream_of,
 };
 use crate::measure::counters::add;
 use crate::measure::reasons::Reasons;
@@ -318,7 +318,7 @@ impl Job {
         let forgetting = stream::iter(client_numbers(thread, self.plan.sessions))
             .for_each_concurrent(self.names.handshakes_of(thread), |number| async move {
                 let Identity { server, id, .. } = self.identify_session(number);
-                forget(&self.names, server, &id).await;
+                forget(thread, &self.names, server, &id).await;
             });
         _ = tokio::time::timeout(DISCONNECT_WITHIN, forgetting).await;
     }
@@ -373,8 +373,4 @@ impl Job {
         publisher.limit = (count * plan.messages) as u64;
         publisher
     }
-}
-
-fn stream_of(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
 }

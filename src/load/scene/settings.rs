@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::{ConnectPace, ConnectSteps, Plan, Scene, TargetPlan};
+use crate::{Common, ConnectPace, ConnectSteps, FleetPlan, Plan, Scene, TargetPlan};
 
 pub(super) fn of_target(target: &TargetPlan) -> Map<String, Value> {
     let tls = target.tls.as_ref();
@@ -45,13 +45,37 @@ pub(super) fn of_target(target: &TargetPlan) -> Map<String, Value> {
         .collect()
 }
 
-pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
-    let mut map = of_target(&plan.target);
+fn of_run(target: &TargetPlan, common: &Common) -> Map<String, Value> {
+    let mut map = of_target(target);
     let mut add = |name: &str, value: Value| _ = map.insert(name.to_owned(), value);
-    add("threads", json!(plan.common.threads));
-    add("interval_ms", json!(plan.common.slice.as_millis()));
-    add("client_id", json!(plan.common.client_id));
-    add("topic", json!(plan.common.topic));
+    add("threads", json!(common.threads));
+    add("interval_ms", json!(common.slice.as_millis()));
+    add("client_id", json!(common.client_id));
+    add("topic", json!(common.topic));
+    map
+}
+
+pub(super) fn of_fleet(plan: &FleetPlan) -> Map<String, Value> {
+    let mut map = of_run(&plan.target, &plan.common);
+    let mut add = |name: &str, value: Value| _ = map.insert(name.to_owned(), value);
+    add("devices", json!(plan.devices));
+    add("device_logins", json!(!plan.logins.is_empty()));
+    add("rate", json!(plan.rate));
+    add("command_rate", json!(plan.command_rate));
+    add("backends", json!(plan.backends));
+    add("shared", json!(plan.shared));
+    add("dashboards", json!(plan.dashboards));
+    add("qos", json!(plan.qos as u8));
+    add("payload_bytes", json!(plan.payload_bytes));
+    add("pause_s", json!(plan.pause.as_secs_f64()));
+    add("duration_s", json!(plan.duration.as_secs_f64()));
+    add("drain_s", json!(plan.drain.as_secs_f64()));
+    map
+}
+
+pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
+    let mut map = of_run(&plan.target, &plan.common);
+    let mut add = |name: &str, value: Value| _ = map.insert(name.to_owned(), value);
     let seconds = |time: Duration| json!(time.as_secs_f64());
     match &plan.scene {
         Scene::Connect(scene) => {

@@ -45,7 +45,7 @@ const FULL_QUEUES: &str = "servers drop messages when a subscriber's queue is fu
     (max-queue-size, max_queued_messages) or keep fewer messages in flight";
 
 /// A note on the usual cause of lost retained messages.
-const RETAINED_LIMITS: &str = "some servers queue all retained messages for a new subscription at once and drop those above a \
+pub(super) const RETAINED_LIMITS: &str = "some servers queue all retained messages for a new subscription at once and drop those above a \
     limit (max_queued_messages in Mosquitto); raise it, or allow the subscribers more time with --drain";
 
 /// The totals of a run.

@@ -98,6 +98,11 @@ impl Publisher {
         self.window.narrow(receive_maximum);
     }
 
+    /// The number of messages sent so far, without resends.
+    pub(crate) fn sent(&self) -> u64 {
+        self.next
+    }
+
     /// Adds this publisher's sent and unacknowledged messages to `streams`.
     pub(crate) fn report(&self, streams: &mut HashMap<u32, Sent>) {
         match self.numbering {

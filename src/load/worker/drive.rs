@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -12,6 +13,7 @@ use super::control::Control;
 use super::thread::Thread;
 use crate::failure::Failure;
 use crate::mqtt::codec::{self, Frame};
+use crate::mqtt::packet::Connect;
 use crate::mqtt::{Packet, ProtocolVersion};
 use crate::net::connection::{Connection, OUT_BYTES};
 
@@ -38,6 +40,17 @@ pub(crate) trait Machine {
 
     /// Called after all packets of one read have been handled.
     fn finish_read(&mut self, thread: &Thread, now_ns: u64);
+
+    /// Adds the client's own settings to the CONNECT of each attempt.
+    fn prepare_connect(&mut self, _connect: &mut Connect) {}
+
+    /// Called when the connection has ended unexpectedly.
+    fn connection_lost(&mut self, _failure: &Failure, _now_ns: u64) {}
+
+    /// The time to wait before the next attempt to reconnect.
+    fn reconnect_pause(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Called after a reconnect.
     fn resume(&mut self, _session_present: bool, _receive_maximum: u16) {}

@@ -487,7 +487,7 @@ fn busiest(begin: &Reading, end: &Reading) -> Option<f64> {
 }
 
 /// Reconnects do not count, because a broken server may accept and close connections for ever.
-fn messages_moved(before: &Totals, after: &Totals) -> bool {
+pub(crate) fn messages_moved(before: &Totals, after: &Totals) -> bool {
     let counts = |totals: &Totals| [totals.sent, totals.acked, totals.refused, totals.received];
     counts(before) != counts(after)
 }

@@ -10,6 +10,7 @@ mod file;
 mod file_test;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
+pub(crate) mod logins;
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU32;

@@ -1,0 +1,142 @@
+//! The options of `troupemq bench fleet`.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+
+use super::values::{PerSecond, duration, qos};
+use super::{OutputArgs, Prepared, ServerArgs};
+use crate::load::{self, Failure, FleetPlan, NoObserver};
+use crate::mqtt::QoS;
+
+const LOGINS_BYTES_MAX: u64 = 128 << 20;
+
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct FleetArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+
+    #[command(flatten)]
+    output: OutputArgs,
+
+    /// Number of devices
+    #[arg(long, value_name = "NUMBER", default_value_t = 1000)]
+    devices: usize,
+
+    /// Total readings per second of all devices
+    #[arg(long, value_name = "PER-SECOND", default_value = "500")]
+    rate: PerSecond,
+
+    /// Total commands per second of all backends
+    #[arg(long, value_name = "PER-SECOND", default_value = "50")]
+    command_rate: PerSecond,
+
+    /// Number of backends; without --shared, each receives every reading
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    backends: usize,
+
+    /// Let the backends divide the readings with a shared subscription
+    #[arg(long)]
+    shared: bool,
+
+    /// Number of dashboards; each receives the state of every device
+    #[arg(long, value_name = "NUMBER", default_value_t = 6)]
+    dashboards: usize,
+
+    /// CSV file with the columns username and password, and a row for each device; the other
+    /// clients use --user
+    #[arg(long, value_name = "FILE")]
+    logins: Option<PathBuf>,
+
+    /// QoS of readings and commands: 1 or 2
+    #[arg(long, value_name = "QOS", default_value = "1", value_parser = qos)]
+    qos: QoS,
+
+    /// Size of readings and commands in bytes; at least 24
+    #[arg(long, value_name = "BYTES", default_value_t = 64)]
+    payload: usize,
+
+    /// Pause before each attempt to reconnect, randomly up to 50% shorter or longer; in seconds or
+    /// with a unit (500ms)
+    #[arg(long, value_name = "TIME", default_value = "3", value_parser = duration)]
+    pause: Duration,
+
+    /// Publishing time, in seconds or with a unit (500ms, 2m)
+    #[arg(long, value_name = "TIME", default_value = "30", value_parser = duration)]
+    duration: Duration,
+
+    /// After publishing ends, count what is missing once nothing has arrived for this many seconds
+    /// plus the Keep Alive, the longest pause and the connect timeout
+    #[arg(long, value_name = "TIME", default_value = "5", value_parser = duration)]
+    drain: Duration,
+
+    /// Concurrent handshakes while clients connect before the run
+    #[arg(long, value_name = "NUMBER", default_value_t = 96)]
+    handshakes: usize,
+
+    /// Topic prefix; by default unique to each run
+    #[arg(long, value_name = "PREFIX")]
+    topic: Option<String>,
+}
+
+impl FleetArgs {
+    /// Returns the exit status.
+    pub(super) fn run(&self, out: &mut impl Write, err: &mut impl Write) -> u8 {
+        let prepared = Prepared {
+            server: &self.server,
+            output: &self.output,
+            plan: self.plan(),
+        };
+        prepared.run(|plan| load::record_fleet(plan, &mut NoObserver), out, err)
+    }
+
+    fn plan(&self) -> Result<FleetPlan, Failure> {
+        let mut plan = FleetPlan::default();
+        let connect_timeout = self
+            .server
+            .connect_timeout
+            .unwrap_or(plan.target.connect_timeout);
+        plan.target = self.server.target(true)?;
+        plan.target.connect_timeout = connect_timeout;
+        plan.common = self
+            .server
+            .common(self.topic.clone(), Some(self.handshakes));
+        plan.devices = self.devices;
+        plan.rate = self.rate.get();
+        plan.command_rate = self.command_rate.get();
+        plan.backends = self.backends;
+        plan.shared = self.shared;
+        plan.dashboards = self.dashboards;
+        plan.qos = self.qos;
+        plan.payload_bytes = self.payload;
+        plan.pause = self.pause;
+        plan.duration = self.duration;
+        plan.drain = self.drain;
+        if let Some(path) = &self.logins {
+            plan.logins = read_logins(path).map_err(|reason| {
+                Failure::Plan(format!(
+                    "cannot read the logins in {}: {reason}",
+                    path.display()
+                ))
+            })?;
+        }
+        Ok(plan)
+    }
+}
+
+fn read_logins(path: &Path) -> Result<Vec<(String, String)>, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(LOGINS_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > LOGINS_BYTES_MAX {
+        return Err(format!(
+            "the file is larger than {} MiB",
+            LOGINS_BYTES_MAX >> 20
+        ));
+    }
+    troupemq_http::admin::plain_logins(bytes)
+}

@@ -1,0 +1,131 @@
+//! Turns the records of a `fleet` run into figures, faults and notes.
+
+use super::Fleet;
+use super::ledger::{Audit, State};
+use super::outages::Summary;
+use super::worker::WorkerResult;
+use crate::measure::counters::Totals;
+use crate::measure::latency::Latency;
+use crate::measure::units::seconds;
+use crate::report::Outcome;
+use crate::scene::report_lost_connections;
+use crate::scene::verdict::{RETAINED_LIMITS, Records, Rules, Verdict};
+
+const FULL_QUEUES: &str = "the usual cause of missing messages is a subscriber's queue that filled up; check the server's limits \
+    (grace-period and max-queue-size in TroupeMQ, max_queued_messages in Mosquitto)";
+
+pub(super) fn report(
+    fleet: &Fleet,
+    audit: &Audit,
+    totals: &Totals,
+    outages: &Summary,
+    parts: Vec<WorkerResult>,
+    outcome: &mut Outcome,
+) {
+    let ledger = fleet.ledger.lock();
+    let mut reconnect_times = Latency::new();
+    let (mut readings, mut commands) = (Vec::new(), Vec::new());
+    for part in parts {
+        readings.push(part.readings);
+        commands.push(part.commands);
+        reconnect_times.add(part.reconnect_times);
+    }
+    let (readings_acknowledged, readings) = (acknowledged(&readings), Records::verify(readings));
+    let (commands_acknowledged, commands) = (acknowledged(&commands), Records::verify(commands));
+    // Lost messages are reported by kind.
+    let both = Verdict {
+        duplicates: readings.duplicates + commands.duplicates,
+        out_of_order: readings.out_of_order + commands.out_of_order,
+        sessions_lost: ledger.sessions_lost,
+        ..Verdict::default()
+    };
+    let count = |count: u64| Some(count as f64);
+    let has_events = audit.events > 0;
+    let figures = [
+        ("readings_missing", count(readings.lost)),
+        ("commands_missing", count(commands.lost)),
+        (
+            "events_missing",
+            count(audit.events_missing).filter(|_| has_events),
+        ),
+        ("states_wrong", count(audit.states_wrong)),
+        ("not_back", count(audit.not_back)),
+        ("all_back_s", outages.longest_ns.map(seconds)),
+        ("readings", count(readings_acknowledged)),
+        ("commands", count(commands_acknowledged)),
+        ("events", count(audit.events).filter(|_| has_events)),
+        ("states", count(audit.states)),
+        ("wills", count(audit.wills)),
+        ("refused", count(totals.refused)),
+        ("doubled", count(both.duplicates)),
+        ("out_of_order", count(both.out_of_order)),
+    ];
+    for (key, value) in figures {
+        if let Some(value) = value {
+            outcome.add(key, value);
+        }
+    }
+    report_lost_connections(totals.lost, outcome);
+    outcome.add_times("others_latency", outages.received);
+    outcome.add_times("others_acknowledged", outages.acknowledged);
+    outcome.add_times("command_latency", ledger.command_latency.times());
+    outcome.add_times("reconnect", reconnect_times.times());
+
+    outcome.fault_if(readings.lost, "acknowledged readings missing");
+    outcome.fault_if(commands.lost, "acknowledged commands missing");
+    outcome.fault_if(audit.events_missing, "lifecycle events missing");
+    report_wrong_states(audit, outcome);
+    outcome.fault_if(audit.not_back, "clients not back");
+    if audit.not_back == 0 {
+        outcome.fault_if(audit.unsubscribed, "dashboards without a subscription");
+    }
+    outcome.fault_if(totals.refused, "messages refused");
+    outcome.fault_if(totals.outstanding(), "messages never acknowledged");
+    both.add_faults(
+        Rules {
+            qos: fleet.plan.qos,
+            ordered: true,
+        },
+        outcome,
+    );
+
+    if readings.lost + commands.lost + audit.events_missing > 0
+        && audit.not_back + both.sessions_lost == 0
+    {
+        outcome.notes.push(FULL_QUEUES.into());
+    }
+    if !has_events {
+        let reason = match &ledger.watcher_failure {
+            Some(failure) => failure.to_string(),
+            None => "the server published none on $client-events".into(),
+        };
+        outcome
+            .notes
+            .push(format!("lifecycle events were not checked: {reason}"));
+    }
+}
+
+fn acknowledged(records: &[Records]) -> u64 {
+    let streams = records.iter().flat_map(|records| records.sent.values());
+    streams
+        .map(|sent| sent.count - sent.uncertain.len() as u64)
+        .sum()
+}
+
+fn report_wrong_states(audit: &Audit, outcome: &mut Outcome) {
+    let Some((dashboard, device, state)) = audit.first_wrong else {
+        return;
+    };
+    let shown = match state {
+        State::Unknown => "no state",
+        State::Online(_) => "the birth message of an earlier connection",
+        State::Offline(_) => "a Will",
+    };
+    outcome.fault_if(
+        audit.states_wrong,
+        &format!("wrong states; for example, dashboard {dashboard} has {shown} for the connected device {device}"),
+    );
+    if state == State::Unknown {
+        outcome.notes.push(RETAINED_LIMITS.into());
+    }
+}

@@ -1,0 +1,406 @@
+//! One thread's part of the fleet. It creates and connects the clients, and collects their records.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::client::{FleetClient, Role};
+use super::roles::{Backend, DEVICE, Dashboard, Device, Duplex, Watcher};
+use super::{CONNECT_DEVICES, CONNECT_READERS, DISCONNECT_WITHIN, Fleet, GO, STOP};
+use crate::measure::counters::add;
+use crate::measure::latency::Latency;
+use crate::measure::stamp::{Template, topic};
+use crate::measure::units::nanos;
+use crate::measure::verifier::{OrderedVerifier, UnorderedVerifier};
+use crate::mqtt::QoS;
+use crate::scene::verdict::Records;
+use crate::scene::{
+    ClientState, Identity, SESSION_S, client_numbers, forget, join_all, serve, start_publishing,
+    stream_of,
+};
+use crate::traffic::numbering::{Numbering, share};
+use crate::traffic::publisher::Publisher;
+use crate::traffic::subscriber::{Subscriber, Verifier};
+use crate::worker::control::Control;
+use crate::worker::drive::Machine;
+use crate::worker::pace::Schedule;
+use crate::worker::thread::{Phase, Thread};
+use crate::worker::worker_pool::{FINISH, WorkerLink, enter_at};
+use crate::{Failure, Session};
+
+/// Maximum unacknowledged messages of a device and of a backend.
+const READINGS_IN_FLIGHT: u16 = 16;
+const COMMANDS_IN_FLIGHT: u16 = 1000;
+/// Interval at which a dashboard checks whether it is time to subscribe.
+const DASHBOARD_POLL: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(super) struct WorkerResult {
+    pub(super) readings: Records,
+    pub(super) commands: Records,
+    pub(super) reconnect_times: Latency,
+}
+
+struct Worker {
+    fleet: Arc<Fleet>,
+    thread: Rc<Thread>,
+    link: WorkerLink,
+    devices: RefCell<Vec<Duplex>>,
+    backends: RefCell<Vec<Duplex>>,
+    tasks: RefCell<Vec<JoinHandle<()>>>,
+    reconnect_times: Rc<RefCell<Latency>>,
+}
+
+pub(super) async fn work(
+    fleet: Arc<Fleet>,
+    thread: Rc<Thread>,
+    mut link: WorkerLink,
+) -> Result<WorkerResult, Failure> {
+    let worker = Worker {
+        fleet,
+        thread,
+        link: link.clone(),
+        devices: RefCell::default(),
+        backends: RefCell::default(),
+        tasks: RefCell::default(),
+        reconnect_times: Rc::default(),
+    };
+    let ran = tokio::select! {
+        ran = Box::pin(worker.run()) => ran,
+        _ = link.wait(FINISH) => Ok(()),
+    };
+    worker.thread.enter(Phase::Finishing);
+    join_all(worker.tasks.take(), DISCONNECT_WITHIN).await;
+    ran.map(|()| worker.result())
+}
+
+impl Worker {
+    async fn run(&self) -> Result<(), Failure> {
+        let Self { fleet, thread, .. } = self;
+        let mut link = self.link.clone();
+        // On one thread, the members of a group recognise each other's duplicates at once. The
+        // count of received messages then shows when all have arrived.
+        if thread.index == 0 {
+            self.start_backends().await?;
+            self.start_watcher().await;
+        }
+        for number in client_numbers(thread, fleet.plan.dashboards) {
+            self.start_dashboard(number).await?;
+        }
+        link.done(CONNECT_READERS).await;
+        if !link.wait(CONNECT_DEVICES).await {
+            return Ok(());
+        }
+        stream::iter(client_numbers(thread, fleet.plan.devices))
+            .map(|number| self.start_device(number))
+            .buffer_unordered(fleet.names.handshakes_of(thread))
+            .try_collect::<()>()
+            .await?;
+        link.done(CONNECT_DEVICES).await;
+        if !link.wait(GO).await {
+            return Ok(());
+        }
+        let [readings, commands] = [&self.devices, &self.backends].map(|clients| {
+            Vec::from_iter(
+                clients
+                    .borrow()
+                    .iter()
+                    .map(|client| Rc::clone(&client.publisher)),
+            )
+        });
+        start_publishing(thread, &link, &readings);
+        start_publishing(thread, &link, &commands);
+        enter_at(thread, &mut link, STOP, Phase::Stopping).await;
+        let [readings, commands] = [readings, commands].map(|publishers| {
+            publishers
+                .iter()
+                .map(|publisher| publisher.borrow().sent())
+                .sum::<u64>()
+        });
+        let copies = if fleet.plan.shared {
+            1
+        } else {
+            fleet.plan.backends
+        };
+        add(&fleet.deliveries, readings * copies as u64 + commands);
+        link.done(STOP).await;
+        link.wait(FINISH).await;
+        Ok(())
+    }
+
+    async fn start_device(&self, number: usize) -> Result<(), Failure> {
+        let Fleet { plan, names, .. } = &*self.fleet;
+        let stream = stream_of(number);
+        let numbering = Numbering::One {
+            stream,
+            topic: stream,
+        };
+        let mut publisher = self.publisher("readings", numbering, READINGS_IN_FLIGHT);
+        publisher.schedule = Some(Schedule::new(plan.rate, plan.devices));
+        let control = Arc::clone(&publisher.control);
+        let verifiers = vec![OrderedVerifier::default()];
+        let duplex = self.duplex(
+            publisher,
+            Verifier::Ordered {
+                first: stream,
+                verifiers,
+            },
+        );
+        self.devices.borrow_mut().push(duplex.clone());
+        let identity = Identity {
+            server: number,
+            id: names.client(DEVICE, number),
+            filter: Some(topic(&self.fleet.topics("commands"), number)),
+        };
+        self.start(self.state(number, identity, Device::new(number, duplex), control))
+            .await
+    }
+
+    async fn start_backends(&self) -> Result<(), Failure> {
+        let Fleet { plan, names, .. } = &*self.fleet;
+        let readings = self.fleet.topics("readings/+");
+        let group = plan.shared.then(|| {
+            Rc::new(RefCell::new(vec![
+                UnorderedVerifier::default();
+                plan.devices
+            ]))
+        });
+        for number in 0..plan.backends {
+            let numbering = Numbering::RoundRobin {
+                first: stream_of(number),
+                step: stream_of(plan.backends),
+                count: stream_of(share(plan.devices, plan.backends, number)),
+            };
+            let mut publisher = self.publisher("commands", numbering, COMMANDS_IN_FLIGHT);
+            publisher.schedule = Some(Schedule::new(plan.command_rate, plan.backends));
+            let control = Arc::clone(&publisher.control);
+            let (filter, verifier) = match group.clone() {
+                // A member that an aborted run has left behind must not take readings of this one.
+                Some(arrivals) => (
+                    format!("$share/bench-{:08x}/{readings}", self.fleet.run),
+                    Verifier::Any { first: 0, arrivals },
+                ),
+                None => {
+                    let verifiers = vec![OrderedVerifier::default(); plan.devices];
+                    (
+                        readings.clone(),
+                        Verifier::Ordered {
+                            first: 0,
+                            verifiers,
+                        },
+                    )
+                }
+            };
+            let duplex = self.duplex(publisher, verifier);
+            self.backends.borrow_mut().push(duplex.clone());
+            let identity = Identity {
+                server: number,
+                id: names.client("backend-", number),
+                filter: Some(filter),
+            };
+            self.start(self.state(plan.devices + number, identity, Backend(duplex), control))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// A server without lifecycle events may refuse the subscription, or close the connection.
+    async fn start_watcher(&self) {
+        let Fleet {
+            plan,
+            names,
+            ledger,
+            ..
+        } = &*self.fleet;
+        let id = names.client("watcher-", 0);
+        let identity = Identity {
+            server: 1,
+            id: id.clone(),
+            filter: Some("$client-events/#".into()),
+        };
+        let mut state = self.state(
+            plan.clients() - 1,
+            identity,
+            Watcher,
+            self.thread.new_control(),
+        );
+        state.qos = QoS::AtLeastOnce;
+        if let Err(failure) = self.start(state).await {
+            ledger.lock().watcher_failure = Some(failure);
+            forget(&self.thread, names, 1, &id).await;
+        }
+    }
+
+    async fn start_dashboard(&self, number: usize) -> Result<(), Failure> {
+        let Fleet { plan, names, .. } = &*self.fleet;
+        let identity = Identity {
+            server: number + 1,
+            id: names.client("dashboard-", number),
+            filter: None,
+        };
+        let dashboard = Dashboard {
+            number,
+            is_open: false,
+            has_subscribed: false,
+        };
+        let control = self.thread.new_control();
+        let index = plan.devices + plan.backends + number;
+        let mut state = self.state(index, identity, dashboard, Arc::clone(&control));
+        state.session = Session::CLEAN;
+        let machine = Rc::clone(&state.machine);
+        let moment = moment_to_subscribe(
+            Arc::clone(&self.fleet),
+            Rc::clone(&self.thread),
+            self.link.clone(),
+            number,
+        );
+        spawn_local(async move {
+            moment.await;
+            machine.borrow_mut().role.is_open = true;
+            control.wake();
+        });
+        self.start(state).await
+    }
+
+    fn publisher(&self, kind: &str, numbering: Numbering, in_flight: u16) -> Publisher {
+        let Fleet { plan, run, .. } = &*self.fleet;
+        let prefix = self.fleet.topics(kind);
+        let template = Template::new(
+            plan.target.version,
+            plan.qos,
+            false,
+            &prefix,
+            plan.payload_bytes,
+            *run,
+        );
+        Publisher::new(
+            plan.qos,
+            numbering,
+            template,
+            in_flight,
+            self.thread.new_control(),
+        )
+    }
+
+    fn duplex(&self, publisher: Publisher, verifier: Verifier) -> Duplex {
+        let plan = &self.fleet.plan;
+        let subscriber = Subscriber::new(verifier, plan.payload_bytes, plan.target.version);
+        Duplex {
+            publisher: Rc::new(RefCell::new(publisher)),
+            subscriber: Rc::new(RefCell::new(subscriber)),
+        }
+    }
+
+    fn state<R>(
+        &self,
+        index: usize,
+        identity: Identity,
+        role: R,
+        control: Arc<Control>,
+    ) -> ClientState<FleetClient<R>> {
+        let machine = FleetClient::new(Arc::clone(&self.fleet), index, role);
+        ClientState {
+            identity,
+            qos: self.fleet.plan.qos,
+            session: Session {
+                // With given client IDs, an aborted run may have left sessions.
+                clean_start: self.fleet.plan.common.client_id.is_some(),
+                ..Session::kept(SESSION_S)
+            },
+            machine: Rc::new(RefCell::new(machine)),
+            control,
+            reconnect_times: Some(Rc::clone(&self.reconnect_times)),
+        }
+    }
+
+    /// Connects and subscribes a client. It runs from then on, so that it keeps its Keep Alive.
+    async fn start<R: Role + 'static>(
+        &self,
+        mut state: ClientState<FleetClient<R>>,
+    ) -> Result<(), Failure> {
+        let names = &self.fleet.names;
+        let mut server = state.identity.server;
+        let connect = || state.connect_packet(&names.target, &state.session);
+        let mut client = names.open_any(&self.thread, &mut server, connect).await?;
+        state.identity.server = server;
+        if let Some(filter) = &state.identity.filter
+            && let Err(failure) = client.subscribe_discarding(filter, state.qos).await
+        {
+            _ = client.disconnect_with(Some(0)).await;
+            return Err(Failure::Protocol(format!("{filter}: {failure}")));
+        }
+        add(&self.thread.counters.connected, 1);
+        state.control.reset();
+        state
+            .machine
+            .borrow_mut()
+            .resume(true, client.receive_maximum);
+        let task = serve(
+            Rc::clone(&self.thread),
+            self.link.clone(),
+            Arc::clone(names),
+            state,
+            client,
+        );
+        self.tasks.borrow_mut().push(spawn_local(task));
+        Ok(())
+    }
+
+    fn result(&self) -> WorkerResult {
+        let mut result = WorkerResult {
+            reconnect_times: self.reconnect_times.take(),
+            ..WorkerResult::default()
+        };
+        for device in self.devices.take() {
+            result.readings.add_publisher(&device.publisher.borrow());
+            result
+                .commands
+                .add_subscriber(&mut device.subscriber.borrow_mut(), false);
+        }
+        for backend in self.backends.take() {
+            result.commands.add_publisher(&backend.publisher.borrow());
+            result
+                .readings
+                .add_subscriber(&mut backend.subscriber.borrow_mut(), true);
+        }
+        result
+    }
+}
+
+/// The first dashboard subscribes at once. The last waits until all is quiet, and so reads only
+/// retained messages. The others take a random time of the run, or a random moment while clients
+/// return if that comes earlier, because states change only then.
+async fn moment_to_subscribe(
+    fleet: Arc<Fleet>,
+    thread: Rc<Thread>,
+    mut link: WorkerLink,
+    number: usize,
+) {
+    if number == 0 {
+        return;
+    }
+    let plan = &fleet.plan;
+    let is_last = number + 1 == plan.dashboards;
+    link.wait(if is_last { STOP } else { GO }).await;
+    let due_ns = thread.clock.now_ns() + nanos(plan.duration.mul_f64(rand::random()));
+    let share_back: f64 = rand::random();
+    loop {
+        tokio::time::sleep(DASHBOARD_POLL).await;
+        let outages = &fleet.ledger.lock().outages;
+        let (back, away) = (outages.returns(), outages.away());
+        let is_due = if is_last {
+            away == 0
+        } else {
+            !thread.is_publishing()
+                || thread.clock.now_ns() >= due_ns
+                || back as f64 > share_back * (back + away) as f64
+        };
+        if is_due {
+            return;
+        }
+    }
+}
