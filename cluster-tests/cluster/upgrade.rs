@@ -35,7 +35,7 @@ const QUEUED: usize = 20;
 const WORK: usize = 10;
 const TOOL: Duration = Duration::from_secs(60);
 /// The cluster version rises one minute after the last node was upgraded.
-const VERSION_RAISED: Duration = Duration::from_secs(150);
+pub const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 const BACKUP: &str = "cluster.backup";
 
@@ -540,7 +540,7 @@ pub fn pack(node: &Node, folder: &Path) {
     );
 }
 
-fn old_program() -> PathBuf {
+pub fn old_program() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_OLD_BIN")
         .map(PathBuf::from)
         .filter(|path| Path::exists(path));

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use super::{repository, skipped};
 
 /// The output and exit status of a program.
@@ -71,6 +73,13 @@ impl Running {
     /// SIGKILL.
     pub fn kill(mut self) {
         self.end();
+    }
+
+    /// Sends SIGINT, and waits like [`Self::finish`].
+    pub fn interrupt(self, within: Duration) -> Finished {
+        let child = self.child.as_ref().expect("a running program");
+        kill_process(Pid::from_child(child), Signal::INT).expect("the process can be signalled");
+        self.finish(within)
     }
 
     /// Waits for the program to exit and collects its output. The output must fit into the pipes,

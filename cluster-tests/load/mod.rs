@@ -2,6 +2,8 @@
 //! protocol versions, over TLS and WebSocket. They also check that it reports lost messages.
 
 mod faults;
+mod fleet;
+mod fleet_failover;
 mod transports;
 
 use std::net::SocketAddr;

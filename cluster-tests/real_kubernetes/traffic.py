@@ -22,35 +22,43 @@ SLOWEST_MAX = 60
 @contextlib.contextmanager
 def traffic(release: Release, pairs: int = 4, rate: int = 20, password: str = "") -> Iterator[None]:
     """Publishes through the Service while the block runs. Asserts that every message was acknowledged and delivered."""
-    release.kubectl("create", "--filename", "-", stdin=json.dumps(pod(pairs, rate, password or release.password())))
-    until("the traffic pod starts", lambda: phase(release) != "Pending")
-    with terminal(release) as screen:
-        until("messages flow", lambda: is_flowing(release, screen), every=0.5)
-    yield
-    with terminal(release) as screen:
-        # The image has no `kill`, so SIGINT comes from the terminal.
-        os.write(screen, b"\x03")
-        until("the traffic ends", lambda: not read(screen) and phase(release) != "Running")
-    log = release.kubectl("logs", POD)
-    result, _ = json.JSONDecoder().raw_decode(log[log.index("{") :])
+    options = f"--pairs {pairs} --rate {rate} --qos 1 --session-expiry 3600 --warm-up 0"
+    # Many clients need time to reconnect: an abandoned attempt would count as a reconnect. A few must notice a dead machine.
+    options += " --keep-alive 60 --connect-timeout 20" if pairs > 50 else " --keep-alive 10 --connect-timeout 5"
+    with bench(release, "failover", options, password) as result:
+        yield
     figures = {name: int(value) for name, value in result["figures"].items()}
     assert result["ok"] and figures["lost"] == figures["out_of_order"] == 0, (result["faults"], figures)
     assert figures["acknowledged"] == figures["sent"] > 0, figures
     slowest = result["times_ms"]["acknowledged"]["max"] / 1000
     report(f"{figures['acknowledged']} acknowledged, 0 lost, {figures['connections_lost']} reconnects, slowest {slowest:.1f} s")
     assert slowest <= SLOWEST_MAX, f"a message waited {slowest:.1f} s for its acknowledgement"
+
+
+@contextlib.contextmanager
+def bench(release: Release, scenario: str, options: str, password: str = "") -> Iterator[Json]:
+    """Runs a scenario against the Service while the block runs. Yields its result, which is filled in after the block."""
+    result: Json = {}
+    release.kubectl("create", "--filename", "-", stdin=json.dumps(pod(scenario, options, password or release.password())))
+    until("the traffic pod starts", lambda: phase(release) != "Pending")
+    with terminal(release) as screen:
+        until("messages flow", lambda: is_flowing(release, screen), every=0.5)
+    yield result
+    with terminal(release) as screen:
+        # The image has no `kill`, so SIGINT comes from the terminal.
+        os.write(screen, b"\x03")
+        until("the traffic ends", lambda: not read(screen) and phase(release) != "Running")
+    log = release.kubectl("logs", POD)
+    result.update(json.JSONDecoder().raw_decode(log[log.index("{") :])[0])
     release.kubectl("delete", "pod", POD)
 
 
-def pod(pairs: int, rate: int, password: str) -> Json:
-    options = f"--pairs {pairs} --rate {rate} --qos 1 --session-expiry 3600 --client-id {CLIENT_PREFIX} --user operator"
-    # Many clients need time to reconnect: an abandoned attempt would count as a reconnect. A few must notice a dead machine.
-    options += " --keep-alive 60 --connect-timeout 20" if pairs > 50 else " --keep-alive 10 --connect-timeout 5"
-    options += " --threads 1 --warm-up 0 --duration 60m --drain 30 --json -"
+def pod(scenario: str, options: str, password: str) -> Json:
+    options += f" --client-id {CLIENT_PREFIX} --user operator --threads 1 --duration 60m --drain 30 --json -"
     container = {
         "name": POD,
         "image": IMAGE,
-        "command": ["troupemq", "bench", "failover", "troupemq", f"--password={password}", *options.split()],
+        "command": ["troupemq", "bench", scenario, "troupemq", f"--password={password}", *options.split()],
         "stdin": True,
         "tty": True,
         "securityContext": {

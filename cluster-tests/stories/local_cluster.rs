@@ -16,7 +16,7 @@ use crate::harness::{SOON, http, ports, program, repository, wait};
 
 /// The MQTT, WebSocket, HTTP, cluster and REST API ports that `config/cluster` gives the three
 /// nodes.
-const PORTS: [[u16; 3]; 5] = [
+pub const PORTS: [[u16; 3]; 5] = [
     [1883, 1884, 1885],
     [8000, 8001, 8002],
     [8080, 8081, 8082],

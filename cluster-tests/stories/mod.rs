@@ -5,7 +5,7 @@
 mod fail_over;
 mod fleet;
 mod kit;
-mod local_cluster;
+pub mod local_cluster;
 mod machinery;
 mod reconnects;
 mod smart_car;
