@@ -8,8 +8,8 @@ use super::{SHORT, WITHIN, bench, failures, figure, fine, mosquitto, play};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::script::{interop_skipped, run};
-use crate::harness::{ports, program};
+use crate::harness::script::{interop_skipped, run, start};
+use crate::harness::{ports, program, wait};
 
 const REFUSED: &str = "troupemq_connects_refused_total";
 
@@ -83,7 +83,7 @@ fn a_server_that_stops_gives_exit_status_1_and_the_reason() {
     let (running, address) = mosquitto(&home, "allow_anonymous true");
     let scene = std::thread::spawn(move || play(address, "connect --clients 10 --hold 1m"));
     let clients = || {
-        crate::harness::wait::until("all are connected", WITHIN, || {
+        wait::until("all are connected", WITHIN, || {
             (connections_to(address.port()) >= 10).then_some(())
         })
     };
@@ -221,6 +221,65 @@ fn an_unreachable_server_exits_with_1_and_names_the_address() {
             "{scene}: {told}"
         );
     }
+}
+
+#[test]
+fn a_client_that_cannot_connect_tries_the_next_server() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let down = format!("127.0.0.1:{}", ports::reserve());
+    for scene in [
+        "connect --clients 4 --hold 0 --session-expiry 60 --resume",
+        "connect --clients 4 --hold 0 --retry 10ms",
+        &format!("failover --pairs 2 --rate 100 {SHORT}"),
+        "retained --messages 4 --publishers 2",
+        "offline --sessions 2 --messages 2",
+        "fleet --devices 2 --rate 20 --duration 100ms",
+    ] {
+        let json = fine(node.mqtt(), &format!("{scene} --mqtt 3.1.1 {down}"));
+        assert!(failures(&json, "failed attempts", &down) > 0.0, "{json}");
+    }
+    wait::until("the sessions are gone", WITHIN, || {
+        (node.metric("com_hivemq_sessions_persistent_active") == 0.0).then_some(())
+    });
+}
+
+#[test]
+fn held_clients_reconnect_to_the_next_server() {
+    let _permit = acquire(Weight::Cluster);
+    let [mut first, second] = [(); 2].map(|()| Node::ready(Config::default()));
+    let storm = format!(
+        "connect --clients 6 --hold 10m --retry 50ms --keep-alive 4 --interval 100 {}",
+        first.mqtt()
+    );
+    let running = start(&mut bench(second.mqtt(), &storm));
+    // A client pings only once it is held.
+    let wait_held = |node: &Node, clients: f64| {
+        wait::until("the clients are connected", WITHIN, || {
+            (node.metric("com_hivemq_messages_outgoing_connack_count") >= clients).then_some(())
+        });
+        let pings = || node.metric("com_hivemq_messages_incoming_pingreq_count");
+        let before = pings();
+        wait::until("the clients ping", WITHIN, || {
+            (pings() >= before + clients).then_some(())
+        });
+    };
+    wait_held(&first, 3.0);
+    first.kill();
+    wait_held(&second, 6.0);
+    let finished = running.interrupt(WITHIN);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    let json = serde_json::from_str(&finished.stdout).expect("JSON");
+    assert_eq!(
+        ["connected", "lost", "not_back"].map(|key| figure(&json, key)),
+        [6.0, 3.0, 0.0]
+    );
+    assert!(figure(&json, "all_back_s") >= 0.05, "{json}");
+    let on_second = json["connected_by_server"][1].as_array().expect("a series");
+    assert!(
+        on_second.contains(&3.into()) && on_second.contains(&6.into()),
+        "{json}"
+    );
 }
 
 #[test]

@@ -123,6 +123,9 @@ fn each_device_logs_in_to_mosquitto_as_its_own_user() {
         );
         assert!(!json.to_string().contains("se;cond"), "{json}");
     }
+    let mut command = bench(address, "connect --clients 1 --hold 0 --user backend");
+    let finished = run(command.env("TROUPEMQ_MQTT_PASSWORD", "secret"), WITHIN);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
     for (options, says) in [
         (format!("--devices 3 --logins {logins}"), "use --devices 2"),
         (

@@ -1,5 +1,6 @@
 //! `troupemq bench`: the command line of the load generator.
 
+mod credentials;
 mod fleet;
 mod help;
 mod output;
@@ -72,8 +73,8 @@ pub enum BenchCommand {
 /// Options common to all scenarios.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ServerArgs {
-    /// Servers, assigned to clients round-robin; the default port is 1883, or 8883 with --tls, 8000
-    /// with --ws, 8443 with both
+    /// Servers, assigned to clients round-robin; a client that cannot connect tries the next. The
+    /// default port is 1883, or 8883 with --tls, 8000 with --ws, 8443 with both
     #[arg(
         value_name = "HOST[:PORT]",
         default_value = "127.0.0.1",
@@ -95,7 +96,7 @@ pub struct ServerArgs {
     #[arg(long, value_name = "NAME", help_heading = "Connection")]
     pub user: Option<String>,
 
-    /// Password for all clients
+    /// Password for all clients; defaults to TROUPEMQ_MQTT_PASSWORD
     #[arg(long, value_name = "PASSWORD", help_heading = "Connection")]
     pub password: Option<String>,
 
@@ -285,7 +286,7 @@ fn prepare(command: &BenchCommand) -> Prepared<'_, Plan> {
         ),
     };
     let is_failover = matches!(command, BenchCommand::Failover(_));
-    let plan = server.target(is_failover).map(|target| Plan {
+    let plan = server.target(output, is_failover).map(|target| Plan {
         target,
         common: server.common(topic, handshakes),
         scene,
@@ -310,7 +311,7 @@ impl ServerArgs {
     }
 
     /// With `is_failover`, the default timeouts are short, to detect a silent server quickly.
-    fn target(&self, is_failover: bool) -> Result<TargetPlan, Failure> {
+    fn target(&self, output: &OutputArgs, is_failover: bool) -> Result<TargetPlan, Failure> {
         let default = TargetPlan::default();
         let tls = self.tls.then(|| TlsPlan {
             ca_file: self.ca_file.clone(),
@@ -345,7 +346,10 @@ impl ServerArgs {
             tls,
             websocket: path,
             username: self.user.clone(),
-            password: self.password.clone(),
+            password: credentials::password(
+                self.password.as_deref(),
+                output.password_file.as_deref(),
+            )?,
             keep_alive: self.keep_alive.unwrap_or(if is_failover {
                 10
             } else {

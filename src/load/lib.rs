@@ -24,7 +24,7 @@ use std::time::SystemTime;
 
 use troupemq_mqtt as mqtt;
 
-use crate::measure::reasons::Reasons;
+use crate::report::file::Details;
 
 mod compat;
 mod failure;
@@ -139,17 +139,17 @@ pub fn record_fleet(plan: &FleetPlan, observer: &mut dyn Observer) -> Result<Run
     clippy::disallowed_methods,
     reason = "the date only describes the result"
 )]
-fn dated(play: impl FnOnce() -> Result<(Outcome, Reasons), Failure>) -> Result<RunResult, Failure> {
+fn dated(play: impl FnOnce() -> Result<(Outcome, Details), Failure>) -> Result<RunResult, Failure> {
     let started = SystemTime::now();
-    let (outcome, reasons) = play()?;
-    Ok(RunResult::new(&outcome, &reasons, started))
+    let (outcome, details) = play()?;
+    Ok(RunResult::new(&outcome, &details, started))
 }
 
 fn play(
     plan: &Plan,
     steps: ConnectSteps,
     observer: &mut dyn Observer,
-) -> Result<(Outcome, Reasons), Failure> {
+) -> Result<(Outcome, Details), Failure> {
     plan.check()?;
     steps.check(&plan.scene)?;
     raise_file_limit(plan.clients())?;
@@ -160,7 +160,7 @@ fn play(
 fn play_pattern(
     plan: &PatternPlan,
     observer: &mut dyn Observer,
-) -> Result<(Outcome, Reasons), Failure> {
+) -> Result<(Outcome, Details), Failure> {
     plan.check()?;
     raise_file_limit(plan.flow().map_or(2, |flow| flow.clients()))?;
     let target = Target::find(&plan.target)?;

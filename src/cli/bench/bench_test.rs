@@ -215,6 +215,31 @@ fn a_scenario_that_cannot_start_reports_why() {
 }
 
 #[test]
+fn a_password_file_has_one_line_in_any_unicode_encoding() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let password = |bytes: &[u8]| {
+        std::fs::write(file.path(), bytes).unwrap();
+        plan(&["pubsub", "--password-file", file.path().to_str().unwrap()])
+            .map(|plan| plan.target.password.unwrap())
+    };
+    for bytes in [
+        &b"a b"[..],
+        b"a b\n",
+        b"\xEF\xBB\xBFa b\r\n",
+        b"\xFF\xFEa\0 \0b\0\r\0\n\0",
+    ] {
+        assert_eq!(password(bytes).unwrap(), "a b");
+    }
+    for (bytes, says) in [
+        (&b"\n"[..], "one line"),
+        (b"a\nb", "one line"),
+        (b"caf\xE9", "UTF-8"),
+    ] {
+        assert!(password(bytes).unwrap_err().contains(says), "{bytes:?}");
+    }
+}
+
+#[test]
 fn a_page_shortens_the_default_interval() {
     let interval_ms = |arguments: &[&str]| plan(arguments).unwrap().common.slice.as_millis();
     assert_eq!(interval_ms(&["pubsub"]), 1000);

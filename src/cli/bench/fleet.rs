@@ -1,18 +1,15 @@
 //! The options of `troupemq bench fleet`.
 
-use std::fs::File;
-use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 
 use super::values::{PerSecond, duration, qos};
-use super::{OutputArgs, Prepared, ServerArgs};
+use super::{OutputArgs, Prepared, ServerArgs, credentials};
 use crate::load::{self, Failure, FleetPlan, NoObserver};
 use crate::mqtt::QoS;
-
-const LOGINS_BYTES_MAX: u64 = 128 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FleetArgs {
@@ -99,7 +96,7 @@ impl FleetArgs {
             .server
             .connect_timeout
             .unwrap_or(plan.target.connect_timeout);
-        plan.target = self.server.target(true)?;
+        plan.target = self.server.target(&self.output, true)?;
         plan.target.connect_timeout = connect_timeout;
         plan.common = self
             .server
@@ -116,27 +113,8 @@ impl FleetArgs {
         plan.duration = self.duration;
         plan.drain = self.drain;
         if let Some(path) = &self.logins {
-            plan.logins = read_logins(path).map_err(|reason| {
-                Failure::Plan(format!(
-                    "cannot read the logins in {}: {reason}",
-                    path.display()
-                ))
-            })?;
+            plan.logins = credentials::logins(path)?;
         }
         Ok(plan)
     }
-}
-
-fn read_logins(path: &Path) -> Result<Vec<(String, String)>, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(LOGINS_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > LOGINS_BYTES_MAX {
-        return Err(format!(
-            "the file is larger than {} MiB",
-            LOGINS_BYTES_MAX >> 20
-        ));
-    }
-    troupemq_http::admin::plain_logins(bytes)
 }

@@ -28,7 +28,7 @@ Examples:
       Record the rate and p99 for every 50 ms
 
 Units: connects per second; milliseconds from the first SYN (with --rate: from the scheduled time) to CONNACK, and to SUBACK.
-Exit status: 0 success, 1 a client could not connect, subscribe or resume its session, or lost its connection, 2 usage error.";
+Exit status: 0 success, 1 a client could not connect, subscribe or resume its session, or lost its connection and did not return, 2 usage error.";
 
 pub const PUBSUB: &str = "\
 Examples:

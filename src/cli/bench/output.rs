@@ -19,6 +19,15 @@ pub(super) struct OutputArgs {
     /// Name of the run in the result, such as the broker and its version
     #[arg(long, value_name = "TEXT", help_heading = "Tool")]
     pub(super) label: Option<String>,
+
+    /// File that contains the password for all clients
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "password",
+        help_heading = "Connection"
+    )]
+    pub(super) password_file: Option<PathBuf>,
 }
 
 /// The open destinations of `--json` and `--html`.

@@ -237,7 +237,7 @@ impl PatternCommand {
             Self::Report(arguments) => return arguments.run(out, err),
         };
         let common = server.common(topic.clone(), handshakes);
-        let plan = server.target(false).map(|target| PatternPlan {
+        let plan = server.target(output, false).map(|target| PatternPlan {
             target,
             common,
             scene,

@@ -29,6 +29,8 @@ pub(crate) struct Counters {
     pub(crate) disconnected: AtomicU64,
     pub(crate) last_acked_ns: AtomicU64,
     pub(crate) last_received_ns: AtomicU64,
+    /// Open connections, by the position of their server in the target.
+    pub(crate) by_server: Mutex<Vec<u64>>,
     pub(crate) times: Mutex<Pending>,
     pub(crate) reasons: Mutex<Reasons>,
 }
@@ -68,6 +70,7 @@ impl Counters {
             disconnected: AtomicU64::new(0),
             last_acked_ns: AtomicU64::new(0),
             last_received_ns: AtomicU64::new(0),
+            by_server: Mutex::default(),
             times: Mutex::new(Pending::new()),
             reasons: Mutex::default(),
         }
@@ -84,6 +87,19 @@ impl Counters {
         self.reasons.lock().add(kind, &failure.to_string(), 1);
     }
 
+    /// Counts a connection to a server until the result is dropped.
+    pub(crate) fn count_open(&self, server: usize) -> OpenConnection<'_> {
+        let mut counts = self.by_server.lock();
+        if counts.len() <= server {
+            counts.resize(server + 1, 0);
+        }
+        counts[server] += 1;
+        OpenConnection {
+            counters: self,
+            server,
+        }
+    }
+
     pub(crate) fn take_times(&self) -> Pending {
         std::mem::replace(&mut *self.times.lock(), Pending::new())
     }
@@ -97,6 +113,17 @@ impl Counters {
             .next()?
             .parse()
             .ok()
+    }
+}
+
+pub(crate) struct OpenConnection<'a> {
+    counters: &'a Counters,
+    server: usize,
+}
+
+impl Drop for OpenConnection<'_> {
+    fn drop(&mut self) {
+        self.counters.by_server.lock()[self.server] -= 1;
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod clock;
 pub(crate) mod counters;
 pub(crate) mod latency;
+pub(crate) mod outages;
 pub(crate) mod reasons;
 pub(crate) mod service_gap;
 pub(crate) mod stamp;

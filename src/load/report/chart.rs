@@ -52,6 +52,10 @@ pub(super) const CONNECTED: Quantity = Quantity {
     title: "Connected clients",
     value: |slice| Some(slice.connected as f64),
 };
+pub(super) const BY_SERVER: Quantity = Quantity {
+    title: "Clients of each server",
+    ..CONNECTED
+};
 pub(super) const CONNECTS: Quantity = Quantity {
     title: "Connects per second",
     value: |slice| Some(slice.connects),

@@ -36,6 +36,11 @@ pub struct RunResult {
     pub(super) units: BTreeMap<String, String>,
     pub(super) times_ms: BTreeMap<String, Times>,
     pub(super) series: Vec<Slice>,
+    /// For each server, its connections at the end of each interval of `series`.
+    #[serde(default)]
+    pub(super) connected_by_server: Vec<Vec<u64>>,
+    /// When the clients began to disconnect and to remove their data.
+    cleanup_ms: Option<f64>,
     pub(super) load_tool: LoadTool,
     /// `None` if the reasons were not recorded.
     pub(super) failures: Option<Vec<FailureCount>>,
@@ -65,16 +70,29 @@ pub(super) struct FailureCount {
     pub(super) count: u64,
 }
 
+/// What a scene records beside its [`Outcome`].
+#[derive(Default)]
+pub(crate) struct Details {
+    pub(crate) reasons: Reasons,
+    pub(crate) connected_by_server: Vec<Vec<u64>>,
+    pub(crate) cleanup_ms: Option<f64>,
+}
+
 impl RunResult {
-    pub(crate) fn new(outcome: &Outcome, reasons: &Reasons, started: SystemTime) -> Self {
-        let failures = reasons.iter().map(|(kind, reason, count)| FailureCount {
-            kind: kind.name().to_owned(),
-            reason: reason.to_owned(),
-            count,
-        });
+    pub(crate) fn new(outcome: &Outcome, details: &Details, started: SystemTime) -> Self {
+        let failures = details
+            .reasons
+            .iter()
+            .map(|(kind, reason, count)| FailureCount {
+                kind: kind.name().to_owned(),
+                reason: reason.to_owned(),
+                count,
+            });
         Self {
             started: Some(humantime::format_rfc3339_seconds(started).to_string()),
             failures: Some(failures.collect()),
+            connected_by_server: details.connected_by_server.clone(),
+            cleanup_ms: details.cleanup_ms,
             ..Self::of(outcome)
         }
     }
@@ -105,6 +123,8 @@ impl RunResult {
                 .map(|&(key, _, times)| (key.to_owned(), times))
                 .collect(),
             series: outcome.series.clone(),
+            connected_by_server: Vec::new(),
+            cleanup_ms: None,
             load_tool: LoadTool {
                 threads: tool.threads,
                 busiest_thread: tool.busiest,
@@ -187,6 +207,12 @@ impl RunResult {
 
     pub(super) fn figure(&self, key: &str) -> Option<f64> {
         self.figures.get(key).copied().flatten()
+    }
+
+    /// The time series without the cleanup, which would look like a crash in a chart.
+    pub(super) fn charted_series(&self) -> &[Slice] {
+        let end_ms = self.cleanup_ms.unwrap_or(f64::INFINITY);
+        &self.series[..self.series.partition_point(|slice| slice.at_ms <= end_ms)]
     }
 
     pub(super) fn name(&self) -> &str {

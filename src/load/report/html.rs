@@ -3,14 +3,17 @@
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
+use super::Slice;
 use super::chart::{self, Gap, Line};
 use super::file::RunResult;
+use super::headline::headlines;
 use super::tables::{self, Table};
 
 const STYLE: &str = "
 body { font: 15px/1.5 system-ui, sans-serif; color: #1c2430; background: white; max-width: 62rem; margin: 2rem auto; padding: 0 1rem; overflow-wrap: break-word }
 h1 { font-size: 1.6rem; line-height: 1.25 }
 h2 { font-size: 1.2rem; margin: 2.2rem 0 .6rem; border-bottom: 1px solid #d5dae1 }
+.headline { font-size: 1.2rem; font-weight: 600 }
 .table { overflow-x: auto }
 table { border-collapse: collapse; font-variant-numeric: tabular-nums }
 th, td { text-align: left; vertical-align: top; padding: .25rem 0 .25rem min(2rem, 3vw); border-bottom: 1px solid #e6e9ee }
@@ -51,6 +54,7 @@ pub fn html_report(runs: &[RunResult]) -> String {
             }
             body {
                 h1 { (title) }
+                @for headline in headlines(runs) { p.headline { (headline) } }
                 (table(&tables::summary(runs), false))
                 @for fault in tables::remarks(runs, |run| run.faults.iter()) { p.fault { strong { "Failed: " } (fault) } }
                 @for note in tables::remarks(runs, RunResult::all_notes) { p.note { strong { "Note: " } (note) } }
@@ -71,7 +75,10 @@ pub fn html_report(runs: &[RunResult]) -> String {
 }
 
 fn charts(runs: &[RunResult]) -> Markup {
-    let lines: Vec<Line<'_>> = runs.iter().map(line).collect();
+    let lines: Vec<Line<'_>> = runs
+        .iter()
+        .map(|run| line(run, run.charted_series()))
+        .collect();
     let mut quantities = vec![chart::CONNECTED];
     // In other scenarios, connects are only the setup.
     if runs
@@ -81,13 +88,18 @@ fn charts(runs: &[RunResult]) -> Markup {
         quantities.push(chart::CONNECTS);
     }
     quantities.extend([chart::SENT, chart::RECEIVED, chart::P50, chart::P99]);
-    let charts: Vec<Markup> = quantities
+    let mut charts: Vec<Markup> = quantities
         .iter()
         .filter_map(|quantity| chart::chart(quantity, &lines))
         .collect();
+    if let [run] = runs
+        && let Some(chart) = servers_chart(run)
+    {
+        charts.insert(0, chart);
+    }
     html! {
         @if charts.is_empty() { p { "No connections or messages were recorded over time." } }
-        @for run in runs.iter().filter(|run| run.series.is_empty() && run.scene != "replay") {
+        @for run in runs.iter().filter(|run| run.charted_series().is_empty() && run.scene != "replay") {
             p { "The run “" (run.name()) "” ended within its first interval. Repeat it with a shorter " code { "--interval" } "." }
         }
         @if lines.iter().any(|line| line.gap.is_some()) {
@@ -98,9 +110,38 @@ fn charts(runs: &[RunResult]) -> Markup {
     }
 }
 
-fn line(run: &RunResult) -> Line<'_> {
+/// Shows the clients move between the servers, if there are several.
+fn servers_chart(run: &RunResult) -> Option<Markup> {
+    let names = run
+        .settings
+        .get("servers")?
+        .as_array()
+        .filter(|names| names.len() > 1)?;
+    let series_of = |counts: &Vec<u64>| {
+        let slices = run.charted_series().iter().zip(counts);
+        slices
+            .map(|(slice, &connected)| Slice {
+                connected,
+                ..*slice
+            })
+            .collect()
+    };
+    let series: Vec<Vec<Slice>> = run.connected_by_server.iter().map(series_of).collect();
+    let lines: Vec<Line<'_>> = names
+        .iter()
+        .zip(&series)
+        .map(|(name, slices)| Line {
+            name: name.as_str().unwrap_or_default(),
+            gap: None,
+            ..line(run, slices)
+        })
+        .collect();
+    chart::chart(&chart::BY_SERVER, &lines)
+}
+
+fn line<'a>(run: &'a RunResult, slices: &'a [Slice]) -> Line<'a> {
     if run.scene == "connect" {
-        return Line::storm(run.name(), &run.series);
+        return Line::storm(run.name(), slices);
     }
     let gap = run
         .figure("gap_start_s")
@@ -112,7 +153,7 @@ fn line(run: &RunResult) -> Line<'_> {
     });
     Line {
         name: run.name(),
-        slices: &run.series,
+        slices,
         origin_ms: 0.0,
         gap,
     }

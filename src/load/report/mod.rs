@@ -3,6 +3,7 @@
 
 pub(crate) mod chart;
 pub(crate) mod file;
+mod headline;
 pub(crate) mod html;
 mod labels;
 pub(crate) mod progress;

@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
 
+use super::file::Details;
 use super::html::html_report;
 use super::*;
 use crate::measure::reasons::{FailureKind, Reasons};
@@ -46,7 +47,10 @@ fn run(reason: &str) -> RunResult {
     reasons.add(FailureKind::FailedAttempt, reason, 7);
     RunResult::new(
         &outcome(),
-        &reasons,
+        &Details {
+            reasons,
+            ..Details::default()
+        },
         UNIX_EPOCH + Duration::from_secs(86_400),
     )
 }
@@ -200,6 +204,50 @@ fn the_page_shades_the_gap_and_loads_nothing() {
 }
 
 #[test]
+fn a_report_begins_with_its_result() {
+    let mut calm = Outcome {
+        scene: "failover",
+        ..Outcome::default()
+    };
+    calm.add("connections_lost", 0.0);
+    for (run, start) in [
+        (run("busy"), "The run failed: 2 acknowledged messages lost."),
+        (
+            RunResult::of(&calm),
+            "Nothing is missing, but no connection was lost",
+        ),
+        (
+            RunResult::parse(RELEASED.as_bytes()).unwrap(),
+            "20 clients connected in",
+        ),
+    ] {
+        let runs = [run];
+        assert!(text_report(&runs).starts_with(start), "{start}");
+        assert_contains(
+            &html_report(&runs),
+            &[&format!(r#"</h1><p class="headline">{start}"#)],
+        );
+    }
+}
+
+#[test]
+fn the_chart_has_a_line_per_server_and_ends_before_the_cleanup() {
+    let details = Details {
+        connected_by_server: vec![vec![5, 0, 0], vec![5, 10, 0]],
+        cleanup_ms: Some(2500.0),
+        ..Details::default()
+    };
+    assert_contains(
+        &html_report(&[RunResult::new(&outcome(), &details, UNIX_EPOCH)]),
+        &[
+            ">b:1883</text>",
+            r#"d="M66 121H261L261 206H456""#,
+            r#"d="M66 121H261L261 36H456""#,
+        ],
+    );
+}
+
+#[test]
 fn text_from_a_server_is_escaped() {
     let runs = [run("<b>\x1b[2J")];
     assert!(html_report(&runs).contains("&lt;b&gt;"));
@@ -210,7 +258,7 @@ fn text_from_a_server_is_escaped() {
 fn a_gap_is_shown_beside_the_normal_gap() {
     let mut outcome = outcome();
     outcome.add("message_spacing_ms", 100.0);
-    let runs = [RunResult::new(&outcome, &Reasons::default(), UNIX_EPOCH)];
+    let runs = [RunResult::new(&outcome, &Details::default(), UNIX_EPOCH)];
     assert_contains(
         &text_report(&runs),
         &["normal gap between a pair's messages (ms) 100"],

@@ -3,6 +3,7 @@
 use std::iter::once;
 
 use super::file::RunResult;
+use super::headline::headlines;
 use super::tables::{self, Table};
 
 /// The options of a single run are wrapped at this many characters.
@@ -41,6 +42,10 @@ pub fn text_report(runs: &[RunResult]) -> String {
         .filter(|table| !table.rows.is_empty())
         .map(align)
         .collect();
+    sections.insert(
+        0,
+        headlines(runs).map(|line| printable_line(&line)).collect(),
+    );
     let notes = tables::remarks(runs, RunResult::all_notes)
         .into_iter()
         .map(|note| format!("note: {note}"));

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::{Names, SETUP_WITHIN, client_numbers, conclude, forget, join_all, rate_limit};
+use super::{Names, Opened, SETUP_WITHIN, client_numbers, conclude, forget, join_all, rate_limit};
 use crate::measure::counters::add;
 use crate::measure::latency::Latency;
+use crate::measure::outages::Outages;
 use crate::measure::reasons::{FailureKind, Reasons};
 use crate::measure::stamp::topic;
 use crate::measure::units::{seconds, whole};
@@ -20,6 +22,7 @@ use crate::mqtt::QoS;
 use crate::net::client::{Client, Session};
 use crate::net::connection::Connection;
 use crate::report::Outcome;
+use crate::report::file::Details;
 use crate::traffic::numbering::share;
 use crate::worker::drive::{Idle, drive};
 use crate::worker::pace::PreciseTimer;
@@ -45,20 +48,31 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<Reasons, Failure> {
+) -> Result<Details, Failure> {
     let threads = setting.threads;
     let is_tls = names.target.is_tls();
     let prepares = steps.resume || names.target.resumes();
-    let shared = plan.clone();
+    let outages = Arc::new(Mutex::new(Outages::new(plan.clients)));
+    let shared = (plan.clone(), Arc::clone(&outages));
     let mut pool = worker_pool::start(setting, move |thread, link| {
-        work(shared.clone(), steps, Arc::clone(&names), thread, link)
+        let (plan, outages) = shared.clone();
+        work(plan, steps, Arc::clone(&names), outages, thread, link)
     })?;
     let storm = storm(plan, prepares, &mut pool, observer).await;
     let totals = pool.totals();
+    let not_back = outages.lock().away() as u64;
+    let all_back_ns = outages.lock().summary().longest_ns;
     let parts = pool.finish(DISCONNECT_WITHIN).await;
-    let reasons = pool.reasons();
-    report(plan, steps, is_tls, parts, &reasons, outcome);
+    let details = pool.details();
+    report(plan, steps, is_tls, parts, &details.reasons, outcome);
     outcome.add("lost", totals.lost as f64);
+    if plan.retry.is_some() && totals.lost > 0 {
+        outcome.add("not_back", not_back as f64);
+        outcome.fault_if(not_back, "clients not back at the end of --hold");
+        if let Some(ns) = all_back_ns {
+            outcome.add("all_back_s", seconds(ns));
+        }
+    }
     conclude(
         &mut pool,
         threads,
@@ -70,7 +84,7 @@ pub(super) async fn run(
         Err(Halt::TooLong) => outcome.faults.push("connecting took too long".into()),
         Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(reasons)
+    Ok(details)
 }
 
 async fn storm(
@@ -101,9 +115,9 @@ async fn storm(
         return Ok(Err(failure));
     }
     pool.show_phase("holding");
-    // Stop early if every connection is lost.
+    // Stop early if every connection is lost for good.
     pool.run_until(plan.hold, |totals| {
-        totals.connected > 0 && totals.lost >= totals.connected
+        plan.retry.is_none() && totals.connected > 0 && totals.lost >= totals.connected
     })
     .await?;
     Ok(observer.at(Mark::Held))
@@ -132,6 +146,10 @@ fn report(
     outcome: &mut Outcome,
 ) {
     let rate_refusals = parts.iter().map(|part| part.rate_refusals).sum();
+    outcome.fault_if(
+        parts.iter().map(|part| part.sessions_lost).sum(),
+        "persistent sessions lost",
+    );
     let handshakes: Vec<Handshake> = parts.into_iter().flat_map(|part| part.handshakes).collect();
     let count = |is_counted: fn(&Handshake) -> bool| {
         handshakes
@@ -175,10 +193,10 @@ fn report(
         match kind {
             FailureKind::FailedAttempt => failed_attempts += count,
             FailureKind::NotConnected => outcome.faults.push(format!("{count} clients: {reason}")),
-            FailureKind::LostConnection => outcome
+            FailureKind::LostConnection if plan.retry.is_none() => outcome
                 .faults
                 .push(format!("{count} clients: lost: {reason}")),
-            FailureKind::RefusedMessage => {}
+            FailureKind::LostConnection | FailureKind::RefusedMessage => {}
         }
     }
     if plan.retry.is_some() {
@@ -231,6 +249,8 @@ struct WorkerResult {
     handshakes: Vec<Handshake>,
     /// Connection attempts that the server refused because of its rate limit, retried or not.
     rate_refusals: u64,
+    /// Reconnects of held clients that found no session.
+    sessions_lost: u64,
 }
 
 /// One thread's clients.
@@ -238,6 +258,7 @@ struct Clients {
     plan: ConnectPlan,
     steps: ConnectSteps,
     names: Arc<Names>,
+    outages: Arc<Mutex<Outages>>,
     thread: Rc<Thread>,
     numbers: RefCell<Box<dyn Iterator<Item = usize>>>,
     held: RefCell<Vec<JoinHandle<()>>>,
@@ -252,6 +273,7 @@ async fn work(
     plan: ConnectPlan,
     steps: ConnectSteps,
     names: Arc<Names>,
+    outages: Arc<Mutex<Outages>>,
     thread: Rc<Thread>,
     mut link: WorkerLink,
 ) -> Result<WorkerResult, Failure> {
@@ -260,6 +282,7 @@ async fn work(
         plan,
         steps,
         names,
+        outages,
         thread: Rc::clone(&thread),
         numbers: RefCell::new(numbers),
         held: RefCell::default(),
@@ -301,8 +324,8 @@ impl Clients {
     /// Connects and disconnects each client once, without measuring it.
     async fn create_sessions(&self) -> Result<(), Failure> {
         let create = |number: usize| async move {
-            let (client, _) = self.open(number, 0, false).await?;
-            client.disconnect().await
+            let (opened, _) = self.open(number, number, 0, false).await?;
+            opened.client.disconnect().await
         };
         let sessions = stream::iter(client_numbers(&self.thread, self.plan.clients)).map(create);
         sessions
@@ -336,8 +359,10 @@ impl Clients {
     async fn fetch_tickets(&self) {
         let visit = |number: usize| async move {
             let id = self.names.client("before-", number);
-            Client::open(&self.names.target, number, &id, &Session::CLEAN)
+            self.names
+                .open(&self.thread.counters, number, &id, &Session::CLEAN)
                 .await?
+                .client
                 .disconnect()
                 .await
         };
@@ -418,8 +443,8 @@ impl Clients {
 
     async fn connect(self: Rc<Self>, number: usize, began_ns: u64) {
         let counters = &self.thread.counters;
-        match self.open(number, began_ns, true).await {
-            Ok((client, handshake)) => {
+        match self.open(number, number, began_ns, true).await {
+            Ok((opened, handshake)) => {
                 add(&counters.connected, 1);
                 counters
                     .times
@@ -428,7 +453,7 @@ impl Clients {
                     .record(handshake.ended_ns.saturating_sub(began_ns));
                 self.result.borrow_mut().handshakes.push(handshake);
                 self.offline.borrow_mut().remove(&number);
-                let held = spawn_local(Rc::clone(&self).hold(number, client));
+                let held = spawn_local(Rc::clone(&self).hold(number, opened));
                 self.held.borrow_mut().push(held);
             }
             Err(failure) => {
@@ -438,45 +463,57 @@ impl Clients {
         }
     }
 
-    /// Connects a client, with retries if the plan allows them.
+    /// Connects a client, beginning at the server `first`. After a failure it tries the next server:
+    /// each of them once, or for ever if the plan allows retries.
     async fn open(
         &self,
         number: usize,
+        first: usize,
         began_ns: u64,
         is_measured: bool,
-    ) -> Result<(Client, Handshake), Failure> {
+    ) -> Result<(Opened, Handshake), Failure> {
+        let mut server = first;
         loop {
-            let failure = match self.attempt(number, began_ns).await {
-                Ok(opened) => return Ok(opened),
+            let failure = match self.attempt(number, server, began_ns).await {
+                Ok((client, handshake)) => return Ok((Opened { client, server }, handshake)),
                 Err(failure) => failure,
             };
             if is_measured && rate_limit::is_refusal(&failure) {
                 self.result.borrow_mut().rate_refusals += 1;
             }
-            let Some(pause) = self
-                .plan
-                .retry
-                .filter(|_| failure.is_transient() && !self.thread.is_finishing())
-            else {
+            let may_go_on = self.plan.retry.is_some() || self.names.has_untried(first, server);
+            if !may_go_on || !failure.is_transient() || self.thread.is_finishing() {
                 return Err(failure);
-            };
+            }
             if is_measured {
                 self.thread
                     .counters
                     .add_reason(FailureKind::FailedAttempt, &failure);
             }
+            self.pause(number).await;
+            server += 1;
+        }
+    }
+
+    async fn pause(&self, number: usize) {
+        if let Some(pause) = self.plan.retry {
             tokio::time::sleep(pause + pause * spread(number) / (2 * SPREAD)).await;
         }
     }
 
-    async fn attempt(&self, number: usize, began_ns: u64) -> Result<(Client, Handshake), Failure> {
+    async fn attempt(
+        &self,
+        number: usize,
+        server: usize,
+        began_ns: u64,
+    ) -> Result<(Client, Handshake), Failure> {
         let session = match self.plan.session_expiry_s {
             0 => Session::CLEAN,
             expiry_s => Session::kept(expiry_s),
         };
         let mut client = Client::open(
             &self.names.target,
-            number,
+            server,
             &self.names.client("", number),
             &session,
         )
@@ -501,40 +538,69 @@ impl Clients {
         Ok((client, handshake))
     }
 
-    /// Keeps the connection open until the thread finishes.
-    async fn hold(self: Rc<Self>, number: usize, client: Client) {
-        let control = self.thread.new_control();
+    /// Keeps the client connected until the thread finishes.
+    async fn hold(self: Rc<Self>, number: usize, mut opened: Opened) {
+        let Self { thread, names, .. } = &*self;
+        let control = thread.new_control();
         let removes = self.removes_sessions();
-        match drive(
-            Connection::from(client),
-            &RefCell::new(Idle),
-            &control,
-            &self.thread,
-        )
-        .await
-        {
-            Ok(connection) => {
-                add(&self.thread.counters.disconnected, 1);
-                _ = connection
-                    .into_client()
-                    .disconnect_with(removes.then_some(0))
-                    .await;
-                if removes && !self.names.target.version.is_v5() {
-                    forget(
-                        &self.thread,
-                        &self.names,
-                        number,
-                        &self.names.client("", number),
-                    )
-                    .await;
-                }
+        let (connection, server) = loop {
+            let Opened { client, server } = opened;
+            let counted = thread
+                .counters
+                .count_open(server % names.target.servers.len());
+            let failure = match drive(
+                Connection::from(client),
+                &RefCell::new(Idle),
+                &control,
+                thread,
+            )
+            .await
+            {
+                Ok(connection) => break (connection, server),
+                Err(failure) => failure,
+            };
+            drop(counted);
+            add(&thread.counters.lost, 1);
+            thread
+                .counters
+                .add_reason(FailureKind::LostConnection, &failure);
+            if removes {
+                self.offline.borrow_mut().insert(number);
             }
-            Err(failure) => {
-                add(&self.thread.counters.lost, 1);
-                self.thread
-                    .counters
-                    .add_reason(FailureKind::LostConnection, &failure);
-            }
+            // Boxed, so that the task of an idle client stays small.
+            let Some(reopened) = Box::pin(self.reconnect(number, server + 1)).await else {
+                return;
+            };
+            opened = reopened;
+            control.reset();
+        };
+        add(&thread.counters.disconnected, 1);
+        _ = connection
+            .into_client()
+            .disconnect_with(removes.then_some(0))
+            .await;
+        if removes && !names.target.version.is_v5() {
+            forget(thread, names, server, &names.client("", number)).await;
         }
+    }
+
+    /// Connects a held client again, if the plan allows retries.
+    async fn reconnect(&self, number: usize, server: usize) -> Option<Opened> {
+        self.plan.retry?;
+        let counters = &self.thread.counters;
+        let lost_ns = self.thread.clock.now_ns();
+        self.outages.lock().lost(number, lost_ns, lost_ns);
+        self.pause(number).await;
+        let (opened, handshake) = self
+            .open(number, server, lost_ns, true)
+            .await
+            .inspect_err(|failure| counters.add_reason(FailureKind::FailedAttempt, failure))
+            .ok()?;
+        add(&counters.connected, 1);
+        self.outages.lock().back(number, handshake.ended_ns);
+        self.offline.borrow_mut().remove(&number);
+        self.result.borrow_mut().sessions_lost +=
+            u64::from(self.plan.session_expiry_s > 0 && !handshake.session_present);
+        Some(opened)
     }
 }

@@ -11,19 +11,19 @@ use tokio::task::spawn_local;
 use super::rpc::Requester;
 use super::verdict::{Records, Rules};
 use super::{
-    ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all,
+    ClientState, Identity, Names, Opened, SETUP_WITHIN, client_numbers, conclude, join_all,
     report_lost_connections, serve, start_publishing,
 };
 use crate::measure::latency::Latency;
-use crate::measure::reasons::Reasons;
 use crate::measure::service_gap::ServiceGap;
 use crate::measure::stamp::{Template, topic};
 use crate::measure::units::seconds;
 use crate::measure::verifier::{OrderedVerifier, UnorderedVerifier};
 use crate::mqtt::QoS;
 use crate::mqtt::packet::PublishProperties;
-use crate::net::client::{Client, Session};
+use crate::net::client::Session;
 use crate::report::Outcome;
+use crate::report::file::Details;
 use crate::traffic::numbering::Numbering;
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
@@ -59,7 +59,7 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<Reasons, Failure> {
+) -> Result<Details, Failure> {
     let threads = setting.threads;
     let controls = (0..plan.shape.publishers())
         .map(|_| Arc::new(Control::default()))
@@ -102,7 +102,7 @@ pub(super) async fn run(
             .push("connecting and subscribing took too long".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(pool.reasons())
+    Ok(pool.details())
 }
 
 async fn measure(
@@ -228,7 +228,7 @@ async fn work(
     let mut tasks = Vec::new();
     let mut publishers = Vec::new();
     let mut subscribers = Vec::new();
-    for (number, client) in group.subscribers {
+    for (number, opened) in group.subscribers {
         let machine = Rc::new(RefCell::new(job.subscriber(number, &group.together)));
         let control = thread.new_control();
         let state = ClientState {
@@ -245,16 +245,16 @@ async fn work(
             link.clone(),
             Arc::clone(&job.names),
             state,
-            client,
+            opened,
         )));
     }
-    for (number, client) in group.publishers {
+    for (number, opened) in group.publishers {
         let Some(control) = job.controls.get(number) else {
             continue;
         };
         thread.adopt(control);
         let mut publisher = job.publisher(number, control, thread.run);
-        publisher.narrow(client.receive_maximum);
+        publisher.narrow(opened.client.receive_maximum);
         let machine = Rc::new(RefCell::new(publisher));
         publishers.push(Rc::clone(&machine));
         let thread = Rc::clone(&thread);
@@ -272,7 +272,7 @@ async fn work(
                 link,
                 names,
                 job.publisher_state(number, machine, control, &reconnect_times),
-                client,
+                opened,
             ))
         } else {
             spawn_local(serve(
@@ -280,7 +280,7 @@ async fn work(
                 link,
                 names,
                 job.publisher_state(number, machine, control, &reconnect_times),
-                client,
+                opened,
             ))
         });
     }
@@ -312,8 +312,8 @@ async fn work(
 
 /// One thread's clients, connected and subscribed.
 struct Clients {
-    subscribers: Vec<(usize, Client)>,
-    publishers: Vec<(usize, Client)>,
+    subscribers: Vec<(usize, Opened)>,
+    publishers: Vec<(usize, Opened)>,
     /// Messages received by this thread's members of the shared subscription.
     together: Rc<RefCell<Vec<UnorderedVerifier>>>,
 }

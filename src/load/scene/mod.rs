@@ -25,15 +25,16 @@ use super::report::{Outcome, ToolUse};
 use super::{
     Common, ConnectSteps, Failure, Observer, PatternPlan, PatternScene, Plan, Scene, TargetPlan,
 };
-use crate::measure::counters::add;
+use crate::measure::counters::{Counters, add};
 use crate::measure::latency::Latency;
-use crate::measure::reasons::{FailureKind, Reasons};
+use crate::measure::reasons::FailureKind;
 use crate::measure::stamp::topic;
 use crate::mqtt::QoS;
 use crate::mqtt::packet::Connect;
 use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::net::target::Target;
+use crate::report::file::Details;
 use crate::report::progress::Progress;
 use crate::traffic::numbering::share;
 use crate::traffic::publisher::Publisher;
@@ -58,7 +59,7 @@ pub(super) async fn run(
     steps: ConnectSteps,
     target: Target,
     observer: &mut dyn Observer,
-) -> Result<(Outcome, Reasons), Failure> {
+) -> Result<(Outcome, Details), Failure> {
     let tag: u32 = rand::rng().random();
     let mut names = Names::new(&plan.common, target, tag);
     // The short failover timeout is meant for detecting a dead server, not for setup.
@@ -72,7 +73,7 @@ pub(super) async fn run(
         settings: settings::of_plan(plan, steps),
         ..Outcome::default()
     };
-    let reasons = match &plan.scene {
+    let details = match &plan.scene {
         Scene::Connect(scene) => {
             connect::run(scene, steps, names, setting, &mut outcome, observer).await
         }
@@ -82,14 +83,14 @@ pub(super) async fn run(
         }
         Scene::Offline(scene) => offline::run(scene, names, setting, &mut outcome, observer).await,
     }?;
-    Ok((outcome, reasons))
+    Ok((outcome, details))
 }
 
 pub(super) async fn run_pattern(
     plan: &PatternPlan,
     target: Target,
     observer: &mut dyn Observer,
-) -> Result<(Outcome, Reasons), Failure> {
+) -> Result<(Outcome, Details), Failure> {
     let tag: u32 = rand::rng().random();
     let mut names = Names::new(&plan.common, target, tag);
     names.topics = format!("{}/{}", plan.scene.prefix(), names.topics);
@@ -118,14 +119,14 @@ pub(super) async fn run_pattern(
         }
         PatternScene::Store { .. } => {}
     }
-    let mut reasons = Reasons::default();
+    let mut details = Details::default();
     if let Some(plain) = plan.flow()
         && let Scene::Flow(scene) = &plain.scene
     {
         outcome
             .settings
             .extend(settings::of_plan(&plain, ConnectSteps::default()));
-        reasons = flow::run(
+        details = flow::run(
             scene,
             Some(&plan.scene),
             Arc::new(names),
@@ -143,7 +144,7 @@ pub(super) async fn run_pattern(
             .faults
             .push(format!("a responder failed: {failure}"));
     }
-    Ok((outcome, reasons))
+    Ok((outcome, details))
 }
 
 fn pool_settings(
@@ -154,6 +155,7 @@ fn pool_settings(
 ) -> PoolSettings {
     PoolSettings {
         threads: common.threads,
+        servers: target.servers.len(),
         run,
         keep_alive_s: target.keep_alive,
         // Leave space for the topic and for properties that a server adds.
@@ -208,26 +210,43 @@ impl Names {
         share(self.handshakes, thread.threads, thread.index).max(1)
     }
 
-    /// Connects to the first server that accepts the client, beginning with `server`, which is left
-    /// at that one. Each server is tried once.
+    /// Connects to the first server that accepts the client, beginning with `first`. Each server is
+    /// tried once. If all fail, the error is that of the last.
     async fn open_any(
         &self,
-        thread: &Thread,
-        server: &mut usize,
+        counters: &Counters,
+        first: usize,
         connect: impl Fn() -> Box<Connect>,
-    ) -> Result<Client, Failure> {
-        let last = *server + self.target.servers.len() - 1;
+    ) -> Result<Opened, Failure> {
+        let mut server = first;
         loop {
-            match Client::open_within(self.setup_timeout, &self.target, *server, connect()).await {
-                Err(failure) if failure.is_transient() && *server < last => {
-                    thread
-                        .counters
-                        .add_reason(FailureKind::FailedAttempt, &failure);
-                    *server += 1;
+            match Client::open_within(self.setup_timeout, &self.target, server, connect()).await {
+                Err(failure) if failure.is_transient() && self.has_untried(first, server) => {
+                    counters.add_reason(FailureKind::FailedAttempt, &failure);
+                    server += 1;
                 }
-                opened => return opened,
+                opened => return opened.map(|client| Opened { client, server }),
             }
         }
+    }
+
+    /// Like [`Self::open_any`], with a plain CONNECT.
+    async fn open(
+        &self,
+        counters: &Counters,
+        first: usize,
+        id: &str,
+        session: &Session,
+    ) -> Result<Opened, Failure> {
+        self.open_any(counters, first, || {
+            connect_packet(&self.target, id, session)
+        })
+        .await
+    }
+
+    /// Whether a client that has tried the servers from `first` to `last` has another one left.
+    fn has_untried(&self, first: usize, last: usize) -> bool {
+        last - first + 1 < self.target.servers.len()
     }
 
     /// Connects the clients in `numbers` concurrently and subscribes those that have a filter.
@@ -239,24 +258,16 @@ impl Names {
         session: &Session,
         qos: QoS,
         name: impl Fn(usize) -> Identity,
-    ) -> Result<Vec<(usize, Client)>, Failure> {
+    ) -> Result<Vec<(usize, Opened)>, Failure> {
         let name = &name;
         let open = |number: usize| async move {
-            let Identity {
-                mut server,
-                id,
-                filter,
-            } = name(number);
-            let mut client = self
-                .open_any(thread, &mut server, || {
-                    connect_packet(&self.target, &id, session)
-                })
-                .await?;
+            let Identity { server, id, filter } = name(number);
+            let mut opened = self.open(&thread.counters, server, &id, session).await?;
             add(&thread.counters.connected, 1);
             if let Some(filter) = filter {
-                client.subscribe(&filter, qos).await?;
+                opened.client.subscribe(&filter, qos).await?;
             }
-            Ok((number, client))
+            Ok((number, opened))
         };
         stream::iter(numbers)
             .map(open)
@@ -264,6 +275,12 @@ impl Names {
             .try_collect()
             .await
     }
+}
+
+/// A connection, and the number that selected its server.
+struct Opened {
+    client: Client,
+    server: usize,
 }
 
 /// A client's server, id and subscription.
@@ -299,18 +316,23 @@ async fn serve<M: Machine>(
     link: WorkerLink,
     names: Arc<Names>,
     mut state: ClientState<M>,
-    client: Client,
+    opened: Opened,
 ) {
-    let mut client = client;
+    let mut client = opened.client;
+    state.identity.server = opened.server;
     loop {
-        match drive(
+        let counted = thread
+            .counters
+            .count_open(state.identity.server % names.target.servers.len());
+        let ended = drive(
             Connection::from(client),
             &state.machine,
             &state.control,
             &thread,
         )
-        .await
-        {
+        .await;
+        drop(counted);
+        match ended {
             Ok(connection) => {
                 disconnect(&thread, &names, &state, connection).await;
                 return;
@@ -430,10 +452,10 @@ async fn forget(thread: &Thread, names: &Names, server: usize, id: &str) {
 async fn end_session(
     thread: &Thread,
     names: &Names,
-    mut server: usize,
+    server: usize,
     connect: impl Fn() -> Box<Connect>,
 ) {
-    if let Ok(client) = names.open_any(thread, &mut server, connect).await {
+    if let Ok(Opened { client, .. }) = names.open_any(&thread.counters, server, connect).await {
         _ = client.disconnect_with(None).await;
     }
 }

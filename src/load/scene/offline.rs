@@ -15,12 +15,12 @@ use super::{
     join_all, serve, stream_of,
 };
 use crate::measure::counters::add;
-use crate::measure::reasons::Reasons;
 use crate::measure::stamp::{Template, topic};
 use crate::measure::units::seconds;
 use crate::measure::verifier::OrderedVerifier;
-use crate::net::client::{Client, Session};
+use crate::net::client::Session;
 use crate::report::Outcome;
+use crate::report::file::Details;
 use crate::traffic::numbering::{Numbering, share};
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
@@ -46,7 +46,7 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<Reasons, Failure> {
+) -> Result<Details, Failure> {
     let threads = setting.threads;
     let job = Arc::new(Job {
         plan: plan.clone(),
@@ -82,7 +82,7 @@ pub(super) async fn run(
         Err(Halt::TooLong) => outcome.faults.push("the scenario timed out".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(pool.reasons())
+    Ok(pool.details())
 }
 
 #[derive(Default)]
@@ -195,9 +195,9 @@ impl Job {
         link.done(READY).await;
         let mut tasks = Vec::new();
         let mut publishers = Vec::new();
-        for (number, client) in clients {
+        for (number, opened) in clients {
             let mut publisher = self.publisher(number, thread);
-            publisher.narrow(client.receive_maximum);
+            publisher.narrow(opened.client.receive_maximum);
             let control = Arc::clone(&publisher.control);
             let machine = Rc::new(RefCell::new(publisher));
             publishers.push(Rc::clone(&machine));
@@ -216,7 +216,7 @@ impl Job {
                 link.clone(),
                 Arc::clone(names),
                 state,
-                client,
+                opened,
             )));
         }
         if link.wait(FILL).await {
@@ -250,7 +250,10 @@ impl Job {
                 clean_start: true,
                 ..self.session()
             };
-            let mut client = Client::open(&names.target, server, &id, &session).await?;
+            let mut client = names
+                .open(&thread.counters, server, &id, &session)
+                .await?
+                .client;
             client
                 .subscribe(filter.as_deref().unwrap_or_default(), plan.qos)
                 .await?;
@@ -274,13 +277,15 @@ impl Job {
             let Identity { server, id, .. } = self.identify_session(number);
             Ok::<_, Failure>((
                 number,
-                Client::open(&names.target, server, &id, &self.session()).await?,
+                names
+                    .open(&thread.counters, server, &id, &self.session())
+                    .await?,
             ))
         };
-        let mut opened = stream::iter(client_numbers(thread, plan.sessions))
+        let mut opening = stream::iter(client_numbers(thread, plan.sessions))
             .map(open)
             .buffer_unordered(names.handshakes_of(thread));
-        while let Some((number, client)) = opened.try_next().await? {
+        while let Some((number, opened)) = opening.try_next().await? {
             add(&thread.counters.connected, 1);
             let verification = Verifier::Ordered {
                 first: stream_of(number),
@@ -288,7 +293,7 @@ impl Job {
             };
             let mut subscriber =
                 Subscriber::new(verification, plan.payload_bytes, names.target.version);
-            subscriber.sessions_lost = u64::from(!client.session_present);
+            subscriber.sessions_lost = u64::from(!opened.client.session_present);
             let machine = Rc::new(RefCell::new(subscriber));
             let state = ClientState {
                 identity: self.identify_session(number),
@@ -305,7 +310,7 @@ impl Job {
                     link.clone(),
                     Arc::clone(names),
                     state,
-                    client,
+                    opened,
                 )),
                 machine,
             ));

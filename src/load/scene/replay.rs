@@ -6,6 +6,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::Names;
+use crate::measure::counters::Counters;
 use crate::measure::stamp::{Message, Stamp, Template};
 use crate::mqtt::{Packet, QoS};
 use crate::net::client::{Client, Session};
@@ -33,8 +34,15 @@ pub(super) async fn run(
         names.target.password.clone(),
     )
     .await?;
-    let mut publisher =
-        Client::open(&names.target, 0, &names.client("pub-", 0), &Session::CLEAN).await?;
+    let mut publisher = names
+        .open(
+            &Counters::new(),
+            0,
+            &names.client("pub-", 0),
+            &Session::CLEAN,
+        )
+        .await?
+        .client;
     observer.at(Mark::Ready)?;
     let began = Instant::now();
     store(plan, names, run, &mut publisher).await?;

@@ -13,13 +13,13 @@ use super::{
     ClientState, Identity, Names, SETUP_WITHIN, client_numbers, conclude, join_all, serve,
 };
 use crate::measure::counters::add;
-use crate::measure::reasons::Reasons;
 use crate::measure::stamp::Template;
 use crate::measure::verifier::UnorderedVerifier;
 use crate::mqtt::QoS;
 use crate::mqtt::packet::RetainHandling;
 use crate::net::client::Session;
 use crate::report::Outcome;
+use crate::report::file::Details;
 use crate::traffic::numbering::{Numbering, share};
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
@@ -47,7 +47,7 @@ pub(super) async fn run(
     setting: PoolSettings,
     outcome: &mut Outcome,
     observer: &mut dyn Observer,
-) -> Result<Reasons, Failure> {
+) -> Result<Details, Failure> {
     let threads = setting.threads;
     let job = Arc::new(Job {
         plan: plan.clone(),
@@ -62,6 +62,7 @@ pub(super) async fn run(
     let totals = pool.totals();
     if !plan.keep && totals.sent > 0 && pool.failures.is_empty() {
         pool.show_phase("cleaning up");
+        pool.begin_cleanup();
         pool.order(CLEAN);
         // Ctrl-C also interrupts the cleanup.
         let cleaned = pool
@@ -101,7 +102,7 @@ pub(super) async fn run(
         Err(Halt::TooLong) => outcome.faults.push("the scenario timed out".into()),
         Ok(Ok(())) | Err(Halt::Failed | Halt::Interrupted) => {}
     }
-    Ok(pool.reasons())
+    Ok(pool.details())
 }
 
 #[derive(Default)]
@@ -218,13 +219,14 @@ impl Job {
         }
         // An interrupt may skip this step.
         if link.wait(SUBSCRIBE).await {
-            for (_, client) in &mut readers {
-                client
+            for (_, opened) in &mut readers {
+                opened
+                    .client
                     .send_subscribe(&self.filter(), plan.qos, RetainHandling::Send)
                     .await?;
             }
         }
-        for (number, client) in readers {
+        for (number, opened) in readers {
             let arrivals = Rc::new(RefCell::new(vec![
                 UnorderedVerifier::default();
                 plan.publishers
@@ -251,7 +253,7 @@ impl Job {
                 link.clone(),
                 Arc::clone(names),
                 state,
-                client,
+                opened,
             )));
         }
         if link.wait(CLEAN).await {
@@ -288,7 +290,7 @@ impl Job {
             )
             .await?;
         let mut publishers = Vec::new();
-        for (number, client) in clients {
+        for (number, opened) in clients {
             let template = Template::new(
                 names.target.version,
                 FILL_QOS,
@@ -312,7 +314,7 @@ impl Job {
                 thread.new_control(),
             );
             publisher.limit = share(plan.messages, plan.publishers, number) as u64;
-            publisher.narrow(client.receive_maximum);
+            publisher.narrow(opened.client.receive_maximum);
             let control = Arc::clone(&publisher.control);
             let machine = Rc::new(RefCell::new(publisher));
             publishers.push(Rc::clone(&machine));
@@ -331,7 +333,7 @@ impl Job {
                 link.clone(),
                 Arc::clone(names),
                 state,
-                client,
+                opened,
             )));
         }
         Ok(publishers)

@@ -20,6 +20,7 @@ use crate::measure::latency::Latency;
 use crate::measure::reasons::Reasons;
 use crate::measure::units::{millis, nanos, seconds};
 use crate::report::Slice;
+use crate::report::file::Details;
 use crate::report::progress::Progress;
 
 /// Capacity of the report channel. Failures that do not fit are dropped.
@@ -89,6 +90,8 @@ pub(crate) struct WorkerPool<P> {
     pub(crate) failures: Vec<Failure>,
     pub(crate) interrupted: bool,
     pub(crate) series: Vec<Slice>,
+    connected_by_server: Vec<Vec<u64>>,
+    cleanup_ms: Option<f64>,
     /// All latencies recorded so far.
     pub(crate) times: Pending,
     pub(crate) begin: Option<Reading>,
@@ -108,6 +111,7 @@ pub(crate) struct WorkerPool<P> {
 
 pub(crate) struct PoolSettings {
     pub(crate) threads: usize,
+    pub(crate) servers: usize,
     pub(crate) run: u32,
     pub(crate) keep_alive_s: u16,
     pub(crate) packet_bytes_max: usize,
@@ -184,6 +188,8 @@ where
         failures: Vec::new(),
         interrupted: false,
         series: Vec::new(),
+        connected_by_server: vec![Vec::new(); setting.servers],
+        cleanup_ms: None,
         times: Pending {
             latency: Latency::new(),
             acknowledged: Latency::new(),
@@ -209,8 +215,7 @@ impl<P> WorkerPool<P> {
         Totals::of(self.counters.iter().map(|counters| &**counters))
     }
 
-    /// The failures of all workers, by reason.
-    pub(crate) fn reasons(&self) -> Reasons {
+    pub(crate) fn details(&self) -> Details {
         let mut all = Reasons::default();
         for counters in &self.counters {
             counters
@@ -219,7 +224,16 @@ impl<P> WorkerPool<P> {
                 .iter()
                 .for_each(|(kind, reason, count)| all.add(kind, reason, count));
         }
-        all
+        Details {
+            reasons: all,
+            connected_by_server: self.connected_by_server.clone(),
+            cleanup_ms: self.cleanup_ms,
+        }
+    }
+
+    /// Marks the end of the part of the run that charts show.
+    pub(crate) fn begin_cleanup(&mut self) {
+        self.cleanup_ms.get_or_insert(millis(self.clock.now_ns()));
     }
 
     pub(crate) fn order(&self, step: Step) {
@@ -310,6 +324,7 @@ impl<P> WorkerPool<P> {
     /// Tells the workers to disconnect their clients, and returns their results.
     pub(crate) async fn finish(&mut self, within: Duration) -> Vec<P> {
         self.end();
+        self.begin_cleanup();
         self.order(FINISH);
         let until = Instant::now() + within + FINISH_WITHIN;
         while self.threads.iter().any(|thread| !thread.is_finished())
@@ -441,6 +456,14 @@ impl<P> WorkerPool<P> {
         self.progress.tick(&row, now);
         if self.series.len() < SLICES_MAX && now.saturating_sub(since) >= nanos(self.slice) / 2 {
             self.series.push(row);
+            for (server, counts) in self.connected_by_server.iter_mut().enumerate() {
+                let threads = self.counters.iter();
+                counts.push(
+                    threads
+                        .filter_map(|thread| thread.by_server.lock().get(server).copied())
+                        .sum(),
+                );
+            }
         }
         self.times.latency.add(slice.latency);
         self.times.acknowledged.add(slice.acknowledged);

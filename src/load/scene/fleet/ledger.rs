@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use super::events::EventVerifier;
-use super::outages::Outages;
 use crate::measure::latency::Latency;
+use crate::measure::outages::Outages;
 use crate::{Failure, FleetPlan};
 
 /// The last message of a device's state topic, with the number of its connection attempt.

@@ -8,7 +8,6 @@
 mod client;
 mod events;
 mod ledger;
-mod outages;
 mod result;
 mod roles;
 mod worker;
@@ -23,8 +22,8 @@ use self::ledger::{Audit, Ledger};
 use self::worker::WorkerResult;
 use super::{Names, SETUP_CONNECT, SETUP_WITHIN, conclude, pool_settings, settings};
 use crate::measure::counters::Totals;
-use crate::measure::reasons::Reasons;
 use crate::report::Outcome;
+use crate::report::file::Details;
 use crate::worker::worker_pool::{self, Halt, Step, WorkerPool, messages_moved};
 use crate::{Failure, FleetPlan, Mark, Observer, Target};
 
@@ -52,7 +51,7 @@ pub(crate) async fn run(
     plan: &FleetPlan,
     target: Target,
     observer: &mut dyn Observer,
-) -> Result<(Outcome, Reasons), Failure> {
+) -> Result<(Outcome, Details), Failure> {
     let run = rand::random();
     let mut names = Names::new(&plan.common, target, run);
     names.setup_timeout = names.setup_timeout.max(SETUP_CONNECT);
@@ -75,13 +74,11 @@ pub(crate) async fn run(
             observed.is_ok()
         })
         .await;
-    // The cleanup changes all of these.
+    // The cleanup changes both of these.
     let totals = pool.totals();
-    let intervals = pool.series.len();
     let outages = fleet.ledger.lock().outages.summary();
     pool.show_phase("cleaning up");
     let parts = pool.finish(DISCONNECT_WITHIN).await;
-    pool.series.truncate(intervals);
     observed?;
     let mut outcome = Outcome {
         scene: "fleet",
@@ -103,7 +100,7 @@ pub(crate) async fn run(
         Ok(_) | Err(Halt::Failed) => {}
     }
     conclude(&mut pool, plan.common.threads, true, &mut outcome);
-    Ok((outcome, pool.reasons()))
+    Ok((outcome, pool.details()))
 }
 
 impl Fleet {

@@ -2,10 +2,10 @@
 
 use super::Fleet;
 use super::ledger::{Audit, State};
-use super::outages::Summary;
 use super::worker::WorkerResult;
 use crate::measure::counters::Totals;
 use crate::measure::latency::Latency;
+use crate::measure::outages::Summary;
 use crate::measure::units::seconds;
 use crate::report::Outcome;
 use crate::scene::report_lost_connections;

@@ -12,8 +12,8 @@ use super::Fleet;
 use super::client::{Context, Role};
 use super::events::Event;
 use super::ledger::State;
-use super::outages::Sample;
 use crate::Failure;
+use crate::measure::outages::Sample;
 use crate::measure::stamp::{self, read_acknowledgement, topic};
 use crate::mqtt::codec::{self, Frame};
 use crate::mqtt::packet::{

@@ -320,17 +320,17 @@ impl Worker {
     /// Connects and subscribes a client. It runs from then on, so that it keeps its Keep Alive.
     async fn start<R: Role + 'static>(
         &self,
-        mut state: ClientState<FleetClient<R>>,
+        state: ClientState<FleetClient<R>>,
     ) -> Result<(), Failure> {
         let names = &self.fleet.names;
-        let mut server = state.identity.server;
         let connect = || state.connect_packet(&names.target, &state.session);
-        let mut client = names.open_any(&self.thread, &mut server, connect).await?;
-        state.identity.server = server;
+        let mut opened = names
+            .open_any(&self.thread.counters, state.identity.server, connect)
+            .await?;
         if let Some(filter) = &state.identity.filter
-            && let Err(failure) = client.subscribe_discarding(filter, state.qos).await
+            && let Err(failure) = opened.client.subscribe_discarding(filter, state.qos).await
         {
-            _ = client.disconnect_with(Some(0)).await;
+            _ = opened.client.disconnect_with(Some(0)).await;
             return Err(Failure::Protocol(format!("{filter}: {failure}")));
         }
         add(&self.thread.counters.connected, 1);
@@ -338,13 +338,13 @@ impl Worker {
         state
             .machine
             .borrow_mut()
-            .resume(true, client.receive_maximum);
+            .resume(true, opened.client.receive_maximum);
         let task = serve(
             Rc::clone(&self.thread),
             self.link.clone(),
             Arc::clone(names),
             state,
-            client,
+            opened,
         );
         self.tasks.borrow_mut().push(spawn_local(task));
         Ok(())

@@ -10,8 +10,8 @@ use crate::measure::latency::{Latency, Times};
 const SAMPLES_MAX: usize = 1 << 21;
 const NEVER: u64 = u64::MAX;
 
-pub(super) struct Outages {
-    /// The absences of each client, in order. The devices come first.
+pub(crate) struct Outages {
+    /// The absences of each client, in order. In a fleet, the devices come first.
     absences: Vec<Vec<Absence>>,
     away: usize,
     returns: usize,
@@ -29,21 +29,21 @@ struct Absence {
 }
 
 /// The latency of one reading.
-pub(super) struct Sample {
-    pub(super) device: u32,
-    pub(super) is_acknowledgement: bool,
-    pub(super) period_ns: Range<u64>,
+pub(crate) struct Sample {
+    pub(crate) device: u32,
+    pub(crate) is_acknowledgement: bool,
+    pub(crate) period_ns: Range<u64>,
 }
 
-pub(super) struct Summary {
+pub(crate) struct Summary {
     /// `None` if there was no outage, or if one has not ended.
-    pub(super) longest_ns: Option<u64>,
-    pub(super) received: Times,
-    pub(super) acknowledged: Times,
+    pub(crate) longest_ns: Option<u64>,
+    pub(crate) received: Times,
+    pub(crate) acknowledged: Times,
 }
 
 impl Outages {
-    pub(super) fn new(clients: usize) -> Self {
+    pub(crate) fn new(clients: usize) -> Self {
         Self {
             absences: vec![Vec::new(); clients],
             away: 0,
@@ -54,22 +54,22 @@ impl Outages {
         }
     }
 
-    pub(super) fn away(&self) -> usize {
+    pub(crate) fn away(&self) -> usize {
         self.away
     }
 
     /// How often a client has come back.
-    pub(super) fn returns(&self) -> usize {
+    pub(crate) fn returns(&self) -> usize {
         self.returns
     }
 
-    pub(super) fn is_away(&self, client: usize) -> bool {
+    pub(crate) fn is_away(&self, client: usize) -> bool {
         self.absences[client]
             .last()
             .is_some_and(|absence| absence.back_ns == NEVER)
     }
 
-    pub(super) fn lost(&mut self, client: usize, alive_ns: u64, noticed_ns: u64) {
+    pub(crate) fn lost(&mut self, client: usize, alive_ns: u64, noticed_ns: u64) {
         if !self.is_away(client) {
             self.absences[client].push(Absence {
                 alive_ns,
@@ -80,7 +80,7 @@ impl Outages {
         }
     }
 
-    pub(super) fn back(&mut self, client: usize, now_ns: u64) {
+    pub(crate) fn back(&mut self, client: usize, now_ns: u64) {
         if let Some(absence) = self.absences[client].last_mut()
             && absence.back_ns == NEVER
         {
@@ -90,14 +90,14 @@ impl Outages {
         }
     }
 
-    pub(super) fn sample(&mut self, sample: Sample) {
+    pub(crate) fn sample(&mut self, sample: Sample) {
         if self.samples.len() == SAMPLES_MAX {
             self.assign(SAMPLES_MAX / 2);
         }
         self.samples.push(sample);
     }
 
-    pub(super) fn summary(&mut self) -> Summary {
+    pub(crate) fn summary(&mut self) -> Summary {
         self.assign(self.samples.len());
         let lengths = self
             .periods()
