@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::KEYSPACES;
 use super::journal_check::{START_LEN, TAG_ITEM, batch_len, journals};
+use super::manifest::{self, Manifest};
 use super::record::flipped_bit;
 use crate::interface::error::StorageError;
 
@@ -102,15 +103,40 @@ impl Header {
     }
 }
 
-/// Corrects the tables and blob files of the database at `dir`.
+/// Corrects the manifests, tables and blob files of the database at `dir`.
 pub(crate) fn correct_tables(dir: &Path) {
     for keyspace in children(&dir.join(KEYSPACES)) {
+        correct_manifest(&keyspace);
         for path in children(&keyspace.join("tables")) {
             correct(&path, wrong_bits_of_file(&path, Header::of_block));
         }
         for path in children(&keyspace.join("blobs")) {
             correct(&path, wrong_bits_of_file(&path, Header::of_blob));
         }
+    }
+}
+
+/// Corrects a bit in a keyspace's manifest, or in the stored checksum of it.
+fn correct_manifest(keyspace: &Path) {
+    let Ok(Manifest {
+        path,
+        mut bytes,
+        checksum,
+    }) = Manifest::read(keyspace)
+    else {
+        return;
+    };
+    let difference = xxh3_128(&bytes) ^ checksum;
+    if difference.is_power_of_two() {
+        let bit = manifest::CHECKSUM_AT * 8 + difference.trailing_zeros() as usize;
+        correct(&keyspace.join(manifest::CURRENT), Ok(vec![bit]));
+    } else if difference != 0 {
+        let header = Header {
+            checksum,
+            body_len: bytes.len() as u64,
+            key_len: None,
+        };
+        correct(&path, Ok(Vec::from_iter(header.wrong_bit(&mut bytes))));
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod folder;
 pub(crate) mod idle;
 pub(crate) mod journal_check;
 pub(crate) mod journal_reset;
+mod manifest;
 pub(crate) mod record;
 
 use std::fs;
@@ -23,6 +24,7 @@ use crate::interface::error::StorageError;
 use crate::interface::space::{Usage, fits, usable_bytes};
 use folder::BlobFolders;
 use journal_check::Proof;
+use manifest::Manifest;
 
 const MIB: u64 = 1024 * 1024;
 /// The folder of a database that holds one folder per keyspace.
@@ -398,22 +400,20 @@ pub(super) fn release_obsolete(db: &Database, keyspace: &Keyspace) -> Result<(),
     flush(db, keyspace)
 }
 
-/// Checks for missing files. The engine treats a directory without `version` as new, and deletes a
-/// keyspace without `current`.
+/// Checks for missing files and damaged manifests. The engine treats a directory without `version`
+/// as new, and deletes a keyspace without `current`.
 fn check_complete(dir: &Path) -> Result<(), StorageError> {
-    let missing = |path: &Path| StorageError::damaged(path, "byte 0", "it is missing");
     let io = |error| StorageError::io(dir, error);
     let version = dir.join("version");
     if !version.is_file() {
-        return Err(missing(&version));
+        return Err(StorageError::damaged(&version, "byte 0", "it is missing"));
     }
     for keyspace in fs::read_dir(dir.join(KEYSPACES)).map_err(io)? {
         let keyspace = keyspace.map_err(io)?.path();
-        let current = keyspace.join("current");
         let has_tables =
             fs::read_dir(keyspace.join("tables")).is_ok_and(|mut tables| tables.next().is_some());
-        if has_tables && !current.is_file() {
-            return Err(missing(&current));
+        if has_tables || keyspace.join(manifest::CURRENT).is_file() {
+            Manifest::read(&keyspace)?.verify()?;
         }
     }
     Ok(())

@@ -34,6 +34,57 @@ fn damage(data: &Path, kind: &str, mask: u8) -> usize {
 }
 
 #[test]
+fn a_start_corrects_one_flipped_bit_in_a_manifest_and_reports_other_damage() {
+    type Change = fn(&mut Vec<u8>);
+    let dir = tempfile::tempdir().unwrap();
+    let whole = dir.path().join("whole");
+    let bad = dir.path().join("bad");
+    let storage = open_migrated(&whole);
+    for value in ["old", "new"] {
+        let changes = vec![(b"key".to_vec(), Some(value.into()))];
+        storage
+            .state(1)
+            .unwrap()
+            .write(changes, Vec::new())
+            .unwrap();
+        storage.file_states().flush_memtable(1);
+    }
+    drop(storage);
+    let is_table = |path: &PathBuf| {
+        path.parent().unwrap().ends_with("tables")
+            && !path.starts_with(whole.join("state/keyspaces/0"))
+    };
+    let table = files(&whole.join("state"))
+        .into_iter()
+        .find(is_table)
+        .unwrap();
+    let keyspace = table.ancestors().nth(2).unwrap();
+    let current = fs::read(keyspace.join("current")).unwrap();
+    let manifest = format!("v{}", u64::from_le_bytes(*current.first_chunk().unwrap()));
+    let cases: [(Change, bool); 4] = [
+        (|bytes| bytes[20] ^= 0b100, true),
+        (|bytes| bytes[20] ^= 0b110, false),
+        (|bytes| bytes.fill(0), false),
+        (Vec::clear, false),
+    ];
+    for name in [manifest.as_str(), "current"] {
+        for (number, (change, is_corrected)) in cases.into_iter().enumerate() {
+            copy_directory(&whole, &bad);
+            let path = bad.join(keyspace.strip_prefix(&whole).unwrap()).join(name);
+            let mut bytes = fs::read(&path).unwrap();
+            change(&mut bytes);
+            fs::write(&path, bytes).unwrap();
+            match start(&bad).map(|storage| records(&storage.state(1).unwrap())) {
+                Ok(found) if is_corrected => assert_eq!(found, [pair("key", "new")]),
+                Err(StorageError::Damaged { .. }) if !is_corrected => {}
+                other => panic!("{name}, case {number}: {other:?}"),
+            }
+            fs::remove_dir_all(&bad).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_start_corrects_one_flipped_bit_in_a_value_and_reports_two() {
     for (kind, padding) in [(".jnl", 10), ("/tables/", 10), ("/blobs/", 10_000)] {
         let dir = tempfile::tempdir().unwrap();
