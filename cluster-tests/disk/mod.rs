@@ -1,6 +1,7 @@
 //! The disk reserve, and recovery of storage.
 
 mod catch_up;
+mod headroom;
 mod lost_tail;
 mod process;
 mod refill;

@@ -14,7 +14,10 @@ pub struct Volume(PathBuf);
 
 impl Volume {
     pub fn mount(node: &Node, mib: usize) -> Option<Self> {
-        let at = node.data();
+        Self::mount_at(node.data(), mib)
+    }
+
+    pub fn mount_at(at: PathBuf, mib: usize) -> Option<Self> {
         fs::create_dir_all(&at).unwrap();
         let options = format!("size={mib}m");
         let finished = script::run(

@@ -78,6 +78,11 @@ impl DiskMonitor {
         };
         self.node.disk.set_reserved_bytes(usable_reserve(&space));
         self.set_gauges(&space, state);
+        self.node.disk.sample_headroom(
+            space.volume.total_bytes,
+            space.volume.free_bytes,
+            space.available_bytes,
+        );
         // Peers ignore the disk of a node that is still catching up, and that node reports a lack
         // of space itself.
         if state != last.logged.unwrap_or(DiskState::Ok) && cluster.is_registered() {

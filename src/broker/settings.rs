@@ -35,9 +35,6 @@ pub(super) fn surface(http: &config::HttpListenerSettings) -> (&'static str, Sur
     }
 }
 
-/// Inside the data directory, so that nodes on one machine have separate logs.
-const LOG_FOLDER: &str = "log";
-
 pub(super) fn event_log(
     log: &config::EventLogSettings,
     data: &Path,
@@ -46,7 +43,7 @@ pub(super) fn event_log(
     if !log.enabled {
         return Ok(EventLog::default());
     }
-    let folder = log.folder.clone().unwrap_or_else(|| data.join(LOG_FOLDER));
+    let folder = log.folder_in(data);
     let files = EventLogFiles {
         folder,
         file_bytes_max: log.file_bytes_max,

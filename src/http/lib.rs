@@ -16,6 +16,7 @@ use troupemq_telemetry as telemetry;
 pub mod admin;
 pub mod backup;
 pub mod console;
+mod data_volume;
 pub mod health;
 mod health_api;
 pub mod http;

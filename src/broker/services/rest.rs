@@ -25,7 +25,6 @@ use crate::service::{ServiceContext, StartError};
 
 /// In the data directory.
 const FOLDER: &str = "admin";
-const LOG_FOLDER: &str = "log";
 
 /// The admin service runs on every node, because other nodes and the admin socket ask it.
 pub(in crate::broker) fn start_admin(
@@ -43,11 +42,7 @@ pub(in crate::broker) fn start_admin(
         folder: data.join(FOLDER),
         is_persistent: node.persistence == PersistenceMode::File,
         is_clustered: node.cluster.enabled,
-        log_folder: node
-            .event_log
-            .folder
-            .clone()
-            .unwrap_or_else(|| data.join(LOG_FOLDER)),
+        log_folder: node.event_log.folder_in(data),
         audit_log: api.audit_log,
         trace_bytes_max: api.trace_max_bytes,
     };

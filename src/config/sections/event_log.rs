@@ -1,6 +1,6 @@
 //! `<event-log>`: location and rotation of `event.log`. The defaults match HiveMQ's log settings.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::environment::LOG_FOLDER;
 use crate::Settings;
@@ -16,6 +16,14 @@ pub struct EventLogSettings {
     pub file_bytes_max: u64,
     /// The number of rotated files to keep.
     pub files_max: usize,
+}
+
+impl EventLogSettings {
+    /// The default is inside the data directory, so that nodes on one machine have separate logs.
+    #[doc(hidden)]
+    pub fn folder_in(&self, data: &Path) -> PathBuf {
+        self.folder.clone().unwrap_or_else(|| data.join("log"))
+    }
 }
 
 pub(super) fn section() -> Section {

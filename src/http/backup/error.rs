@@ -31,6 +31,10 @@ pub(super) enum BackupError {
     Replicas,
     #[error("{0} has reached its disk reserve; free some space")]
     DiskFull(&'static str),
+    #[error(
+        "the backup would take the disk space that messages need; free some space, or set HIVEMQ_BACKUP_FOLDER to a folder on another volume"
+    )]
+    NoSpace,
     #[error("the node is stopping")]
     Stopping,
     #[error("{0}; nothing was changed")]
@@ -44,6 +48,12 @@ pub(super) enum BackupError {
 }
 
 impl BackupError {
+    /// Whether the file system has refused a write for lack of space.
+    pub(super) fn is_volume_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, Self::Io(error) if matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
+
     /// Whether the file is at fault.
     pub(super) fn is_bad_file(&self) -> bool {
         matches!(

@@ -16,14 +16,15 @@ use super::error::BackupError;
 use super::file::{Summary, Writer};
 use super::job::{Job, Retries};
 use super::model::BackupPhase;
+use super::space::STEP_BYTES;
 use super::{access, positions};
 
-/// Exports into `file`. `check_space` is called between chunks of records.
+/// Exports into `file`. `make_room` is called with the bytes that are about to be written.
 pub(super) fn run(
     job: &Job,
     file: File,
     created_at_ms: u64,
-    check_space: impl Fn() -> Result<(), BackupError>,
+    make_room: impl Fn(u64) -> Result<(), BackupError>,
 ) -> Result<Summary, BackupError> {
     let retries = Retries::start();
     let BackupView {
@@ -42,11 +43,16 @@ pub(super) fn run(
     let mut writer = Writer::new(file, created_at_ms)?;
     let mut items = Vec::new();
     let mut readers = PositionExporter::default();
+    let mut allowed_bytes = 0;
     for (shard, mut records) in (0..).map(ShardId).zip(shards) {
         exporter.begin_shard(shard, &mut items);
         while let Some(chunk) = job.block_on(records.next())?? {
-            check_space()?;
             for (key, value) in chunk {
+                if writer.bytes() + value.len() as u64 > allowed_bytes {
+                    let bytes = STEP_BYTES.max(value.len() as u64);
+                    make_room(bytes)?;
+                    allowed_bytes = writer.bytes() + bytes;
+                }
                 exporter.record(&key, &value, &mut items)?;
                 if !value.is_empty() {
                     readers.record(shard, &key, &value)?;

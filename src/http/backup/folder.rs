@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::error::BackupError;
@@ -23,7 +23,6 @@ pub(super) fn is_id(text: &str) -> bool {
 
 pub(super) struct Folder {
     path: PathBuf,
-    data: PathBuf,
     /// Ends the names of this node's unfinished files. Nodes may share the folder.
     partial_suffix: String,
 }
@@ -46,7 +45,6 @@ impl Folder {
         let path = configured.map_or_else(|| data.join("backup"), PathBuf::from);
         let folder = Self {
             path,
-            data: data.to_owned(),
             partial_suffix: format!(".{node:016x}.partial"),
         };
         for name in folder
@@ -96,10 +94,13 @@ impl Folder {
                 .open(&path)
         };
         let advice = |error: io::Error| {
-            io::Error::other(format!(
-                "cannot write to {}: {error}; {FOLDER_VARIABLE} names another folder",
-                self.path.display()
-            ))
+            io::Error::new(
+                error.kind(),
+                format!(
+                    "cannot write to {}: {error}; {FOLDER_VARIABLE} names another folder",
+                    self.path.display()
+                ),
+            )
         };
         Ok((create().map_err(advice)?, Partial(path)))
     }
@@ -119,10 +120,8 @@ impl Folder {
         fs::remove_file(self.path_of(id)?)
     }
 
-    /// Whether the files take space from the node's data.
-    pub(super) fn is_on_data_volume(&self) -> bool {
-        let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-        device(&self.path) == device(&self.data)
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     fn path_of(&self, id: &str) -> io::Result<PathBuf> {

@@ -25,6 +25,7 @@ pub(crate) mod routes;
 mod schedule;
 mod service;
 mod source;
+mod space;
 
 use actix_web::web::Data;
 use troupemq_server::service::ServiceContext;

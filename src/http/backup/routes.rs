@@ -24,6 +24,7 @@ use super::folder::{self, EXTENSION};
 use super::model::{Backup, BackupResponse};
 use super::schedule::{BackupSchedule, Scheduler};
 use super::service::Backups;
+use super::space::STEP_BYTES;
 use crate::rest::{ApiError, Caller, Operator, Params};
 
 /// An upload ends if no bytes arrive for this long.
@@ -236,13 +237,21 @@ async fn upload_backup(
     }
     // Another kind of file is refused before any of it is stored.
     read_header(&start)?;
-    let create =
-        |backups: &Backups| Ok((backups.folder.create()?, backups.folder.is_on_data_volume()));
-    let ((file, partial), is_on_data_volume) = backups.blocking(create).await?;
+    let (file, partial) = backups
+        .blocking(|backups| Ok(backups.folder.create()?))
+        .await?;
     let mut file = tokio::io::BufWriter::with_capacity(256 * 1024, tokio::fs::File::from_std(file));
     let mut next = Some(bytes::Bytes::from(start));
+    let mut room_bytes = 0;
     while let Some(chunk) = next {
-        backups.check_space(is_on_data_volume)?;
+        let bytes = chunk.len() as u64;
+        if bytes > room_bytes {
+            room_bytes = STEP_BYTES.max(bytes);
+            backups
+                .blocking(move |backups| backups.make_room(room_bytes))
+                .await?;
+        }
+        room_bytes -= bytes;
         file.write_all(&chunk).await.map_err(BackupError::from)?;
         next = next_chunk(&mut body).await?;
     }

@@ -120,13 +120,15 @@ struct Activity {
 }
 
 pub(super) struct Backups {
-    context: ServiceContext,
+    pub context: ServiceContext,
     pub folder: Folder,
     records: Records,
     activities: Mutex<BTreeMap<String, Activity>>,
     is_busy: AtomicBool,
     /// Held from choosing an id until it is listed.
     naming: tokio::sync::Mutex<()>,
+    /// Held while old files are deleted, so that one shortage is not made up for twice.
+    pub deleting: Mutex<()>,
 }
 
 /// The right to run a job on this node.
@@ -147,7 +149,13 @@ impl Backups {
             activities: Mutex::default(),
             is_busy: AtomicBool::new(false),
             naming: tokio::sync::Mutex::new(()),
+            deleting: Mutex::default(),
         });
+        context.spawn(
+            context
+                .stopping()
+                .run_until_cancelled_owned(Arc::clone(&backups).keep_headroom()),
+        );
         let served = Arc::clone(&backups);
         context.node().serve_calls(SERVICE, move |_, body| {
             let serving = served
@@ -239,9 +247,8 @@ impl Backups {
     /// Writes a backup, and gives the file its name once it is verified. Blocks on the disk.
     pub(super) fn write(&self, job: &Job, id: &str, created_at_ms: u64) -> Result<(), BackupError> {
         let (file, partial) = self.folder.create()?;
-        let is_on_data_volume = self.folder.is_on_data_volume();
-        let summary = export::run(job, file.try_clone()?, created_at_ms, || {
-            self.check_space(is_on_data_volume)
+        let summary = export::run(job, file.try_clone()?, created_at_ms, |bytes| {
+            self.make_room(bytes)
         })?;
         let archive = Archive::open(file)?;
         archive.verify(|fraction| job.advance(BackupPhase::Verifying, fraction))?;
@@ -335,17 +342,6 @@ impl Backups {
                 .ok_or_else(|| io::Error::from(io::ErrorKind::NotFound).into())
         };
         Ok(self.blocking(keep).await?)
-    }
-
-    /// A backup file must not use up the space that queued messages need.
-    pub(super) fn check_space(&self, is_on_data_volume: bool) -> Result<(), BackupError> {
-        let node = self.context.node();
-        let is_full = is_on_data_volume && node.disk.full_nodes().contains(&node.id());
-        if is_full {
-            Err(BackupError::DiskFull("the volume of the backup folder"))
-        } else {
-            Ok(())
-        }
     }
 
     pub(super) async fn blocking<T: Send + 'static>(
@@ -483,7 +479,7 @@ impl Backups {
         })
     }
 
-    fn delete_here(&self, id: &str) -> Result<(), ApiError> {
+    pub(super) fn delete_here(&self, id: &str) -> Result<(), ApiError> {
         let mut activities = self.activities.lock();
         if activities
             .get(id)
@@ -643,7 +639,7 @@ impl Backups {
     }
 
     /// `None` if there is neither a file nor a job that makes one. Blocks on the disk.
-    fn describe(&self, id: &str) -> Option<Backup> {
+    pub(super) fn describe(&self, id: &str) -> Option<Backup> {
         let mut backup = Backup {
             id: id.to_owned(),
             created_at: Timestamp(0),
@@ -787,7 +783,7 @@ impl From<BackupError> for ApiError {
     fn from(error: BackupError) -> Self {
         match error {
             error if error.is_bad_file() => Self::invalid(error),
-            BackupError::DiskFull(_) => Self::too_large(error),
+            BackupError::DiskFull(_) | BackupError::NoSpace => Self::too_large(error),
             error => Self::internal(error),
         }
     }

@@ -311,7 +311,8 @@ impl Admin {
         recorders.append(&mut self.recordings.ended.lock());
         for recorder in recorders {
             let writing = Arc::clone(&recorder);
-            let Ok(Err(why)) = blocking(move || writing.flush()).await else {
+            let node = Arc::clone(&self.node);
+            let Ok(Err(why)) = blocking(move || writing.flush(&node)).await else {
                 continue;
             };
             if let Some(trace) = self

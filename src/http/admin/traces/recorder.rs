@@ -10,9 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use regex::{Regex, RegexBuilder};
 use troupemq_mqtt::Packet;
+use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::context::packet_tap::{PacketObserver, TappedPacket};
 
 use super::{TraceRecord, line};
+use crate::data_volume::DataVolume;
 use crate::rest::model::{Timestamp, TraceEvent, TraceFilter};
 
 /// The memory of one compiled filter, and of its cache on one thread.
@@ -136,7 +138,7 @@ impl Recorder {
     ///
     /// # Errors
     /// Why the recording cannot continue.
-    pub(super) fn flush(&self) -> Result<(), String> {
+    pub(super) fn flush(&self, node: &ServerContext) -> Result<(), String> {
         let (text, has_filled) = {
             let mut buffer = self.buffer.lock();
             let mut text = std::mem::take(&mut buffer.text);
@@ -156,6 +158,13 @@ impl Recorder {
             (text, has_filled)
         };
         if !text.is_empty() {
+            let volume = DataVolume {
+                node,
+                path: &self.path,
+            };
+            if !volume.fits(text.len() as u64) {
+                return Err("it would take the disk space that messages need".to_owned());
+            }
             (self.path.parent().map_or(Ok(()), fs::create_dir_all))
                 .and_then(|()| {
                     OpenOptions::new()

@@ -85,7 +85,7 @@ impl Scheduler {
     }
 
     pub(super) fn status(&self) -> BackupSchedule {
-        let (history, _) = self.read().unwrap_or_default();
+        let (history, _) = read_history(&self.context).unwrap_or_default();
         BackupSchedule {
             interval_seconds: self.settings.interval_ms / 1000,
             keep: self.settings.keep,
@@ -126,7 +126,7 @@ impl Scheduler {
                 .stopping()
                 .run_until_cancelled_owned(async move {
                     loop {
-                        let (history, _) = scheduler.read().unwrap_or_default();
+                        let (history, _) = read_history(&scheduler.context).unwrap_or_default();
                         age.set(scheduler.age_ms(&history) as f64 / 1000.0);
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
@@ -153,7 +153,7 @@ impl Scheduler {
     }
 
     async fn begin_if_due(&self) -> Result<(), ApiError> {
-        let (mut history, revision) = self.read()?;
+        let (mut history, revision) = read_history(&self.context)?;
         if history
             .next_ms(&self.settings)
             .is_some_and(|next_ms| wall_ms() < next_ms)
@@ -178,6 +178,10 @@ impl Scheduler {
     /// Writes a backup and records the result. Blocks on the disk.
     fn back_up(&self, job: &Job, id: &str, created_at_ms: u64) -> Result<(), BackupError> {
         let written = self.backups.write(job, id, created_at_ms);
+        if written.as_ref().is_err_and(BackupError::is_volume_full) {
+            // The folder's own volume is full. Each attempt deletes one file, until a backup fits.
+            self.backups.delete_old_backups(1);
+        }
         let recorded = job.block_on(self.update(|history| match &written {
             Ok(()) => history.add_success(&self.settings, created_at_ms),
             Err(error) if history.attempt_ms == Some(created_at_ms) => {
@@ -223,15 +227,9 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Deletes the oldest scheduled backups. Those from before `since_ms` stay, so that a new,
-    /// empty cluster does not delete the files that are to be restored into it.
+    /// Deletes the oldest scheduled backups of the cluster, down to the number to keep.
     async fn prune(&self, newest: &str, since_ms: u64) -> Result<(), ApiError> {
-        let is_candidate = |backup: &Backup| {
-            backup.id.ends_with(ID_SUFFIX)
-                && backup.id != newest
-                && backup.bytes.is_some()
-                && backup.created_at.0 >= since_ms
-        };
+        let is_candidate = |backup: &Backup| backup.id != newest && is_deletable(backup, since_ms);
         let survey = self.backups.survey().await?;
         let mut older: Vec<Backup> = survey
             .backups
@@ -247,19 +245,6 @@ impl Scheduler {
             }
         }
         Ok(())
-    }
-
-    /// Returns the local replica's history and its revision.
-    fn read(&self) -> Result<(History, u64), BackupError> {
-        let checkpoint = self
-            .context
-            .client()
-            .checkpoint(CHECKPOINT)
-            .ok_or(BackupError::Replicas)?;
-        Ok((
-            History::decode(&checkpoint.text, wall_ms()),
-            checkpoint.revision,
-        ))
     }
 
     /// Fails if `revision` is no longer the newest.
@@ -286,7 +271,7 @@ impl Scheduler {
     async fn update(&self, change: impl Fn(&mut History)) -> Result<History, BackupError> {
         let retries = Retries::start();
         loop {
-            let (mut history, revision) = self.read()?;
+            let (mut history, revision) = read_history(&self.context)?;
             change(&mut history);
             match self.replace(revision, &history).await {
                 Ok(()) => return Ok(history),
@@ -294,4 +279,44 @@ impl Scheduler {
             }
         }
     }
+}
+
+/// This node's scheduled backups other than its newest, oldest first. The newest stays even if a
+/// peer has a later one, because that peer may be lost. Blocks on the disk.
+pub(super) fn superseded(backups: &Backups) -> Vec<Backup> {
+    let settings = backups.context.config().section::<ScheduleSettings>();
+    let is_enabled = settings.is_some_and(|settings| settings.enabled);
+    let (history, _) = read_history(&backups.context).unwrap_or_default();
+    let Some(since_ms) = history.first_attempt_ms.filter(|_| is_enabled) else {
+        return Vec::new();
+    };
+    let ids = backups.folder.ids();
+    let mut found: Vec<Backup> = ids
+        .iter()
+        .filter_map(|id| backups.describe(id))
+        .filter(|backup| is_deletable(backup, since_ms))
+        // A later file is not recorded as good yet, or has its time from a wrong clock.
+        .filter(|backup| Some(backup.created_at.0) <= history.last_good_ms)
+        .collect();
+    found.sort_by_key(|backup| backup.created_at);
+    found.pop();
+    found
+}
+
+/// Whether the schedule may delete a backup. Those from before `since_ms` stay, so that a new,
+/// empty cluster does not delete the files that are to be restored into it.
+fn is_deletable(backup: &Backup, since_ms: u64) -> bool {
+    backup.id.ends_with(ID_SUFFIX) && backup.bytes.is_some() && backup.created_at.0 >= since_ms
+}
+
+/// Returns the local replica's history and its revision.
+fn read_history(context: &ServiceContext) -> Result<(History, u64), BackupError> {
+    let checkpoint = context
+        .client()
+        .checkpoint(CHECKPOINT)
+        .ok_or(BackupError::Replicas)?;
+    Ok((
+        History::decode(&checkpoint.text, wall_ms()),
+        checkpoint.revision,
+    ))
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::replica::NodeId;
 
@@ -17,6 +18,7 @@ use crate::replica::NodeId;
 const REPORT_LIFETIME_MS: u64 = 10_000;
 /// Samples for which a stored message stays charged, because followers write and report it later.
 const CHARGED_SAMPLES: usize = 2;
+const HEADROOM_BYTES_MAX: u64 = 1 << 30;
 
 /// The bytes that the whole cluster may still write to one node's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +43,17 @@ pub enum Retention {
     Transient,
 }
 
+/// The free bytes of the data volume at which other files give way to messages. Both limits are
+/// above the point of refusal, so that messages still fit while the files are deleted.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Headroom {
+    /// Old event logs and scheduled backups are deleted.
+    pub delete_below_bytes: u64,
+    /// Backups and trace recordings stop.
+    pub stop_below_bytes: u64,
+}
+
 /// This node's share of the cluster's disk space.
 #[derive(Debug)]
 pub struct DiskBudget {
@@ -51,6 +64,7 @@ pub struct DiskBudget {
     /// Bytes of the charges that were dropped since the last sample.
     completed: Arc<AtomicU64>,
     samples: Mutex<Samples>,
+    headroom: watch::Sender<Headroom>,
 }
 
 #[derive(Debug, Default)]
@@ -104,6 +118,7 @@ impl Default for DiskBudget {
             charged: AtomicU64::new(0),
             completed: Arc::default(),
             samples: Mutex::default(),
+            headroom: watch::Sender::default(),
         }
     }
 }
@@ -181,6 +196,25 @@ impl DiskBudget {
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         let samples = self.samples.lock();
         Some(samples.smallest?.saturating_sub(samples.reserved_bytes))
+    }
+
+    /// Recomputes the headroom from a new sample of this node's volume.
+    #[doc(hidden)]
+    pub fn sample_headroom(&self, total_bytes: u64, free_bytes: u64, available_bytes: u64) {
+        let refuse_below_bytes = free_bytes.saturating_sub(available_bytes);
+        let headroom_bytes = (total_bytes / 8).min(HEADROOM_BYTES_MAX);
+        self.headroom.send_if_modified(|headroom| {
+            headroom.delete_below_bytes = refuse_below_bytes.saturating_add(headroom_bytes);
+            headroom.stop_below_bytes = refuse_below_bytes.saturating_add(headroom_bytes / 2);
+            available_bytes < headroom_bytes
+        });
+    }
+
+    /// The limits are 0 without a data volume. Only a sample that is short of space notifies the
+    /// receiver.
+    #[doc(hidden)]
+    pub fn headroom(&self) -> watch::Receiver<Headroom> {
+        self.headroom.subscribe()
     }
 
     /// The live nodes that were below their disk reserve at the last sample.
