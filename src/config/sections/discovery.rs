@@ -282,6 +282,9 @@ pub(super) fn check_bootstrap(cluster: &View<'_>, settings: &ClusterSettings) {
                  correct the number"
             ))
         }
+        _ if settings.bootstrap_size() == Some(2) => cluster.warning(
+            "a cluster of two nodes tolerates no failure, because it needs both for a majority; add a third node",
+        ),
         _ => {}
     }
 }

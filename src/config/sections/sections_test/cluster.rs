@@ -16,8 +16,29 @@ fn cluster_settings_arrive() {
         (true, "n1", "0123456789abcdef")
     );
     assert_eq!((cluster.bind_port, cluster.shards), (7001, Some(12)));
-    assert_eq!(cluster.static_nodes, ["127.0.0.1:7001", "[fd00::2]:7002"]);
+    assert_eq!(
+        cluster.static_nodes,
+        ["127.0.0.1:7001", "[fd00::2]:7002", "10.0.0.3:7003"]
+    );
     assert_eq!(cluster.advertised(), "127.0.0.1:7001");
+}
+
+#[test]
+fn a_cluster_of_two_nodes_gets_a_warning() {
+    let two_listed = |extra| {
+        cluster_file(extra).replace("<node><host>10.0.0.3</host><port>7003</port></node>", "")
+    };
+    for (text, expected) in [
+        (two_listed(""), true),
+        (cluster_file("<expected-nodes>2</expected-nodes>"), true),
+        (two_listed("<expected-nodes>0</expected-nodes>"), false),
+    ] {
+        let warnings = check_text(&text).warnings;
+        let warns = warnings
+            .iter()
+            .any(|warning| warning.message.contains("tolerates no failure"));
+        assert_eq!(warns, expected, "{text}");
+    }
 }
 
 #[test]
@@ -92,7 +113,8 @@ fn cluster_errors_name_the_missing_setting() {
     );
     assert!(named("a/b").contains("found \"a/b\""));
 
-    let nodes = "<node><host>127.0.0.1</host><port>7001</port></node><node><host>fd00::2</host><port>7002</port></node>";
+    let nodes = "<node><host>127.0.0.1</host><port>7001</port></node><node><host>fd00::2</host><port>7002</port></node>\
+                 <node><host>10.0.0.3</host><port>7003</port></node>";
     assert!(error(&without(nodes)).contains(
         "<cluster/discovery/static>: found no node; allowed: one or more; add <discovery>"
     ));
@@ -253,7 +275,7 @@ fn nodes_are_found_by_dns_as_the_extension_of_hivemq_does() {
         cluster(&cluster_file("<expected-nodes>0</expected-nodes>")).bootstrap_size(),
         None
     );
-    assert_eq!(cluster(&cluster_file("")).bootstrap_size(), Some(2));
+    assert_eq!(cluster(&cluster_file("")).bootstrap_size(), Some(3));
     for (expected, warns) in [(1, false), (2, false), (4, true)] {
         let found = check_with(
             &cluster_file(&format!("<expected-nodes>{expected}</expected-nodes>")),

@@ -34,7 +34,8 @@ fn cluster_file(extra: &str) -> String {
         "<cluster><enabled>true</enabled><node-name>n1</node-name><secret>0123456789abcdef</secret>\
          <transport><tcp><bind-address>127.0.0.1</bind-address><bind-port>7001</bind-port></tcp></transport>\
          <discovery><static><node><host>127.0.0.1</host><port>7001</port></node>\
-         <node><host>fd00::2</host><port>7002</port></node></static></discovery>{extra}</cluster>"
+         <node><host>fd00::2</host><port>7002</port></node>\
+         <node><host>10.0.0.3</host><port>7003</port></node></static></discovery>{extra}</cluster>"
     ))
 }
 
