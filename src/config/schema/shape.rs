@@ -67,12 +67,12 @@ fn group<'a>(
     report: &Report,
 ) -> Vec<(&'a Element, &'a Rule)> {
     if !element.text.is_empty() {
-        // The text is not quoted, because it may be a misplaced secret.
+        let advice = advice_on_text(element, path, schema);
         let allowed = allowed_children(schema, path);
         report.error(
             element.line,
             path,
-            format!("found text between its elements; allowed: {allowed}; remove the text"),
+            format!("found text between its elements; allowed: {allowed}; {advice}"),
         );
     }
     let mut known = Vec::new();
@@ -95,6 +95,28 @@ fn group<'a>(
         }
     }
     known
+}
+
+/// Text in a group is usually the value of a child, and removing it would leave that child's
+/// default. Only a word of the schema is repeated, because other text may be a misplaced secret.
+fn advice_on_text(element: &Element, path: &str, schema: &Schema) -> String {
+    let mut fitting: Vec<(&str, String)> = schema
+        .children_of(path)
+        .filter(|rule| matches!(rule.kind, Kind::Flag | Kind::Choice(_)))
+        .filter_map(|rule| {
+            let word = value::normalize(&rule.kind, &element.text)?;
+            Some((path::name(&rule.path), word))
+        })
+        .collect();
+    if fitting.len() > 1 {
+        fitting.retain(|(name, _)| *name == "enabled");
+    }
+    match fitting.first() {
+        Some((name, word)) if element.children.iter().all(|child| child.name != *name) => {
+            format!("replace the text with <{name}>{word}</{name}>")
+        }
+        _ => "move the text into one of them, or remove it".to_owned(),
+    }
 }
 
 /// An element that belongs in exactly one other built-in place is an error, because its setting

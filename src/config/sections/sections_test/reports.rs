@@ -85,8 +85,19 @@ fn elements_that_are_unknown_misplaced_or_doubled_are_distinguished() {
     let text = error(&file("<persistence>file</persistence>"));
     assert_eq!(
         text,
-        "c.xml:3: <persistence>: found text between its elements; allowed: <mode>; remove the text"
+        "c.xml:3: <persistence>: found text between its elements; allowed: <mode>; replace the text with <mode>file</mode>"
     );
+    for (text, advice) in [
+        ("false", "replace the text with <enabled>false</enabled>"),
+        ("false<enabled>true</enabled>", "or remove it"),
+        ("hunter2", "or remove it"),
+    ] {
+        let found = error(&file(&nest("security/allow-empty-client-id", text)));
+        assert!(
+            found.ends_with(advice) && !found.contains("hunter2"),
+            "{found}"
+        );
+    }
     let root = error("<config/>");
     assert_eq!(
         root,
