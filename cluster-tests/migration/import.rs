@@ -116,6 +116,29 @@ async fn accepts(broker: SocketAddr, options: &Options) -> bool {
     Client::try_connect(broker, options).await.is_ok()
 }
 
+#[test]
+fn options_that_change_nothing_for_clients_get_no_warning() {
+    let site = Site::new();
+    site.put(
+        "mosquitto.conf",
+        "log_dest stdout\nlog_type error\nlog_type notice\nconnection_messages true\nuser mosquitto\n\
+         autosave_interval 60\nqueue_qos0_messages false\nset_tcp_nodelay true\nupgrade_outgoing_qos true\n",
+    );
+    let imported = site.try_shell(IMPORT);
+    assert_says(
+        &imported,
+        0,
+        &["the same goes for connection_messages, log_type"],
+    );
+    let said = imported.stderr;
+    let (warnings, notes): (Vec<&str>, Vec<&str>) = said
+        .lines()
+        .filter(|line| line.contains("not carried over"))
+        .partition(|line| line.contains("warning"));
+    assert_eq!((warnings.len(), notes.len()), (1, 3), "{said}");
+    assert!(warnings[0].contains("upgrade_outgoing_qos"), "{said}");
+}
+
 #[tokio::test]
 async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
     if interop_skipped("mosquitto") {
@@ -169,7 +192,7 @@ async fn passwords_and_acl_mean_the_same_as_in_mosquitto() {
         &[
             "mosquitto.conf:3: pid_file: not carried over",
             "mosquitto.conf:8: log_dest",
-            "local.conf:1: user",
+            "the same goes for user",
         ],
     );
     let node = site.start_node(IMPORTED);

@@ -1,5 +1,7 @@
 //! Reports the lines that no converter has carried over.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::output::Output;
 use super::source::{Line, Source};
 
@@ -61,8 +63,8 @@ const PROTECTIONS: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// The reason for other options, by name or, with a trailing `*`, by prefix.
-const REASONS: &[(&[&str], &str)] = &[
+/// Options that no client can observe. Each row gets one note, however many lines it matches.
+const OF_THE_PROCESS: &[(&[&str], &str)] = &[
     (&["pid_file", "user"], "leave this to the service manager"),
     (
         &["log_*", "connection_messages", "websockets_log_level"],
@@ -72,6 +74,19 @@ const REASONS: &[(&[&str], &str)] = &[
         &["persistence_*", "autosave_*"],
         "the node writes each change to its own data folder; choose that with --data",
     ),
+];
+
+/// Options and values that ask for what the broker does anyway.
+const ALREADY_SO: &[(&str, &str)] = &[
+    ("check_retain_source", "false"),
+    ("queue_qos0_messages", "false"),
+    ("set_tcp_nodelay", "true"),
+    ("start_type", "automatic"),
+    ("upgrade_outgoing_qos", "false"),
+];
+
+/// The reason for other options, by name or, with a trailing `*`, by prefix.
+const REASONS: &[(&[&str], &str)] = &[
     (
         &[
             "plugin_opt_*",
@@ -140,12 +155,21 @@ pub(super) fn report(source: Source, output: &mut Output) {
         .into_iter()
         .chain(source.bridges)
         .map(|block| block.options);
+    let mut notes: BTreeMap<&str, Vec<Line>> = BTreeMap::new();
     for line in [source.global, source.default_listener]
         .into_iter()
         .chain(blocks)
         .flat_map(|options| options.0)
     {
-        let off = matches!(line.value.split_whitespace().next(), Some("false" | "0"));
+        let value = line.value.split_whitespace().next().unwrap_or_default();
+        if ALREADY_SO.contains(&(line.name.as_str(), value)) {
+            continue;
+        }
+        if let Some(reason) = find(OF_THE_PROCESS, &line) {
+            notes.entry(reason).or_default().push(line);
+            continue;
+        }
+        let off = matches!(value, "false" | "0");
         match find(PROTECTIONS, &line) {
             Some(_) if off => {}
             Some(reason) => output.block(&line, reason),
@@ -156,6 +180,21 @@ pub(super) fn report(source: Source, output: &mut Output) {
             ),
         }
     }
+    for (reason, lines) in notes {
+        note_once(&lines, reason, output);
+    }
+}
+
+/// Reports the first line, and names the options of the others.
+fn note_once(lines: &[Line], reason: &str, output: &mut Output) {
+    let Some(first) = lines.first() else { return };
+    let mut others: BTreeSet<String> = lines.iter().map(Line::shown_name).collect();
+    others.remove(&first.shown_name());
+    let mut message = format!("not carried over: {reason}");
+    if !others.is_empty() {
+        message += &format!("; the same goes for {}", Vec::from_iter(others).join(", "));
+    }
+    output.note(first, &message);
 }
 
 fn find(table: &[(&[&str], &'static str)], line: &Line) -> Option<&'static str> {

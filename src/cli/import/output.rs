@@ -36,7 +36,7 @@ impl Output {
         self.report(line.diagnostic(Level::Warning, &format!("not carried over: {reason}")));
     }
 
-    /// Reports a line that is carried over with a difference.
+    /// Reports a difference that needs no change to the result.
     pub(super) fn note(&mut self, line: &Line, message: &str) {
         self.report(line.diagnostic(Level::Info, message));
     }

@@ -101,14 +101,18 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// The message names the option and not its value, which may be a password.
-    pub(super) fn diagnostic(&self, level: Level, message: &str) -> Diagnostic {
-        let name: String = self
-            .name
+    /// The option's name, without a value that is joined to it by mistake.
+    pub(super) fn shown_name(&self) -> String {
+        self.name
             .chars()
             .take_while(|c| !matches!(c, '=' | ':'))
             .take(NAME_LEN_MAX)
-            .collect();
+            .collect()
+    }
+
+    /// The message names the option and not its value, which may be a password.
+    pub(super) fn diagnostic(&self, level: Level, message: &str) -> Diagnostic {
+        let name = self.shown_name();
         Diagnostic::new(
             level,
             self.file.display().to_string(),
