@@ -206,6 +206,10 @@ impl<'a> Report<'a> {
             self.directory.display()
         );
         let checks = self.guard.check(&self.results);
+        if !checks.is_empty() {
+            // A quick run gets no verdicts.
+            println!("\n{}", table::counts(&checks, !self.settings.quick));
+        }
         // A quick run has fewer devices, so its counts are no limits.
         if !checks.is_empty() && !self.settings.quick {
             let counts = self.directory.join(LIMITS_FILE);
@@ -223,8 +227,6 @@ impl<'a> Report<'a> {
     }
 
     fn markdown(&self) -> String {
-        // A quick run gets no verdicts.
-        let with_verdicts = !self.settings.quick;
         let mut text = format!(
             "{} The run took {} s.\n",
             self.head,
@@ -263,12 +265,6 @@ impl<'a> Report<'a> {
             "Against the base build",
             "The ratio is the figure of the program under test divided by that of the base. For rates, higher is better.",
             table::against_other_build(&self.results),
-        );
-        section(
-            "Counts",
-            "TroupeMQ's instructions per connect or message, counted by callgrind, its counts per message at ordinary load, and the \
-             wake-ups per second of an idle cluster.",
-            table::counts(&self.guard.check(&self.results), with_verdicts),
         );
         let mut figures = table::all_figures(&self.results, self.programs);
         if !self.storms.is_empty() {
