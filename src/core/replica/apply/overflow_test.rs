@@ -98,7 +98,10 @@ fn an_offline_session_grows_until_the_grace_period_after_its_disconnect_ends() {
     bench.run(disconnect("b", ON, false));
     bench.pass(29_999);
     assert_eq!(send(&mut bench, &session("a"), 50, false), 50);
+    assert!(!bench.state.is_full(&"a".into()));
     bench.pass(1);
+    assert!(bench.state.is_full(&"a".into()));
+    assert_eq!(bench.state.catching_up(&session("a")), None);
     assert_eq!(send(&mut bench, &session("a"), 50, false), 50);
     assert_eq!(send(&mut bench, &session("b"), 50, false), 10);
     bench.connect(connect("a", ON));

@@ -1,8 +1,10 @@
 //! Decides when a queue may exceed its limit in messages, and when its excess must give way.
 
+use bytestring::ByteString;
+
 use super::State;
 use crate::replica::command::{Command, Extension};
-use crate::replica::queues::{Arrival, Bounds, Held, Overflow, Queue, QueueHead};
+use crate::replica::queues::{Arrival, Bounds, Held, Overflow, Queue, QueueHead, Slot};
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
 
@@ -104,6 +106,16 @@ impl State {
             .is_some_and(|(queue, head)| queue.is_full_for(head, bytes, bounds))
     }
 
+    /// Whether a session's queue has no room for another message of the size that it holds.
+    #[doc(hidden)]
+    pub fn is_full(&self, client: &ByteString) -> bool {
+        let owner = QueueOwner::Session(client.clone());
+        let last = self.queue_of(&owner).and_then(|queue| queue.entries.back());
+        let bytes = usize::try_from(last.map_or(0, Slot::bytes)).unwrap_or(usize::MAX);
+        let bounds = self.with_overflow(self.queues.bounds(), false);
+        self.is_full_for(&owner, bytes, self.sessions.bounds_for(client, bounds))
+    }
+
     /// Whether a queue takes a published message beyond its limit in messages.
     #[doc(hidden)]
     pub fn may_exceed_limit(&self, owner: &QueueOwner) -> bool {
@@ -128,7 +140,10 @@ impl State {
     /// The excess of a queue that is using the grace period, and the most that it may have.
     #[doc(hidden)]
     pub fn catching_up(&self, owner: &QueueOwner) -> Option<(Held, Held)> {
-        let overflow = self.overflows.get(owner).filter(|it| it.is_catching_up)?;
+        let overflow = self
+            .overflows
+            .get(owner)
+            .filter(|it| it.is_catching_up && self.idle_ms(owner, it).0 < self.grace_ms())?;
         Some((overflow.excess, self.overflows.share(overflow.excess)))
     }
 

@@ -65,7 +65,7 @@ impl Condition {
             &session.queue,
             &session.queue_head,
         )
-        .filter(|it| it.percent >= 100)?;
+        .filter(|it| it.percent >= 100 && state.is_full(&session.client))?;
         Some(Self::QueueFull {
             messages: queue.messages,
             limit: queue.max_messages,
