@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::event::{OutboxEvent, message_of_event};
-use crate::mqtt::{Message, Origin};
+use super::to_retain::ToRetain;
 use crate::replica::message::{Place, place};
 use crate::replica::records::{DirtyRecords, Position, RecordKey};
 
@@ -16,7 +16,7 @@ const SHARED_BYTES_MIN: usize = 1024;
 pub(crate) struct Outbox {
     events: VecDeque<(Position, Arc<OutboxEvent>)>,
     /// Messages in `events` that their topics' shards will retain.
-    to_retain: VecDeque<(Position, Arc<Message>)>,
+    to_retain: ToRetain,
     /// The events whose message was damaged on this replica. No shard may consume them here.
     incomplete: VecDeque<Position>,
     bytes: OutboxBytes,
@@ -27,7 +27,7 @@ impl Outbox {
         &self.events
     }
 
-    pub(crate) fn to_retain(&self) -> &VecDeque<(Position, Arc<Message>)> {
+    pub(crate) fn to_retain(&self) -> &ToRetain {
         &self.to_retain
     }
 
@@ -73,11 +73,8 @@ impl Outbox {
 
     /// Appends an event. The caller marks the record of a new one.
     pub(crate) fn push(&mut self, position: Position, event: Arc<OutboxEvent>) {
-        if let OutboxEvent::Publish { message, .. } = &*event
-            && message.retain
-            && matches!(message.origin, Origin::Client(_))
-        {
-            self.to_retain.push_back((position, message.clone()));
+        if let OutboxEvent::Publish { message, .. } = &*event {
+            self.to_retain.push(position, message);
         }
         if event.is_incomplete() {
             self.incomplete.push_back(position);
@@ -97,11 +94,7 @@ impl Outbox {
             last = Some(position);
             dirty.gone(RecordKey::Outbox(position));
         }
-        while self
-            .to_retain
-            .pop_front_if(|(position, _)| *position <= through)
-            .is_some()
-        {}
+        self.to_retain.trim(through);
         while self
             .incomplete
             .pop_front_if(|position| *position <= through)

@@ -3,6 +3,7 @@
 
 mod event;
 mod log;
+mod to_retain;
 
 pub use event::OutboxEvent;
 

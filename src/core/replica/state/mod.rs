@@ -460,27 +460,34 @@ impl State {
     /// Messages with RETAIN in the outbox after `after`, in order: those their topics' shards will
     /// retain.
     pub fn to_retain_after(&self, after: Position) -> Vec<(Position, Arc<Message>)> {
-        let start = self
-            .outbox
-            .to_retain()
-            .partition_point(|(position, _)| *position <= after);
         self.outbox
             .to_retain()
-            .range(start..)
+            .after(after)
             .map(|(position, message)| (*position, self.in_local_time(message)))
             .collect()
     }
 
-    /// The positions and topics of a client's messages with RETAIN in the outbox.
+    /// The outbox's last message with RETAIN for each matching topic after `after`, in topic order
+    /// and in shard time.
+    #[doc(hidden)]
+    pub fn to_retain_matching<'a>(
+        &'a self,
+        filter: &'a str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (Position, &'a Arc<Message>)> + use<'a> {
+        self.outbox.to_retain().matching(filter, after)
+    }
+
+    /// The topics of a client's messages with RETAIN in the outbox, each with its last position.
     #[doc(hidden)]
     pub fn to_retain_of(&self, client: &ByteString) -> Vec<(Position, ByteString)> {
-        let own = self
-            .outbox
-            .to_retain()
-            .iter()
-            .filter(|(_, message)| message.publisher() == Some(client));
-        own.map(|(position, message)| (*position, message.topic.clone()))
-            .collect()
+        self.outbox.to_retain().of(client)
+    }
+
+    /// Like `to_retain_of`, for one topic.
+    #[doc(hidden)]
+    pub fn to_retain_position(&self, client: &ByteString, topic: &ByteString) -> Option<Position> {
+        self.outbox.to_retain().position(client, topic)
     }
 
     /// Number of messages with RETAIN in the outbox.

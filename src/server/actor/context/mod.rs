@@ -24,6 +24,7 @@ pub mod signal_bus;
 pub mod state;
 pub(crate) mod tenant_connects;
 pub(crate) mod topic_access;
+pub(crate) mod unconsumed_retained;
 #[doc(hidden)]
 pub mod withdrawn;
 
@@ -74,6 +75,7 @@ use signal_bus::SignalBus;
 use state::{Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
 use tenant_connects::TenantConnects;
 use topic_access::TopicAccess;
+use unconsumed_retained::UnconsumedRetained;
 
 /// Settings for the actors.
 #[derive(Debug, Clone)]
@@ -115,6 +117,7 @@ pub struct ServerContext {
     pub settling: PendingTakeovers,
     /// Capacity reserved for retained messages that are not stored yet.
     pub retaining: RetainedReservations,
+    pub(crate) unconsumed_retained: UnconsumedRetained,
     pub detours: RetainOrder,
     pub(crate) wills: RecentWills,
     pub(crate) held_connects: HeldConnects,
@@ -204,6 +207,7 @@ impl ServerContext {
             outbox_handled: Mutex::default(),
             settling: PendingTakeovers::default(),
             retaining: RetainedReservations::default(),
+            unconsumed_retained: UnconsumedRetained::default(),
             detours: RetainOrder::default(),
             wills: RecentWills::default(),
             held_connects: HeldConnects::default(),

@@ -17,13 +17,15 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::mqtt::Message;
-use crate::replica::{Position, ShardId};
+use crate::replica::ShardId;
 
 /// Publisher and topic.
 type Key = (ByteString, ByteString);
 type Done = Shared<oneshot::Receiver<()>>;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The interval between checks starts short and doubles, because many messages may be waiting.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(2);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 /// How long to wait before giving up the order, for example because the topic's shard has no
 /// leader.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -107,22 +109,17 @@ impl PendingRetain {
     /// outbox of `source`.
     pub async fn until_consumed(self, cluster: Cluster, source: ShardId, topic_shard: ShardId) {
         let until = Instant::now() + WAIT_MAX;
-        let waits = |taken: Position| {
-            let waiting = cluster
-                .read(source, |state| state.to_retain_after(taken))
-                .unwrap_or_default();
-            waiting.iter().any(|(_, message)| {
-                message.topic == self.key.1 && message.publisher() == Some(&self.key.0)
-            })
+        let (publisher, topic) = &self.key;
+        let position = cluster.read(source, |state| state.to_retain_position(publisher, topic));
+        let Some(position) = position.flatten() else {
+            return;
         };
+        let mut interval = POLL_INTERVAL_MIN;
         while Instant::now() < until
-            && waits(
-                cluster
-                    .read(topic_shard, |state| state.taken(source))
-                    .unwrap_or_default(),
-            )
+            && cluster.read(topic_shard, |state| state.taken(source) < position) == Some(true)
         {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(interval).await;
+            interval = (interval * 2).min(POLL_INTERVAL_MAX);
         }
     }
 }

@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
+use crate::actor::context::unconsumed_retained::growth_by;
 use crate::actor::mailbox::clock;
 use crate::actor::publish;
 use crate::cluster::Cluster;
 use crate::mqtt::{Message, ProtocolVersion, PublishRefusal, QoS, SubscriptionIds};
-use crate::replica::{Position, ShardId};
+use crate::replica::ShardId;
 use crate::signal::{DropReason, Receiver};
 use crate::telemetry::RateLimited;
 
@@ -42,12 +43,7 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     if let Some(reserved) = as_new.filter(|_| is_far_below_limits(node, cluster, 0)) {
         return Capacity::There(reserved);
     }
-    let former = cluster
-        .read(node.shard_of(&message.topic), |state| {
-            state.retained_size(&message.topic)
-        })
-        .flatten();
-    let (messages, bytes) = former.map_or((1, size), |former| (0, size.saturating_sub(former)));
+    let (messages, bytes) = growth_by(cluster, message);
     let reserved = node.retaining.reserve(messages, bytes);
     if messages == 0 && bytes == 0 {
         return Capacity::There(reserved);
@@ -55,7 +51,7 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     let under_way = node.retaining.reserved();
     // Read the outboxes first, so that a message consumed in between is counted twice instead of
     // missed.
-    let waiting = waiting_in_outboxes(node, cluster);
+    let waiting = node.unconsumed_retained.growth(cluster);
     let stored = stored(cluster);
     let limits = node.settings.retained;
     let fits = |(messages_more, bytes_more): (usize, usize)| {
@@ -125,47 +121,4 @@ fn stored(cluster: &Cluster) -> (usize, usize) {
     (0..cluster.shards())
         .map(of)
         .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
-}
-
-/// The number and bytes that messages in outboxes will add. Usually zero, because they stay there
-/// for milliseconds.
-fn waiting_in_outboxes(node: &ServerContext, cluster: &Cluster) -> (usize, usize) {
-    let mut sum = (0, 0);
-    for source in (0..cluster.shards()).map(ShardId) {
-        if cluster
-            .read(source, |state| state.to_retain_count())
-            .unwrap_or_default()
-            == 0
-        {
-            continue;
-        }
-        let taken = |shard| {
-            cluster
-                .read(shard, |state| state.taken(source))
-                .unwrap_or_default()
-        };
-        let taken: Vec<Position> = (0..cluster.shards())
-            .map(|shard| taken(ShardId(shard)))
-            .collect();
-        let first = taken.iter().min().copied().unwrap_or_default();
-        for (position, message) in cluster
-            .read(source, |state| state.to_retain_after(first))
-            .unwrap_or_default()
-        {
-            let shard = node.shard_of(&message.topic);
-            let is_untaken = taken
-                .get(usize::from(shard.0))
-                .is_some_and(|taken| position > *taken);
-            if is_untaken && !message.payload.is_empty() {
-                let former = cluster
-                    .read(shard, |state| state.retained_size(&message.topic))
-                    .flatten();
-                sum.0 += usize::from(former.is_none());
-                sum.1 += message
-                    .size_bytes()
-                    .saturating_sub(former.unwrap_or_default());
-            }
-        }
-    }
-    sum
 }

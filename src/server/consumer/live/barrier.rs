@@ -15,7 +15,7 @@ use super::session_of;
 use crate::actor::context::ServerContext;
 use crate::cluster::{Cluster, SubmitError};
 use crate::internal_client::InternalClient;
-use crate::replica::{Command, NodeId, Position, ShardId};
+use crate::replica::{Command, NodeId, ShardId};
 
 const SERVICE: &str = "retained-barrier";
 /// A peer that has not answered within this time is asked again. It covers a failover.
@@ -116,15 +116,9 @@ async fn flush(node: &ServerContext) -> Result<(), SubmitError> {
 /// Waits until the topics' shards have consumed the retained messages that are in the outboxes now.
 /// Wills and the QoS 2 messages of persistent sessions take this path.
 async fn wait_for_outboxes(node: &ServerContext, cluster: &Cluster) {
-    for source in (0..cluster.shards()).map(ShardId) {
-        for (position, message) in cluster
-            .read(source, |state| state.to_retain_after(Position::default()))
-            .unwrap_or_default()
-        {
-            let shard = node.shard_of(&message.topic);
-            while cluster.read(shard, |state| state.taken(source) < position) == Some(true) {
-                sleep(OUTBOX_POLL_INTERVAL).await;
-            }
+    for ((source, shard), position) in node.unconsumed_retained.last_positions(cluster) {
+        while cluster.read(shard, |state| state.taken(source) < position) == Some(true) {
+            sleep(OUTBOX_POLL_INTERVAL).await;
         }
     }
 }

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
+
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
-use crate::mqtt::{Message, topic_filter};
+use crate::mqtt::Message;
 use crate::replica::retained_cursor::{RetainedCursor, RetainedRange, topic_order};
 use crate::replica::{ShardId, State};
 
@@ -65,18 +67,28 @@ impl RetainedSource for ServerContext {
         };
         let (mut range, taken) = cluster.read(shard, read)?;
         for (source, taken) in sources().zip(taken) {
-            for (_, message) in cluster.read(source, |state| state.to_retain_after(taken))? {
-                let topic = &*message.topic;
-                let is_in_range = topic_filter::matches(filter, topic)
-                    && Self::shard_of(self, topic) == shard
-                    && cursor.is_before(shard, topic)
-                    && range
-                        .through
-                        .as_ref()
-                        .is_none_or(|through| topic_order(topic, through).is_le());
-                if is_in_range {
-                    put(&mut range.messages, message, now_ms);
-                }
+            let read = |state: &State| -> Vec<_> {
+                state
+                    .to_retain_matching(filter, cursor.after.as_deref())
+                    .take_while(|(_, message)| is_within(&range, message))
+                    .filter(|(position, message)| {
+                        *position > taken && Self::shard_of(self, &message.topic) == shard
+                    })
+                    .take(max.saturating_add(1))
+                    .map(|(_, message)| state.in_local_time(message))
+                    .collect()
+            };
+            let waiting = cluster.read(source, read)?;
+            // The outbox may have more, so the range ends here.
+            if let Some(last) = waiting.get(max) {
+                range.through = Some(ByteString::from(&*last.topic));
+                let within = range
+                    .messages
+                    .partition_point(|message| is_within(&range, message));
+                range.messages.truncate(within);
+            }
+            for message in waiting {
+                put(&mut range.messages, message, now_ms);
             }
         }
         Some(range)
@@ -97,6 +109,13 @@ pub(crate) fn is_nothing_retained(node: &ServerContext) -> bool {
     };
     // One pass could miss a message that moves from an outbox to a shard that the pass has read.
     are_empty() && are_empty()
+}
+
+fn is_within(range: &RetainedRange, message: &Message) -> bool {
+    range
+        .through
+        .as_ref()
+        .is_none_or(|through| topic_order(&message.topic, through).is_le())
 }
 
 /// Applies an outbox message to messages in topic order, as the topic's shard will.

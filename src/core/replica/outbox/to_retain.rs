@@ -1,0 +1,143 @@
+//! The messages of an outbox that their topics' shards will retain, by position, topic and
+//! publisher.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+
+use crate::mqtt::Message;
+use crate::replica::records::Position;
+use crate::replica::retained::RetainedTree;
+
+#[derive(Debug, Default)]
+pub(crate) struct ToRetain {
+    in_order: VecDeque<(Position, Arc<Message>)>,
+    /// The last message of each topic, including deletions.
+    by_topic: RetainedTree,
+    /// The last position for each publisher and topic.
+    positions: BTreeMap<(ByteString, ByteString), Position>,
+}
+
+impl ToRetain {
+    pub(crate) fn len(&self) -> usize {
+        self.in_order.len()
+    }
+
+    pub(crate) fn after(&self, after: Position) -> impl Iterator<Item = &(Position, Arc<Message>)> {
+        let start = self
+            .in_order
+            .partition_point(|(position, _)| *position <= after);
+        self.in_order.range(start..)
+    }
+
+    /// The last message of each matching topic after `after`, in topic order.
+    pub(crate) fn matching<'a>(
+        &'a self,
+        filter: &'a str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (Position, &'a Arc<Message>)> + use<'a> {
+        self.by_topic
+            .matching_after(filter, after)
+            .filter_map(|message| {
+                Some((
+                    self.position(message.publisher()?, &message.topic)?,
+                    message,
+                ))
+            })
+    }
+
+    pub(crate) fn position(&self, publisher: &ByteString, topic: &ByteString) -> Option<Position> {
+        self.positions
+            .get(&(publisher.clone(), topic.clone()))
+            .copied()
+    }
+
+    /// The last position of each of a publisher's topics.
+    pub(crate) fn of(&self, publisher: &ByteString) -> Vec<(Position, ByteString)> {
+        self.positions
+            .range((publisher.clone(), ByteString::new())..)
+            .take_while(|((other, _), _)| other == publisher)
+            .map(|((_, topic), position)| (*position, topic.clone()))
+            .collect()
+    }
+
+    /// Adds a message if it will be retained.
+    pub(super) fn push(&mut self, position: Position, message: &Arc<Message>) {
+        let Some(key) = key_of(message) else { return };
+        // An insertion would keep the old key, which may share its memory with an old payload.
+        self.positions.remove(&key);
+        self.positions.insert(key, position);
+        self.by_topic.insert(Arc::clone(message));
+        self.in_order.push_back((position, Arc::clone(message)));
+    }
+
+    pub(super) fn trim(&mut self, through: Position) {
+        while let Some((position, message)) = self
+            .in_order
+            .pop_front_if(|(position, _)| *position <= through)
+        {
+            if let Some(key) = key_of(&message)
+                && self.positions.get(&key) == Some(&position)
+            {
+                self.positions.remove(&key);
+                if self
+                    .by_topic
+                    .get(&message.topic)
+                    .is_some_and(|last| Arc::ptr_eq(last, &message))
+                {
+                    self.by_topic.remove(&message.topic);
+                }
+            }
+        }
+        debug_assert!(
+            self.by_topic.len() <= self.positions.len() && self.positions.len() <= self.len()
+        );
+    }
+}
+
+fn key_of(message: &Message) -> Option<(ByteString, ByteString)> {
+    let publisher = message.publisher().filter(|_| message.retain)?;
+    Some((publisher.clone(), message.topic.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mqtt::{Origin, QoS};
+    use crate::replica::message::unreadable_message;
+
+    #[test]
+    fn each_index_has_the_last_message_until_that_is_trimmed() {
+        let at = |index| Position { index, ordinal: 1 };
+        let mut all = ToRetain::default();
+        for (index, publisher, topic) in [
+            (1, "a", "s/2"),
+            (2, "a", "s/1"),
+            (3, "a", "s/1"),
+            (4, "ab", "s/2"),
+        ] {
+            let message = Message {
+                topic: topic.into(),
+                retain: true,
+                origin: Origin::Client(publisher.into()),
+                ..Message::clone(&unreadable_message(QoS::AtLeastOnce, 0))
+            };
+            all.push(at(index), &Arc::new(message));
+        }
+        for (through, by_topic, of_a) in [
+            (0, vec![3, 4], vec![3, 1]),
+            (2, vec![3, 4], vec![3]),
+            (3, vec![4], vec![]),
+            (4, vec![], vec![]),
+        ] {
+            all.trim(at(through));
+            assert!(
+                all.matching("s/+", None)
+                    .map(|(at, _)| at.index)
+                    .eq(by_topic)
+            );
+            assert!(all.of(&"a".into()).iter().map(|(at, _)| at.index).eq(of_a));
+        }
+    }
+}
