@@ -660,6 +660,7 @@ async fn assemble(
         .await
         .map_err(|e| e.to_string())?;
     node.connect_cluster(cluster.clone());
+    InternalClient::new(Arc::clone(&node)).serve_retained_barrier();
     for shard in (0..SHARDS).map(ShardId) {
         hooks.leadership(shard, cluster.leads(shard));
     }

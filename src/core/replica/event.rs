@@ -9,7 +9,7 @@ use super::channel::ChannelOutcome;
 use super::ids::{ConnectionRef, Incarnation, NodeId};
 use super::sessions::SubscriptionRecord;
 use crate::mqtt::packet::PacketId;
-use crate::mqtt::{GroupId, ReasonCode, SubscriptionFilter};
+use crate::mqtt::{GroupId, Message, ReasonCode, SubscriptionFilter};
 use crate::signal::removal::Removal;
 use crate::signal::{ConnectionFacts, Lifecycle};
 
@@ -149,6 +149,12 @@ pub enum QueueEvent {
         index: u64,
         node: NodeId,
         incarnation: Incarnation,
+    },
+    /// A published message has replaced or deleted the retained message `former`.
+    Retained {
+        message: Arc<Message>,
+        former: Option<Arc<Message>>,
+        index: u64,
     },
     /// A shared subscription has begun or ceased to wait for members whose sessions belong to this
     /// shard.

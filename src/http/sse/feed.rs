@@ -40,6 +40,7 @@ pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: R
         match client.subscribe(&[""; 0], limits.clone()).await {
             Ok(subscription) => {
                 attempts = 0;
+                subscription.correct_retained();
                 reporter.running();
                 let end = follow(&client, subscription, &router).await;
                 router.interrupt();

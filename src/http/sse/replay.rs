@@ -214,13 +214,15 @@ impl Recent {
         let Some(sent) = self.sent.get(&live.topic) else {
             return false;
         };
-        if is_copy(sent, live) {
-            self.sent.remove(&live.topic);
-            return true;
-        }
-        live.retain
+        let is_same = is_copy(sent, live);
+        let is_older = live.retain
             && live.publisher() == sent.publisher()
-            && live.received_at_ms + SKEW_MS < sent.received_at_ms
+            && live.received_at_ms + SKEW_MS < sent.received_at_ms;
+        // After another value, the stream needs the copy to end with the retained one.
+        if live.retain && !is_older {
+            self.sent.remove(&live.topic);
+        }
+        is_same || is_older
     }
 }
 

@@ -224,6 +224,13 @@ impl LiveSubscription {
         self.queue.waiting.lock().len()
     }
 
+    /// Also sends a topic's retained message when the subscription's last one differs from it. Only
+    /// one subscription of a node may ask for this at a time.
+    #[doc(hidden)]
+    pub fn correct_retained(&self) {
+        self.client.node().live.correct(&self.id);
+    }
+
     /// The messages that the full queue has dropped since the last call.
     pub fn take_dropped(&mut self) -> u64 {
         std::mem::take(&mut self.queue.waiting.lock().dropped)

@@ -177,6 +177,14 @@ impl Pending {
             .filter(|at_ms| *at_ms < u64::MAX)
     }
 
+    /// When the first and the last command in `bulk` were submitted.
+    pub(super) fn bulk_span_ms(&self) -> Option<(u64, u64)> {
+        Some((
+            self.bulk.front()?.last.submitted_ms,
+            self.bulk.back()?.last.submitted_ms,
+        ))
+    }
+
     /// When a command was last completed, or the queue was empty.
     pub fn progress_ms(&self) -> u64 {
         self.progress_ms

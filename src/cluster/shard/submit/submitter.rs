@@ -58,6 +58,13 @@ impl Submitter {
         }
     }
 
+    /// When the first and the last command that waits for a large payload were submitted. Later
+    /// commands can overtake these.
+    #[doc(hidden)]
+    pub fn bulk_span_ms(&self) -> Option<(u64, u64)> {
+        self.pending.lock().bulk_span_ms()
+    }
+
     /// Submits a command and returns a receiver for its outcome. A refusal breaks the publish
     /// sequence.
     pub fn submit(

@@ -93,8 +93,7 @@ impl State {
             );
         }
         for message in &take.retain {
-            self.retained
-                .retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+            self.store_retained(scope, message);
         }
         for message in &take.republish {
             self.append_outbox(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::scope::Scope;
 use crate::mqtt::{Message, ReasonCode};
-use crate::replica::event::Outcome;
+use crate::replica::event::{Outcome, QueueEvent};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::retained::Claim;
 use crate::replica::state::State;
@@ -19,9 +19,20 @@ impl State {
         {
             return Outcome::Refused(ReasonCode::SessionTakenOver);
         }
-        self.retained
-            .retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+        self.store_retained(scope, message);
         Outcome::Done
+    }
+
+    pub(super) fn store_retained(&mut self, scope: &Scope, message: &Arc<Message>) {
+        let former = self
+            .retained
+            .retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+        self.retained.changed_index = scope.index;
+        self.queue_events.push(QueueEvent::Retained {
+            message: Arc::clone(message),
+            former,
+            index: scope.index,
+        });
     }
 
     pub(super) fn claim(&mut self, scope: &Scope, client: &str, version: u64) {

@@ -20,29 +20,33 @@ pub(crate) struct RetainedStore {
     /// Subscriptions with retained messages left to queue, by client and Topic Filter.
     pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     pub claims: Claims,
+    /// The log index of the last `QueueEvent::Retained` since this replica was loaded.
+    pub changed_index: u64,
 }
 
 impl RetainedStore {
     /// Replaces the topic's retained message [MQTT-3.3.1-5]. An empty or expired message only
-    /// removes it [MQTT-3.3.1-6] [MQTT-3.3.1-7].
+    /// removes it [MQTT-3.3.1-6] [MQTT-3.3.1-7]. Returns the former message.
     pub(crate) fn retain(
         &mut self,
         now_ms: u64,
         message: &Arc<Message>,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
-    ) {
+    ) -> Option<Arc<Message>> {
         let topic = &message.topic;
         if message.payload.is_empty() || message.is_expired(now_ms) {
+            let former = self.tree.get(topic).cloned();
             self.remove(topic, due, dirty);
-            return;
+            return former;
         }
         let former = self.tree.insert(message.clone());
-        let former_due_ms = former.and_then(|former| former.expires_at_ms());
+        let former_due_ms = former.as_ref().and_then(|former| former.expires_at_ms());
         due.change(former_due_ms, message.expires_at_ms(), || {
             DueKey::Retained(topic.clone())
         });
         dirty.retained(topic, Some(Arc::clone(message)));
+        former
     }
 
     pub(crate) fn remove(

@@ -358,6 +358,19 @@ impl State {
         live.map(|message| self.in_local_time(message)).collect()
     }
 
+    /// Like `retained_matching`, for one topic.
+    #[doc(hidden)]
+    pub fn retained_message(&self, topic: &str, now_ms: u64) -> Option<Arc<Message>> {
+        let message = self.in_local_time(self.retained.tree.get(topic)?);
+        (!message.is_expired(now_ms)).then_some(message)
+    }
+
+    /// The log index of the last `QueueEvent::Retained`, or 0 if this replica has emitted none.
+    #[doc(hidden)]
+    pub fn retained_changed_index(&self) -> u64 {
+        self.retained.changed_index
+    }
+
     /// The unexpired messages among the next `max` retained messages that match `filter`. `after`
     /// must match the filter.
     pub fn retained_range(

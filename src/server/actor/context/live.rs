@@ -14,6 +14,7 @@ use futures_util::task::AtomicWaker;
 use parking_lot::{Mutex, RwLock};
 
 use super::ServerContext;
+use crate::actor::flow::sent_values::{SentValues, Value};
 use crate::actor::mailbox::clock;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{Delivery, GroupId, Message, QoS, Source, SubscriptionFilter, SubscriptionIds};
@@ -72,9 +73,19 @@ pub(crate) struct Waiting {
     bytes: usize,
     pub(crate) dropped: u64,
     pub(crate) end: Option<LiveEnd>,
+    /// Set if the subscriber gets corrections of retained values.
+    sent: Option<Box<SentValues>>,
 }
 
 impl Waiting {
+    fn push(&mut self, held: Arc<Held>) {
+        if let Some(sent) = &mut self.sent {
+            sent.sent(&held.message);
+        }
+        self.bytes += held.bytes;
+        self.messages.push_back(held);
+    }
+
     pub(crate) fn pop(&mut self) -> Option<Arc<Message>> {
         let held = self.messages.pop_front()?;
         self.bytes -= held.bytes;
@@ -123,8 +134,7 @@ impl LiveQueue {
             while exceeds(&waiting) || waiting.bytes > bytes_after {
                 lost.extend(waiting.pop());
             }
-            waiting.bytes += held.bytes;
-            waiting.messages.push_back(Arc::clone(held));
+            waiting.push(Arc::clone(held));
         }
         waiting.dropped += lost.len() as u64;
         drop(waiting);
@@ -137,6 +147,8 @@ impl LiveQueue {
 pub(crate) struct LiveSubscribers {
     table: Table,
     queues: RwLock<AHashMap<ByteString, Arc<LiveQueue>>>,
+    /// The subscriber that gets corrections of retained values.
+    corrected: Mutex<Option<ByteString>>,
     bytes: Arc<AtomicUsize>,
     next_id: AtomicUsize,
     /// The number of the live session's connection, or 0 if there is none.
@@ -151,6 +163,7 @@ impl Default for LiveSubscribers {
         Self {
             table: Table::new(),
             queues: RwLock::default(),
+            corrected: Mutex::default(),
             bytes: Arc::default(),
             next_id: AtomicUsize::new(0),
             connection: Mutex::new(0),
@@ -209,6 +222,48 @@ impl LiveSubscribers {
         self.queues.write().remove(id);
     }
 
+    /// Makes this subscriber the one that gets corrections.
+    pub(crate) fn correct(&self, id: &ByteString) {
+        *self.corrected.lock() = Some(id.clone());
+        if let Some((_, queue)) = self.corrected() {
+            queue.waiting.lock().sent = Some(Box::default());
+        }
+    }
+
+    fn corrected(&self) -> Option<(ByteString, Arc<LiveQueue>)> {
+        let id = self.corrected.lock().clone()?;
+        let queue = self.queues.read().get(&id).cloned()?;
+        Some((id, queue))
+    }
+
+    pub(super) fn retained_changed(&self, topic: &str, former: Value, value: Value) {
+        if let Some((id, queue)) = self.corrected()
+            && self
+                .table
+                .matches(topic, None)
+                .clients
+                .iter()
+                .any(|found| found.route.client == id)
+            && let Some(sent) = &mut queue.waiting.lock().sent
+        {
+            sent.changed(topic, former, value);
+        }
+    }
+
+    /// Counts a message for the node, and returns the bytes of the others.
+    fn hold(&self, message: &Arc<Message>) -> (Arc<Held>, usize) {
+        let bytes = message.size_bytes();
+        let held = Held {
+            message: Arc::clone(message),
+            bytes,
+            total: Arc::clone(&self.bytes),
+        };
+        (
+            Arc::new(held),
+            self.bytes.fetch_add(bytes, Ordering::Relaxed),
+        )
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.queues.read().len()
     }
@@ -228,17 +283,27 @@ impl LiveSubscribers {
 }
 
 impl ServerContext {
+    /// Queues the corrections that `find` returns. The queue's limits do not apply, because there is
+    /// at most one per topic, and the replica holds its message anyway.
+    pub(crate) fn correct_live(&self, find: impl FnOnce(&mut SentValues) -> Vec<Arc<Message>>) {
+        let Some((_, queue)) = self.live.corrected() else {
+            return;
+        };
+        let mut waiting = queue.waiting.lock();
+        if waiting.end.is_some() {
+            return;
+        }
+        for message in waiting.sent.as_deref_mut().map(find).unwrap_or_default() {
+            waiting.push(self.live.hold(&message).0);
+            queue.waker.wake();
+        }
+    }
+
     /// Queues a message for the matching live subscribers, or for one member of `group`.
     pub(crate) fn deliver_live(&self, message: &Arc<Message>, group: Option<&GroupId>) {
         let live = &self.live;
-        let bytes = message.size_bytes();
-        let is_node_full = live.bytes.fetch_add(bytes, Ordering::Relaxed)
-            > self.resources().budget_share(BUDGET_PARTS);
-        let held = Arc::new(Held {
-            message: Arc::clone(message),
-            bytes,
-            total: Arc::clone(&live.bytes),
-        });
+        let (held, other_bytes) = live.hold(message);
+        let is_node_full = other_bytes > self.resources().budget_share(BUDGET_PARTS);
         let queues = live.queues.read();
         let push = |id: &ByteString| {
             let Some(queue) = queues.get(id) else { return };

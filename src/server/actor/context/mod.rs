@@ -20,6 +20,7 @@ mod removals;
 pub mod render;
 pub mod resources;
 pub mod retain_order;
+pub(crate) mod retained_changes;
 pub mod signal_bus;
 pub mod state;
 pub(crate) mod tenant_connects;
@@ -71,6 +72,7 @@ use recent_wills::RecentWills;
 use render::Renderer;
 use resources::Resources;
 use retain_order::RetainOrder;
+use retained_changes::RetainedChanges;
 use signal_bus::SignalBus;
 use state::{Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
 use tenant_connects::TenantConnects;
@@ -118,6 +120,7 @@ pub struct ServerContext {
     /// Capacity reserved for retained messages that are not stored yet.
     pub retaining: RetainedReservations,
     pub(crate) unconsumed_retained: UnconsumedRetained,
+    pub(crate) retained_changes: RetainedChanges,
     pub detours: RetainOrder,
     pub(crate) wills: RecentWills,
     pub(crate) held_connects: HeldConnects,
@@ -208,6 +211,7 @@ impl ServerContext {
             settling: PendingTakeovers::default(),
             retaining: RetainedReservations::default(),
             unconsumed_retained: UnconsumedRetained::default(),
+            retained_changes: RetainedChanges::default(),
             detours: RetainOrder::default(),
             wills: RecentWills::default(),
             held_connects: HeldConnects::default(),

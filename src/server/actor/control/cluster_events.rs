@@ -135,6 +135,7 @@ impl Hooks for NodeHooks {
     }
 
     fn queues_changed(&self, shard: ShardId, events: &[QueueEvent]) {
+        let mut retained_index = None;
         for event in events {
             if let QueueEvent::Removed {
                 removal,
@@ -154,7 +155,18 @@ impl Hooks for NodeHooks {
             } else if let QueueEvent::Waiting { group, is_waiting } = event {
                 self.0.routing.set_waiting(group, shard.0, *is_waiting);
                 self.0.groups.notify(std::slice::from_ref(group));
+            } else if let QueueEvent::Retained {
+                message,
+                former,
+                index,
+            } = event
+            {
+                self.0.report_retained(message, former.as_deref());
+                retained_index = Some(*index);
             }
+        }
+        if let Some(index) = retained_index {
+            self.0.retained_changes.set_reported(shard, index);
         }
     }
 

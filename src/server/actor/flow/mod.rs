@@ -1,5 +1,5 @@
 //! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and
-//! the read budget.
+//! the read budget. Also the retained values that each subscriber was sent.
 
 pub mod credits;
 pub mod disk_budget;
@@ -11,6 +11,7 @@ pub mod rate_limit;
 pub(crate) mod read_ahead;
 pub mod read_budget;
 pub(crate) mod receiver_window;
+pub(crate) mod sent_values;
 pub mod throttle;
 
 #[doc(hidden)]

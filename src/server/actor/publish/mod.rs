@@ -19,6 +19,7 @@ mod overflowing;
 pub(crate) mod probe;
 mod readable;
 mod releases;
+pub(crate) mod retained_barrier;
 pub mod retained_limits;
 pub(crate) mod routed_sessions;
 mod routing;

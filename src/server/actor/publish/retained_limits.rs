@@ -88,6 +88,14 @@ fn is_far_below_limits(node: &ServerContext, cluster: &Cluster, more_bytes: usiz
         && (bytes + more_bytes) as u64 <= limits.bytes_max / 2
 }
 
+/// Whether the retained messages could grow by this much.
+pub(crate) fn has_room(node: &ServerContext, messages: usize, bytes: usize) -> bool {
+    let stored = node.cluster().map(stored).unwrap_or_default();
+    let limits = node.settings.retained;
+    (messages == 0 || (stored.0 + messages) as u64 <= limits.messages_max)
+        && (stored.1 + bytes) as u64 <= limits.bytes_max
+}
+
 /// Whether a refusal can be reported to the publisher. If not, the message is acknowledged and
 /// delivered to current subscribers, but not retained.
 pub fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {

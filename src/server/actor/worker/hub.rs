@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use actix::{Actor, AsyncContext, Context};
+use actix::{Actor, AsyncContext, Context, WrapFuture};
 use ahash::AHashMap;
 use bytestring::ByteString;
 
@@ -20,7 +20,7 @@ use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{
     ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets,
 };
-use crate::actor::publish::{self, forward};
+use crate::actor::publish::{self, forward, retained_barrier};
 use crate::cluster::clock::aligned_deadline;
 use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, ReasonCode, Source};
@@ -38,7 +38,7 @@ use super::match_cache::MatchCache;
 use super::paused_reads::PausedReads;
 use super::presence::PresenceFeeds;
 use super::queue::{Queue, QueueItem, QueueMailbox};
-use super::retained::Watches;
+use super::retained::{Corrections, Watches};
 use super::timers::{self, Timers};
 
 /// The hub's entry for a connection. To stay small, it stores only the parts of the `Grant` that
@@ -103,6 +103,7 @@ pub struct Local {
     match_cache: RefCell<MatchCache>,
     pub(super) ledger: Ledger,
     pub(super) retained_watches: Watches,
+    pub(super) corrections: RefCell<Corrections>,
     pub(crate) paused_reads: PausedReads,
     pub(crate) close_pacer: Rc<ClosePacer>,
     pub(crate) negotiated: RefCell<Negotiated>,
@@ -120,6 +121,7 @@ impl Local {
             match_cache: RefCell::default(),
             ledger: Ledger::default(),
             retained_watches: Watches::default(),
+            corrections: RefCell::default(),
             paused_reads: PausedReads::default(),
             close_pacer: Rc::default(),
             negotiated: RefCell::default(),
@@ -306,6 +308,7 @@ impl Local {
                 .fast_path
                 .pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())
         {
+            self.note_sent(connection, &delivery, false);
             return mailbox.post(ClientItem::Deliver(delivery));
         }
         self.post(
@@ -344,6 +347,15 @@ impl Local {
     /// The connection's queue actor, if it has been started.
     pub(crate) fn queue(&self, connection: u64) -> Option<Rc<QueueMailbox>> {
         self.clients.borrow().get(&connection)?.queue.clone()
+    }
+
+    /// The shard of the connection's replicated queue, if it may have one.
+    pub(super) fn queue_shard(&self, connection: u64) -> Option<ShardId> {
+        let clients = self.clients.borrow();
+        clients
+            .get(&connection)
+            .filter(|client| client.may_have_entries)
+            .map(|client| client.shard)
     }
 
     /// Posts to the queue actor only if it has been started.
@@ -591,8 +603,26 @@ impl Hub {
             aligned_deadline(timers::TICK).saturating_duration_since(tokio::time::Instant::now());
         ctx.run_later(pause, |hub, ctx| {
             hub.tick();
+            hub.tick_corrections(ctx);
             Self::tick_later(ctx);
         });
+    }
+
+    fn tick_corrections(&mut self, ctx: &mut Context<Self>) {
+        let node = Arc::clone(&self.local.node);
+        let finished = node.retained_changes.barriers.lock().finished;
+        // The messages that those barriers waited for may still be in the inbox.
+        if !self.inbox.is_empty() {
+            self.on_mail(ctx);
+        }
+        self.local.compare_sent_values(finished);
+        if node.retained_changes.barriers.lock().begin() {
+            let barrier = async move {
+                retained_barrier::wait(&node).await;
+                node.retained_changes.barriers.lock().finish();
+            };
+            ctx.spawn(barrier.into_actor(self));
+        }
     }
 
     fn tick(&mut self) {

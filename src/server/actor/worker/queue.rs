@@ -5,6 +5,7 @@
 //! and a leader change does not interrupt it.
 
 mod births;
+mod corrections;
 mod presence;
 mod retained;
 
@@ -166,6 +167,8 @@ pub struct Queue {
     births: Option<Box<Births>>,
     /// Presence and the other messages take the window first in turn.
     is_presence_first: bool,
+    /// The delivery that is handed over next was read by the retained feed.
+    is_next_scanned: bool,
     /// A `Tick` has been requested.
     ticking: bool,
 }
@@ -219,6 +222,7 @@ impl Queue {
             has_reading: false,
             births: None,
             is_presence_first: false,
+            is_next_scanned: false,
             ticking: false,
         }
     }
@@ -345,7 +349,7 @@ impl Queue {
             && !self.may_have_entries
             && self.waiting.queue().is_empty()
             && self.inbox.is_empty();
-        if self.has_presence() {
+        if self.has_presence() || self.has_corrections() {
             // An acknowledgement must wake the actor.
             self.own.fast_path.close();
         } else if self.grant.is_some()
@@ -432,6 +436,7 @@ impl Queue {
         let window = self.window();
         let mut batch = Batch::default();
         self.sync_retained();
+        self.deliver_corrections(window, &mut batch);
         self.is_presence_first = !self.is_presence_first;
         if self.is_presence_first {
             self.deliver_presence(window, &mut batch);
@@ -459,7 +464,7 @@ impl Queue {
                         self.own.fast_path.handed_out();
                     }
                     batch.add(Some(&delivery.message));
-                    self.client.post(ClientItem::Deliver(delivery));
+                    self.hand_over(ClientItem::Deliver(delivery));
                 }
                 Pop::Expired(delivery) => self.raise_expired(&delivery, now_ms),
                 Pop::Empty => break,
@@ -559,7 +564,7 @@ impl Queue {
             }
             self.cursor = entry.seq;
             self.own.fast_path.handed_out();
-            self.client.post(self.item_of(entry));
+            self.hand_over(self.item_of(entry));
         }
     }
 
@@ -789,6 +794,7 @@ impl InboxHandler for Queue {
             }
         }
         self.batch = batch;
+        self.advance_corrections();
         self.deliver(ctx);
         self.sync_retained();
         self.open_fast_path_if_idle();

@@ -238,6 +238,7 @@ impl Queue {
         }
         if let Some(retained) = feed.pop(quota) {
             self.waiting.handed_out(&self.local, &retained.message);
+            self.is_next_scanned = true;
             return Pop::Deliver(Box::new(retained));
         }
         if feed.holds_back_all(is_filling) {
@@ -359,6 +360,7 @@ impl Queue {
         if is_skipped && !self.complete_unsent(grant, entry.seq) {
             return EntryStep::Wait;
         }
+        self.is_next_scanned = !is_skipped && feed.has_stored(message);
         feed.on_retained_entry(&message.topic);
         if is_skipped {
             EntryStep::Skip
@@ -403,7 +405,7 @@ impl Queue {
                         .map(|feed| feed.take_ahead_of(number, &live.message));
                     self.send_ahead(ahead.unwrap_or_default(), batch);
                     batch.add(Some(&live.message));
-                    self.client.post(ClientItem::Deliver(live));
+                    self.hand_over(ClientItem::Deliver(live));
                 }
                 Pop::Expired(live) => self.raise_expired(&live, now_ms),
                 Pop::Empty => break,
@@ -412,16 +414,19 @@ impl Queue {
         true
     }
 
-    /// Sends retained messages that the feed has given up, because a live message cannot wait for
-    /// them.
-    fn send_ahead(&mut self, retained: Vec<Delivery>, batch: &mut Batch) {
+    /// Sends retained messages from memory, ahead of both queues.
+    pub(super) fn send_ahead(
+        &mut self,
+        retained: impl IntoIterator<Item = Delivery>,
+        batch: &mut Batch,
+    ) {
         for delivery in retained {
             if delivery.qos != QoS::AtMostOnce {
                 self.own.fast_path.handed_out();
             }
             batch.add(Some(&delivery.message));
             self.waiting.handed_out(&self.local, &delivery.message);
-            self.client.post(ClientItem::Deliver(Box::new(delivery)));
+            self.hand_over(ClientItem::Deliver(Box::new(delivery)));
         }
     }
 }

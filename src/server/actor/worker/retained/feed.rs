@@ -562,6 +562,14 @@ impl RetainedFeed {
         self.superseded.iter().any(|superseded| superseded == topic)
     }
 
+    /// Whether this feed has put the next retained message into the replicated queue.
+    pub(crate) fn has_stored(&self, message: &Message) -> bool {
+        self.stored.front().is_some_and(|next| {
+            next.message.topic == message.topic
+                && next.message.received_at_ms == message.received_at_ms
+        })
+    }
+
     /// Records that a retained message has left the replicated queue, sent or skipped.
     pub(crate) fn on_retained_entry(&mut self, topic: &str) {
         self.idle_ticks = 0;

@@ -11,11 +11,13 @@
 //! A live message must not be followed by an older retained message of its topic. So that retained
 //! message is sent ahead of it, and the cursor skips the topic later.
 
+mod corrections;
 mod feed;
 pub(crate) mod source;
 mod store;
 mod watch;
 
+pub(crate) use corrections::{Corrections, next_correction};
 pub(crate) use feed::{Page, RetainedFeed, Wanted};
 pub(crate) use source::is_nothing_retained;
 pub(crate) use store::store;

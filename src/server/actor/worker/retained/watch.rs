@@ -39,6 +39,10 @@ struct Seen {
 }
 
 impl Watches {
+    pub(crate) fn has(&self, connection: u64) -> bool {
+        self.0.borrow().contains_key(&connection)
+    }
+
     /// Whether the connection has a pending filter that may get retained messages.
     pub(crate) fn has_filters(&self, connection: u64) -> bool {
         self.0

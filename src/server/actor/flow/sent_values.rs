@@ -1,0 +1,300 @@
+//! Finds the topics for which a subscriber's last retained value is not the stored one.
+//!
+//! A retained message travels to its subscribers and to its topic's shard on separate paths. This
+//! keeps it in order with its publisher's other messages, but the paths can disagree: a
+//! subscription begins in between, two publishers race, one QoS level overtakes another, or a node
+//! fails. So the subscriber's node compares both ends, and sends the stored message as a
+//! *correction* if they still differ when nothing is in transit.
+//!
+//! A topic has an entry only until both ends agree. Without an entry, the subscriber is known to
+//! have the stored value. docs/internals/retained-messages.md describes the steps.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use ahash::RandomState;
+
+use crate::mqtt::Message;
+
+/// The memory of an entry, without its topic.
+const ENTRY_BYTES: usize = 160;
+
+/// Identifies the content of a message, so that no entry holds a payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Value {
+    hash: u64,
+    pub(crate) bytes: usize,
+}
+
+impl Value {
+    /// Stands for a deletion, and for a topic without a retained message.
+    pub(crate) const NONE: Self = Self { hash: 0, bytes: 0 };
+
+    pub(crate) fn of(message: &Message) -> Self {
+        if message.payload.is_empty() {
+            return Self::NONE;
+        }
+        let content = (
+            &message.payload,
+            &message.content_type,
+            &message.response_topic,
+            &message.correlation_data,
+            &message.user_properties,
+        );
+        Self {
+            hash: RandomState::with_seeds(1, 2, 3, 4).hash_one(content),
+            bytes: message.size_bytes(),
+        }
+    }
+}
+
+/// The value that the local replica has for a topic.
+pub(crate) struct Stored {
+    pub(crate) value: Value,
+    /// The log index of the shard's last change of any retained message.
+    pub(crate) changed_index: u64,
+    /// The shard's changes up to this index have been passed to `SentValues::changed`.
+    pub(crate) reported_index: u64,
+}
+
+/// What is known about one topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry {
+    pub(crate) sent: Value,
+    /// The value of the last change since the entry was made.
+    pub(crate) changed: Option<Value>,
+    /// The stored value that differed from `sent`.
+    pub(crate) expected: Value,
+    /// A deletion was sent or stored.
+    pub(crate) has_deletion: bool,
+    /// The time of the last message without RETAIN that was sent on the topic.
+    pub(crate) unretained_at_ms: u64,
+    /// `Stored::changed_index` when the stored value was found equal to `sent`.
+    agreed_index: Option<u64>,
+}
+
+impl Entry {
+    fn new(sent: Value) -> Self {
+        Self {
+            sent,
+            changed: None,
+            expected: Value::NONE,
+            has_deletion: false,
+            unretained_at_ms: 0,
+            agreed_index: None,
+        }
+    }
+}
+
+/// The ends of a subscriber's queues at one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct QueueEnds {
+    pub(crate) memory: u64,
+    pub(crate) stored: u64,
+}
+
+/// What the topics in `SentValues::confirming` wait for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The subscriber's backlog, which explains most differences without a barrier.
+    Backlog(QueueEnds),
+    /// The barrier with this number.
+    Barrier(u64),
+    /// The messages that arrived until the barrier ended.
+    Arrivals(Option<QueueEnds>),
+    /// Room to send their corrections.
+    Due,
+}
+
+type Entries = BTreeMap<Box<str>, Entry>;
+
+/// The unconfirmed topics of one subscriber. A topic is in one of the four maps, and each message
+/// or change returns it to the first.
+#[derive(Debug, Default)]
+pub(crate) struct SentValues {
+    /// Sent or changed since the last tick.
+    active: Entries,
+    /// To be compared with the replica at the next tick.
+    quiet: Entries,
+    /// Waiting for the next round of phases.
+    differing: Entries,
+    confirming: Entries,
+    phase: Phase,
+    bytes: usize,
+    /// Entries were discarded, so a change without an entry may have been sent.
+    is_incomplete: bool,
+}
+
+impl SentValues {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes == 0 && !self.is_incomplete
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn has(&mut self, topic: &str) -> bool {
+        self.maps().iter().any(|map| map.contains_key(topic))
+    }
+
+    /// Records a message that the subscriber was given.
+    pub(crate) fn sent(&mut self, message: &Message) {
+        let topic = &*message.topic;
+        if is_retained(message) {
+            let value = Value::of(message);
+            self.update(topic, value, |entry| {
+                entry.sent = value;
+                entry.has_deletion |= value == Value::NONE;
+                entry.unretained_at_ms = 0;
+            });
+        } else if let Some(entry) = self.maps().into_iter().find_map(|map| map.get_mut(topic)) {
+            entry.unretained_at_ms = message.received_at_ms;
+        }
+    }
+
+    /// Records that the replica has replaced the value `former`.
+    pub(crate) fn changed(&mut self, topic: &str, former: Value, value: Value) {
+        if !self.is_incomplete || self.has(topic) {
+            self.update(topic, former, |entry| {
+                entry.changed = Some(value);
+                entry.has_deletion |= value == Value::NONE;
+            });
+        }
+    }
+
+    /// Removes the topics on which both ends agree, and finds those that have differed for a tick.
+    pub(crate) fn tick(&mut self, stored: impl Fn(&str) -> Option<Stored>) {
+        for (topic, mut entry) in take(&mut self.quiet) {
+            match stored(&topic) {
+                Some(stored) if stored.value != entry.sent => {
+                    entry.expected = stored.value;
+                    self.differing.insert(topic, entry);
+                }
+                // Without the entry, a change that is not reported yet would seem unsent.
+                Some(stored)
+                    if stored.reported_index
+                        < *entry.agreed_index.get_or_insert(stored.changed_index) =>
+                {
+                    self.quiet.insert(topic, entry);
+                }
+                _ => self.bytes -= entry_bytes(&topic),
+            }
+        }
+        for (topic, entry) in take(&mut self.active) {
+            if entry.changed == Some(entry.sent) {
+                self.bytes -= entry_bytes(&topic);
+            } else {
+                self.quiet.insert(topic, entry);
+            }
+        }
+    }
+
+    /// Continues if the awaited barrier is among the first `finished`. A topic that `is_in_transit`
+    /// all the same starts again.
+    pub(crate) fn pass_barrier(&mut self, finished: u64, is_in_transit: impl Fn(&str) -> bool) {
+        if matches!(self.phase, Phase::Barrier(number) if number <= finished) {
+            self.phase = Phase::Arrivals(None);
+            self.is_incomplete = false;
+            self.quiet.extend(
+                self.confirming
+                    .extract_if(.., |topic, _| is_in_transit(topic)),
+            );
+        }
+    }
+
+    /// Whether `advance` or `pop_due` may have something to do.
+    pub(crate) fn awaits_queue(&self) -> bool {
+        match self.phase {
+            Phase::Idle => !self.differing.is_empty() || self.is_incomplete,
+            Phase::Barrier(_) => false,
+            Phase::Backlog(_) | Phase::Arrivals(_) | Phase::Due => true,
+        }
+    }
+
+    /// Passes the phases that wait for the subscriber's queues, which end at `ends` now.
+    pub(crate) fn advance(
+        &mut self,
+        ends: QueueEnds,
+        has_sent: impl Fn(QueueEnds) -> bool,
+        request_barrier: impl Fn() -> u64,
+    ) {
+        while self.awaits_queue() {
+            self.phase = match self.phase {
+                Phase::Idle => {
+                    self.confirming = take(&mut self.differing);
+                    Phase::Backlog(ends)
+                }
+                _ if self.confirming.is_empty() && !self.is_incomplete => Phase::Idle,
+                Phase::Backlog(ends) if has_sent(ends) => Phase::Barrier(request_barrier()),
+                Phase::Arrivals(None) => Phase::Arrivals(Some(ends)),
+                Phase::Arrivals(Some(ends)) if has_sent(ends) => Phase::Due,
+                _ => return,
+            };
+        }
+    }
+
+    pub(crate) fn has_due(&self) -> bool {
+        self.phase == Phase::Due && !self.confirming.is_empty()
+    }
+
+    /// Removes a topic that needs a correction.
+    pub(crate) fn pop_due(&mut self) -> Option<(Box<str>, Entry)> {
+        let (topic, entry) = self.has_due().then(|| self.confirming.pop_first())??;
+        self.bytes -= entry_bytes(&topic);
+        Some((topic, entry))
+    }
+
+    /// Takes back a topic from `pop_due` whose stored value has changed meanwhile.
+    pub(crate) fn restart(&mut self, topic: &str, popped: Entry) {
+        self.update(topic, popped.sent, |entry| *entry = popped);
+    }
+
+    /// Gives up all topics, to free their memory.
+    pub(crate) fn discard(&mut self) {
+        *self = Self {
+            is_incomplete: true,
+            ..Self::default()
+        };
+    }
+
+    /// Makes a topic active. `sent` is the value of a new entry.
+    fn update(&mut self, topic: &str, sent: Value, change: impl FnOnce(&mut Entry)) {
+        let known = self
+            .maps()
+            .into_iter()
+            .find_map(|map| map.remove_entry(topic));
+        let (topic, mut entry) = known.unwrap_or_else(|| {
+            self.bytes += entry_bytes(topic);
+            (topic.into(), Entry::new(sent))
+        });
+        change(&mut entry);
+        entry.agreed_index = None;
+        self.active.insert(topic, entry);
+    }
+
+    fn maps(&mut self) -> [&mut Entries; 4] {
+        [
+            &mut self.active,
+            &mut self.quiet,
+            &mut self.differing,
+            &mut self.confirming,
+        ]
+    }
+}
+
+/// Whether a message also goes to its topic's shard. An add-on message can have the flag, but is
+/// never retained.
+pub(crate) fn is_retained(message: &Message) -> bool {
+    message.retain && message.publisher().is_some()
+}
+
+fn entry_bytes(topic: &str) -> usize {
+    ENTRY_BYTES + topic.len()
+}
+
+#[cfg(test)]
+#[path = "sent_values_test.rs"]
+mod tests;

@@ -1,0 +1,107 @@
+//! Tests which orders of deliveries and changes lead to a correction.
+
+use super::*;
+use crate::actor::fixture;
+use crate::mqtt::Origin;
+
+fn message(payload: char) -> Message {
+    Message {
+        topic: "t".into(),
+        payload: payload.to_string().into(),
+        retain: true,
+        origin: Origin::Client("c".into()),
+        ..Message::clone(&fixture::message(0))
+    }
+}
+
+fn value(payload: char) -> Value {
+    Value::of(&message(payload))
+}
+
+/// Runs two ticks of a subscriber without a backlog. The last change has the index 1.
+fn wait(values: &mut SentValues, stored: char, reported_index: u64) {
+    for _ in 0..2 {
+        values.tick(|_| {
+            Some(Stored {
+                value: value(stored),
+                changed_index: 1,
+                reported_index,
+            })
+        });
+        values.advance(QueueEnds::default(), |_| true, || 1);
+    }
+}
+
+/// Lets barriers pass until no entry is left, and returns the corrections.
+fn corrections(values: &mut SentValues, stored: char) -> Vec<Value> {
+    let mut due = Vec::new();
+    for _ in 0..4 {
+        wait(values, stored, 1);
+        values.pass_barrier(1, |_| false);
+        due.extend(values.pop_due().map(|(_, entry)| entry.expected));
+    }
+    assert!(values.is_empty(), "{values:?}");
+    due
+}
+
+/// Tries every sequence of six steps. A step sends or stores one of two values, or waits.
+#[test]
+fn a_correction_is_due_exactly_if_the_last_sent_value_is_not_the_stored_one() {
+    for case in 0..5_u32.pow(6) {
+        let mut values = SentValues::default();
+        let mut sent = 'a';
+        let mut stored = 'a';
+        for step in (0..6).map(|at| case / 5_u32.pow(at) % 5) {
+            let payload = if step.is_multiple_of(2) { 'a' } else { 'b' };
+            match step {
+                0 | 1 => {
+                    values.sent(&message(payload));
+                    sent = payload;
+                }
+                2 | 3 => {
+                    values.changed("t", value(stored), value(payload));
+                    stored = payload;
+                }
+                _ => wait(&mut values, stored, 1),
+            }
+            assert!(!values.has_due(), "no barrier has passed in case {case}");
+        }
+        let expected = Vec::from_iter((sent != stored).then(|| value(stored)));
+        assert_eq!(corrections(&mut values, stored), expected, "case {case}");
+    }
+}
+
+#[test]
+fn a_change_that_is_reported_late_is_not_sent_again() {
+    let mut values = SentValues::default();
+    values.sent(&message('b'));
+    wait(&mut values, 'b', 0);
+    values.changed("t", value('a'), value('b'));
+    assert_eq!(corrections(&mut values, 'b'), []);
+}
+
+#[test]
+fn a_correction_waits_for_outboxes_and_for_the_subscribers_queues() {
+    let mut values = SentValues::default();
+    values.changed("t", value('a'), value('b'));
+    wait(&mut values, 'b', 1);
+    values.pass_barrier(1, |_| true);
+    wait(&mut values, 'b', 1);
+    assert!(!values.has_due());
+    values.pass_barrier(1, |_| false);
+    for has_sent in [false, true] {
+        values.advance(QueueEnds::default(), |_| has_sent, || 2);
+        assert_eq!(values.has_due(), has_sent);
+    }
+}
+
+#[test]
+fn discarded_entries_cause_no_repetition_and_later_changes_count_again() {
+    let mut values = SentValues::default();
+    values.sent(&message('b'));
+    values.discard();
+    values.changed("t", value('a'), value('b'));
+    assert_eq!(corrections(&mut values, 'b'), []);
+    values.changed("t", value('b'), value('c'));
+    assert_eq!(corrections(&mut values, 'c'), [value('c')]);
+}

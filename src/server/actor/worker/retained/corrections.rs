@@ -1,0 +1,224 @@
+//! Compares the values that an arbiter's subscribers were sent with the replicas, and chooses the
+//! corrections. See `flow::sent_values`.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::actor::context::ServerContext;
+use crate::actor::flow::sent_values::{Entry, QueueEnds, SentValues, Stored, Value, is_retained};
+use crate::actor::mailbox::clock;
+use crate::actor::publish::retained_limits;
+use crate::actor::worker::hub::Local;
+use crate::actor::worker::queue::QueueItem;
+use crate::mqtt::{Delivery, Message, Origin, QoS, Source};
+use crate::replica::{ShardId, State};
+use crate::telemetry::RateLimited;
+
+/// The entries of all subscribers may take this part of the memory budget.
+const BUDGET_PARTS: u64 = 8;
+/// A new subscription can read a message before its change is reported. One that is older than this
+/// gets no entry, which keeps long scans cheap. At worst it is sent twice.
+const RECENT_MS: u64 = 1_000;
+
+static OVER_BUDGET: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+/// The connections of an arbiter that have unconfirmed topics.
+#[derive(Default)]
+pub(crate) struct Corrections {
+    pub(crate) by_connection: BTreeMap<u64, SentValues>,
+    reported: BTreeMap<ShardId, u64>,
+    /// The arbiter's part of `RetainedChanges::bytes`.
+    bytes: usize,
+}
+
+impl Local {
+    /// Records a delivery that goes to the client actor. `is_scanned` means that this connection
+    /// has read it from the replica for a new subscription.
+    pub(crate) fn note_sent(&self, connection: u64, delivery: &Delivery, is_scanned: bool) {
+        if !matches!(delivery.source, Source::Local | Source::Queue { .. }) {
+            return;
+        }
+        let message = &delivery.message;
+        let all = &mut self.corrections.borrow_mut().by_connection;
+        if is_retained(message)
+            && (!is_scanned || clock::wall_ms().abs_diff(message.received_at_ms) < RECENT_MS)
+        {
+            all.entry(connection).or_default().sent(message);
+        } else if let Some(values) = all.get_mut(&connection)
+            && values.has(&message.topic)
+        {
+            values.sent(message);
+        }
+    }
+
+    /// Advances all comparisons. The hub must have emptied its inbox since the first `barriers`
+    /// finished.
+    pub(crate) fn compare_sent_values(self: &Rc<Self>, barriers: u64) {
+        let node = &**self.node();
+        let corrections = &mut *self.corrections.borrow_mut();
+        let Corrections {
+            by_connection,
+            reported,
+            ..
+        } = corrections;
+        for change in node.retained_changes.take(self.arbiter(), reported) {
+            for connection in change.connections {
+                by_connection.entry(connection).or_default().changed(
+                    &change.topic,
+                    change.former,
+                    change.value,
+                );
+            }
+        }
+        let stored = |topic: &str| {
+            let (message, changed_index) = read_stored(node, topic)?;
+            Some(Stored {
+                value: message.as_deref().map_or(Value::NONE, Value::of),
+                changed_index,
+                reported_index: reported.get(&node.shard_of(topic)).copied().unwrap_or(0),
+            })
+        };
+        by_connection.retain(|connection, values| {
+            // The entries stay during a scan, which may still send an older value.
+            if !self.is_subscribing(*connection) {
+                values.tick(stored);
+                values.pass_barrier(barriers, |topic| {
+                    self.queue_shard(*connection)
+                        .is_some_and(|shard| is_unconsumed(node, topic, shard))
+                });
+                if values.awaits_queue() {
+                    self.post(*connection, QueueItem::WAKE);
+                }
+            }
+            !values.is_empty() && self.mailbox(*connection).is_some()
+        });
+        if self.arbiter() == 0 {
+            node.correct_live(|values| {
+                if values.bytes() > node.resources().budget_share(BUDGET_PARTS) {
+                    discard(values);
+                }
+                values.tick(stored);
+                values.pass_barrier(barriers, |_| false);
+                // A live subscriber has one queue, and its values are recorded as they enter it.
+                values.advance(
+                    QueueEnds::default(),
+                    |_| true,
+                    || node.retained_changes.barriers.lock().request(),
+                );
+                std::iter::from_fn(|| next_correction(node, values)).collect()
+            });
+        }
+        corrections.keep_within_budget(node);
+    }
+
+    /// Whether a SUBSCRIBE is pending, or has retained messages left to send.
+    pub(crate) fn is_subscribing(&self, connection: u64) -> bool {
+        self.retained_watches.has(connection)
+            || self
+                .queue(connection)
+                .is_some_and(|queue| queue.retained.borrow().is_some())
+    }
+}
+
+impl Corrections {
+    /// Above the budget, gives up the subscribers that are furthest behind.
+    fn keep_within_budget(&mut self, node: &ServerContext) {
+        let total = &node.retained_changes.bytes;
+        let bytes = self.by_connection.values().map(SentValues::bytes).sum();
+        total.fetch_add(bytes, Ordering::Relaxed);
+        total.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Ordering::Relaxed);
+        let budget = node.resources().budget_share(BUDGET_PARTS);
+        if total.load(Ordering::Relaxed) > budget && bytes > budget / node.hubs().len().max(1) {
+            let average = bytes / self.by_connection.len();
+            self.by_connection
+                .values_mut()
+                .filter(|values| values.bytes() >= average)
+                .for_each(discard);
+        }
+    }
+}
+
+fn discard(values: &mut SentValues) {
+    values.discard();
+    crate::warn_limited!(
+        OVER_BUDGET,
+        "a subscriber is behind on too many retained topics and may keep old values; let it subscribe again, or raise the memory budget"
+    );
+}
+
+/// Takes the next message that must be sent. A deletion has no publisher.
+pub(crate) fn next_correction(
+    node: &ServerContext,
+    values: &mut SentValues,
+) -> Option<Arc<Message>> {
+    loop {
+        let (topic, entry) = values.pop_due()?;
+        let (stored, _) = read_stored(node, &topic)?;
+        if stored.as_deref().map_or(Value::NONE, Value::of) != entry.expected {
+            values.restart(&topic, entry);
+            continue;
+        }
+        let correction = match stored {
+            Some(stored) => (stored.received_at_ms > entry.unretained_at_ms).then_some(stored),
+            // Subscribers are not told that a message has expired.
+            None => (entry.unretained_at_ms == 0
+                && (entry.has_deletion || node.retained_changes.was_deleted(&topic)))
+            .then(|| deletion(&topic)),
+        };
+        if correction.is_some() && !exceeds_limit(node, &entry) {
+            return correction;
+        }
+    }
+}
+
+/// Whether a limit keeps the sent message from being retained. The stored one is then the older.
+fn exceeds_limit(node: &ServerContext, entry: &Entry) -> bool {
+    let messages = usize::from(entry.expected == Value::NONE);
+    let bytes = entry.sent.bytes.saturating_sub(entry.expected.bytes);
+    !node.disk.full_nodes().is_empty()
+        || (bytes > 0 && !retained_limits::has_room(node, messages, bytes))
+}
+
+fn read_stored(node: &ServerContext, topic: &str) -> Option<(Option<Arc<Message>>, u64)> {
+    node.cluster()?.read(node.shard_of(topic), |state| {
+        (
+            state.retained_message(topic, clock::wall_ms()),
+            state.retained_changed_index(),
+        )
+    })
+}
+
+/// Whether an outbox has a retained message of this topic that `shard` has not consumed.
+fn is_unconsumed(node: &ServerContext, topic: &str, shard: ShardId) -> bool {
+    let Some(cluster) = node.cluster() else {
+        return false;
+    };
+    (0..cluster.shards()).map(ShardId).any(|source| {
+        let last = |state: &State| Some(state.to_retain_matching(topic, None).next()?.0);
+        cluster.read(source, last).flatten().is_some_and(|last| {
+            cluster.read(shard, |state| state.taken(source) < last) == Some(true)
+        })
+    })
+}
+
+fn deletion(topic: &str) -> Arc<Message> {
+    Arc::new(Message {
+        topic: topic.into(),
+        payload: Bytes::new(),
+        qos: QoS::AtLeastOnce,
+        retain: true,
+        payload_format_indicator: None,
+        content_type: None,
+        response_topic: None,
+        correlation_data: None,
+        user_properties: Vec::new(),
+        message_expiry_interval: None,
+        received_at_ms: clock::wall_ms(),
+        origin: Origin::Broker,
+    })
+}
