@@ -101,3 +101,33 @@ async fn a_node_that_is_cut_off_ends_its_streams_and_serves_again_later() {
         .await;
     assert_eq!(stream.data().await, "back");
 }
+
+#[tokio::test]
+async fn racing_publishers_leave_each_stream_with_the_retained_value() {
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.more = section(""));
+    let mut first = Client::connect(trio.mqtt(0), &Options::v5("first")).await;
+    let mut second = Client::connect(trio.mqtt(1), &Options::v5("second")).await;
+    let mut reader = Client::connect(trio.mqtt(2), &Options::v5("reader")).await;
+    let mut streams = Vec::new();
+    for number in 0..10 {
+        let topic = format!("race/{number}");
+        let query = format!("topic={topic}");
+        let pair = [
+            Reader::of(&trio.nodes[0]).stream(&query).await,
+            Reader::of(&trio.nodes[1]).stream(&query).await,
+        ];
+        tokio::join!(
+            first.publish_retained(&topic, b"first", AtLeastOnce),
+            second.publish_retained(&topic, b"second", AtLeastOnce),
+        );
+        reader.subscribe(&topic, AtLeastOnce).await;
+        let retained = reader.text().await;
+        streams.extend(pair.map(|stream| (stream, retained.clone())));
+    }
+    for (mut stream, retained) in streams {
+        let live = [stream.data().await, stream.data().await];
+        if live[1] != retained {
+            assert_eq!(stream.data().await, retained);
+        }
+    }
+}

@@ -21,7 +21,7 @@ use crate::mqtt::{ProtocolVersion, QoS, ReasonCode, codec};
 use super::oracle::{Ending, Oracle, Published, Request};
 use super::payload;
 use super::pipe::Pipe;
-use super::workload::{Profile, Role, STATUS_PREFIX, probe_topic};
+use super::workload::{Profile, Role, STATUS_PREFIX, probe_topic, race_topic};
 
 pub(super) const VERSION: ProtocolVersion = ProtocolVersion::V5;
 /// After this long without a response, a client tries another node.
@@ -463,7 +463,7 @@ impl SimClient {
             Role::Device | Role::Guest => {
                 Some(now_ms + rng.random_range(self.profile.period_ms.clone()))
             }
-            Role::Steady | Role::OneShot | Role::Collector | Role::Prober => None,
+            Role::Steady | Role::OneShot | Role::Collector | Role::Prober | Role::Racer => None,
         };
     }
 
@@ -683,7 +683,11 @@ impl SimClient {
         };
         let mut message = self.message(topic.clone(), QoS::AtLeastOnce);
         self.next_message_ms = now_ms + pause_ms(&self.profile, rng);
-        if !self.profile.retain {
+        if self.profile.role == Role::Racer {
+            message.topic = race_topic(now_ms);
+            message.qos =
+                [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce][rng.random_range(0..3)];
+        } else if !self.profile.retain {
             message.qos = [
                 QoS::AtMostOnce,
                 QoS::AtLeastOnce,

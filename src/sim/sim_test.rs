@@ -67,6 +67,7 @@ fn nothing_acknowledged_is_lost_under_faults() {
         "messages told as expired",
         "takeovers",
         "retained messages looked at",
+        "last values compared",
         "replicas compared",
         "presence messages",
         "presence tables compared",
@@ -185,7 +186,10 @@ fn every_injected_fault_has_a_test() {
 fn an_old_will_never_follows_the_next_birth_message() {
     covers(
         Scenario::Takeovers,
-        &[("wills compared with birth messages", 20)],
+        &[
+            ("wills compared with birth messages", 20),
+            ("last values compared", 50),
+        ],
     );
 }
 

@@ -29,6 +29,8 @@ pub enum Role {
     Collector,
     /// Publishes to each probe topic as soon as the collector has its SUBACK.
     Prober,
+    /// Retains messages of any QoS on the same topic as the other racers.
+    Racer,
 }
 
 /// A client's role and behaviour.
@@ -71,6 +73,14 @@ pub struct EndingQueue {
 
 /// The topics of devices' wills and birth messages start with this.
 pub const STATUS_PREFIX: &str = "s/";
+
+/// The topics of racers start with this. Their messages have no order that a client could know.
+pub const RACE_PREFIX: &str = "v/";
+
+/// The topic changes often, because only the last messages of a topic show a wrong order.
+pub fn race_topic(now_ms: u64) -> String {
+    format!("{RACE_PREFIX}{}", now_ms / 300)
+}
 
 pub fn probe_topic(number: usize) -> String {
     format!("p/{number}")
@@ -179,6 +189,7 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
     }
     if scenario.includes(Scenario::Takeovers) {
         all.extend(devices(scenario));
+        all.extend(racers(scenario));
     }
     if scenario == Scenario::SmallBudgets {
         all.push(Profile {
@@ -286,6 +297,29 @@ fn devices(scenario: Scenario) -> Vec<Profile> {
         ..clean("dashboard", &[("r/#", AtLeastOnce), ("s/#", AtLeastOnce)])
     });
     all
+}
+
+/// Racers, and their subscribers.
+fn racers(scenario: Scenario) -> [Profile; 6] {
+    let racer = |profile| Profile {
+        role: Role::Racer,
+        topics: vec![race_topic(0)],
+        rate: if scenario == Scenario::Mixed {
+            2.0
+        } else {
+            8.0
+        },
+        retain: true,
+        ..profile
+    };
+    [
+        racer(persistent("racer-1", &[])),
+        racer(clean("racer-2", &[])),
+        persistent("values", &[("v/#", ExactlyOnce)]),
+        clean("values-0", &[("v/#", QoS::AtMostOnce)]),
+        persistent("late-values", &[("v/+", AtLeastOnce)]),
+        clean("late-values-clean", &[("v/+", AtLeastOnce)]),
+    ]
 }
 
 /// Subscribers of presence, and clean sessions whose end they must learn although they were away.

@@ -318,6 +318,10 @@ impl World {
             }
         }
         self.oracle.at_rest(&online);
+        for shard in (0..SHARDS).map(ShardId) {
+            let retained = self.nodes[0].read(shard, |state| state.retained_matching("#", 0));
+            self.oracle.retained_at_rest(&retained.unwrap_or_default());
+        }
         self.nodes[0]
             .external
             .iter()

@@ -25,6 +25,7 @@ pub(super) type PerOperation = (&'static str, BTreeMap<&'static str, f64>);
 pub(super) struct Counted {
     world: World,
     allocations: u64,
+    allocated_bytes: u64,
     /// Each node's runtime, and its task polls up to the last millisecond.
     runtimes: Vec<(RuntimeMetrics, u64)>,
     /// The milliseconds in which a node polled a task.
@@ -69,6 +70,7 @@ impl Counted {
         Self {
             world,
             allocations: 0,
+            allocated_bytes: 0,
             runtimes,
             wakeups: 0,
             results: Vec::new(),
@@ -106,10 +108,11 @@ impl Counted {
         for _ in 0..ms {
             *now_ms += 1;
             net.step(*now_ms, |_| true);
-            self.allocations += allocation_counter::measure(|| {
+            let allocated = allocation_counter::measure(|| {
                 nodes.iter_mut().for_each(|node| node.turn(net, 1, *now_ms))
-            })
-            .count_total;
+            });
+            self.allocations += allocated.count_total;
+            self.allocated_bytes += allocated.bytes_total;
             for (runtime, before) in &mut self.runtimes {
                 let polls = task_polls(runtime);
                 self.wakeups += u64::from(std::mem::replace(before, polls) != polls);
@@ -180,6 +183,7 @@ impl Counted {
             ("bytes", written.iter().map(|written| written.bytes).sum()),
             ("frames", self.world.net.frames()),
             ("allocations", self.allocations),
+            ("allocated bytes", self.allocated_bytes),
             ("wakeups", self.wakeups),
         ])
     }

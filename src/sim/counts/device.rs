@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use bytes::BytesMut;
 
-use crate::mqtt::packet::{Connect, ConnectProperties, Packet, Publish, PublishProperties};
+use crate::mqtt::packet::{
+    Connect, ConnectProperties, Packet, Publish, PublishProperties, Will, WillProperties,
+};
 use crate::mqtt::{QoS, codec};
 use crate::sim::client::{VERSION, ack, subscribe};
 use crate::sim::pipe::Pipe;
@@ -34,6 +36,28 @@ impl Device {
         session: Session,
         filter: Option<&str>,
     ) -> Self {
+        Self::open(pipe, id, session, filter, None)
+    }
+
+    /// A persistent session whose client id is also the topic of its Will.
+    pub(super) fn with_will(pipe: Rc<RefCell<Pipe>>, id: &str, retain: bool) -> Self {
+        let will = Will {
+            topic: id.into(),
+            payload: "offline".into(),
+            qos: QoS::AtLeastOnce,
+            retain,
+            properties: WillProperties::default(),
+        };
+        Self::open(pipe, id, Session::Persistent, None, Some(will))
+    }
+
+    fn open(
+        pipe: Rc<RefCell<Pipe>>,
+        id: &str,
+        session: Session,
+        filter: Option<&str>,
+        will: Option<Will>,
+    ) -> Self {
         let filter = filter.map(str::to_owned);
         let device = Self {
             pipe,
@@ -49,7 +73,7 @@ impl Device {
             client_id: id.into(),
             clean_start: session == Session::Clean,
             keep_alive: 0,
-            will: None,
+            will,
             username: None,
             password: None,
             properties: ConnectProperties {
@@ -108,7 +132,9 @@ impl Device {
                 {
                     self.is_ready = true
                 }
-                Packet::Puback(puback) if !puback.reason_code.is_error() => self.acknowledged += 1,
+                Packet::Puback(ack) | Packet::Pubrec(ack) if !ack.reason_code.is_error() => {
+                    self.acknowledged += 1
+                }
                 Packet::Publish(publish) => {
                     self.received += 1;
                     self.send(&Packet::Puback(ack(publish.packet_id.unwrap().get())));

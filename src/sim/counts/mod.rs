@@ -6,7 +6,7 @@
 mod cluster;
 mod device;
 
-use crate::mqtt::QoS::AtLeastOnce;
+use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 
 use cluster::Counted;
 use device::{Device, Session};
@@ -252,6 +252,33 @@ fn ordinary_load_on_three_nodes_costs_its_recorded_counts() {
         });
         cluster.record("ordinary-message", ORDINARY_MESSAGES, counts);
     });
+}
+
+/// A reader that copies the waiting messages for each further one allocates quadratically.
+#[test]
+fn retained_messages_in_outboxes_cost_at_most_twice_as_much_as_plain_ones() {
+    let [plain, retained] = [false, true].map(|retain| {
+        let mut cluster = Counted::start(1);
+        let topic = |number| format!("state/{number}");
+        let mut devices: Vec<_> = (0..STORM_CLIENTS)
+            .map(|number| Device::with_will(cluster.accept(0), &topic(number), retain))
+            .collect();
+        cluster.run_until(|| devices.iter_mut().all(|device| device.poll().is_ready()));
+        let qos_2 = cluster.count(|cluster| {
+            for (number, device) in devices.iter().enumerate() {
+                device.publish(1, &format!("birth/{number}"), ExactlyOnce, retain);
+            }
+            cluster.run_until(|| {
+                devices
+                    .iter_mut()
+                    .all(|device| device.poll().acknowledged == 1)
+            });
+        });
+        let wills = cluster.count(|_| drop(devices));
+        [qos_2, wills].map(|counts| counts["allocated bytes"])
+    });
+    eprintln!("bytes for QoS 2 and Wills: {plain:?} plain, {retained:?} retained");
+    assert!(retained[0] <= 2 * plain[0] && retained[1] <= 2 * plain[1]);
 }
 
 #[test]

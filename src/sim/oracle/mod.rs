@@ -1,14 +1,15 @@
 //! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
-//! `expired`, `lifetime`, `retained`, `will`, `availability`, `lifecycle`, `presence` and
-//! `responsiveness`. Checks that need an idle system, such as that no acknowledged message is
+//! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`
+//! and `responsiveness`. Checks that need an idle system, such as that no acknowledged message is
 //! missing, are in the `at_rest` functions.
 
 mod accounts;
 mod availability;
 mod delivery;
 mod expired;
+mod last_value;
 mod lifecycle;
 mod lifetime;
 mod presence;
@@ -17,21 +18,23 @@ mod retained;
 mod will;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::mqtt::packet::Publish;
-use crate::mqtt::{QoS, ReasonCode};
+use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::signal::removal::RemovalReason;
 
 use super::coverage::Coverage;
 use super::removals::{RemovalKey, Removed};
 use super::trace::Trace;
-use super::workload::{Profile, STATUS_PREFIX};
+use super::workload::{Profile, RACE_PREFIX, STATUS_PREFIX};
 use super::{Scenario, payload};
 
 use accounts::Accounts;
 use availability::Availability;
 use delivery::Deliveries;
 use expired::Expiries;
+use last_value::LastValues;
 use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
 use presence::Presences;
@@ -93,6 +96,7 @@ pub struct Oracle {
     deliveries: Deliveries,
     expiries: Expiries,
     retained: Retained,
+    last_values: LastValues,
     wills: Wills,
     lifecycles: Lifecycles,
     presences: Presences,
@@ -118,6 +122,7 @@ impl Oracle {
             deliveries: Deliveries::new(&profiles),
             expiries: Expiries::default(),
             retained: Retained::new(profiles.len(), nodes),
+            last_values: LastValues::default(),
             wills: Wills::default(),
             lifecycles: Lifecycles::new(&profiles),
             presences: Presences::default(),
@@ -195,7 +200,7 @@ impl Oracle {
         if let Some(connection) = published.birth_of {
             self.availability
                 .birth_acknowledged(&published.topic, connection);
-        } else if published.retain {
+        } else if published.retain && !published.topic.starts_with(RACE_PREFIX) {
             self.retained.acknowledged(&self.messages, message);
         }
     }
@@ -254,6 +259,7 @@ impl Oracle {
             .ended(client, &self.profiles[client], how, now_ms);
         self.wills.ended(will, how, now_ms);
         self.retained.left(client);
+        self.last_values.left(client);
     }
 
     /// From now on, checks that the other nodes' clients are served whatever the `slow` nodes do.
@@ -291,6 +297,7 @@ impl Oracle {
     }
 
     pub fn subscribed(&mut self, client: usize, now_ms: u64) {
+        self.last_values.subscribed(client);
         self.lifecycles.subscribed(&self.profiles[client]);
         if self.accounts.has(client) {
             self.accounts
@@ -367,6 +374,7 @@ impl Oracle {
     ) {
         self.coverage.hit("messages delivered");
         let (label, padding) = payload::split(&publish.payload);
+        self.last_values.delivered(client, &publish.topic, &label);
         let checked = match label
             .split_at_checked(1)
             .map(|(kind, number)| (kind, number.parse::<usize>()))
@@ -430,8 +438,8 @@ impl Oracle {
         will: usize,
         packet_id: u16,
     ) -> Result<(), String> {
-        // Only one persistent session subscribes to wills.
-        if self.profiles[client].persistent {
+        // Only one persistent session subscribes to wills. A copy with RETAIN comes from the store.
+        if self.profiles[client].persistent && !publish.retain {
             self.wills.delivered(will, packet_id)?;
         }
         // A CONNECT that got no response may take effect after a later one.
@@ -576,6 +584,14 @@ impl Oracle {
             .map_or(Ok(()), |left_s| {
                 self.check_lifetime(message, left_s, now_ms)
             })
+    }
+
+    /// Like `at_rest`, for the subscribers of these retained messages.
+    pub fn retained_at_rest(&mut self, retained: &[Arc<Message>]) {
+        match self.last_values.at_rest(&self.profiles, retained) {
+            Ok(compared) => self.coverage.add("last values compared", compared),
+            Err(what) => self.fail(what),
+        }
     }
 
     /// Checks that nothing is missing. All faults must have ended, and all clients must be idle.

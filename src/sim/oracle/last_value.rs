@@ -1,0 +1,68 @@
+//! Checks that each subscriber's last message for a topic is the retained one, once publishing has
+//! stopped.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::matches;
+use crate::mqtt::Message;
+use crate::sim::payload;
+use crate::sim::workload::Profile;
+
+/// What each client has seen on its present connection.
+#[derive(Default)]
+pub(super) struct LastValues(BTreeMap<usize, Seen>);
+
+#[derive(Default)]
+struct Seen {
+    /// It is owed all matching topics. A resumed session is owed those that it has heard of since.
+    has_subscribed: bool,
+    /// The label of each topic's last payload.
+    labels: BTreeMap<String, String>,
+}
+
+impl LastValues {
+    pub(super) fn subscribed(&mut self, client: usize) {
+        self.0.entry(client).or_default().has_subscribed = true;
+    }
+
+    pub(super) fn delivered(&mut self, client: usize, topic: &str, label: &str) {
+        if !topic.starts_with('$') {
+            self.0
+                .entry(client)
+                .or_default()
+                .labels
+                .insert(topic.to_owned(), label.to_owned());
+        }
+    }
+
+    pub(super) fn left(&mut self, client: usize) {
+        self.0.remove(&client);
+    }
+
+    /// Returns the number of values that it has compared.
+    pub(super) fn at_rest(
+        &self,
+        profiles: &[Profile],
+        retained: &[Arc<Message>],
+    ) -> Result<u64, String> {
+        let mut compared = 0;
+        for message in retained {
+            let topic = &*message.topic;
+            let (label, _) = payload::split(&message.payload);
+            for (client, seen) in &self.0 {
+                let Profile { id, filters, .. } = &profiles[*client];
+                let last = seen.labels.get(topic);
+                let is_owed = (seen.has_subscribed || last.is_some())
+                    && filters.iter().any(|(filter, _)| matches(filter, topic));
+                if is_owed && last != Some(&label) {
+                    return Err(format!(
+                        "{id} is left with {last:?} on {topic}, which retains {label}"
+                    ));
+                }
+                compared += u64::from(is_owed);
+            }
+        }
+        Ok(compared)
+    }
+}
