@@ -284,12 +284,25 @@ impl LiveSubscribers {
 
 impl ServerContext {
     /// Queues the corrections that `find` returns. The queue's limits do not apply, because there is
-    /// at most one per topic, and the replica holds its message anyway.
-    pub(crate) fn correct_live(&self, find: impl FnOnce(&mut SentValues) -> Vec<Arc<Message>>) {
+    /// at most one per topic, and the replica holds its message anyway. The subscription ends if its
+    /// differing topics exceed `bytes_max`.
+    pub(crate) fn correct_live(
+        &self,
+        bytes_max: usize,
+        find: impl FnOnce(&mut SentValues) -> Vec<Arc<Message>>,
+    ) {
         let Some((_, queue)) = self.live.corrected() else {
             return;
         };
         let mut waiting = queue.waiting.lock();
+        if waiting
+            .sent
+            .take_if(|sent| sent.differing_bytes() > bytes_max)
+            .is_some()
+        {
+            waiting.end.get_or_insert(LiveEnd::Overflow);
+            queue.waker.wake();
+        }
         if waiting.end.is_some() {
             return;
         }

@@ -30,7 +30,7 @@ pub(crate) struct Change {
 pub(crate) struct RetainedChanges {
     reports: Mutex<Reports>,
     pub(crate) barriers: Mutex<Barriers>,
-    /// The size of all `SentValues` of the node.
+    /// The node's sum of `SentValues::differing_bytes`.
     pub(crate) bytes: AtomicUsize,
 }
 

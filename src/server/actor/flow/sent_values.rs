@@ -123,21 +123,23 @@ pub(crate) struct SentValues {
     confirming: Entries,
     phase: Phase,
     bytes: usize,
-    /// Entries were discarded, so a change without an entry may have been sent.
-    is_incomplete: bool,
+    has_changed: bool,
 }
 
 impl SentValues {
     pub(crate) fn is_empty(&self) -> bool {
-        self.bytes == 0 && !self.is_incomplete
+        self.bytes == 0
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    /// The memory of the topics that differ. The others leave within two ticks.
+    pub(crate) fn differing_bytes(&self) -> usize {
+        let passing = self.active.keys().chain(self.quiet.keys());
+        self.bytes - passing.map(|topic| entry_bytes(topic)).sum::<usize>()
     }
 
-    pub(crate) fn has(&mut self, topic: &str) -> bool {
-        self.maps().iter().any(|map| map.contains_key(topic))
+    /// Whether a message that was read from the replica may have been replaced or overtaken since.
+    pub(crate) fn may_be_outdated(&mut self, topic: &str) -> bool {
+        self.has_changed || self.maps().iter().any(|map| map.contains_key(topic))
     }
 
     /// Records a message that the subscriber was given.
@@ -157,12 +159,11 @@ impl SentValues {
 
     /// Records that the replica has replaced the value `former`.
     pub(crate) fn changed(&mut self, topic: &str, former: Value, value: Value) {
-        if !self.is_incomplete || self.has(topic) {
-            self.update(topic, former, |entry| {
-                entry.changed = Some(value);
-                entry.has_deletion |= value == Value::NONE;
-            });
-        }
+        self.has_changed = true;
+        self.update(topic, former, |entry| {
+            entry.changed = Some(value);
+            entry.has_deletion |= value == Value::NONE;
+        });
     }
 
     /// Removes the topics on which both ends agree, and finds those that have differed for a tick.
@@ -197,7 +198,6 @@ impl SentValues {
     pub(crate) fn pass_barrier(&mut self, finished: u64, is_in_transit: impl Fn(&str) -> bool) {
         if matches!(self.phase, Phase::Barrier(number) if number <= finished) {
             self.phase = Phase::Arrivals(None);
-            self.is_incomplete = false;
             self.quiet.extend(
                 self.confirming
                     .extract_if(.., |topic, _| is_in_transit(topic)),
@@ -208,7 +208,7 @@ impl SentValues {
     /// Whether `advance` or `pop_due` may have something to do.
     pub(crate) fn awaits_queue(&self) -> bool {
         match self.phase {
-            Phase::Idle => !self.differing.is_empty() || self.is_incomplete,
+            Phase::Idle => !self.differing.is_empty(),
             Phase::Barrier(_) => false,
             Phase::Backlog(_) | Phase::Arrivals(_) | Phase::Due => true,
         }
@@ -227,7 +227,7 @@ impl SentValues {
                     self.confirming = take(&mut self.differing);
                     Phase::Backlog(ends)
                 }
-                _ if self.confirming.is_empty() && !self.is_incomplete => Phase::Idle,
+                _ if self.confirming.is_empty() => Phase::Idle,
                 Phase::Backlog(ends) if has_sent(ends) => Phase::Barrier(request_barrier()),
                 Phase::Arrivals(None) => Phase::Arrivals(Some(ends)),
                 Phase::Arrivals(Some(ends)) if has_sent(ends) => Phase::Due,
@@ -250,14 +250,6 @@ impl SentValues {
     /// Takes back a topic from `pop_due` whose stored value has changed meanwhile.
     pub(crate) fn restart(&mut self, topic: &str, popped: Entry) {
         self.update(topic, popped.sent, |entry| *entry = popped);
-    }
-
-    /// Gives up all topics, to free their memory.
-    pub(crate) fn discard(&mut self) {
-        *self = Self {
-            is_incomplete: true,
-            ..Self::default()
-        };
     }
 
     /// Makes a topic active. `sent` is the value of a new entry.

@@ -96,12 +96,12 @@ fn a_correction_waits_for_outboxes_and_for_the_subscribers_queues() {
 }
 
 #[test]
-fn discarded_entries_cause_no_repetition_and_later_changes_count_again() {
+fn only_differing_topics_count_towards_the_budget() {
     let mut values = SentValues::default();
-    values.sent(&message('b'));
-    values.discard();
     values.changed("t", value('a'), value('b'));
-    assert_eq!(corrections(&mut values, 'b'), []);
-    values.changed("t", value('b'), value('c'));
-    assert_eq!(corrections(&mut values, 'c'), [value('c')]);
+    assert_eq!(values.differing_bytes(), 0);
+    wait(&mut values, 'b', 1);
+    assert_eq!(values.differing_bytes(), ENTRY_BYTES + 1);
+    values.sent(&message('b'));
+    assert_eq!(values.differing_bytes(), 0);
 }

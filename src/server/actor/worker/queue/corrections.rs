@@ -28,7 +28,7 @@ impl Queue {
         let all = &mut self.local.corrections.borrow_mut().by_connection;
         let Some(values) = all
             .get_mut(&self.connection)
-            .filter(|values| values.awaits_queue())
+            .filter(|values| values.awaits_queue() && !self.local.is_subscribing(self.connection))
         else {
             return;
         };

@@ -12,14 +12,15 @@ use bytes::Bytes;
 use crate::actor::context::ServerContext;
 use crate::actor::flow::sent_values::{Entry, QueueEnds, SentValues, Stored, Value, is_retained};
 use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::ClientItem;
 use crate::actor::publish::retained_limits;
 use crate::actor::worker::hub::Local;
 use crate::actor::worker::queue::QueueItem;
-use crate::mqtt::{Delivery, Message, Origin, QoS, Source};
+use crate::mqtt::{Delivery, Message, Origin, QoS, ReasonCode, Source};
 use crate::replica::{ShardId, State};
 use crate::telemetry::RateLimited;
 
-/// The entries of all subscribers may take this part of the memory budget.
+/// The differing topics of all subscribers may take this part of the memory budget.
 const BUDGET_PARTS: u64 = 8;
 /// A new subscription can read a message before its change is reported. One that is older than this
 /// gets no entry, which keeps long scans cheap. At worst it is sent twice.
@@ -50,7 +51,7 @@ impl Local {
         {
             all.entry(connection).or_default().sent(message);
         } else if let Some(values) = all.get_mut(&connection)
-            && values.has(&message.topic)
+            && values.may_be_outdated(&message.topic)
         {
             values.sent(message);
         }
@@ -84,24 +85,20 @@ impl Local {
             })
         };
         by_connection.retain(|connection, values| {
-            // The entries stay during a scan, which may still send an older value.
-            if !self.is_subscribing(*connection) {
-                values.tick(stored);
-                values.pass_barrier(barriers, |topic| {
-                    self.queue_shard(*connection)
-                        .is_some_and(|shard| is_unconsumed(node, topic, shard))
-                });
-                if values.awaits_queue() {
-                    self.post(*connection, QueueItem::WAKE);
-                }
+            values.tick(stored);
+            values.pass_barrier(barriers, |topic| {
+                self.queue_shard(*connection)
+                    .is_some_and(|shard| is_unconsumed(node, topic, shard))
+            });
+            let is_subscribing = self.is_subscribing(*connection);
+            if values.awaits_queue() && !is_subscribing {
+                self.post(*connection, QueueItem::WAKE);
             }
-            !values.is_empty() && self.mailbox(*connection).is_some()
+            // A scan needs `may_be_outdated` until it ends.
+            (is_subscribing || !values.is_empty()) && self.mailbox(*connection).is_some()
         });
         if self.arbiter() == 0 {
-            node.correct_live(|values| {
-                if values.bytes() > node.resources().budget_share(BUDGET_PARTS) {
-                    discard(values);
-                }
+            node.correct_live(node.resources().budget_share(BUDGET_PARTS), |values| {
                 values.tick(stored);
                 values.pass_barrier(barriers, |_| false);
                 // A live subscriber has one queue, and its values are recorded as they enter it.
@@ -113,7 +110,7 @@ impl Local {
                 std::iter::from_fn(|| next_correction(node, values)).collect()
             });
         }
-        corrections.keep_within_budget(node);
+        corrections.keep_within_budget(self);
     }
 
     /// Whether a SUBSCRIBE is pending, or has retained messages left to send.
@@ -126,29 +123,40 @@ impl Local {
 }
 
 impl Corrections {
-    /// Above the budget, gives up the subscribers that are furthest behind.
-    fn keep_within_budget(&mut self, node: &ServerContext) {
+    /// Above the budget, disconnects the subscribers that are furthest behind. They would otherwise
+    /// keep old values without knowing it.
+    fn keep_within_budget(&mut self, local: &Local) {
+        let node = local.node();
         let total = &node.retained_changes.bytes;
-        let bytes = self.by_connection.values().map(SentValues::bytes).sum();
+        let bytes = self
+            .by_connection
+            .values()
+            .map(SentValues::differing_bytes)
+            .sum();
         total.fetch_add(bytes, Ordering::Relaxed);
         total.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Ordering::Relaxed);
         let budget = node.resources().budget_share(BUDGET_PARTS);
         if total.load(Ordering::Relaxed) > budget && bytes > budget / node.hubs().len().max(1) {
-            let average = bytes / self.by_connection.len();
-            self.by_connection
-                .values_mut()
-                .filter(|values| values.bytes() >= average)
-                .for_each(discard);
+            let behind = self
+                .by_connection
+                .values()
+                .filter(|values| values.differing_bytes() > 0);
+            let average = bytes / behind.count();
+            let furthest = self
+                .by_connection
+                .extract_if(.., |_, values| values.differing_bytes() >= average);
+            for client in furthest.filter_map(|(connection, _)| local.mailbox(connection)) {
+                client.post(ClientItem::Close {
+                    reason_code: ReasonCode::QuotaExceeded,
+                    tell_shard: true,
+                });
+                crate::warn_limited!(
+                    OVER_BUDGET,
+                    "disconnected a subscriber that is behind on too many retained topics; make it read faster, or raise the memory budget"
+                );
+            }
         }
     }
-}
-
-fn discard(values: &mut SentValues) {
-    values.discard();
-    crate::warn_limited!(
-        OVER_BUDGET,
-        "a subscriber is behind on too many retained topics and may keep old values; let it subscribe again, or raise the memory budget"
-    );
 }
 
 /// Takes the next message that must be sent. A deletion has no publisher.
