@@ -25,6 +25,7 @@ mod redelivery;
 mod removals;
 mod restart;
 mod retained;
+mod retained_last;
 mod retained_order;
 mod routing;
 mod shared;

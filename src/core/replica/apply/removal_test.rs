@@ -31,7 +31,7 @@ fn removals(bench: &mut Bench) -> Vec<(Receiver, RemovalReason, u64)> {
         QueueEvent::Removed { removal, .. } => {
             Some((removal.receiver, removal.reason, removal.messages))
         }
-        QueueEvent::Waiting { .. } => None,
+        QueueEvent::Retained { .. } | QueueEvent::Waiting { .. } => None,
     };
     bench
         .state
