@@ -170,7 +170,10 @@ impl Broker {
 
     /// Resolves when the node is ready for clients.
     pub async fn ready(&self) {
-        while !self.cluster.is_ready() || !self.node.has_declared_queues() {
+        while !self.cluster.is_ready()
+            || !self.node.has_declared_queues()
+            || !self.listeners.iter().all(Bound::is_running)
+        {
             actix_rt::time::sleep(POLL).await;
         }
     }

@@ -4,6 +4,7 @@ mod addons;
 mod bootstrap;
 mod carried;
 mod checksums;
+mod closed_ports;
 mod damage;
 mod declared;
 pub mod disks;

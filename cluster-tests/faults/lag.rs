@@ -15,6 +15,7 @@ use super::kit::{Leaders, everybody_hears_everybody, others, place_leaders, resu
 use super::probes::acknowledged_but;
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::node::Node;
+use crate::harness::ports;
 use crate::harness::{QUIET, SOON, wait};
 
 const LAGGING: usize = 2;
@@ -164,6 +165,7 @@ async fn a_node_that_stays_behind_closes_its_clients_and_refuses_new_ones_until_
         Err(ConnectError::Refused(connack)) => {
             assert_eq!(connack.reason_code, ReasonCode::ServerUnavailable)
         }
+        Err(ConnectError::Socket(_)) if ports::is_closed(node.mqtt()) => {}
         other => panic!(
             "the CONNECT is not refused: {:?}",
             other.map(|client| client.connack)

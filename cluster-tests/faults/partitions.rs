@@ -12,7 +12,7 @@ use super::net::Quality;
 use super::random::{Random, from_environment};
 use crate::harness::client::{Client, ConnectError, Options, Session};
 use crate::harness::trio::{Trio, cluster_id};
-use crate::harness::{SOON, wait};
+use crate::harness::{SOON, ports, wait};
 
 /// Timeout for failover after a peer goes silent. The documented time is 5 s, but the machine may
 /// be busy.
@@ -24,8 +24,8 @@ fn whole(islands: &Islands, what: &str) {
     println!("{what}: whole again after {took:?}");
 }
 
-/// Retries until the node refuses with 0x88. Until it notices that it is alone, an attempt may get
-/// no response.
+/// Retries until the node refuses with 0x88, or has closed its port. Until it notices that it is
+/// alone, an attempt may get no response.
 async fn refuses(trio: &Trio, node: usize, what: &str) {
     let refused =
         async || match connect_within(trio, node, &Options::v5("refused"), Duration::from_secs(12))
@@ -35,14 +35,9 @@ async fn refuses(trio: &Trio, node: usize, what: &str) {
                 assert_eq!(connack.reason_code, ReasonCode::ServerUnavailable, "{what}");
                 Some(())
             }
-            _ => None,
+            _ => ports::is_closed(trio.mqtt(node)).then_some(()),
         };
-    wait::until_async(
-        &format!("{what}: CONNECT is refused with 0x88"),
-        2 * SOON,
-        refused,
-    )
-    .await;
+    wait::until_async(&format!("{what}: clients are refused"), 2 * SOON, refused).await;
 }
 
 /// Case 14. `TROUPEMQ_CUT_ROUNDS` sets the number of rounds.

@@ -1,9 +1,12 @@
-//! Reserves ports that must be known before a process starts.
+//! Reserves ports that must be known before a process starts, and checks whether a port is open.
 
-use std::net::TcpListener;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
 use std::{env, process};
+
+use super::{SOON, wait};
 
 /// Below the kernel's ephemeral range, so that no outgoing connection takes the port of a stopped
 /// node.
@@ -33,4 +36,16 @@ pub fn reserve() -> u16 {
     std::iter::from_fn(|| unused.pop())
         .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())
         .expect("a free port")
+}
+
+/// Whether the port refuses a TCP connection, as a load balancer's check would find.
+pub fn is_closed(address: SocketAddr) -> bool {
+    TcpStream::connect_timeout(&address, SOON)
+        .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
+pub fn wait_closed(address: SocketAddr) {
+    wait::until(&format!("{address} is closed"), 2 * SOON, || {
+        is_closed(address).then_some(())
+    });
 }

@@ -44,10 +44,10 @@ pub enum ClusterCommand {
     },
     /// Move clients and leadership off this node
     ///
-    /// Use this before maintenance. The node reports not ready, refuses new clients with Server
-    /// unavailable (0x88), and disconnects its clients at the rate of shutdown/clients-per-second.
-    /// With a server reference, it refuses with Use another server (0x9C). It still replicates and
-    /// votes. The command waits until the node is drained. The drain lasts until `undrain` or a
+    /// Use this before maintenance. The node reports not ready, closes its client ports, and
+    /// disconnects its clients at the rate of shutdown/clients-per-second. If it is configured to
+    /// redirect, it answers new clients with Use another server (0x9C) instead. It still replicates
+    /// and votes. The command waits until the node is drained. The drain lasts until `undrain` or a
     /// restart.
     #[command(
         after_long_help = "Examples:\n  troupemq cluster drain --data /var/lib/troupemq\n\nExit status: 0 drained, 1 refused or unable to finish (the reason is printed)."

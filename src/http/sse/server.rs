@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use troupemq_server::listener::availability::ClientPort;
 use troupemq_server::listener::open_files::FileBudget;
 use troupemq_server::listener::socket::accept_loop;
 use troupemq_server::listener::stream::{PrefixedStream, Socket};
@@ -37,24 +38,30 @@ static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 pub(super) async fn accept(service: Arc<Service>, socket: TcpListener, files: FileBudget) {
-    accept_loop(socket, service.stop.clone(), |stream, peer| {
-        if files.is_reserved(&stream) {
-            service
-                .router
-                .metrics
-                .refused
-                .with_label_values(&["limit"])
-                .inc();
-            warn_limited!(
-                NO_FILES,
-                "closing new SSE connections: the open file limit is reached; raise the hard limit (`ulimit -Hn`)"
-            );
-        } else {
-            tokio::spawn(serve(Arc::clone(&service), stream, peer));
-        }
-        std::future::ready(())
-    })
-    .await;
+    let run = |socket| {
+        accept_loop(socket, service.stop.clone(), |stream, peer| {
+            if files.is_reserved(&stream) {
+                service
+                    .router
+                    .metrics
+                    .refused
+                    .with_label_values(&["limit"])
+                    .inc();
+                warn_limited!(
+                    NO_FILES,
+                    "closing new SSE connections: the open file limit is reached; raise the hard limit (`ulimit -Hn`)"
+                );
+            } else {
+                tokio::spawn(serve(Arc::clone(&service), stream, peer));
+            }
+            std::future::ready(())
+        })
+    };
+    let port = ClientPort::default();
+    service
+        .stop
+        .run_until_cancelled(port.serve(&service.node, socket, run))
+        .await;
 }
 
 async fn serve(service: Arc<Service>, stream: TcpStream, peer: SocketAddr) {

@@ -1,7 +1,7 @@
 //! The gRPC port: accepting, TLS and HTTP/2.
 
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener as StdListener};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -21,6 +21,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
+use troupemq_server::listener::availability::ClientPort;
+use troupemq_server::listener::socket::bind_shared;
 use troupemq_server::listener::tls::reload::{PERIOD, Reloader};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
@@ -33,7 +35,6 @@ use crate::mqtt::EventErrors;
 use crate::patterns::Operations;
 use crate::settings::GrpcSettings;
 
-const BACKLOG: u32 = 1024;
 const STREAMS_MAX: u32 = 16_384;
 /// The time for the HTTP/2 preface, and for a TLS handshake without a timeout of its own.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,9 +110,13 @@ pub(crate) fn start(
 
     let (opened, incoming) = mpsc::channel(1);
     let stopping = context.stopping();
+    let node = Arc::clone(context.node());
     context.spawn(async move {
+        let slots = Arc::new(Semaphore::new(connections_max));
+        let run = |socket| accept(socket, tls.clone(), Arc::clone(&slots), opened.clone());
+        let port = ClientPort::default();
         stopping
-            .run_until_cancelled(accept(listener, tls, connections_max, opened))
+            .run_until_cancelled(port.serve(&node, listener, run))
             .await
     });
     let incoming = ReceiverStream::new(incoming).map(Ok::<_, io::Error>);
@@ -127,25 +132,24 @@ pub(crate) fn start(
     Ok(())
 }
 
-fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
-    let socket = if address.is_ipv4() {
-        TcpSocket::new_v4()
-    } else {
-        TcpSocket::new_v6()
-    }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
+fn bind(address: SocketAddr) -> io::Result<(StdListener, SocketAddr)> {
+    let socket = bind_shared(address, 1)?
+        .pop()
+        .ok_or(io::ErrorKind::AddrNotAvailable)?;
     let bound = socket.local_addr()?;
-    Ok((socket.listen(BACKLOG)?, bound))
+    Ok((socket, bound))
 }
 
 async fn accept(
-    listener: TcpListener,
+    socket: StdListener,
     tls: Option<Arc<Tls>>,
-    connections_max: usize,
+    slots: Arc<Semaphore>,
     opened: mpsc::Sender<Connection>,
 ) {
-    let slots = Arc::new(Semaphore::new(connections_max));
+    let listener = match TcpListener::from_std(socket) {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(%error, "cannot register the gRPC socket"),
+    };
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         let Ok((stream, address)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;

@@ -4,6 +4,8 @@
 //! a connect storm, and no connection changes threads.
 
 mod admission;
+#[doc(hidden)]
+pub mod availability;
 pub mod connection;
 mod described;
 mod handshake_limit;
@@ -35,6 +37,7 @@ use crate::config::settings::{ListenerKind, ListenerOptions, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
 use admission::{Admitted, ConnectLimiter, Refusal};
+use availability::ClientPort;
 use connection::{Endpoint, HandshakeFailed, Opened};
 use open_files::FileBudget;
 use pacer::HandshakePacer;
@@ -75,6 +78,7 @@ pub struct Bound {
     pub kind: &'static str,
     pub address: SocketAddr,
     stop: CancellationToken,
+    port: Arc<ClientPort>,
 }
 
 impl Bound {
@@ -83,8 +87,9 @@ impl Bound {
         self.stop.cancel();
     }
 
+    /// False after `stop`, and while the port is closed because the node refuses all clients.
     pub fn is_running(&self) -> bool {
-        !self.stop.is_cancelled()
+        !self.stop.is_cancelled() && self.port.is_open()
     }
 }
 
@@ -95,6 +100,7 @@ struct Listener {
     /// Whether handshakes wait for the [`HandshakePacer`]. Plain TCP has none, and the accept loop
     /// paces it.
     is_paced: bool,
+    port: Arc<ClientPort>,
 }
 
 /// Binds one socket per arbiter and starts an accept loop on each. `local` returns the current
@@ -183,6 +189,7 @@ pub fn start_with(
         endpoint,
         options,
         is_paced,
+        port: Arc::default(),
     });
     for arbiter in arbiters {
         let Some(socket) = sockets.pop() else { break };
@@ -199,6 +206,7 @@ pub fn start_with(
         kind,
         address,
         stop,
+        port: Arc::clone(&listener.port),
     })
 }
 
@@ -279,15 +287,23 @@ async fn accept(
             Admitted::Never(None) => {}
         }
     };
-    socket::accept_loop(socket, stop.clone(), |stream, peer| {
-        admit(stream, peer);
-        async {
-            if listener.is_paced {
-                HandshakePacer::current().wait_for_capacity().await;
+    let run = |socket| {
+        socket::accept_loop(socket, stop.clone(), |stream, peer| {
+            admit(stream, peer);
+            async {
+                if listener.is_paced {
+                    HandshakePacer::current().wait_for_capacity().await;
+                }
             }
-        }
-    })
-    .await;
+        })
+    };
+    let node = local.node();
+    if node.settings.session.redirects_connects() {
+        run(socket).await;
+    } else {
+        stop.run_until_cancelled(listener.port.serve(node, socket, run))
+            .await;
+    }
 }
 
 fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: SocketAddr) {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::time::Duration;
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -39,9 +39,7 @@ pub(super) fn bind(
     let probe = socket(address, false, ipv6_only)?;
     let bound = probe.local_addr()?.as_socket().unwrap_or(address);
     drop(probe);
-    (0..count)
-        .map(|_| socket(bound, true, ipv6_only).map(StdListener::from))
-        .collect()
+    (0..count).map(|_| listening(bound, ipv6_only)).collect()
 }
 
 fn socket(address: SocketAddr, share: bool, ipv6_only: bool) -> io::Result<Socket> {
@@ -56,13 +54,45 @@ fn socket(address: SocketAddr, share: bool, ipv6_only: bool) -> io::Result<Socke
         socket.set_only_v6(ipv6_only)?;
     }
     socket.bind(&address.into())?;
-    if share {
-        // Accepted sockets inherit this, which saves a system call per connection.
-        socket.set_tcp_nodelay(true)?;
-        socket.listen(BACKLOG)?;
-        socket.set_nonblocking(true)?;
-    }
     Ok(socket)
+}
+
+fn listening(address: SocketAddr, ipv6_only: bool) -> io::Result<StdListener> {
+    let socket = socket(address, true, ipv6_only)?;
+    // Accepted sockets inherit this, which saves a system call per connection.
+    socket.set_tcp_nodelay(true)?;
+    socket.listen(BACKLOG)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket.into())
+}
+
+/// A socket that is bound but does not listen. It keeps other programs off a port that is closed.
+pub(super) struct ReservedPort {
+    pub address: SocketAddr,
+    ipv6_only: bool,
+    /// Only on Linux, because other systems may route connections to such a socket.
+    _socket: Option<Socket>,
+}
+
+impl ReservedPort {
+    pub(super) fn beside(listener: &StdListener) -> io::Result<Self> {
+        let address = listener.local_addr()?;
+        let ipv6_only = address.is_ipv6() && SockRef::from(listener).only_v6()?;
+        let reserve = || {
+            let socket = socket(address, true, ipv6_only)?;
+            // With SO_REUSEADDR, only a socket that listens excludes others.
+            socket.set_reuse_address(false).map(|()| socket)
+        };
+        Ok(Self {
+            address,
+            ipv6_only,
+            _socket: cfg!(target_os = "linux").then(reserve).transpose()?,
+        })
+    }
+
+    pub(super) fn listen(&self) -> io::Result<StdListener> {
+        listening(self.address, self.ipv6_only)
+    }
 }
 
 /// Accepts connections and passes each to `handle`, until `stop` is cancelled.

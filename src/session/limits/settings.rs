@@ -95,6 +95,14 @@ impl SessionSettings {
         }
     }
 
+    /// Whether a node that cannot serve a new client names another server.
+    #[doc(hidden)]
+    pub fn redirects_connects(&self) -> bool {
+        self.server_reference
+            .as_ref()
+            .is_some_and(|to| to.refuse != RefuseConnections::Never)
+    }
+
     /// The Reason Code and Server Reference for a refused CONNECT.
     pub(crate) fn redirect_connect(&self, code: ReasonCode) -> (ReasonCode, Option<ByteString>) {
         use ReasonCode as C;

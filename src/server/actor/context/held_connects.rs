@@ -1,9 +1,12 @@
 //! Limits the CONNECTs that wait for a starting node to become ready.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
+/// How long a CONNECT waits before it is refused with 0x88.
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(10);
 const COUNT_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
