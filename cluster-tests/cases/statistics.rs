@@ -79,7 +79,8 @@ async fn gauges_come_back_after_churn() {
     const WORKERS: usize = 8;
     const EACH: usize = 120;
     let _permit = acquire(Weight::Node);
-    let node = Node::ready(Config::default());
+    let node =
+        node_with("<shared-subscriptions><member-wait>1</member-wait></shared-subscriptions>");
     let address = node.mqtt();
     let workers: Vec<_> = (0..WORKERS)
         .map(|worker| {
@@ -132,11 +133,13 @@ async fn gauges_come_back_after_churn() {
         wait_metric(&node, gauge, |count| count == 0.0);
     }
     // The routing table agrees with the gauges: no subscription is left.
-    let code = publisher(address)
-        .await
-        .publish("t", b"", QoS::AtLeastOnce)
-        .await;
-    assert_eq!(code, troupemq_mqtt::ReasonCode::NoMatchingSubscribers);
+    let mut publisher = publisher(address).await;
+    wait::until_async("the shared subscription has ended", SOON, async || {
+        let code = publisher.publish("t", b"", QoS::AtLeastOnce).await;
+        (code == troupemq_mqtt::ReasonCode::NoMatchingSubscribers).then_some(())
+    })
+    .await;
+    publisher.disconnect().await;
     wait_metric(&node, kit::SESSIONS, |count| count == 0.0);
     assert!(!node.stderr().contains("panicked"), "{}", node.stderr());
 }

@@ -151,7 +151,7 @@ async fn each_removal_is_counted(nodes: &[Node]) {
     reports.subscribe("$dropped/#", AtLeastOnce).await;
     let worker = subscriber(last, Options::v5("worker"), GROUP).await;
     fill(&mut publisher, "jobs", 0..300).await;
-    worker.reset();
+    worker.disconnect().await;
     for number in 0..300 {
         let report = reports.message().await;
         assert_eq!(

@@ -162,7 +162,11 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
 #[tokio::test]
 async fn a_shared_subscription_that_begins_again_at_once_gets_a_new_first_part() {
     let _permit = acquire(Weight::Node);
-    let node = start(Config::default());
+    let node = start(Config {
+        mqtt: "<shared-subscriptions><member-wait>0</member-wait></shared-subscriptions>"
+            .to_owned(),
+        ..Config::default()
+    });
     let _device = Client::connect(node.mqtt(), &Options::v5("device")).await;
     for _ in 0..3 {
         // The takeover ends the session of the only member.

@@ -3,6 +3,7 @@
 //! takes snapshots by log size.
 
 mod clock_sync;
+mod outage;
 pub mod peer_time;
 
 use std::collections::HashSet;
@@ -14,6 +15,7 @@ use futures_util::future::{join_all, join3};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::outage::Outage;
 use crate::env::blocking::spawn_detached;
 use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::fault_injection::{InjectedFault, is_injected};
@@ -65,6 +67,7 @@ pub async fn run(node: Arc<ClusterState>) {
 
 async fn tick(node: Arc<ClusterState>) {
     let in_flight: Vec<Arc<Mutex<InFlight>>> = node.shards.iter().map(|_| Arc::default()).collect();
+    let outages: Vec<Outage> = node.shards.iter().map(|_| Outage::default()).collect();
     let mut trim_at = aligned_deadline(TRIM_INTERVAL);
     let mut flush_at = aligned_deadline(FLUSH_INTERVAL);
     let flushing = Arc::new(AtomicBool::new(false));
@@ -86,14 +89,15 @@ async fn tick(node: Arc<ClusterState>) {
             flush_state(&node, &flushing);
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
-        for (shard, in_flight) in node.shards.iter().zip(&in_flight) {
+        for ((shard, in_flight), outage) in node.shards.iter().zip(&in_flight).zip(&outages) {
             set_limits(&node, shard, in_flight);
             configure(&node, shard, in_flight);
             set_member_wait(&node, shard, in_flight);
             restart_waits(&node, shard, in_flight);
+            outage.tick(&node, shard);
             if shard.leads() {
                 set_excess_max(&node, shard, in_flight);
-                expire(&node, shard, in_flight);
+                expire(&node, shard, in_flight, outage);
                 end_dead(&node, shard, in_flight);
                 if trim || shard.outbox_bytes() >= TRIM_BYTES {
                     trim_outbox(&node, shard, in_flight);
@@ -106,8 +110,13 @@ async fn tick(node: Arc<ClusterState>) {
     }
 }
 
-fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(first) = due(node, shard, true).or_else(|| excess_to_drop(node, shard)) else {
+fn expire(
+    node: &Arc<ClusterState>,
+    shard: &Arc<Shard>,
+    in_flight: &Arc<Mutex<InFlight>>,
+    outage: &Outage,
+) {
+    let Some(first) = due(node, shard, outage, true).or_else(|| excess_to_drop(node, shard)) else {
         return;
     };
     if std::mem::replace(&mut in_flight.lock().expire, true) {
@@ -116,6 +125,7 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
     let node = Arc::clone(node);
     let shard = Arc::clone(shard);
     let in_flight = Arc::clone(in_flight);
+    let outage = outage.clone();
     // Continue without waiting for the next tick, because many messages may expire at once.
     tokio::spawn(async move {
         let mut next = Some(first);
@@ -129,20 +139,28 @@ fn expire(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<In
             if submitted.await.is_err() || !shard.leads() {
                 break;
             }
-            next = due(&node, &shard, false).or_else(|| excess_to_drop(&node, &shard));
+            next = due(&node, &shard, &outage, false).or_else(|| excess_to_drop(&node, &shard));
         }
         in_flight.lock().expire = false;
     });
 }
 
 /// The command for the next batch of what is due by the shard's clock.
-fn due(node: &ClusterState, shard: &Shard, is_first_of_tick: bool) -> Option<Command> {
+fn due(
+    node: &ClusterState,
+    shard: &Shard,
+    outage: &Outage,
+    is_first_of_tick: bool,
+) -> Option<Command> {
     let now_ms = shard.clock.may_lead().then(|| shard.clock.now_ms())?;
     shard
         .state
         .read()
         .next_expiry_ms()
         .filter(|at_ms| *at_ms <= now_ms)?;
+    if outage.delays_expiry(node, shard) {
+        return None;
+    }
     let share = shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION;
     // One message per tick expires even behind a busy outbox, because wills and sessions wait in
     // the same order.

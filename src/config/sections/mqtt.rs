@@ -266,7 +266,7 @@ fn messaging_rules() -> Vec<Rule> {
             MEMBER_WAIT,
             0..=86_400,
             "How long a shared subscription [keeps its queue](shared-subscriptions.md#when-a-shared-subscription-ends) \
-             after a node's stop, crash or lag has ended a member's connection. With 0, it does not wait.",
+             after a member has gone without sending UNSUBSCRIBE or DISCONNECT. With 0, it does not wait.",
         )
         .default(MEMBER_WAIT_DEFAULT_S)
         .unit("s")

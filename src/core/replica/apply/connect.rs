@@ -93,10 +93,7 @@ impl State {
     /// session without a user name has no owner.
     #[doc(hidden)]
     pub fn has_other_owner(&self, facts: &ConnectionFacts, now_ms: u64) -> bool {
-        let session = self
-            .sessions
-            .get(&facts.client_id)
-            .filter(|session| !session.is_expired(now_ms));
+        let session = self.sessions.unexpired(&facts.client_id, now_ms);
         let owner = session
             .and_then(|session| session.facts.username.as_deref())
             .filter(|owner| !owner.is_empty());
@@ -136,7 +133,8 @@ impl State {
             will: WillAction::TakenOver,
             sent_seq: None,
             session_expiry_interval_s: None,
-            is_due_to_node: lost,
+            is_interrupted: false,
+            waits_in_version_8: lost,
             remove: clean_start.then_some(RemovalReason::CleanStart),
         };
         self.end_connection(scope, client, &ending);
@@ -145,10 +143,10 @@ impl State {
     /// Whether there is a session to resume. Removes the session on Clean Start [MQTT-3.1.2-4] or
     /// if it has expired [MQTT-4.1.0-2].
     fn may_resume(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool) -> bool {
-        let Some(session) = self.sessions.get(client) else {
+        if self.sessions.get(client).is_none() {
             return false;
-        };
-        let is_expired = session.is_expired(scope.now_ms);
+        }
+        let is_expired = self.sessions.unexpired(client, scope.now_ms).is_none();
         if clean_start || is_expired {
             self.remove_session(
                 scope,
@@ -192,13 +190,15 @@ impl State {
         command: &ConnectCommand,
         window: u16,
     ) -> Vec<PacketId> {
-        // Publish a Will whose delay has passed but which `Expire` has not handled yet. Otherwise
-        // cancel it [MQTT-3.1.3-9].
-        if self
-            .sessions
-            .get(client)
-            .and_then(|s| s.will_due_ms)
-            .is_some_and(|due_ms| due_ms <= scope.now_ms)
+        // Publish a Will whose delay has passed but which `Expire` has not handled yet, unless an
+        // outage may have used up that delay. Otherwise cancel it [MQTT-3.1.3-9].
+        let was_interrupted = self.sessions.clear_interrupted(client, &mut self.dirty);
+        if !was_interrupted
+            && self
+                .sessions
+                .get(client)
+                .and_then(|s| s.will_due_ms)
+                .is_some_and(|due_ms| due_ms <= scope.now_ms)
         {
             self.publish_pending_will(scope, client);
         } else {

@@ -14,13 +14,14 @@ use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence::Status;
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::{Ending, WillAction, WillRecord};
+use crate::replica::since;
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{Initiator, LifecycleEvent};
 
-/// Whether a connection that the broker ends with this code ends for the node's sake, and not for
-/// the client's.
-pub(super) fn is_due_to_node(reason_code: u8) -> bool {
+/// Whether a connection that the broker ends with this code starts a wait in the log entries of
+/// cluster version 8.
+pub(super) fn waits_in_version_8(reason_code: u8) -> bool {
     use ReasonCode::{ServerBusy, ServerShuttingDown, ServerUnavailable};
     [ServerShuttingDown, ServerUnavailable, ServerBusy]
         .iter()
@@ -64,7 +65,8 @@ impl State {
             will: WillAction::Published,
             sent_seq: None,
             session_expiry_interval_s: None,
-            is_due_to_node: true,
+            is_interrupted: true,
+            waits_in_version_8: true,
             remove: None,
         };
         for client in &clients {
@@ -98,7 +100,8 @@ impl State {
                 will: WillAction::of(will),
                 sent_seq: None,
                 session_expiry_interval_s: None,
-                is_due_to_node: is_due_to_node(reason_code),
+                is_interrupted: false,
+                waits_in_version_8: waits_in_version_8(reason_code),
                 remove: remove.then_some(RemovalReason::SessionDeleted),
             };
             self.end_connection(scope, client, &ending);
@@ -132,7 +135,12 @@ impl State {
             self.disconnected.push(client.clone());
         }
         self.return_unsent(scope, client);
-        if ending.is_due_to_node {
+        let is_awaited = if self.rules.has(since::MEMBER_WAITS) {
+            ending.initiator != Initiator::Client
+        } else {
+            ending.waits_in_version_8
+        };
+        if is_awaited {
             self.await_member(scope, client);
         }
 
@@ -162,6 +170,9 @@ impl State {
             );
         } else {
             self.update_lifetime(scope, client, SessionChange::Disconnected);
+            if ending.is_interrupted && self.rules.has(since::RESTARTED_DEADLINES) {
+                self.sessions.mark_interrupted(client, &mut self.dirty);
+            }
             scope.emit(Event::Disconnected {
                 client: client.clone(),
                 connection: ended.connection,
@@ -170,6 +181,19 @@ impl State {
         if let Some(will) = ended.will {
             self.publish_will(scope, &will);
         }
+    }
+
+    /// Whether `Extension::RestartDeadlines` may be submitted, and would change anything.
+    #[doc(hidden)]
+    pub fn has_deadlines_to_restart(&self) -> bool {
+        self.rules.has(since::RESTARTED_DEADLINES)
+            && !(self.sessions.interrupted.is_empty() && self.waits.until_ms.is_empty())
+    }
+
+    pub(super) fn restart_deadlines(&mut self, now_ms: u64) {
+        self.sessions
+            .restart_deadlines(now_ms, &mut self.due, &mut self.dirty);
+        self.waits.restart(now_ms, &mut self.due, &mut self.dirty);
     }
 
     /// Ends a session that has no connection.

@@ -101,11 +101,7 @@ impl State {
         bounds: Bounds,
     ) {
         let bounds = self.sessions.bounds_for(client, bounds);
-        let Some(session) = self
-            .sessions
-            .get_mut(client)
-            .filter(|session| !session.is_expired(scope.now_ms))
-        else {
+        let Some(session) = self.sessions.unexpired_mut(client, scope.now_ms) else {
             return;
         };
         let qos = entry.qos;

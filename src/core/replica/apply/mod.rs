@@ -26,6 +26,8 @@ mod connect_test;
 #[cfg(test)]
 mod consumer_test;
 #[cfg(test)]
+mod deadlines_test;
+#[cfg(test)]
 mod held_test;
 #[cfg(test)]
 mod identity_test;
@@ -169,8 +171,10 @@ impl State {
                     } else {
                         *reason_code
                     },
-                    is_due_to_node: *initiator != Initiator::Client
-                        && reason_code.is_some_and(ending::is_due_to_node),
+                    is_interrupted: *initiator == Initiator::Unspecified
+                        && *reason_code == Some(ReasonCode::ServerShuttingDown.byte()),
+                    waits_in_version_8: *initiator != Initiator::Client
+                        && reason_code.is_some_and(ending::waits_in_version_8),
                     will: WillAction::of(*will),
                     sent_seq: Some(*sent_seq),
                     session_expiry_interval_s: *session_expiry_interval_s,
@@ -320,6 +324,7 @@ impl State {
             Extension::SetMemberWait { seconds } => {
                 self.waits.set_seconds(*seconds, &mut self.dirty)
             }
+            Extension::RestartDeadlines => self.restart_deadlines(scope.now_ms),
             Extension::AwaitMember { client } => self.await_member(scope, client),
             Extension::ExemptHeld { group, held } => {
                 self.groups.update_held(group, *held, &mut self.dirty)

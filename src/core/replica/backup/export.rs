@@ -201,6 +201,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Ended(_)
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
+            | RecordKey::Interrupted(_)
             | RecordKey::Held(_)
             | RecordKey::GroupEpoch(_)
             | RecordKey::FirstGroupSeq

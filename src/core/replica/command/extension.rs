@@ -42,9 +42,10 @@ pub enum Extension {
         next_seq: u64,
         annotation: Annotation,
     },
-    /// Sets how long a shared subscription waits for a member whose connection a node has ended.
+    /// Sets how long a shared subscription waits for a member that has lost its connection.
     SetMemberWait { seconds: u32 },
-    /// Starts that wait for the shared subscriptions of a client that is leaving a lagging node.
+    /// Starts that wait for the shared subscriptions of a client before a takeover. Only cluster
+    /// version 8 needs it.
     AwaitMember { client: ByteString },
     /// Raises the part of a shared queue that does not count towards its limits.
     ExemptHeld { group: GroupId, held: Held },
@@ -83,6 +84,9 @@ pub enum Extension {
     SetExcessMax(Held),
     /// Drops and reports a part of what a queue holds beyond its limit in messages.
     DropExcess { owner: QueueOwner },
+    /// Starts again, after an outage, the waits for members and the deadlines of the sessions whose
+    /// connections ended with their node.
+    RestartDeadlines,
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -113,6 +117,7 @@ impl Extension {
                 .iter()
                 .map(CommandOption::since)
                 .fold(since::IDENTITIES.max(command.since()), u16::max),
+            Self::RestartDeadlines => since::RESTARTED_DEADLINES,
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
         }
     }

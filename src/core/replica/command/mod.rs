@@ -75,8 +75,8 @@ pub enum Command {
         client: ByteString,
         connection: ConnectionRef,
         initiator: Initiator,
-        /// With `Initiator::Unspecified`, it says that the node is stopping or lagging, and events
-        /// omit it. That needs cluster version 8.
+        /// With `Initiator::Unspecified`, events omit it, and it needs cluster version 8. Server
+        /// shutting down then says that the node is stopping or draining.
         reason_code: Option<u8>,
         /// Whether the Will is to be published (after its delay).
         will: bool,

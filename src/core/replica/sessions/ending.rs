@@ -26,8 +26,10 @@ pub(crate) struct Ending {
     pub sent_seq: Option<u64>,
     /// Seconds; `None` keeps the value from CONNECT.
     pub session_expiry_interval_s: Option<u32>,
-    /// A node's stop, crash or lag is the cause, so the client is expected to return.
-    pub is_due_to_node: bool,
+    /// The connection's node stopped or failed.
+    pub is_interrupted: bool,
+    /// Whether the client's shared subscriptions wait for it by the rules of cluster version 8.
+    pub waits_in_version_8: bool,
     /// Also remove the session for this reason, even if it is persistent.
     pub remove: Option<RemovalReason>,
 }
@@ -114,7 +116,7 @@ impl Sessions {
         let will = resolve_will(session, ending.will, session_ends, now_ms);
         due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
         if !session_ends {
-            session.expires_at_ms = after(now_ms, session.session_expiry_interval_s);
+            session.expires_at_ms = session.expiry_after(now_ms);
             due.change(None, session.expires_at_ms, || {
                 DueKey::Session(client.clone())
             });
@@ -199,14 +201,25 @@ fn resolve_will(
         }
         WillAction::TakenOver => None,
         WillAction::Published => {
-            let delay_s = will.delay_interval_s.min(session.session_expiry_interval_s);
-            session.will_due_ms = Some(now_ms.saturating_add(u64::from(delay_s) * 1000));
             session.will = Some(will);
+            session.will_due_ms = session.will_due_after(now_ms);
             None
         }
     }
 }
 
-fn after(now_ms: u64, interval_s: u32) -> Option<u64> {
-    (interval_s != NEVER_EXPIRES_S).then(|| now_ms.saturating_add(u64::from(interval_s) * 1000))
+impl Session {
+    /// When the session expires if its connection ends at `ended_ms`.
+    pub(super) fn expiry_after(&self, ended_ms: u64) -> Option<u64> {
+        let interval_s = self.session_expiry_interval_s;
+        (interval_s != NEVER_EXPIRES_S)
+            .then(|| ended_ms.saturating_add(u64::from(interval_s) * 1000))
+    }
+
+    /// When the Will is due if the connection ends at `ended_ms`.
+    pub(super) fn will_due_after(&self, ended_ms: u64) -> Option<u64> {
+        let will = self.will.as_ref()?;
+        let delay_s = will.delay_interval_s.min(self.session_expiry_interval_s);
+        Some(ended_ms.saturating_add(u64::from(delay_s) * 1000))
+    }
 }

@@ -5,6 +5,7 @@ mod assigned;
 mod checkpoint;
 mod consumer;
 mod ending;
+mod interrupted;
 mod keep_expired;
 mod layout;
 mod lifetime;

@@ -1,6 +1,6 @@
 //! All sessions of a shard, with the tables and counts that belong to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 
@@ -30,6 +30,8 @@ pub(crate) struct Sessions {
     pub consumers: BTreeMap<ByteString, u64>,
     /// The checkpoints of connectors, by name.
     pub checkpoints: BTreeMap<ByteString, Checkpoint>,
+    /// The offline sessions whose deadlines restart after an outage.
+    pub interrupted: BTreeSet<ByteString>,
 
     // Derived from the above; rebuilt by `finish_load`.
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
@@ -129,6 +131,7 @@ impl Sessions {
             DueKey::Session(client.clone())
         });
         self.subscription_count -= session.subscriptions.len();
+        self.clear_interrupted(client, dirty);
         dirty.session_gone(client);
         if layout.format.is_some() {
             dirty.gone(RecordKey::Session(client.clone()));

@@ -159,6 +159,7 @@ impl State {
             .chain(windows)
             .chain(cursors)
             .chain(consumers)
+            .chain(self.sessions.interrupted_records())
     }
 
     fn group_records(&self) -> impl Iterator<Item = Record> + '_ {
@@ -289,6 +290,11 @@ impl State {
             RecordKey::Consumer(ConsumerRecord::Limit(client)) => {
                 self.owner(key, &client)?;
                 self.sessions.consumers.insert(client, decode(key, value)?);
+            }
+            RecordKey::Interrupted(client) => {
+                decode::<()>(key, value)?;
+                self.owner(key, &client)?;
+                self.sessions.interrupted.insert(client);
             }
             RecordKey::Window(client) => {
                 let Stored {
@@ -507,6 +513,11 @@ impl State {
             RecordKey::Assigned(client, seq) => {
                 self.sessions.assigned.get(client)?.get(seq).map(encode)
             }
+            RecordKey::Interrupted(client) => self
+                .sessions
+                .interrupted
+                .contains(client)
+                .then(|| encode(&())),
             RecordKey::Window(client) => Some(encode(
                 &self
                     .session_with(client, |layout| layout.has_window_record)?

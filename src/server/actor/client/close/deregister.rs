@@ -50,7 +50,7 @@ impl Client {
             connection: self.connection,
             initiator,
             reason_code: if initiator == Initiator::Unspecified {
-                self.node_condition().map(ReasonCode::byte)
+                self.code_for_shard().map(ReasonCode::byte)
             } else {
                 reason_code
             },
@@ -69,16 +69,18 @@ impl Client {
             .await_outcome(identity.shard, Box::pin(submitted));
     }
 
-    /// Says that this node is stopping or lagging, so that the client's shared subscriptions wait
-    /// for it.
-    fn node_condition(&self) -> Option<ReasonCode> {
+    /// The code for a connection that ended without a DISCONNECT. Only the shard sees it.
+    fn code_for_shard(&self) -> Option<ReasonCode> {
         let cluster = self.local.node().cluster()?;
-        let code = if self.lifecycle.node_stopping || cluster.is_draining_or_stopping() {
-            ReasonCode::ServerShuttingDown
+        let version = cluster.cluster_version();
+        if version < since::EXTENSIONS {
+            None
+        } else if self.lifecycle.node_stopping || cluster.is_draining_or_stopping() {
+            Some(ReasonCode::ServerShuttingDown)
         } else {
-            cluster.is_stale().then_some(ReasonCode::ServerBusy)?
-        };
-        (cluster.cluster_version() >= since::EXTENSIONS).then_some(code)
+            // In cluster version 8, shared subscriptions wait only if there is such a code.
+            (version < since::MEMBER_WAITS).then_some(ReasonCode::ServerBusy)
+        }
     }
 }
 

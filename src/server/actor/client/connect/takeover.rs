@@ -292,16 +292,9 @@ pub fn for_peer(
             return; // no response: the connection ended with this node's previous process
         }
         if is_local {
-            if cluster.is_stale() && cluster.cluster_version() >= since::EXTENSIONS {
-                let _ = cluster
-                    .submit(
-                        shard,
-                        Extension::AwaitMember {
-                            client: client.clone(),
-                        }
-                        .into(),
-                    )
-                    .await;
+            if (since::EXTENSIONS..since::MEMBER_WAITS).contains(&cluster.cluster_version()) {
+                let client = client.clone();
+                let _ = cluster.submit_nowait(shard, Extension::AwaitMember { client }.into());
             }
             let _ = timeout(FLUSH_TIMEOUT, read_out(&node, connection.connection)).await;
             // A no-op that is applied after all earlier commands of this node.
