@@ -110,7 +110,7 @@ addons: {presence: true, sparkplug: true}
 
 const TENANTS: &str = "
 tls: {enabled: true, only: false, secretName: broker-tls}
-tenants: {mountPoint: 't/${{attr.team}}/', shareClientIds: true, maxConnections: 2000000}
+tenants: {mountPoint: 't/${{attr.team}}/', usersWithoutPrefix: [backend], shareClientIds: true, maxConnections: 2000000}
 sse: {enabled: true}
 authentication:
   onDeniedPublish: refuse

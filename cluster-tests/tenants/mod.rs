@@ -5,6 +5,7 @@ mod failover;
 mod isolation;
 mod logins;
 mod management;
+mod omissions;
 mod reports;
 mod streams;
 mod suites;

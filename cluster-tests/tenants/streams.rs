@@ -7,7 +7,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::rest::api::encoded;
 use crate::sse::Reader;
 
-fn query(prefix: &str, topic: &str) -> String {
+pub(super) fn query(prefix: &str, topic: &str) -> String {
     format!(
         "topic={}&username=user&password={}",
         encoded(topic),

@@ -69,7 +69,7 @@ fn login(name: &str) -> Options {
     Options::v5(name).username(name).password("pw")
 }
 
-async fn connack(address: SocketAddr, options: &Options) -> ReasonCode {
+pub async fn connack(address: SocketAddr, options: &Options) -> ReasonCode {
     match Client::try_connect(address, options).await {
         Ok(client) => {
             client.disconnect().await;

@@ -805,6 +805,19 @@ impl Cluster {
         node_info::warnings(&self.inner.node)
     }
 
+    /// Whether another member has one of these settings of `must_agree`, with a value that passes
+    /// `check`.
+    #[doc(hidden)]
+    pub fn any_peer_setting(&self, names: &[&str], check: impl Fn(&str) -> bool) -> bool {
+        node_info::any_peer_setting(&self.inner.node, names, check)
+    }
+
+    /// Whether `any_peer_setting` covers all reachable members.
+    #[doc(hidden)]
+    pub fn has_peer_settings(&self) -> bool {
+        node_info::has_all(&self.inner.node)
+    }
+
     /// Starts the shutdown. From now on this node leads only groups that no other node can lead.
     pub fn begin_stop(&self) {
         self.inner.node.begin_stop();

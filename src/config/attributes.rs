@@ -59,6 +59,39 @@ impl FromIterator<(String, String)> for Attributes {
     }
 }
 
+/// The names of the attributes for which a login has a value, whether or not this node uses them.
+/// The mount point of another node may use one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AttributeNames(Option<Arc<str>>);
+
+impl AttributeNames {
+    /// Leaves out the members that are `null` or an empty string.
+    pub fn from_json<'a>(members: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Self {
+        members
+            .into_iter()
+            .filter(|(_, value)| !value.is_null() && value.as_str() != Some(""))
+            .map(|(name, _)| name.as_str())
+            .collect()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub fn contains(&self, name: &str) -> bool {
+        self.0
+            .as_deref()
+            .is_some_and(|names| names.split(' ').any(|own| own == name))
+    }
+}
+
+impl<'a> FromIterator<&'a str> for AttributeNames {
+    fn from_iter<I: IntoIterator<Item = &'a str>>(names: I) -> Self {
+        let names: Vec<_> = names.into_iter().filter(|name| is_name(name)).collect();
+        Self((!names.is_empty()).then(|| names.join(" ").into()))
+    }
+}
+
 /// Whether a placeholder can name such an attribute.
 pub fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())

@@ -63,7 +63,7 @@ pub(crate) fn is_emqx_placeholder(name: &str) -> bool {
 }
 
 /// The attributes that a valid text uses.
-pub(crate) fn attribute_names(text: &str) -> impl Iterator<Item = &str> {
+pub fn attribute_names(text: &str) -> impl Iterator<Item = &str> {
     text.split("${{")
         .skip(1)
         .filter_map(|inside| attribute(inside.split_once("}}")?.0))

@@ -1,6 +1,7 @@
 //! Runs the steps of loading a configuration, and holds the result.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -137,6 +138,12 @@ impl Config {
     #[doc(hidden)]
     pub fn mount_point_attributes(&self) -> &[String] {
         &self.topic_access.mount_point_attributes
+    }
+
+    /// `None` if any client may have no prefix.
+    #[doc(hidden)]
+    pub fn users_without_prefix(&self) -> Option<&BTreeSet<String>> {
+        self.topic_access.users_without_prefix.as_ref()
     }
 
     /// Like [`crate::must_agree`], with the values that [`Settings`] has no field for.

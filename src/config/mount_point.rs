@@ -10,6 +10,9 @@ use crate::schema::{Rule, View};
 
 pub const PREFIX_BYTES_MAX: usize = 256;
 
+/// The names under which nodes compare their templates.
+pub const COMPARED_AS: [&str; 2] = ["listeners/mount-point", "sse/mount-point"];
+
 const PLACEHOLDERS: [&str; 2] = ["username", ATTRIBUTE];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +85,22 @@ impl MountPoint {
             (true, true) => Err("only some attributes of the mount point are empty"),
             (false, _) => self.check(&prefix).map(|()| Some(prefix.into())),
         }
+    }
+
+    /// Whether an attribute adds a topic level, so that its tenant lies inside another one. An
+    /// attribute that is the whole template is a prefix, and not the name of a tenant.
+    pub fn has_nested_name(&self, attributes: &Attributes) -> bool {
+        let is_nested = |(index, piece): (usize, &Piece)| {
+            let Piece::Attribute(name) = piece else {
+                return false;
+            };
+            let value = attributes.get(name).unwrap_or_default();
+            // The last piece supplies the final `/`.
+            let is_last = index + 1 == self.0.len();
+            let name = value.strip_suffix('/').filter(|_| is_last).unwrap_or(value);
+            name.contains('/')
+        };
+        self.0.len() > 1 && self.0.iter().enumerate().any(is_nested)
     }
 
     fn check(&self, prefix: &str) -> Result<(), &'static str> {
@@ -185,6 +204,26 @@ mod tests {
             "${{attr.org}}/${{attr.team}}/",
         ] {
             assert!(prefix(template, None, "").is_err(), "{template}");
+        }
+    }
+
+    #[test]
+    fn a_slash_nests_a_name_unless_it_ends_the_prefix_or_the_attribute_is_the_prefix() {
+        for (template, team, expected) in [
+            ("t/${{attr.team}}/", "b", false),
+            ("t/${{attr.team}}/", "b/east", true),
+            ("t/${{attr.team}}/", "b/", true),
+            ("t/${{attr.team}}", "b/", false),
+            ("t/${{attr.team}}", "b/east/", true),
+            ("${{attr.team}}", "ff/v1/b/c/", false),
+        ] {
+            let attributes = Attributes::from_iter([("team".to_owned(), team.to_owned())]);
+            let template: MountPoint = template.parse().unwrap();
+            assert_eq!(
+                template.has_nested_name(&attributes),
+                expected,
+                "{template} {team}"
+            );
         }
     }
 

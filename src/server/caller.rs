@@ -22,7 +22,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::actor::auth::authorizer::Subject;
 use crate::actor::auth::{AuthService, log_refusal};
-use crate::actor::context::{ServerContext, topic_access};
+use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::auth::principal::Refreshed;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, certificate};
@@ -45,6 +45,9 @@ const REMEMBERED_MAX: usize = 1_024;
 const FIELD_BYTES_MAX: usize = 65_535;
 /// The longest wait before an expiry is compared with the wall clock again, which may step.
 const EXPIRY_CHECK_MAX_MS: u64 = 60_000;
+/// The wait for the settings of the peers, on a node that has just started.
+const START_POLLS_MAX: usize = 40;
+const START_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const MALFORMED: Refusal = Refusal {
     code: ReasonCode::BadUserNameOrPassword,
@@ -202,11 +205,39 @@ impl Callers {
             },
             ip.as_deref(),
         )?;
-        if self.mount_point.is_none() && self.node.authorizer().is_none() {
-            return self.log_in(credentials).await;
-        }
         let caller = self.log_in(credentials.clone()).await?;
-        self.scope(caller, &credentials, ip.as_deref())
+        let caller = if self.mount_point.is_none() && self.node.topic_access.is_plain() {
+            caller
+        } else {
+            self.scope(caller, &credentials, ip.as_deref())?
+        };
+        for _ in 0..START_POLLS_MAX {
+            if !self.node.awaits_peer_mount_points(&caller.principal) {
+                break;
+            }
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+        let user_name = caller.user_name().map(|name| &**name);
+        self.node
+            .check_peer_mount_points(&caller.principal)
+            .inspect_err(|refusal| {
+                self.record_refusal(refusal, &credentials, user_name, ip.as_deref())
+            })?;
+        Ok(caller)
+    }
+
+    fn record_refusal(
+        &self,
+        refusal: &Refusal,
+        credentials: &Credentials,
+        user_name: Option<&str>,
+        ip: Option<&str>,
+    ) {
+        self.node
+            .metrics
+            .own
+            .login_failed(LoginFailure::of(refusal.code));
+        log_refusal(ip, &credentials.client_id, user_name, refusal.reason);
     }
 
     fn check_ban(&self, key: &str, ip: Option<&str>) -> Result<(), Refusal> {
@@ -230,15 +261,11 @@ impl Callers {
             .as_ref()
             .filter(|_| caller.service.is_none());
         let user_name = caller.user_name().or(claimed_name).map(|name| &**name);
-        let mount_point =
-            topic_access::resolve(self.mount_point.as_ref(), user_name, &caller.principal)
-                .inspect_err(|refusal| {
-                    self.node
-                        .metrics
-                        .own
-                        .login_failed(LoginFailure::of(refusal.code));
-                    log_refusal(ip, &credentials.client_id, user_name, refusal.reason);
-                })?;
+        let mount_point = self
+            .node
+            .topic_access
+            .resolve(self.mount_point.as_ref(), user_name, &caller.principal)
+            .inspect_err(|refusal| self.record_refusal(refusal, credentials, user_name, ip))?;
         let principal = Principal::clone(&caller.principal).with_mount_point(mount_point);
         self.check_ban(&principal.session_key(&credentials.client_id), ip)?;
         let subject = || Subject {

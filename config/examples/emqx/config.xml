@@ -21,6 +21,9 @@
     </mqtt>
     <security>
         <on-denied-publish>refuse</on-denied-publish>
+        <users-without-prefix>
+            <name>platform</name>
+        </users-without-prefix>
         <authentication>
             <http>
                 <url>http://127.0.0.1:3000/auth</url>

@@ -214,6 +214,9 @@ tenants:
   # -- The prefix, such as 't/${{attr.team}}/' or '${{username}}/'. A client without the attribute is
   # refused, and so is the generated user, so `helm test` then needs tests.loginSecret.
   mountPoint: ""
+  # -- The only users that may have no prefix, and so can reach all tenants. An empty list allows none.
+  # Null allows every login whose attribute is empty.
+  usersWithoutPrefix: null
   # -- Lets all tenants share one set of client IDs, as in EMQX and Mosquitto.
   shareClientIds: false
   # -- MQTT connections of one tenant in the cluster. Null means no limit.

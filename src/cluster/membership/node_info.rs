@@ -75,6 +75,35 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     }
 }
 
+/// Whether another member has sent one of these settings with a value that passes `check`.
+pub fn any_peer_setting(node: &ClusterState, names: &[&str], check: impl Fn(&str) -> bool) -> bool {
+    let passes = |(name, value): &(String, String)| names.contains(&name.as_str()) && check(value);
+    let peer_info = node.operator.peer_info.lock();
+    peer_info
+        .iter()
+        .any(|(id, info)| info.must_agree.iter().any(passes) && node.meta.member(*id).is_some())
+}
+
+/// Whether the info of all reachable members has arrived.
+pub fn has_all(node: &ClusterState) -> bool {
+    let Some(transport) = &node.transport else {
+        return true;
+    };
+    let is_missing = |id: NodeId| {
+        id != node.id
+            && node.is_connected_to(id)
+            && transport.version(id) >= since::EXTENDED_CONTROL
+            && !node.operator.peer_info.lock().contains_key(&id)
+    };
+    // Until the node is ready, it may not know the members.
+    node.has_been_ready()
+        && !node
+            .meta
+            .members()
+            .iter()
+            .any(|(id, member)| member.alive && is_missing(*id))
+}
+
 /// Warnings for operators: damaged data, dead members, too few zones, settings that differ between
 /// members, and unencrypted links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {

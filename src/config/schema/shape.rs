@@ -25,6 +25,7 @@ const PROTECTIVE: &[&str] = &[
     "authentication",
     "authorize",
     "mount-point",
+    "users-without-prefix",
 ];
 /// The path of an unknown element is truncated to this many characters.
 const UNKNOWN_PATH_LEN_MAX: usize = 120;
@@ -188,7 +189,10 @@ fn lost_protection(element: &Element, parent: &str, schema: &Schema) -> Option<S
     if schema.find(parent).is_some_and(ignored) {
         return None;
     }
-    let is_of_tls = !matches!(name, "authentication" | "authorize" | "mount-point");
+    let is_of_tls = !matches!(
+        name,
+        "authentication" | "authorize" | "mount-point" | "users-without-prefix"
+    );
     let secure = format!("tls-{}", path::name(parent));
     let advice = if schema
         .find(&path::join(path::parent(parent), &secure))

@@ -94,6 +94,19 @@ pub(super) fn section() -> Section {
     // `Config::must_agree` adds it, because `Settings` lacks the value.
     .per_node()
     .prints_effective(|effective, out| out.value(effective.on_denied_publish.name()));
+    let users_without_prefix = [
+        Rule::group(
+            "users-without-prefix",
+            "Refuses every other client that gets no prefix from a `mount-point`, and a `/` in an attribute that is only a part of one. \
+             The list may be empty. See [tenants.md](tenants.md).",
+        ),
+        Rule::text(
+            "users-without-prefix/name",
+            "A user that may have no prefix, and so can reach the topics of all tenants.",
+        )
+        .repeated()
+        .if_absent("no user"),
+    ];
     Section::new(
         "security",
         "Security",
@@ -101,6 +114,7 @@ pub(super) fn section() -> Section {
     )
     .rules(rules.map(Rule::hivemq))
     .rules([on_denied_publish])
+    .rules(users_without_prefix)
     .examples(EXAMPLE, &[])
     .cluster_wide()
 }

@@ -17,6 +17,8 @@ pub(crate) struct TopicAccess {
     pub(crate) mount_point_attributes: Vec<String>,
     /// The attributes that a mount point or a request to the authorization service uses.
     pub(crate) attribute_names: Vec<String>,
+    /// `None` if any client may have no prefix.
+    pub(crate) users_without_prefix: Option<BTreeSet<String>>,
     /// `None` if SSE is off.
     sse_mount_point: Option<String>,
     has_authorization_service: bool,
@@ -36,11 +38,33 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
     let authorize = authentication::authorize(root);
     refuse_kubemq(root, options, mount_points.iter().chain(&authorize));
 
-    if has_sse && of_sse.is_none() && mount_points.iter().any(depends_on_login) {
-        root.at("sse")
-            .warning(
-                "has no <mount-point>, so tenants that log in here get no prefix; add that of their listener",
-            );
+    let mount_point_attributes = attribute_names(&mount_points);
+    let users_without_prefix = users_without_prefix(root);
+    let consequence = if users_without_prefix.is_some() {
+        Some("it refuses all clients except <users-without-prefix>")
+    } else if !mount_point_attributes.is_empty() {
+        Some("it refuses the clients of tenants")
+    } else {
+        mount_points.iter().any(depends_on_login).then_some(
+            "every user can reach the topics of all tenants here, unless you set <security><users-without-prefix>",
+        )
+    };
+    if let Some(consequence) = consequence {
+        let unmounted = listeners.iter().cloned().chain(enabled_sse(root));
+        for listener in unmounted.filter(|it| !it.at("mount-point").exists()) {
+            listener.warning(format!(
+                "has no <mount-point>, so {consequence}; add the mount point if tenants log in here"
+            ));
+        }
+    }
+    let has_attribute = |it: &&View<'_>| !attribute_names(std::slice::from_ref(*it)).is_empty();
+    if users_without_prefix.is_none()
+        && let Some(mount_point) = mount_points.iter().find(has_attribute)
+    {
+        mount_point.warning(
+            "any login with an empty attribute gets no prefix, and can reach the topics of all tenants; list the users that \
+             may do so in <security><users-without-prefix>",
+        );
     }
     let fields: Vec<_> = authorize
         .iter()
@@ -49,7 +73,8 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
         .collect();
     TopicAccess {
         has_mount_points: !mount_points.is_empty(),
-        mount_point_attributes: attribute_names(&mount_points),
+        mount_point_attributes,
+        users_without_prefix,
         attribute_names: attribute_names(&[mount_points, fields].concat()),
         sse_mount_point: has_sse.then(|| {
             of_sse
@@ -59,6 +84,18 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
         }),
         has_authorization_service: authorize.is_some(),
     }
+}
+
+fn users_without_prefix(root: &View<'_>) -> Option<BTreeSet<String>> {
+    let list = root.at("security/users-without-prefix");
+    let names = list.all("name");
+    list.exists().then(|| {
+        names
+            .iter()
+            .filter_map(View::content)
+            .map(str::to_owned)
+            .collect()
+    })
 }
 
 /// `verifies` says whether an authenticator checks the user names on the listener with this name.
@@ -162,6 +199,10 @@ impl TopicAccess {
             out.line("mount-point", mount_point);
         }
         out.heading("security");
+        match &self.users_without_prefix {
+            Some(names) => out.set("users-without-prefix", names.iter().cloned()),
+            None => out.line("users-without-prefix", "absent"),
+        }
         out.line(
             "authentication/http/authorize",
             if self.has_authorization_service {

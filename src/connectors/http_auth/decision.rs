@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytestring::ByteString;
 use serde_json::{Map, Value};
-use troupemq_config::attributes::Attributes;
+use troupemq_config::attributes::{AttributeNames, Attributes};
 use troupemq_config::rbac::{Role, claim};
 use troupemq_mqtt::codec::has_discouraged;
 use troupemq_session::auth::Request;
@@ -148,6 +148,13 @@ impl Grant {
             }),
             role_names: member(answer, "roles", "an array of up to 100 names", names)?,
             expires_at_ms: member(answer, "expire_at", "whole seconds since 1970", date)?,
+            attribute_names: AttributeNames::from_json(
+                answer
+                    .get("client_attrs")
+                    .and_then(Value::as_object)
+                    .into_iter()
+                    .flatten(),
+            ),
             attributes: Attributes::from_json(attribute_names, |name| {
                 answer.get("client_attrs")?.get(name)
             }),

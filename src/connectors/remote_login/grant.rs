@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use troupemq_config::attributes::Attributes;
+use troupemq_config::attributes::{AttributeNames, Attributes};
 use troupemq_config::rbac::Role;
 use troupemq_session::auth::{FileRbac, Principal, Refusal, Request, Verdict};
 
@@ -24,6 +24,7 @@ pub(crate) struct Grant {
     pub role_names: Option<Vec<String>>,
     pub expires_at_ms: Option<u64>,
     pub attributes: Attributes,
+    pub attribute_names: AttributeNames,
 }
 
 impl Grant {
@@ -58,7 +59,8 @@ impl Grant {
             Principal::new(user_name, request.client_id.clone(), roles).until(self.expires_at_ms);
         let principal = principal
             .with_superuser(self.is_superuser)
-            .with_attributes(self.attributes.clone());
+            .with_attributes(self.attributes.clone())
+            .with_attribute_names(self.attribute_names.clone());
         Verdict::Accept {
             principal: Arc::new(principal),
             data: None,

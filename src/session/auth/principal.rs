@@ -8,6 +8,7 @@ use bytestring::ByteString;
 
 use super::built_in::UserRecord;
 use super::mosquitto::{AclGrant, PasswordLogin};
+use crate::config::attributes::AttributeNames;
 use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
 use scope::Scope;
@@ -41,6 +42,7 @@ pub struct Principal {
     has_user_attributes: bool,
     /// The node has a mount point, though perhaps not for this client.
     is_beside_tenants: bool,
+    attribute_names: AttributeNames,
     scope: Option<Box<Scope>>,
 }
 

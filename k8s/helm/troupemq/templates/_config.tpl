@@ -219,6 +219,9 @@ with your own users or authenticators, so those get the minimum.
         {{- if eq (.Values.authentication.onDeniedPublish | default "") "refuse" }}
         <on-denied-publish>refuse</on-denied-publish>
         {{- end }}
+        {{- if kindIs "slice" (.Values.tenants).usersWithoutPrefix }}
+        {{- include "troupemq.xmlList" (list "users-without-prefix" "name" .Values.tenants.usersWithoutPrefix) | nindent 8 }}
+        {{- end }}
     </security>
 
     <cluster>

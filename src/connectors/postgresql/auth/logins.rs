@@ -157,6 +157,7 @@ impl Queries {
             .iter()
             .map(|(name, value)| name.len() + value.len())
             .sum();
+        let attribute_names = rows::attribute_names(user);
         let user = rows::user(user)?;
         let hash = str::from_utf8(user.hash.bytes())
             .ok()
@@ -167,6 +168,7 @@ impl Queries {
         let grant = Grant {
             is_superuser: user.is_superuser,
             attributes,
+            attribute_names,
             ..Grant::default()
         };
         if user.is_superuser || self.settings.permissions_query.is_none() {

@@ -5,7 +5,7 @@ use std::error::Error;
 use serde_json::{Map, Value, json};
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Kind, Type};
-use troupemq_config::attributes::Attributes;
+use troupemq_config::attributes::{AttributeNames, Attributes};
 use troupemq_config::rbac::{Permission, claim};
 
 /// A value of one of the types that users choose for such columns.
@@ -115,6 +115,20 @@ pub(super) fn attributes(row: &Row, names: &[String]) -> Result<Attributes, Stri
         attributes.push((name.clone(), value));
     }
     Ok(attributes.into_iter().collect())
+}
+
+/// The names of the columns that are neither NULL nor empty.
+pub(super) fn attribute_names(row: &Row) -> AttributeNames {
+    let has_value = |index| match field(row, index) {
+        Ok(Field::Null) => false,
+        Ok(Field::Text(text)) => !text.is_empty(),
+        Ok(Field::Number(_) | Field::Bytes(_)) | Err(_) => true,
+    };
+    let columns = row.columns().iter().enumerate();
+    columns
+        .filter(|(index, _)| has_value(*index))
+        .map(|(_, column)| column.name())
+        .collect()
 }
 
 pub(super) fn permission(row: &Row) -> Result<Vec<Permission>, String> {

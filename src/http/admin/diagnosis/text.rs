@@ -6,7 +6,8 @@ use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
 use troupemq_server::actor::auth::explain::{
     AUTHORIZATION_UNAVAILABLE, DISABLED_USER, MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE,
-    NO_VERIFIER, UNKNOWN_USER, WILL_DENIED_BY_SERVICE, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER,
+    NO_MOUNT_POINT, NO_MOUNT_POINT_ON_NODE, NO_VERIFIER, PREFIX_REQUIRED, UNKNOWN_USER,
+    WILL_DENIED_BY_SERVICE, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER,
 };
 use troupemq_server::actor::findings::{Finding, Kind};
 
@@ -396,6 +397,12 @@ fn refusal_remedy(cause: &str) -> &'static str {
         }
         MOUNT_POINT_FULL => {
             "Close other connections of this tenant, or raise the listener's max-connections-per-mount-point."
+        }
+        NO_MOUNT_POINT | NO_MOUNT_POINT_ON_NODE => {
+            "Give every listener and SSE the same mount-point, on all nodes."
+        }
+        PREFIX_REQUIRED => {
+            "Give the login a tenant and the listener a mount-point, or add the user to users-without-prefix."
         }
         MOUNT_POINTS_NEED_UPGRADE => "Upgrade the remaining nodes.",
         _ if cause.contains("mount point") => {

@@ -18,6 +18,12 @@ pub const WILL_NOT_AUTHORIZED: &str = "the will may not be published";
 pub const WILL_DENIED_BY_SERVICE: &str = authorization::WILL_DENIED;
 pub const AUTHORIZATION_UNAVAILABLE: &str = authorization::UNAVAILABLE;
 pub const MOUNT_POINT_FULL: &str = "the mount point has reached max-connections-per-mount-point";
+pub const NO_MOUNT_POINT: &str =
+    "the login names a tenant, but this listener has no mount point for it";
+pub const NO_MOUNT_POINT_ON_NODE: &str =
+    "the login names a tenant, but only other nodes have a mount point for it";
+pub const PREFIX_REQUIRED: &str =
+    "the login gets no prefix, and its user is not in users-without-prefix";
 pub const MOUNT_POINTS_NEED_UPGRADE: &str =
     "mount points are not available until all nodes are upgraded";
 

@@ -1,14 +1,17 @@
 //! The part of `ServerContext` that says which topics a client reaches: mount points, the
 //! authorization service, and the settings of shared subscriptions.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::ServerContext;
 use crate::actor::auth::authorizer::{Authorizer, RemoteAuthorizer};
+use crate::actor::auth::explain::{NO_MOUNT_POINT, NO_MOUNT_POINT_ON_NODE, PREFIX_REQUIRED};
 use crate::auth::{Principal, Refusal};
 use crate::config::Config;
-use crate::config::mount_point::MountPoint as Template;
+use crate::config::client_template::attribute_names;
+use crate::config::mount_point::{COMPARED_AS, MountPoint as Template};
 use crate::config::settings::{
     ListenerOptions, OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings,
 };
@@ -20,6 +23,12 @@ use crate::signal::ConnectionFacts;
 pub(crate) struct TopicAccess {
     /// The listeners that have a mount point, by name.
     mounted: Vec<(String, ListenerOptions)>,
+    /// The attributes that the mount points of this node use, including that of SSE.
+    tenant_attributes: Vec<String>,
+    /// `None` if any client may have no prefix.
+    users_without_prefix: Option<BTreeSet<String>>,
+    /// It stays set, so that a node that joins later delays no login.
+    has_peer_settings: AtomicBool,
     authorizer: Option<Arc<Authorizer>>,
     shared: SharedSubscriptionSettings,
     pub(crate) refuses_denied_publishes: bool,
@@ -36,29 +45,93 @@ impl TopicAccess {
 
     /// Whether the authenticators alone decide which topics a client reaches.
     pub(crate) fn is_plain(&self) -> bool {
-        self.mounted.is_empty() && self.authorizer.is_none()
+        self.mounted.is_empty()
+            && self.authorizer.is_none()
+            && self.tenant_attributes.is_empty()
+            && self.users_without_prefix.is_none()
+    }
+
+    /// Fills in a `<mount-point>` for an accepted login, or checks that it may have no prefix.
+    pub(crate) fn resolve(
+        &self,
+        template: Option<&Template>,
+        user_name: Option<&str>,
+        of: &Principal,
+    ) -> Result<Option<MountPoint>, Refusal> {
+        let refusal = |reason| Refusal {
+            code: ReasonCode::NotAuthorized,
+            reason,
+        };
+        let listed = self.users_without_prefix.as_ref();
+        if let Some(template) = template
+            && let Some(prefix) = template
+                .prefix(user_name, of.attributes())
+                .map_err(refusal)?
+        {
+            if listed.is_some() && template.has_nested_name(of.attributes()) {
+                return Err(refusal(
+                    "a tenant's name in a mount point must not contain /",
+                ));
+            }
+            return MountPoint::new(&prefix)
+                .map(Some)
+                .ok_or(refusal("the mount point is not valid"));
+        }
+        if self
+            .tenant_attributes
+            .iter()
+            .any(|name| of.has_attribute(name))
+        {
+            Err(refusal(NO_MOUNT_POINT))
+        } else if listed.is_some_and(|users| user_name.is_none_or(|name| !users.contains(name))) {
+            Err(refusal(PREFIX_REQUIRED))
+        } else {
+            Ok(None)
+        }
     }
 }
 
-/// Fills in a `<mount-point>` for an accepted login.
-pub(crate) fn resolve(
-    template: Option<&Template>,
-    user_name: Option<&str>,
-    of: &Principal,
-) -> Result<Option<MountPoint>, Refusal> {
-    let Some(template) = template else {
-        return Ok(None);
-    };
-    let refusal = |reason| Refusal {
-        code: ReasonCode::NotAuthorized,
-        reason,
-    };
-    let prefix = template
-        .prefix(user_name, of.attributes())
-        .map_err(refusal)?;
-    prefix
-        .map(|prefix| MountPoint::new(&prefix).ok_or(refusal("the mount point is not valid")))
-        .transpose()
+/// Whether the mount point of another node could give a prefix to a client that has none here.
+fn may_lack_prefix(principal: &Principal) -> bool {
+    principal.has_attributes() && principal.mount_point().is_none()
+}
+
+impl ServerContext {
+    /// Whether `check_peer_mount_points` cannot decide yet. The settings of the peers may arrive
+    /// shortly after the node is ready.
+    pub(crate) fn awaits_peer_mount_points(&self, principal: &Principal) -> bool {
+        let known = &self.topic_access.has_peer_settings;
+        if !may_lack_prefix(principal) || known.load(Ordering::Acquire) {
+            return false;
+        }
+        let Some(cluster) = self.cluster() else {
+            return false;
+        };
+        let is_known = cluster.has_peer_settings();
+        known.fetch_or(is_known, Ordering::Release);
+        !is_known
+    }
+
+    /// Refuses a client without a prefix that is a tenant on another node. The code makes it try
+    /// again, because that node can serve it.
+    pub(crate) fn check_peer_mount_points(&self, principal: &Principal) -> Result<(), Refusal> {
+        let Some(cluster) = self.cluster().filter(|_| may_lack_prefix(principal)) else {
+            return Ok(());
+        };
+        let names_tenant =
+            |templates: &str| attribute_names(templates).any(|name| principal.has_attribute(name));
+        let reason = if self.awaits_peer_mount_points(principal) {
+            "the node is starting"
+        } else if cluster.any_peer_setting(&COMPARED_AS, names_tenant) {
+            NO_MOUNT_POINT_ON_NODE
+        } else {
+            return Ok(());
+        };
+        Err(Refusal {
+            code: ReasonCode::ServerUnavailable,
+            reason,
+        })
+    }
 }
 
 #[doc(hidden)]
@@ -77,6 +150,8 @@ impl ServerContext {
             .collect();
         self.topic_access.refuses_denied_publishes =
             config.on_denied_publish() == OnDeniedPublish::Refuse;
+        self.topic_access.tenant_attributes = config.mount_point_attributes().to_vec();
+        self.topic_access.users_without_prefix = config.users_without_prefix().cloned();
         self.topic_access.shared = config.shared_subscriptions();
         self
     }

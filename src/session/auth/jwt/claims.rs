@@ -7,6 +7,7 @@ use bytestring::ByteString;
 use serde_json::{Map, Value};
 
 use super::super::{Attributes, Refusal, Request};
+use crate::config::attributes::AttributeNames;
 use crate::config::jwt::JwtSettings;
 use crate::config::rbac::Substitutes;
 use crate::mqtt::ReasonCode;
@@ -117,6 +118,15 @@ pub(super) fn attributes(claims: &Map<String, Value>, names: &[String]) -> Attri
             .and_then(|all| all.get(name))
             .or_else(|| claims.get(name))
     })
+}
+
+/// The names for which [`attributes`] would find a value.
+pub(super) fn attribute_names(claims: &Map<String, Value>) -> AttributeNames {
+    let nested = claims.get("client_attrs").and_then(Value::as_object);
+    let others = claims
+        .iter()
+        .filter(|(name, _)| nested.is_none_or(|it| !it.contains_key(*name)));
+    AttributeNames::from_json(nested.into_iter().flatten().chain(others))
 }
 
 /// Checks the token's validity period and returns its expiry.

@@ -203,7 +203,8 @@ impl Jwt {
         let accepted = claims::check(claims, settings, request)?;
         let roles = self.roles(claims, accepted.user_name.as_ref())?;
         let principal = Principal::new(accepted.user_name, request.client_id.clone(), roles)
-            .until(accepted.expires_at_ms);
+            .until(accepted.expires_at_ms)
+            .with_attribute_names(claims::attribute_names(claims));
         let follows_user = settings.without_permissions == WithoutPermissions::FileRbac
             && self.0.rbac.is_some()
             && [&settings.permissions_claim, &settings.roles_claim]

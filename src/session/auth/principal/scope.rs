@@ -11,6 +11,7 @@ use bytestring::ByteString;
 use super::Principal;
 use crate::auth::Attributes;
 use crate::authorization::{Action, Decision, Question, ServiceAnswer};
+use crate::config::attributes::AttributeNames;
 use crate::mount::{MountPoint, session_key};
 use crate::mqtt::{Message, QoS, SubscriptionFilter};
 
@@ -38,6 +39,28 @@ impl Principal {
         self.scope
             .as_ref()
             .map_or(&*NO_ATTRIBUTES, |scope| &scope.attributes)
+    }
+
+    #[must_use]
+    pub fn with_attribute_names(self, attribute_names: AttributeNames) -> Self {
+        Self {
+            attribute_names,
+            ..self
+        }
+    }
+
+    /// Whether the login has any attribute, even one that this node does not use.
+    #[inline]
+    pub fn has_attributes(&self) -> bool {
+        !self.attribute_names.is_empty() || !self.attributes().is_empty()
+    }
+
+    /// Whether the login has a value for the attribute that is not empty.
+    pub fn has_attribute(&self, name: &str) -> bool {
+        self.attributes().get(name).map_or_else(
+            || self.attribute_names.contains(name),
+            |value| !value.is_empty(),
+        )
     }
 
     #[must_use]

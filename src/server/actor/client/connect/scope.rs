@@ -9,7 +9,6 @@ use crate::actor::auth::authorizer::Subject;
 use crate::actor::auth::explain::{MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE};
 use crate::actor::client::Client;
 use crate::actor::context::tenant_connects::TenantConnect;
-use crate::actor::context::topic_access::resolve;
 use crate::actor::findings::Kind;
 use crate::auth::{Principal, Refusal, Verdict};
 use crate::mqtt::ReasonCode;
@@ -38,7 +37,7 @@ impl Client {
             .map(|name| Arc::from(&**name));
         let address = self.accepted.peer_ip.map(address_text::of_client);
         let options = node.topic_access.mounted(&self.accepted.listener.name);
-        let mount_point = match resolve(
+        let mount_point = match node.topic_access.resolve(
             options.and_then(|it| it.mount_point.as_ref()),
             user_name.as_deref(),
             principal,
@@ -100,13 +99,14 @@ impl Client {
             .is_some()
     }
 
-    /// Checks that the cluster can take a client with a prefix. Keep the result until the CONNECT
-    /// has its outcome.
+    /// Checks that the cluster can take a client with its prefix, or without one. Keep the result
+    /// until the CONNECT has its outcome.
     pub(super) fn admit_tenant(
         &self,
         key: &ByteString,
     ) -> Result<Option<Box<TenantConnect>>, Refusal> {
         let (node, Some(mount_point)) = (self.local.node(), self.principal.mount_point()) else {
+            self.local.node().check_peer_mount_points(&self.principal)?;
             return Ok(None);
         };
         if node

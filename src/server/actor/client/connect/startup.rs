@@ -10,6 +10,7 @@ use actix_rt::time::{sleep, timeout};
 
 use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
+use crate::auth::Principal;
 use crate::session::{RefuseConnections, Registration};
 
 /// How long a CONNECT waits before it is refused with 0x88.
@@ -30,12 +31,13 @@ impl Client {
                 .as_ref()
                 .is_some_and(|to| to.refuse != RefuseConnections::Never)
         };
-        let held = (is_starting(node) && !redirects())
+        let held = (is_starting(node, &self.principal) && !redirects())
             .then(|| node.held_connects.hold(size_bytes(&registration)));
         let Some(held) = held.flatten() else {
             return self.register(registration);
         };
-        self.defer(started(Arc::clone(node)), move |(), client, ctx| {
+        let start = started(Arc::clone(node), Arc::clone(&self.principal));
+        self.defer(start, move |(), client, ctx| {
             drop(held);
             if client.transport.is_closed_by_peer() {
                 // The client gave up. This CONNECT must not take over the connection it has by now.
@@ -54,18 +56,19 @@ impl Client {
     }
 }
 
-/// Whether the node has never served and still intends to.
-fn is_starting(node: &ServerContext) -> bool {
+/// Whether the node cannot serve this client yet, and still intends to.
+fn is_starting(node: &ServerContext, principal: &Principal) -> bool {
     node.cluster().is_some_and(|cluster| {
         let has_served = cluster.has_been_ready() && node.has_declared_queues();
-        !has_served && !cluster.is_draining_or_stopping()
+        (!has_served || node.awaits_peer_mount_points(principal))
+            && !cluster.is_draining_or_stopping()
     })
 }
 
 /// Resolves when the start is over, or after `HOLD_MAX`.
-async fn started(node: Arc<ServerContext>) {
+async fn started(node: Arc<ServerContext>, principal: Arc<Principal>) {
     let polled = async {
-        while is_starting(&node) {
+        while is_starting(&node, &principal) {
             sleep(
                 POLL_INTERVAL
                     + Duration::from_millis((node.held_connects.count() / HELD_PER_MS) as u64),
