@@ -4,6 +4,7 @@ mod cache;
 mod decisions;
 mod front_ends;
 mod outages;
+mod rejections;
 mod requests;
 mod withdrawal;
 

@@ -103,7 +103,8 @@ async fn while_the_service_is_down_new_clients_get_0x88_and_the_others_continue(
     for (status, body) in [
         (500, &*allow),
         (302, &allow),
-        (404, ""),
+        (408, ""),
+        (429, ""),
         (200, "<html>"),
         (200, "{}"),
         (200, &too_large),
@@ -260,7 +261,8 @@ async fn the_statuses_404_and_401_are_logged_once_with_their_remedy() {
     let node = Node::ready(config(&element(&server, "")));
     for number in 0..3 {
         for (status, expected) in [
-            (404, ServerUnavailable),
+            (503, ServerUnavailable),
+            (404, NotAuthorized),
             (401, NotAuthorized),
             (204, Success),
         ] {
@@ -277,12 +279,7 @@ async fn the_statuses_404_and_401_are_logged_once_with_their_remedy() {
     })
     .await;
     assert_eq!(
-        [
-            "403 for an unknown user",
-            "check <authorization>",
-            "works again"
-        ]
-        .map(lines),
+        ["check <url>", "check <authorization>", "works again"].map(lines),
         [1; 3],
         "{}",
         node.stderr()

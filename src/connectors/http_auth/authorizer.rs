@@ -25,6 +25,7 @@ const DEFAULT_MEMBERS: [&str; 8] = [
 ];
 
 static OVERLOADED: RateLimited = RateLimited::new(Duration::from_secs(10));
+static REJECTED: RateLimited = RateLimited::new(Duration::from_secs(600));
 static UNAUTHORIZED: RateLimited = RateLimited::new(Duration::from_secs(600));
 
 /// The client of the service. It has its own connections and its own limit on requests, so that it
@@ -146,6 +147,14 @@ impl Service {
         Ok(match response.reply()? {
             Reply::Allow(_) => ServiceAnswer::Allow,
             Reply::Deny => ServiceAnswer::Deny,
+            Reply::Rejected => {
+                warn_limited!(
+                    REJECTED,
+                    status = response.status,
+                    "the authorization service rejected a request, which denies the topic; if permitted topics are refused, check <url>"
+                );
+                ServiceAnswer::Rejected
+            }
             Reply::Ignore => ServiceAnswer::Ignore,
         })
     }
@@ -153,7 +162,7 @@ impl Service {
     fn count(&self, answer: ServiceAnswer) {
         let result = match answer {
             ServiceAnswer::Allow => "allow",
-            ServiceAnswer::Deny => "deny",
+            ServiceAnswer::Deny | ServiceAnswer::Rejected => "deny",
             ServiceAnswer::Ignore => "ignore",
             ServiceAnswer::Unavailable => "unavailable",
         };

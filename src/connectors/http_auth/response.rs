@@ -15,6 +15,8 @@ pub(super) enum Reply {
     /// With the members of the body.
     Allow(Map<String, Value>),
     Deny,
+    /// A 4xx status that may also come from a proxy or a wrong URL.
+    Rejected,
     Ignore,
 }
 
@@ -22,16 +24,18 @@ impl Response {
     /// An error says why the response is no answer, and repeats nothing from the body.
     pub(super) fn reply(&self) -> Result<Reply, String> {
         match self.status {
-            200 => {}
-            204 => return Ok(Reply::Allow(Map::new())),
-            401 | 403 => return Ok(Reply::Deny),
-            404 => {
-                return Err(
-                    "the service answered with HTTP status 404; check <url>, or answer 403 for an unknown user".to_owned(),
-                );
-            }
-            status => return Err(format!("the service answered with HTTP status {status}")),
+            200 => self.read_body(),
+            204 => Ok(Reply::Allow(Map::new())),
+            401 | 403 => Ok(Reply::Deny),
+            status @ 400..500 if !matches!(status, 408 | 429) => Ok(match self.read_body() {
+                Ok(Reply::Deny) => Reply::Deny,
+                _ => Reply::Rejected,
+            }),
+            status => Err(format!("the service answered with HTTP status {status}")),
         }
+    }
+
+    fn read_body(&self) -> Result<Reply, String> {
         let members = match serde_json::from_slice(&self.body) {
             Ok(members) => members,
             Err(_) if self.is_form => form_members(&self.body)?,
@@ -87,10 +91,14 @@ mod tests {
         assert_eq!(reply(204, false, ""), Ok(Reply::Allow(Map::new())));
         for (status, body) in [
             (401, ""),
+            (400, r#"{"result":"deny"}"#),
             (403, r#"{"result":"allow"}"#),
             (200, r#"{"result":"deny"}"#),
         ] {
             assert_eq!(reply(status, false, body), Ok(Reply::Deny));
+        }
+        for (status, body) in [(400, ""), (404, "<html>"), (422, r#"{"result":"allow"}"#)] {
+            assert_eq!(reply(status, false, body), Ok(Reply::Rejected));
         }
         assert_eq!(reply(200, true, "result=ignore\n"), Ok(Reply::Ignore));
         assert!(
@@ -100,7 +108,7 @@ mod tests {
 
     #[test]
     fn an_ambiguous_response_is_an_error() {
-        for status in [201, 302, 400, 404, 429, 500] {
+        for status in [201, 302, 408, 429, 500] {
             assert!(
                 reply(status, false, r#"{"result":"allow"}"#).is_err(),
                 "{status}"

@@ -21,6 +21,7 @@ use crate::remote_login::{Backend, Decision, Grant, RemoteLogins};
 const LOGGED_NAMES_MAX: usize = 10;
 
 static NO_PERMISSIONS: RateLimited = RateLimited::new(Duration::from_secs(60));
+static REJECTED: RateLimited = RateLimited::new(Duration::from_secs(600));
 static UNAUTHORIZED: RateLimited = RateLimited::new(Duration::from_secs(600));
 
 /// The authenticator. Clones share its cache.
@@ -104,6 +105,14 @@ impl Backend for Service {
         let decision = match response.reply()? {
             Reply::Allow(answer) => Decision::Allow(Arc::new(self.grant(&answer)?)),
             Reply::Deny => Decision::Deny,
+            Reply::Rejected => {
+                warn_limited!(
+                    REJECTED,
+                    status = response.status,
+                    "the HTTP service rejected a request, which denies the login; if valid clients are refused, check <url>"
+                );
+                Decision::Deny
+            }
             Reply::Ignore => Decision::Ignore,
         };
         Ok((decision, response.body.len()))

@@ -165,7 +165,9 @@ impl Caller {
             {
                 Ok(())
             }
-            ServiceAnswer::Ignore | ServiceAnswer::Deny => Err(Denial::Forbidden),
+            ServiceAnswer::Ignore | ServiceAnswer::Deny | ServiceAnswer::Rejected => {
+                Err(Denial::Forbidden)
+            }
             ServiceAnswer::Unavailable => Err(Denial::Unavailable),
         }
     }

@@ -106,6 +106,9 @@ impl<'a> Key<'a> {
 pub enum ServiceAnswer {
     Allow,
     Deny,
+    /// A 4xx status without an explicit denial. It denies, but removes nothing that is stored,
+    /// because a proxy without a route answers in the same way.
+    Rejected,
     /// The client's own permissions decide.
     Ignore,
     /// The service gave no usable answer.
@@ -116,7 +119,7 @@ impl ServiceAnswer {
     pub(crate) fn decide(self, own_permissions_allow: impl FnOnce() -> bool) -> Decision {
         match self {
             Self::Allow => Decision::Allowed,
-            Self::Deny => Decision::Denied,
+            Self::Deny | Self::Rejected => Decision::Denied,
             Self::Ignore => Decision::of(own_permissions_allow()),
             Self::Unavailable => Decision::Unavailable,
         }

@@ -91,6 +91,10 @@ impl Attempt<'_> {
             Some(ServiceAnswer::Deny) => {
                 by_service(Some(false), "The authorization service denies it.")
             }
+            Some(ServiceAnswer::Rejected) => by_service(
+                Some(false),
+                "The authorization service rejects the request with a 4xx status.",
+            ),
             Some(ServiceAnswer::Unavailable) => {
                 by_service(None, "The authorization service did not answer.")
             }

@@ -85,7 +85,7 @@ impl Grants {
         self.last.take();
     }
 
-    fn contains(&self, filter: &ByteString) -> bool {
+    pub(super) fn contains(&self, filter: &ByteString) -> bool {
         self.by_start
             .get(literal_levels(filter))
             .is_some_and(|grants| grants.contains_key(filter))
@@ -175,6 +175,12 @@ impl Client {
     /// longer than their grants were kept.
     pub(in crate::actor::client) fn grant_subscribed(&mut self, subscriptions: &[Subscription]) {
         self.prune_grants();
+        if subscriptions
+            .iter()
+            .any(|it| self.is_suspended(&it.filter.filter))
+        {
+            self.request_review();
+        }
         let Some(authorization) = self
             .extras
             .existing()

@@ -2,7 +2,8 @@
 //!
 //! The session machine caches the answers, and keeps the packets that wait for one. `questions`
 //! serves its questions. `review` asks about stored subscriptions, and `grants` remembers the
-//! allowed filters, against which each delivery is checked.
+//! allowed filters, against which each delivery is checked. `suspension` keeps the messages of
+//! subscriptions that the service has rejected.
 //!
 //! A connected client's questions are not among its ordered requests, because a slow service must
 //! not delay the acknowledgement of a message that was allowed.
@@ -10,6 +11,7 @@
 mod grants;
 mod questions;
 mod review;
+mod suspension;
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +42,7 @@ struct Authorization {
     questions: questions::Questions,
     reviews: review::Reviews,
     grants: grants::Grants,
+    suspension: suspension::Suspension,
 }
 
 impl Client {
@@ -47,14 +50,16 @@ impl Client {
     pub(super) fn set_subject(&mut self, subject: Option<Subject>) {
         let Some(subject) = subject.map(Arc::new) else {
             self.release_deliveries();
-            return self.stop_authorizing();
+            let set_aside = self.take_set_aside();
+            self.stop_authorizing();
+            return self.deliver_again(set_aside);
         };
         if let Some(authorization) = self.authorization_mut() {
             authorization.subject = subject;
         } else if let Some(authorizer) = self.local.node().authorizer() {
             let watch = authorizer.watch(Arc::clone(&subject));
             let since_ms = self.now.mono_ms;
-            let (questions, reviews, grants) = Default::default();
+            let (questions, reviews, grants, suspension) = Default::default();
             let authorization = Authorization {
                 subject,
                 watch,
@@ -62,6 +67,7 @@ impl Client {
                 questions,
                 reviews,
                 grants,
+                suspension,
             };
             self.extras.get_mut().authorization.0 = Some(Box::new(authorization));
         }
@@ -98,7 +104,7 @@ impl Client {
         if let Some(authorization) = self.authorization_mut()
             && let Poll::Ready(replies) = authorization.watch.poll_withdrawals(cx)
         {
-            authorization.reviews.request_for(replies);
+            authorization.reviews.request_withdrawal(replies);
             self.discard_answers();
             has_changed = true;
         }

@@ -125,7 +125,9 @@ impl Client {
         };
         let (cause, reason) = match answer {
             ServiceAnswer::Unavailable => (LoginFailure::Busy, AUTHORIZATION_UNAVAILABLE),
-            ServiceAnswer::Deny => (LoginFailure::Will, WILL_DENIED_BY_SERVICE),
+            ServiceAnswer::Deny | ServiceAnswer::Rejected => {
+                (LoginFailure::Will, WILL_DENIED_BY_SERVICE)
+            }
             ServiceAnswer::Allow | ServiceAnswer::Ignore => {
                 (LoginFailure::Will, WILL_NOT_AUTHORIZED)
             }

@@ -3,7 +3,7 @@
 //!
 //! A review runs before a session is resumed, after a withdrawal or a change of the client's own
 //! permissions, and before the first delivery for a subscription that the client did not make
-//! itself. Nothing is removed without an answer.
+//! itself. Nothing is removed without an answer, and a rejection removes only in a withdrawal.
 //!
 //! A queued message may belong to a subscription that the client has ended [MQTT-3.10.4-3]. The
 //! service is then asked about its topic.
@@ -39,6 +39,8 @@ const CONCURRENT_MAX: usize = 4;
 const SLOW_FAILURE: Duration = Duration::from_millis(250);
 /// Above this size the denied filters are forgotten, which only costs further requests.
 const DENIED_BYTES_MAX: usize = 64 * 1024;
+/// The pause between the reviews of a suspension grows to this multiple of `RETRY_INTERVAL`.
+const BACKOFF_MAX: u32 = 12;
 /// A client that has closed its connection after a longer wait for CONNACK has given up.
 const HALF_CLOSE_GRACE_MS: u64 = 250;
 
@@ -52,6 +54,12 @@ pub(super) struct Reviews {
     /// The filters and topics that reviews have denied. Their messages are dropped without a
     /// further question.
     denied: Grants,
+    /// An operator has asked for the wanted review.
+    is_withdrawal_wanted: bool,
+    /// An operator has asked for any review of this connection. That covers the queued messages
+    /// without a subscription, which are asked about only when it is their turn.
+    had_withdrawal: bool,
+    backoff: u32,
     is_retry_scheduled: bool,
     delays_deliveries: bool,
     /// The result of the review at CONNECT, until the CONNECT is submitted.
@@ -75,6 +83,9 @@ struct Reviewed {
     allowed: Vec<(ByteString, ServiceAnswer)>,
     denied: Vec<SubscriptionFilter>,
     denied_topics: Vec<SubscriptionFilter>,
+    rejected: Vec<ByteString>,
+    /// The review was of single topics, and not of the session.
+    is_of_topics: bool,
     unanswered: AHashSet<ByteString>,
     will: Option<Decision>,
 }
@@ -84,10 +95,18 @@ struct Reviewer {
     subject: Arc<Subject>,
     principal: Arc<Principal>,
     position: usize,
+    /// Makes a rejection count as an explicit denial.
+    is_withdrawal: bool,
 }
 
 impl Reviews {
-    pub(super) fn request_for(&mut self, replies: Replies) {
+    pub(super) fn request_withdrawal(&mut self, replies: Replies) {
+        self.is_withdrawal_wanted = true;
+        self.had_withdrawal = true;
+        self.request_for(replies);
+    }
+
+    fn request_for(&mut self, replies: Replies) {
         self.wanted.get_or_insert_default().append(replies);
     }
 
@@ -108,7 +127,10 @@ impl Reviewer {
         let Some(question) = question else {
             return (Decision::Denied, ServiceAnswer::Deny);
         };
-        let answer = self.authorizer.ask(&self.subject, &question).await;
+        let answer = match self.authorizer.ask(&self.subject, &question).await {
+            ServiceAnswer::Rejected if self.is_withdrawal => ServiceAnswer::Deny,
+            answer => answer,
+        };
         (self.principal.decide(&question, answer), answer)
     }
 
@@ -130,6 +152,9 @@ impl Reviewer {
             match next {
                 Some((Decision::Allowed, answer)) => {
                     reviewed.allowed.push((filter.filter.clone(), answer))
+                }
+                Some((Decision::Denied, ServiceAnswer::Rejected)) => {
+                    reviewed.rejected.push(filter.filter.clone())
                 }
                 Some((Decision::Denied, _)) => reviewed.denied.push(filter.clone()),
                 Some((Decision::Unavailable, _)) | None => {
@@ -205,6 +230,7 @@ impl Client {
             .allowed
             .into_iter()
             .for_each(|(filter, answer)| authorization.grants.insert(filter, answer));
+        authorization.suspension.extend(reviewed.rejected);
         authorization.reviews.denied_at_resume = Some(reviewed.denied);
         self.register(registration);
     }
@@ -236,14 +262,16 @@ impl Client {
         else {
             return false;
         };
-        let is_decided =
-            authorization.grants.matches(topic) || authorization.reviews.denied.matches(topic);
+        let is_decided = authorization.grants.matches(topic)
+            || authorization.reviews.denied.matches(topic)
+            || authorization.suspension.matches(topic);
         let is_owed = delivery.qos != QoS::AtMostOnce
             && matches!(delivery.source, Source::Queue { .. } | Source::Local);
         let is_new = |it: &SubscriptionFilter| {
             topic_filter::matches(&it.filter, topic)
                 && !kubemq::is_marker(it)
                 && !self.is_granted(&it.filter)
+                && !self.is_suspended(&it.filter)
         };
         if self.read_session(|session| session.subscriptions.keys().any(is_new)) == Some(true) {
             if !self.awaits_review() {
@@ -257,12 +285,7 @@ impl Client {
                 .topics
                 .insert(ByteString::from(&**topic), delivery.qos);
         }
-        if self
-            .reviews()
-            .is_some_and(|reviews| !std::mem::replace(&mut reviews.delays_deliveries, true))
-        {
-            self.outbound.begin_subscribing();
-        }
+        self.delay_deliveries();
         // Deliveries are also sent after the step of the turn that starts a review.
         self.waker.iter().for_each(|waker| waker.wake_by_ref());
         true
@@ -271,6 +294,15 @@ impl Client {
     pub(in crate::actor::client) fn awaits_review(&self) -> bool {
         self.authorization()
             .is_some_and(|it| it.reviews.delays_deliveries)
+    }
+
+    pub(super) fn delay_deliveries(&mut self) {
+        if self
+            .reviews()
+            .is_some_and(|reviews| !std::mem::replace(&mut reviews.delays_deliveries, true))
+        {
+            self.outbound.begin_subscribing();
+        }
     }
 
     pub(super) fn release_deliveries(&mut self) {
@@ -289,6 +321,7 @@ impl Client {
         cx: &mut TaskContext<'_>,
     ) -> bool {
         let is_accepted = self.acceptance.is_accepted();
+        let has_suspension = self.has_suspension();
         let Some(reviews) = self.reviews() else {
             return false;
         };
@@ -300,6 +333,11 @@ impl Client {
                 });
             }
             Phase::Idle if is_accepted && !reviews.topics.is_empty() => self.review_topics(),
+            Phase::Idle if has_suspension && !reviews.is_retry_scheduled => {
+                reviews.backoff = BACKOFF_MAX.min(reviews.backoff + 1);
+                let pause = RETRY_INTERVAL * reviews.backoff;
+                self.schedule_review(pause, ctx);
+            }
             Phase::Idle | Phase::Queued => return false,
             Phase::Running(review, replies) => {
                 let Poll::Ready(reviewed) = review.poll_unpin(cx) else {
@@ -313,10 +351,28 @@ impl Client {
         true
     }
 
+    fn schedule_review(&mut self, pause: Duration, ctx: &mut Context<Self>) {
+        if self
+            .reviews()
+            .is_some_and(|reviews| !std::mem::replace(&mut reviews.is_retry_scheduled, true))
+        {
+            Self::after(pause, ctx, |client, _| {
+                client
+                    .reviews()
+                    .into_iter()
+                    .for_each(|reviews| reviews.is_retry_scheduled = false);
+                client.request_review();
+            });
+        }
+    }
+
     fn start_review(&mut self) {
-        let (Some(reviewer), Some(identity)) = (self.reviewer(), self.identity.clone()) else {
+        let (Some(mut reviewer), Some(identity)) = (self.reviewer(), self.identity.clone()) else {
             return;
         };
+        reviewer.is_withdrawal = self
+            .reviews()
+            .is_some_and(|reviews| std::mem::take(&mut reviews.is_withdrawal_wanted));
         let stored = |session: &Session| {
             (
                 subscriptions_of(session),
@@ -329,12 +385,10 @@ impl Client {
         let review = async move {
             let mut reviewed = reviewer.review(&subscriptions).await;
             if let Some(will) = will {
-                reviewed.will = Some(
-                    reviewer
-                        .ask(reviewer.principal.question_about_will(&will))
-                        .await
-                        .0,
-                );
+                let (decision, answer) = reviewer
+                    .ask(reviewer.principal.question_about_will(&will))
+                    .await;
+                reviewed.will = (answer != ServiceAnswer::Rejected).then_some(decision);
             }
             if !reviewed.denied.is_empty() {
                 reauthorize::withdraw(node, identity, connection, reviewed.denied.clone())
@@ -353,9 +407,10 @@ impl Client {
 
     fn review_topics(&mut self) {
         self.prune_grants();
-        let (Some(reviewer), Some(reviews)) = (self.reviewer(), self.reviews()) else {
+        let (Some(mut reviewer), Some(reviews)) = (self.reviewer(), self.reviews()) else {
             return;
         };
+        reviewer.is_withdrawal = reviews.had_withdrawal;
         let as_filter = |(filter, qos)| {
             (
                 SubscriptionFilter {
@@ -374,6 +429,7 @@ impl Client {
             let Reviewed {
                 allowed,
                 denied,
+                rejected,
                 unanswered,
                 ..
             } = reviewer.review(&topics).await;
@@ -381,6 +437,8 @@ impl Client {
                 position: 0,
                 allowed,
                 denied_topics: denied,
+                rejected,
+                is_of_topics: true,
                 unanswered,
                 ..Reviewed::default()
             })
@@ -394,6 +452,7 @@ impl Client {
         replies: Replies,
         ctx: &mut Context<Self>,
     ) {
+        let set_aside = self.take_set_aside();
         let (Some(reviewed), Some(authorization)) = (reviewed, self.authorization_mut()) else {
             self.unavailable();
             return replies.send(0, false);
@@ -406,24 +465,26 @@ impl Client {
             .allowed
             .into_iter()
             .for_each(|(filter, answer)| authorization.grants.insert(filter, answer));
+        if !reviewed.is_of_topics {
+            authorization.suspension.retain(&reviewed.unanswered);
+        }
+        authorization.suspension.extend(reviewed.rejected);
+        if !authorization.suspension.is_active() && set_aside.is_empty() {
+            authorization.reviews.backoff = 0;
+        }
         let is_complete =
             reviewed.unanswered.is_empty() && reviewed.will != Some(Decision::Unavailable);
-        if !is_complete && !std::mem::replace(&mut authorization.reviews.is_retry_scheduled, true) {
-            Self::after(RETRY_INTERVAL, ctx, |client, _| {
-                client
-                    .reviews()
-                    .into_iter()
-                    .for_each(|reviews| reviews.is_retry_scheduled = false);
-                client.request_review();
-            });
+        if !is_complete {
+            self.schedule_review(RETRY_INTERVAL, ctx);
         }
         if reviewed
             .unanswered
             .iter()
-            .all(|filter| self.is_granted(filter))
+            .all(|filter| self.is_granted(filter) || self.is_suspended(filter))
         {
             self.release_deliveries();
         }
+        self.deliver_again(set_aside);
         if reviewed.will == Some(Decision::Denied) {
             // Only the end of a connection can discard a Will.
             self.lifecycle.revoke_will();
@@ -445,6 +506,7 @@ impl Client {
             subject: Arc::clone(&it.subject),
             principal: Arc::clone(&self.principal),
             position: it.grants.position(),
+            is_withdrawal: false,
         })
     }
 
@@ -482,6 +544,7 @@ mod tests {
             subject: Arc::default(),
             principal,
             position: 0,
+            is_withdrawal: false,
         };
         let stored = [
             "$share/g/a/allow",

@@ -19,6 +19,9 @@ impl Client {
     /// Returns a delivery from a queue, unless the client may not read it. The caller must delay it
     /// while `awaits_review`.
     pub(super) fn readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+        if self.has_suspension() && self.waits_for_suspension(&delivery) {
+            return self.set_aside(delivery);
+        }
         let topic = &delivery.message.topic;
         if self.may_receive(topic) || self.delay_for_review(&delivery) {
             return Some(delivery);
@@ -44,6 +47,9 @@ impl Client {
 
     /// Like `readable`, for a delivery that has waited since that check.
     pub(super) fn still_readable(&mut self, delivery: Delivery) -> Option<Delivery> {
+        if self.has_suspension() && self.waits_for_suspension(&delivery) {
+            return self.set_aside(delivery);
+        }
         if self.principal.is_unrestricted()
             || self
                 .topic_to_check(&delivery)
@@ -59,6 +65,29 @@ impl Client {
             _ => self.withhold(delivery),
         }
         None
+    }
+
+    /// Checks the deliveries that were set aside again, ahead of the delayed ones.
+    pub(in crate::actor::client) fn deliver_again(&mut self, set_aside: Vec<Delivery>) {
+        if set_aside.is_empty() && !self.has_suspension() {
+            return;
+        }
+        let later = self.outbound.delayed.take();
+        // This delays them, because effects may be running.
+        self.outbound.begin_subscribing();
+        for delivery in set_aside {
+            self.deliver(delivery);
+        }
+        self.outbound.end_subscribing();
+        // A new delivery must not be set aside before an older one.
+        for delivery in later {
+            let kept = if self.waits_for_suspension(&delivery) {
+                self.set_aside(delivery)
+            } else {
+                Some(delivery)
+            };
+            self.outbound.delayed.get_mut().extend(kept);
+        }
     }
 
     /// Returns the unsent messages of the shared subscriptions that the client may no longer have.
@@ -160,7 +189,7 @@ impl Client {
             !self
                 .principal
                 .may_keep_subscription(&filter, QoS::ExactlyOnce)
-                || !self.is_granted(&group.filter)
+                || !(self.is_granted(&group.filter) || self.is_suspended(&group.filter))
         };
         let unsent = |state: &State| {
             state
