@@ -5,6 +5,7 @@ mod decisions;
 mod front_ends;
 mod outages;
 mod rejections;
+mod reports;
 mod requests;
 mod withdrawal;
 

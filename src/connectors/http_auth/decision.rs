@@ -99,13 +99,9 @@ impl Grant {
         answer: &Map<String, Value>,
         attribute_names: &[String],
     ) -> Result<Self, String> {
-        // EMQX's rules can deny, so ignoring them could allow too much.
-        member(
-            answer,
-            "acl",
-            "rewritten as \"permissions\"",
-            |_| None::<()>,
-        )?;
+        if claim::has_emqx_acl(answer) {
+            return Err("\"acl\" in the answer must be rewritten as \"permissions\"".to_owned());
+        }
         let name = |value: &Value| {
             value
                 .as_str()

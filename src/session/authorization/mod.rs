@@ -6,6 +6,7 @@ pub(crate) mod lookup;
 use bytestring::ByteString;
 
 use crate::mqtt::{QoS, SubscriptionFilter};
+use crate::signal::namespace::chain;
 
 /// The reason for a refusal without a usable answer.
 pub const UNAVAILABLE: &str = "the authorization service is unavailable, try again later";
@@ -50,6 +51,16 @@ impl Question {
             share: filter.share.clone(),
             ..Key::subscribe(&filter.filter, qos).question()
         }
+    }
+
+    /// For a subscription to reports such as `$dead/a/#`, the question about `a/#`.
+    pub fn about_reported_topics(&self) -> Option<Self> {
+        let start: usize = chain(&self.topic).map(|it| it.level().len() + 1).sum();
+        let inner = self.topic.get(start..)?;
+        (self.action == Action::Subscribe && start > 0 && !inner.is_empty()).then(|| Self {
+            topic: inner.into(),
+            ..self.clone()
+        })
     }
 
     fn key(&self) -> Key<'_> {
@@ -116,6 +127,18 @@ pub enum ServiceAnswer {
 }
 
 impl ServiceAnswer {
+    /// The answer for an operation that needs both permissions.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        std::cmp::max_by_key(self, other, |answer| match answer {
+            Self::Allow => 0,
+            Self::Ignore => 1,
+            Self::Unavailable => 2,
+            Self::Rejected => 3,
+            Self::Deny => 4,
+        })
+    }
+
     pub(crate) fn decide(self, own_permissions_allow: impl FnOnce() -> bool) -> Decision {
         match self {
             Self::Allow => Decision::Allowed,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use bytestring::ByteString;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -127,9 +127,18 @@ impl Authorizer {
         }
     }
 
-    /// Asks the service, without a cache.
+    /// Asks the service, without a cache. A report has the payload of its message, so a
+    /// subscription to reports also needs the permission for the filter inside it.
     pub fn ask(&self, subject: &Subject, question: &Question) -> BoxFuture<'static, ServiceAnswer> {
-        self.remote.authorize(subject, question, self.generation())
+        let ask = |question: &Question| self.remote.authorize(subject, question, self.generation());
+        let Some(inner) = question.about_reported_topics() else {
+            return ask(question);
+        };
+        let both = join(ask(question), ask(&inner));
+        Box::pin(async move {
+            let (outer, inner) = both.await;
+            outer.and(inner)
+        })
     }
 
     /// Makes the selected connections of this node discard their answers, ask about their

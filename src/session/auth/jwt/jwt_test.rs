@@ -812,6 +812,26 @@ proptest::proptest! {
 }
 
 #[test]
+fn a_token_with_the_rules_of_emqx_is_refused() {
+    let is_accepted = |permissions_claim: &str, acl: Value| {
+        let mut settings = settings();
+        settings.without_permissions = WithoutPermissions::All;
+        settings.permissions_claim = permissions_claim.into();
+        let token = hour(json!({ "acl": acl }));
+        finish(Jwt::new(settings, secret(), None).begin(&request(&token), &String::new)).is_ok()
+    };
+    for claim in ["permissions", "acl"] {
+        assert!(!is_accepted(
+            claim,
+            json!([{"permission": "deny", "action": "all", "topic": "#"}])
+        ));
+        assert!(!is_accepted(claim, json!({"pub": ["a"]})));
+    }
+    assert!(is_accepted("permissions", Value::Null));
+    assert!(is_accepted("acl", json!([{"topic": "a"}])));
+}
+
+#[test]
 fn the_named_claims_become_attributes() {
     let jwt = Jwt::new(settings(), secret(), None);
     jwt.set_attribute_claims(["team", "site", "absent"].map(str::to_owned).into());

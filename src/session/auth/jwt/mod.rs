@@ -40,6 +40,10 @@ const ROLES: Refusal = Refusal {
     code: ReasonCode::NotAuthorized,
     reason: "the roles in the token are no list of names",
 };
+const EMQX_ACL: Refusal = Refusal {
+    code: ReasonCode::NotAuthorized,
+    reason: "the claim acl in the token is not supported; rewrite it as permissions",
+};
 
 /// The authenticator; clones share its keys.
 #[derive(Clone)]
@@ -239,6 +243,14 @@ impl Jwt {
         user_name: Option<&bytestring::ByteString>,
     ) -> Result<Option<Arc<[Arc<Role>]>>, Refusal> {
         let settings = &self.0.settings;
+        let reads_acl =
+            |name: &str| name.trim_start_matches('/').split('/').next() == Some(claim::EMQX_ACL);
+        if claim::has_emqx_acl(claims)
+            && !reads_acl(&settings.permissions_claim)
+            && !reads_acl(&settings.roles_claim)
+        {
+            return Err(EMQX_ACL);
+        }
         let permissions = claims::find(claims, &settings.permissions_claim);
         let named = self
             .0
