@@ -113,12 +113,13 @@ async function invalidTokensAreRefused() {
     [`${encode({ alg: "none" })}.${payload}.`, 401, /algorithm/],
     [`${symmetric}.${createHmac("sha256", publicKey).update(symmetric).digest("base64url")}`, 401, /algorithm/],
     [`${header}.${payload}.${provider.token({ groups: [] }).split(".")[2]}`, 401, /signature/],
-    [provider.token({ aud: "devices" }), 401, /audience/],
+    [provider.token({ aud: "devices" }), 401, /audience: found .*devices.*, expected .*troupemq/],
     [provider.token({ aud: undefined }), 401, /audience/],
-    [provider.token({ iss: `${setup.issuer}/` }), 401, /issuer/],
+    [provider.token({ iss: `${setup.issuer}/` }), 401, /issuer: found .*https.*, expected .*https/],
+    [provider.token({ padding: "x".repeat(13_000) }), 401, /longer than 16 KiB/],
     [provider.token({ exp: Date.now() / 1000 - 60 }), 401, /has expired/],
     [provider.token({ exp: undefined }), 401, /no expiry/],
-    [provider.token({ groups: ["staff"] }), 403, /'olga' has no role/],
+    [provider.token({ groups: ["staff"] }), 403, /'olga' has no role.*found .*staff.*, expected .*mqtt-admins.* or .*mqtt-readers/],
     [provider.token({ groups: undefined, _claim_names: { groups: "src1" } }), 403, /Entra ID.*application roles/],
   ]) {
     await refused(session(bearer(token)), status, reason);
@@ -142,7 +143,7 @@ async function aCodeWorksOnceAndOnlyInItsBrowser() {
 async function badAnswersOfTheProviderAreExplained() {
   await refused(finish(await begin("cancel")), 401, /access_denied/);
   await refused(finish(await begin("nora")), 403, /'nora' has no role/);
-  for (const [changes, reason] of [[{ nonce: undefined }, /nonce/], [{ aud: "other" }, /audience/], [{ azp: "other" }, /another client/]]) {
+  for (const [changes, reason] of [[{ nonce: undefined }, /nonce/], [{ aud: "other" }, /audience/], [{ azp: "other" }, /another client: found .*other.*, expected .*troupemq/]]) {
     const attempt = await begin("olga");
     provider.faults["/token"] = (context) => (context.body.id_token = provider.token({ nonce: attempt.nonce, ...changes }));
     await refused(finish(attempt), 401, reason);

@@ -182,7 +182,10 @@ impl Access {
             if let Some(caller) = Caller::new(self, Credential::Token(value.to_owned())) {
                 return Ok(caller);
             }
-            if let Some(oidc) = self.oidc().filter(|_| jwt::is_token(value)) {
+            if let Some(oidc) = self
+                .oidc()
+                .filter(|_| jwt::is_token(value) || jwt::bearer::is_too_long(value))
+            {
                 return self.authorize_signed(&oidc, value, request).await;
             }
             let blocked = self

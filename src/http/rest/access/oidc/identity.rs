@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use troupemq_config::settings::OidcSettings;
+use troupemq_session::auth::jwt::bearer::mismatch;
 
 use super::Failure;
 use crate::rest::ApiError;
@@ -28,6 +29,9 @@ pub(crate) struct Person {
 impl Identity {
     pub(super) fn from_claims(claims: &Value, settings: &OidcSettings) -> Result<Self, Failure> {
         let text = |path: &str| {
+            if is_email(path) && is_email_verified(claims) == Some(false) {
+                return None;
+            }
             let text = find(claims, path)?
                 .as_str()
                 .filter(|text| !text.is_empty())?;
@@ -86,6 +90,20 @@ fn role(claims: &Value, settings: &OidcSettings) -> Result<Role, String> {
             ));
         }
     };
+    // A provider may copy the address into another claim, such as `preferred_username`.
+    let is_unverified = match is_email_verified(claims) {
+        Some(is_verified) => !is_verified && find(claims, claim) == claims.get("email"),
+        None => is_email(claim),
+    };
+    if is_unverified {
+        let found = claims
+            .get("email_verified")
+            .map_or_else(|| "no value".to_owned(), Value::to_string);
+        return Err(format!(
+            "the provider has not verified the address in the claim '{claim}': found {found:.64} in 'email_verified', expected \
+             true. Verify the address, or use another <roles-claim>."
+        ));
+    }
     let has_any = |names: &[String]| {
         names.iter().any(|name| {
             values
@@ -99,9 +117,24 @@ fn role(claims: &Value, settings: &OidcSettings) -> Result<Role, String> {
         Ok(Role::Viewer)
     } else {
         Err(format!(
-            "no value of the claim '{claim}' is listed as <operator> or <viewer> in <oidc>"
+            "no value of the claim '{claim}' is listed as <operator> or <viewer> in <oidc>: {}",
+            mismatch(
+                find(claims, claim),
+                settings.operators.iter().chain(&settings.viewers)
+            )
         ))
     }
+}
+
+fn is_email(path: &str) -> bool {
+    matches!(path, "email" | "/email")
+}
+
+/// `None` if the token does not say. Some providers send the boolean as a string.
+fn is_email_verified(claims: &Value) -> Option<bool> {
+    claims
+        .get("email_verified")
+        .map(|flag| flag.as_bool() == Some(true) || flag.as_str() == Some("true"))
 }
 
 /// Follows a path of names that are joined by dots, or a JSON pointer as in `<jwt>`. A name may
@@ -198,6 +231,33 @@ mod tests {
                 .contains("no value of the claim 'similar'")
         );
         assert!(role("absent").unwrap_err().contains("application roles"));
+    }
+
+    #[test]
+    fn an_unverified_address_gives_neither_a_role_nor_a_name() {
+        let address = "ann@example.com";
+        for (claim, flag, is_accepted) in [
+            ("email", Some(json!(true)), true),
+            ("email", Some(json!("true")), true),
+            ("email", Some(json!(false)), false),
+            ("/email", Some(json!("false")), false),
+            ("email", None, false),
+            ("upn", Some(json!(false)), false),
+            ("upn", None, true),
+        ] {
+            let mut claims = json!({"sub": "1", "email": address, "upn": address});
+            if let Some(flag) = flag {
+                claims["email_verified"] = flag;
+            }
+            let more = format!("<roles-claim>{claim}</roles-claim><operator>{address}</operator>");
+            match identify(&more, &claims) {
+                Ok(_) => assert!(is_accepted, "{claim}: {claims}"),
+                Err(why) => assert!(!is_accepted && why.contains("email_verified"), "{why}"),
+            }
+        }
+        let claims =
+            json!({"sub": "1", "email": address, "email_verified": false, "groups": "admins"});
+        assert_eq!(identify("", &claims).unwrap().person.name, "1");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderValue, LOCATION, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use serde::Deserialize;
+use troupemq_session::auth::jwt::bearer::mismatch;
 use url::Url;
 use utoipa::IntoParams;
 
@@ -155,14 +156,17 @@ impl<'a> LoginFlow<'a> {
             .await?
             .claims;
         let why = if claims["nonce"] != attempt.nonce() {
-            "The nonce of the ID token does not belong to this login"
+            "The nonce of the ID token does not belong to this login".to_owned()
         } else if claims
             .get("azp")
             .is_some_and(|party| *party != settings.client_id)
         {
-            "The ID token was issued to another client"
+            format!(
+                "The ID token was issued to another client: {}",
+                mismatch(claims.get("azp"), [&settings.client_id])
+            )
         } else if !claims["sub"].is_string() {
-            "The ID token has no 'sub'"
+            "The ID token has no 'sub'".to_owned()
         } else {
             return Identity::from_claims(&claims, settings);
         };
@@ -218,10 +222,11 @@ impl<'a> LoginFlow<'a> {
 
 impl AuthorizationResponse {
     fn code(&self, issuer: &str) -> Result<&str, ApiError> {
-        if self.iss.as_ref().is_some_and(|iss| iss != issuer) {
-            return Err(ApiError::unauthorized(
-                "The answer comes from another issuer",
-            ));
+        if let Some(found) = self.iss.as_deref().filter(|iss| *iss != issuer) {
+            return Err(ApiError::unauthorized(format_args!(
+                "The answer comes from another issuer: {}",
+                mismatch(Some(&found.into()), [&issuer.to_owned()])
+            )));
         }
         if let Some(error) = &self.error {
             let description = self

@@ -100,7 +100,7 @@ impl Oidc {
         &self,
         token: &str,
         audiences: Vec<String>,
-        needs_refresh: fn(Invalid) -> bool,
+        needs_refresh: fn(&Invalid) -> bool,
     ) -> Result<Verified, ApiError> {
         let conditions = self.settings.token_settings(audiences);
         let verify = || {
@@ -112,14 +112,14 @@ impl Oidc {
             )
         };
         let (is_current, result) = match verify() {
-            Err(invalid) if needs_refresh(invalid) => (self.provider.refresh().await, verify()),
+            Err(invalid) if needs_refresh(&invalid) => (self.provider.refresh().await, verify()),
             result => (true, result),
         };
         result.map_err(|invalid| {
             if invalid.is_key_unknown && !is_current {
                 provider_unavailable()
             } else {
-                ApiError::unauthorized(invalid.reason)
+                ApiError::unauthorized(invalid)
             }
         })
     }
