@@ -12,6 +12,8 @@ pub mod certificate;
 pub mod chain;
 pub mod failures;
 pub mod file_rbac;
+#[doc(hidden)]
+pub mod foreign_hash;
 pub mod jwt;
 pub mod mosquitto;
 pub mod password;

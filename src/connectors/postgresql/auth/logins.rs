@@ -13,10 +13,10 @@ use troupemq_server::actor::auth::AuthService;
 use troupemq_server::actor::auth::remote::{RemoteAnswer, RemoteAuthenticator};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_session::auth::Request;
+use troupemq_session::auth::foreign_hash::Hash;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::LoginService;
-use super::hashes::Hash;
 use super::queries::{LoginConnection, PERMISSIONS_MAX};
 use super::rows;
 use super::settings::PostgresAuthSettings;

@@ -6,8 +6,6 @@
 )]
 
 #[cfg(feature = "postgresql")]
-mod hashes;
-#[cfg(feature = "postgresql")]
 mod logins;
 #[cfg(feature = "postgresql")]
 mod queries;

@@ -2,13 +2,11 @@
 
 use std::num::NonZeroU32;
 
-use ring::pbkdf2;
 use troupemq_config::{CustomSection, Rule, Section, View};
+use troupemq_session::auth::foreign_hash::{DIGESTS, ITERATIONS_MAX, Pbkdf2};
 
 use crate::postgresql::server::{self, Server};
 use crate::remote_login::LoginLimits;
-
-pub(super) const ITERATIONS_MAX: u32 = 10_000_000;
 
 /// It has no `Debug`, because a URL may contain a secret.
 #[derive(Clone)]
@@ -21,20 +19,6 @@ pub struct PostgresAuthSettings {
     pub(super) pbkdf2: Pbkdf2,
     pub(super) limits: LoginLimits,
 }
-
-/// The parameters of a PBKDF2 hash.
-#[derive(Clone, Copy)]
-pub(super) struct Pbkdf2 {
-    pub algorithm: pbkdf2::Algorithm,
-    pub iterations: NonZeroU32,
-}
-
-pub(super) static DIGESTS: &[(&str, &pbkdf2::Algorithm); 4] = &[
-    ("sha256", &pbkdf2::PBKDF2_HMAC_SHA256),
-    ("sha384", &pbkdf2::PBKDF2_HMAC_SHA384),
-    ("sha512", &pbkdf2::PBKDF2_HMAC_SHA512),
-    ("sha1", &pbkdf2::PBKDF2_HMAC_SHA1),
-];
 
 const EXAMPLE: &str = "\
 <security>

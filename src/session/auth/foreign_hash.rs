@@ -1,4 +1,4 @@
-//! The password hashes that a table may hold. Most formats name their algorithm. EMQX's hexadecimal
+//! The password hashes of other programs. Most formats name their algorithm. EMQX's hexadecimal
 //! ones do not, so each reading is tried.
 
 use std::num::NonZeroU32;
@@ -6,20 +6,34 @@ use std::num::NonZeroU32;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::{digest, pbkdf2};
-use troupemq_config::mosquitto::{self, PasswordHash};
-use troupemq_config::rbac::{self, Password};
-use troupemq_session::auth::password::{self, PASSWORD_LEN_MAX};
 
-use super::settings::{DIGESTS, ITERATIONS_MAX, Pbkdf2};
+use super::password::{self, PASSWORD_LEN_MAX};
+use crate::config::mosquitto::{self, PasswordHash};
+use crate::config::rbac::{self, Password};
 
+pub const ITERATIONS_MAX: u32 = 10_000_000;
 /// A higher cost takes several seconds for each login.
 const BCRYPT_COST_MAX: u32 = 16;
 const TEXT_BYTES_MAX: usize = 1024;
 /// A shorter hash could be guessed, and a longer one multiplies the work.
 const HASH_BYTES: std::ops::RangeInclusive<usize> = 16..=128;
 
+/// The parameters of a PBKDF2 hash.
+#[derive(Clone, Copy)]
+pub struct Pbkdf2 {
+    pub algorithm: pbkdf2::Algorithm,
+    pub iterations: NonZeroU32,
+}
+
+pub static DIGESTS: &[(&str, &pbkdf2::Algorithm); 4] = &[
+    ("sha256", &pbkdf2::PBKDF2_HMAC_SHA256),
+    ("sha384", &pbkdf2::PBKDF2_HMAC_SHA384),
+    ("sha512", &pbkdf2::PBKDF2_HMAC_SHA512),
+    ("sha1", &pbkdf2::PBKDF2_HMAC_SHA1),
+];
+
 #[derive(Clone)]
-pub(super) enum Hash {
+pub enum Hash {
     Bcrypt(String),
     /// Argon2, or a format of Mosquitto or File RBAC.
     Known(PasswordHash),
@@ -39,7 +53,7 @@ pub(super) enum Hash {
 
 impl Hash {
     /// `None` if the format is unknown, or its cost is beyond the limit.
-    pub(super) fn parse(text: &str, salt: &[u8], parameters: Pbkdf2) -> Option<Self> {
+    pub fn parse(text: &str, salt: &[u8], parameters: Pbkdf2) -> Option<Self> {
         let text = Some(text.trim()).filter(|text| text.len() <= TEXT_BYTES_MAX)?;
         match text.split('$').collect::<Vec<_>>()[..] {
             ["", "2a" | "2b" | "2y", ..] => text
@@ -118,7 +132,7 @@ impl Hash {
     }
 
     /// This is slow.
-    pub(super) fn verify(&self, given: &[u8]) -> bool {
+    pub fn verify(&self, given: &[u8]) -> bool {
         let derives = |it: &Pbkdf2, salt, hash| {
             pbkdf2::verify(it.algorithm, it.iterations, salt, given, hash).is_ok()
         };
@@ -173,5 +187,5 @@ fn hex(text: &str) -> Option<Vec<u8>> {
 }
 
 #[cfg(test)]
-#[path = "hashes_test.rs"]
+#[path = "foreign_hash_test.rs"]
 mod tests;
