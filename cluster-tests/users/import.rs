@@ -260,3 +260,56 @@ async fn an_import_whose_node_is_killed_leaves_no_user() {
     put_user(&other, "single", "device").await;
     assert_eq!(other.texts("access/users", "name").await, ["single"]);
 }
+
+#[tokio::test]
+async fn the_users_of_emqx_keep_their_passwords() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    put_role(&api, "device", &["#"]).await;
+    // The SHA-256 of `0f0fpw`.
+    let hash = "60a8b51cb4a1e3cc41da93fdf9119bc3fb356f6e8296daf55deb710f86e51f0c";
+    let objects = json!([
+        {"user_id": "c", "password_hash": hash, "salt": "0f0f", "is_superuser": true},
+        {"user_id": "d", "password": "pw", "is_superuser": false},
+    ]);
+    for file in [
+        format!("user_id,password_hash,salt,is_superuser\r\na,{hash},0f0f,true\r\n"),
+        "user_id,password,is_superuser\nb,pw,TRUE\n".to_owned(),
+        format!("\u{feff}{objects:#}"),
+    ] {
+        let (status, imported) = import(&api, file).await;
+        assert!(
+            status == 200
+                && imported
+                    .to_string()
+                    .contains("is_superuser is set for 1 of"),
+            "{imported}"
+        );
+    }
+    for name in ["a", "b", "c", "d"] {
+        assert_eq!(connack(node.mqtt(), &login(name)).await, Success, "{name}");
+        assert_eq!(
+            connack(node.mqtt(), &login(name).password(hash)).await,
+            NotAuthorized
+        );
+    }
+    for (file, cause) in [
+        (
+            format!("user_id,password_hash,salt\ne,{hash:.32},0f0f\n"),
+            "On line 2: the password hash is invalid",
+        ),
+        (
+            format!("user_id,password_hash,salt\ne,{hash},1.2E+31\n"),
+            "On line 2: the salt was changed",
+        ),
+        (json!([objects[1], objects[1]]).to_string(), "listed twice"),
+        (
+            "[\n{\"user_id\": \"e\", \"password\": 314159}]".to_owned(),
+            "On line 2: the JSON cannot be read",
+        ),
+    ] {
+        let answer = import(&api, file).await;
+        assert!(!answer.1.to_string().contains("314159"));
+        refused(answer, 400, cause);
+    }
+}

@@ -111,7 +111,7 @@ enum UserCommand {
     Delete(Name),
     /// Add or update many users at once; a file with a mistake changes nothing
     Import {
-        /// CSV with a header, File RBAC's credentials.xml, or a Mosquitto password file
+        /// CSV with a header, EMQX's JSON, File RBAC's credentials.xml, or a Mosquitto password file
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// The role of the new users for which the file names none

@@ -48,6 +48,26 @@ impl Secret {
         }
     }
 
+    /// Like `new`, for a row of an import, which may also have a hash of EMQX.
+    pub(super) fn of_row(
+        password: Option<&str>,
+        hash: Option<&str>,
+        salt: Option<&str>,
+    ) -> Result<Option<Self>, String> {
+        match (password, hash, salt) {
+            (None, Some(hash), _) => hashes::of_text(hash)
+                .or_else(|| hashes::of_emqx(hash, salt.unwrap_or_default()))
+                .map(|hashes| Some(Self::Hashes(hashes)))
+                .ok_or_else(|| {
+                    "the password hash is invalid; allowed: the output of `troupemq password hash` or of mosquitto_passwd, or \
+                     EMQX's sha256, sha512 or bcrypt"
+                        .to_owned()
+                }),
+            (Some(_), None, Some(_)) => Err("the password has a salt, so it seems to be a hash; give it as password_hash".to_owned()),
+            _ => Self::new(password, hash),
+        }
+    }
+
     pub(super) fn of_password(password: &[u8]) -> Result<Self, String> {
         if (1..=PASSWORD_LEN_MAX).contains(&password.len()) {
             return Ok(Self::Password(password.into()));
@@ -370,16 +390,19 @@ impl Admin {
         Ok(())
     }
 
-    /// A node of an earlier release would accept any client id, and would take attributes for
-    /// roles.
+    /// A node of an earlier release would accept any client id, would take attributes for roles,
+    /// and would match no password with a hash of EMQX.
     pub(super) fn check_change_is_supported(&self, change: &Change) -> Result<(), ApiError> {
         let binds = change
             .client_ids
             .as_ref()
             .is_some_and(|ids| !ids.is_empty());
+        let has_emqx_hash =
+            matches!(&change.secret, Some(Secret::Hashes(it)) if hashes::is_of_emqx(it));
         let version = self.cluster.cluster_version();
         if (binds && version < since::EXTENSIONS)
             || (!change.attributes.is_empty() && version < since::MOUNT_POINTS)
+            || (has_emqx_hash && version < since::IMPORTED_HASHES)
         {
             Err(ApiError::not_active())
         } else {

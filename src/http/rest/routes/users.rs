@@ -243,7 +243,7 @@ async fn accept_certificate(
 
 /// Import users
 ///
-/// The body is a file of up to 64 MiB: CSV with a header, `credentials.xml` of File RBAC, or a Mosquitto password
+/// The body is a file of up to 64 MiB: CSV with a header, EMQX's JSON, `credentials.xml` of File RBAC, or a Mosquitto password
 /// file. All of it takes effect, or nothing. The response follows at the end, which takes minutes if many
 /// passwords must be hashed. The import continues if the caller leaves.
 #[utoipa::path(

@@ -249,3 +249,28 @@ fn a_login_has_the_attributes_of_its_user_and_ends_if_they_change() {
         assert_eq!(node.directory.refresh(&principal), Refreshed::Unchanged);
     }
 }
+
+/// The hexadecimal hashes come from Python's `hashlib`.
+#[test]
+fn the_stored_form_of_a_hash_of_emqx_does_not_change() {
+    let bcrypt = "$2b$04$qhwh.hv4rHmguDKtsNKTNuD.B.G17AY0Ozr/F98pEqztbG4412qHi";
+    let sha256_salt_first = "60a8b51cb4a1e3cc41da93fdf9119bc3fb356f6e8296daf55deb710f86e51f0c";
+    let sha512_salt_last = "a252941121c824bcb7d71689020539b5d2182b04f859bb7b4f5bb3c7decc6b4447d4e00285c43b5dc472a4a21b09e6ed83a47969d0b6ef2c6640d47b164c55b0";
+    let unsalted = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
+    let pbkdf2 = "af04444c243e08a77424f67fccfb75a2390b6c1c1c1b262b2199e7e609c865b2";
+    for (hash, salt, start, password) in [
+        (sha256_salt_first, "0f0f", "emqx$MGYwZg==$", "pw"),
+        (sha512_salt_last, "0f0f", "emqx$MGYwZg==$", "pw"),
+        (pbkdf2, "0f0f", "emqx$MGYwZg==$", "pw"),
+        (unsalted, "", "emqx$$", "pw"),
+        (bcrypt, "", "emqx$$", "secret"),
+    ] {
+        let stored = hashes::of_emqx(hash, salt).unwrap();
+        assert_eq!(stored, [start, hash].concat());
+        assert_eq!(
+            [password, "other", hash].map(|given| hashes::verify(&stored, given.as_bytes())),
+            [true, false, false],
+            "{hash}"
+        );
+    }
+}

@@ -4,9 +4,15 @@
 //! verifier also checks a plain password, so no other hash is kept. A PBKDF2-HMAC-SHA512 hash is
 //! the `SaltedPassword` of SCRAM-SHA-512, so it is stored as that verifier: whoever read the hash
 //! could log in.
+//!
+//! A hash of EMQX has the form `emqx$`, its salt in Base64, `$` and the hash as EMQX writes it.
 
 use std::num::NonZeroU32;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::auth::foreign_hash::{self, Pbkdf2};
 use crate::auth::password::{self, PASSWORD_LEN_MAX};
 use crate::auth::scram::{self, Mechanism};
 use crate::config::mosquitto::{self, PasswordHash};
@@ -16,6 +22,9 @@ use crate::config::rbac::{Hash, ScramVerifier};
 const FORMS: [(Mechanism, &str); 2] = [(Mechanism::Sha256, "256$"), (Mechanism::Sha512, "512$")];
 /// Bytes in a hash that is given as text.
 const GIVEN_BYTES_MAX: usize = 512;
+const EMQX: &str = "emqx$";
+/// EMQX's files do not name the parameters of PBKDF2. This number is part of the stored format.
+const EMQX_ITERATIONS: u32 = 4096;
 
 pub fn of_password(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> String {
     FORMS
@@ -67,6 +76,34 @@ pub fn of_text(text: &str) -> Option<String> {
     }
 }
 
+/// Takes a hash of EMQX: bcrypt, or SHA-2 or PBKDF2 in hexadecimal.
+pub fn of_emqx(hash: &str, salt: &str) -> Option<String> {
+    if hash.len() + salt.len() > GIVEN_BYTES_MAX
+        || !hash.bytes().all(|byte| byte.is_ascii_graphic())
+    {
+        return None;
+    }
+    let form = format!("{EMQX}{}${hash}", STANDARD.encode(salt));
+    match parse_emqx(&form)? {
+        foreign_hash::Hash::Bcrypt(_) => Some(form),
+        foreign_hash::Hash::Hex { hash, .. } => matches!(hash.len(), 32 | 48 | 64).then_some(form),
+        foreign_hash::Hash::Known(_) | foreign_hash::Hash::Pbkdf2 { .. } => None,
+    }
+}
+
+pub fn is_of_emqx(hashes: &str) -> bool {
+    hashes.starts_with(EMQX)
+}
+
+fn parse_emqx(form: &str) -> Option<foreign_hash::Hash> {
+    let (salt, hash) = form.strip_prefix(EMQX)?.split_once('$')?;
+    let parameters = Pbkdf2 {
+        algorithm: ring::pbkdf2::PBKDF2_HMAC_SHA256,
+        iterations: NonZeroU32::new(EMQX_ITERATIONS)?,
+    };
+    foreign_hash::Hash::parse(hash, &STANDARD.decode(salt).ok()?, parameters)
+}
+
 pub fn verifier(hashes: &str, mechanism: Mechanism) -> Option<ScramVerifier> {
     let (_, prefix) = FORMS.iter().find(|(known, _)| *known == mechanism)?;
     ScramVerifier::parse(
@@ -77,9 +114,12 @@ pub fn verifier(hashes: &str, mechanism: Mechanism) -> Option<ScramVerifier> {
     )
 }
 
-/// Whether the password matches. The time taken does not depend on the result.
+/// Whether the password matches. The time taken does not show how close a wrong one is.
 pub fn verify(hashes: &str, given: &[u8]) -> bool {
     let first = hashes.split(' ').next().unwrap_or_default();
+    if let Some(hash) = parse_emqx(first) {
+        return hash.verify(given);
+    }
     let Some((mechanism, kept)) = FORMS
         .iter()
         .find_map(|(mechanism, _)| Some((*mechanism, verifier(first, *mechanism)?)))

@@ -15,7 +15,7 @@ const HEAD_BYTES: usize = 64 * 1024;
 
 /// The titles of each column, in lowercase and without punctuation. An earlier one takes
 /// precedence.
-const NAME: &[&str] = &["username", "user", "login", "name"];
+const NAME: &[&str] = &["username", "user", "login", "name", "userid"];
 const PASSWORD: &[&str] = &["password", "passwd", "pass", "newpassword"];
 const HASH: &[&str] = &["passwordhash", "hash"];
 const ROLES: &[&str] = &["roles", "role"];
@@ -31,12 +31,17 @@ const DISABLED: &[&str] = &[
     "islocked",
 ];
 const CLIENT_IDS: &[&str] = &["clientids"];
-const COLUMNS: [&[&str]; 7] = [NAME, PASSWORD, HASH, ROLES, ENABLED, DISABLED, CLIENT_IDS];
+const SALT: &[&str] = &["salt"];
+const COLUMNS: [&[&str]; 8] = [
+    NAME, PASSWORD, HASH, ROLES, ENABLED, DISABLED, CLIENT_IDS, SALT,
+];
 /// The title of an attribute's column is this and the attribute's name.
 const ATTRIBUTE: &str = "attr.";
 
 /// A column that is not read, because it may describe something else than the login.
 const STATUS: &[&str] = &["status", "state"];
+/// A column of EMQX that is only counted, for a warning.
+const SUPERUSER: &[&str] = &["issuperuser"];
 
 /// What a spreadsheet calls a row of sums, in the form of a title.
 const TOTALS: [&str; 8] = [
@@ -201,6 +206,22 @@ pub(super) fn read(
         problems.add(header.line, why);
         return Some(contents);
     }
+    if header
+        .position(PASSWORD)
+        .and(header.position(SALT))
+        .is_some()
+        && header.position(HASH).is_none()
+    {
+        problems.add(
+            header.line,
+            "the file has salts, so its passwords seem to be hashes; give their column the title password_hash if they are from EMQX",
+        );
+        return Some(contents);
+    }
+    let superuser = header
+        .cells
+        .iter()
+        .position(|cell| has_title(cell, SUPERUSER));
     header.report_ignored_columns(&mut contents.warnings, problems);
     header.report_users_above(text, &mut contents.warnings);
     // Dashes underline the header in Markdown and in the output of database shells.
@@ -235,6 +256,10 @@ pub(super) fn read(
         if contents.rows.len() > users_max {
             break;
         }
+        let is_superuser = superuser
+            .and_then(|at| cells.get(at))
+            .is_some_and(|cell| state(cell.trim(), true) == Ok(true));
+        contents.superusers += usize::from(is_superuser);
         if header.may_hide_rows(&cells) && contents.warnings.len() < WARNINGS_MAX {
             contents.warnings.push(format!(
                 "line {line}: a cell has several lines; check that none of them is meant as a user"
@@ -337,12 +362,6 @@ impl Header {
                         "column {} repeats the title {shown:?}; remove one of them",
                         at + 1
                     ),
-                );
-            }
-            if self.position(PASSWORD).is_some() && has_title(cell, &["salt"]) {
-                problems.add(
-                    self.line,
-                    "the file has salts, so its passwords seem to be hashes; import plain passwords, without that column",
                 );
             }
             warnings.push(if has_secret {
@@ -474,7 +493,16 @@ impl Header {
         }
         let attributes = self.attributes_of(cells)?;
         let cells = self.positions.map(|position| cells.get(position?));
-        let [name, password, hash, roles, enabled, disabled, client_ids] = cells;
+        let [
+            name,
+            password,
+            hash,
+            roles,
+            enabled,
+            disabled,
+            client_ids,
+            salt,
+        ] = cells;
         let name = self.value("user name", name.unwrap_or_default().trim())?;
         let is_number = |cell: &&str| {
             cell.trim()
@@ -494,12 +522,16 @@ impl Header {
             .map(|cell| self.value("password", cell))
             .transpose()?;
         if password.is_some_and(is_hash) {
-            return Err("the password is a hash; give the column the title passwordHash if it is from File RBAC or Mosquitto, \
+            return Err("the password is a hash; give the column the title passwordHash if it is from File RBAC, Mosquitto or EMQX, \
                 and otherwise import the plain password".to_owned());
         }
         if password.is_some_and(is_placeholder) {
             return Err("the password stands for a missing or hidden value; enter the password, or leave the cell empty".to_owned());
         }
+        let salt = salt
+            .filter(|cell| !cell.trim().is_empty())
+            .map(|cell| self.value("salt", cell))
+            .transpose()?;
         // An empty cell keeps the user's value.
         let [hash, roles, enabled, disabled, client_ids] =
             [hash, roles, enabled, disabled, client_ids]
@@ -513,7 +545,7 @@ impl Header {
         let enabled = enabled.map(|it| state(it, true)).transpose()?;
         let disabled = disabled.map(|it| state(it, false)).transpose()?;
         let change = Change {
-            secret: Secret::new(password, hash)?,
+            secret: Secret::of_row(password, hash, salt)?,
             roles,
             is_enabled: enabled.into_iter().chain(disabled).min(),
             client_ids: client_ids.map(|list| split_list(list).map(str::to_owned).collect()),

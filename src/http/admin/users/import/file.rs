@@ -1,4 +1,5 @@
-//! Reads a file of users: CSV, File RBAC's `credentials.xml`, or a Mosquitto password file.
+//! Reads a file of users: CSV, EMQX's JSON, File RBAC's `credentials.xml`, or a Mosquitto password
+//! file.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
@@ -8,7 +9,7 @@ use troupemq_config::{mosquitto, text};
 use troupemq_session::auth::built_in::hashes;
 use troupemq_session::auth::scram::Mechanism;
 
-use super::csv;
+use super::{csv, json};
 use crate::admin::users::roles;
 use crate::admin::users::user::{Change, NESTED_NAME, Secret};
 
@@ -37,6 +38,8 @@ pub(super) struct Contents {
     pub(super) warnings: Vec<String>,
     /// The file has more than `users_max` users, and was not read to its end.
     pub(super) has_too_many: bool,
+    /// The rows that EMQX marks with `is_superuser`.
+    pub(super) superusers: usize,
 }
 
 pub(super) struct Row {
@@ -123,6 +126,11 @@ pub(super) fn read(
             };
         }
         contents = read_xml(&raw, options.password_type, problems);
+    } else if json::is_json(&text) {
+        contents = json::read(&text, text::decode(&raw).is_ok(), users_max, problems);
+        if contents.has_too_many {
+            return contents;
+        }
     } else {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let is_unicode = text::decode(&raw).is_ok();
@@ -138,10 +146,11 @@ pub(super) fn read(
     let mut lines = HashMap::new();
     for Row { line, name, .. } in contents.rows.iter().filter(|row| !row.name.is_empty()) {
         if let Some(first) = lines.insert(name, *line) {
-            problems.add(
-                *line,
-                format_args!("the same user is on line {first}; remove one of them"),
-            );
+            let why = match first {
+                0 => "it is listed twice; remove one of them".to_owned(),
+                _ => format!("the same user is on line {first}; remove one of them"),
+            };
+            problems.add_for_user(*line, name, &why);
         }
     }
     contents.has_too_many = contents.rows.len() > users_max;
@@ -155,6 +164,13 @@ pub(super) fn read(
             0,
             format!("{nested} of the user names contain /; {NESTED_NAME}"),
         );
+    }
+    if contents.superusers > 0 {
+        let warning = format!(
+            "is_superuser is set for {} of the users, but a built-in user may do only what its roles allow; give them a role for #",
+            contents.superusers
+        );
+        contents.warnings.insert(0, warning);
     }
     contents.warnings.truncate(WARNINGS_MAX);
     contents
@@ -174,7 +190,7 @@ fn read_mosquitto(
         problems.add(
             0,
             "there is no header row with a column `username`; allowed: CSV with the columns username, password and roles, File \
-             RBAC's credentials.xml, or a Mosquitto password file with hashes (mosquitto_passwd -U)",
+             RBAC's credentials.xml, EMQX's JSON, or a Mosquitto password file with hashes (mosquitto_passwd -U)",
         );
         return Vec::new();
     }

@@ -469,7 +469,7 @@ function importAction(context, ids, then) {
       h(
         "p",
         {},
-        "CSV with the columns username, password and roles, File RBAC's credentials.xml, or a Mosquitto password file. Existing users are updated. A file with a mistake changes nothing.",
+        "CSV with the columns username, password and roles, EMQX's CSV or JSON, File RBAC's credentials.xml, or a Mosquitto password file. Existing users are updated. A file with a mistake changes nothing.",
       ),
       field("File", "file", { type: "file", required: true }),
       choice("Role for users without one", "role", [
