@@ -10,6 +10,7 @@ mod file;
 mod file_test;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
+mod json;
 pub(crate) mod logins;
 
 use std::collections::{BTreeMap, HashSet};
