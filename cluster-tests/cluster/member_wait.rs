@@ -202,31 +202,3 @@ async fn the_queue_ends_and_is_reported_if_no_member_returns_in_time() {
     })
     .await;
 }
-
-#[tokio::test]
-async fn late_pubacks_for_an_ended_queue_remove_nothing_from_the_next_queue() {
-    let _permit = acquire(Weight::Node);
-    let node = Node::ready(Config::default());
-    node.wait_for_segments();
-    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    let mut old = join(Client::connect(node.mqtt(), &worker("old")).await).await;
-    fill(&mut publisher, "jobs", 0..3).await;
-    let held = [
-        old.message().await,
-        old.message().await,
-        old.message().await,
-    ];
-    old.unsubscribe(GROUP).await;
-    wait::until("the queue has ended", SOON, || {
-        (counted(std::slice::from_ref(&node), ENDED) == 3).then_some(())
-    });
-
-    let options = worker("new").receive_maximum(1);
-    let mut new = join(Client::connect(node.mqtt(), &options).await).await;
-    fill(&mut publisher, "jobs", 3..6).await;
-    for message in &held {
-        old.puback(message).await;
-    }
-    old.disconnect().await;
-    drain(&mut new, 3..6).await;
-}

@@ -1,8 +1,5 @@
 //! Tests of shared subscriptions on three nodes. Members come and go, and no message is lost,
 //! duplicated or delayed.
-//!
-//! Tests that count deliveries first wait until leadership is balanced, because a new shard leader
-//! redelivers in-flight messages to another member.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -125,7 +122,10 @@ async fn unacknowledged_messages_of_a_leaving_member_go_to_others_at_once_in_ord
             match leave {
                 Leave::Disconnect => drop(leaver.disconnect().await),
                 Leave::Reset => drop(leaver.reset()),
-                Leave::Unsubscribe => leaver.unsubscribe(GROUP).await,
+                Leave::Unsubscribe => {
+                    leaver.unsubscribe(GROUP).await;
+                    leaver.reset();
+                }
                 // The takeover starts a new session, which is not a member.
                 Leave::Taken => drop(Client::connect(trio.mqtt(0), &Options::v5("leaver")).await),
                 Leave::Killed => trio.nodes[1].kill(),
@@ -295,7 +295,8 @@ async fn a_group_queues_while_one_persistent_member_exists_and_goes_with_the_las
         &options[1].clone().receive_maximum(1).manual_ack().expiry(1),
     )
     .await
-    .reset();
+    .disconnect()
+    .await;
     wait_sum(&trio, QUEUED, 0.0);
     wait_sum(&trio, SUBSCRIPTIONS, 0.0);
     let code = publisher.publish("t/0", b"", QoS::AtLeastOnce).await;

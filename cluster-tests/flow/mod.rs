@@ -8,6 +8,7 @@ mod groups;
 mod hung_members;
 mod in_flight;
 mod rate_limits;
+mod running_jobs;
 mod slow_receivers;
 
 use std::net::SocketAddr;

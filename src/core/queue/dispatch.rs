@@ -16,13 +16,16 @@
 
 mod key_order;
 mod keyed;
+mod recall;
+mod recovery;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 #[doc(hidden)]
 pub use key_order::Path;
 use key_order::{KeyOrder, Stage};
+use recall::Sending;
 
 /// Identifies a member by its connection: (node id, incarnation, connection number).
 pub type MemberKey = (u64, u64, u64);
@@ -45,6 +48,10 @@ pub struct Dispatcher {
     skipped: BTreeMap<u64, usize>,
     /// Entries in flight, with their members and sizes.
     in_flight: BTreeMap<u64, (MemberKey, usize)>,
+    /// Those of them that were recovered and have not been offered. Their size counts as 0.
+    unread: BTreeSet<u64>,
+    /// A member has returned a recalled entry in this interval.
+    has_recalled: bool,
     /// Sorted by key.
     members: Vec<MemberState>,
     /// Calls of `done_together` so far.
@@ -73,6 +80,7 @@ struct MemberState {
     /// The last batch in which the member finished entries, and how many.
     batch: u64,
     batch_len: usize,
+    sending: Sending,
 }
 
 /// Orders members by fewest entries in flight, then by longest wait. The last field is the index in
@@ -92,7 +100,8 @@ impl Dispatcher {
     }
 
     /// Replaces the connected members and their send windows. Returns the entries of departed
-    /// members, which are dispatched again before new ones.
+    /// members, which are dispatched again before new ones. A member with a window of 0 keeps its
+    /// entries and gets no more.
     pub fn set_members(&mut self, members: &[(MemberKey, u32)]) -> Vec<u64> {
         let now: BTreeMap<MemberKey, u32> = members.iter().copied().collect();
         let mut before: BTreeMap<_, _> = self
@@ -124,9 +133,7 @@ impl Dispatcher {
         for (seq, bytes) in std::mem::take(&mut self.skipped) {
             self.wait(seq, bytes);
         }
-        if let Some(keys) = &mut self.keys {
-            keys.forget_choices();
-        }
+        self.choose_again();
         freed.into_iter().map(|(seq, _)| seq).collect()
     }
 
@@ -145,11 +152,14 @@ impl Dispatcher {
     pub fn offer_sized(&mut self, seq: u64, bytes: usize) {
         if seq > self.offered {
             self.offered = seq;
-            self.wait(seq, bytes);
+            self.add(seq, bytes);
         }
     }
 
     fn wait(&mut self, seq: u64, bytes: usize) {
+        if self.unread.remove(&seq) {
+            return; // it waits once it is offered
+        }
         self.waiting.insert(seq, bytes);
         self.waiting_bytes += bytes;
         if let Some(keys) = &mut self.keys {
@@ -217,6 +227,7 @@ impl Dispatcher {
             };
             self.turn += 1;
             member.turn = self.turn;
+            member.sending.may_have_unsent = true;
             member.held += 1;
             member.held_bytes += bytes;
             self.in_flight.insert(seq, (member.key, bytes));
@@ -247,10 +258,14 @@ impl Dispatcher {
 
     /// The members that can take an entry, the next one first.
     fn ready(&self) -> VecDeque<Rank> {
+        // A skipped entry may be for a blocked member alone.
+        let skips_blocked =
+            self.skipped.is_empty() && self.members.iter().any(MemberState::is_available);
         let mut ready: Vec<Rank> = self
             .members
             .iter()
             .enumerate()
+            .filter(|(_, member)| !(skips_blocked && member.sending.is_blocked))
             .filter_map(|(index, member)| member.rank(index))
             .collect();
         ready.sort_unstable();
@@ -296,6 +311,7 @@ impl Dispatcher {
         if let Some(keys) = &mut self.keys {
             keys.remove(seq);
         }
+        self.unread.remove(&seq);
         match self.take_back(seq) {
             Some((member, _)) => member.finished(),
             None => self.remove_undispatched(seq),
@@ -313,6 +329,7 @@ impl Dispatcher {
         let batch = self.batches;
         let mut were_in_flight = true;
         for seq in seqs {
+            self.unread.remove(seq);
             let Some((member, _)) = self.take_back(*seq) else {
                 self.remove_undispatched(*seq);
                 were_in_flight = false;
@@ -468,11 +485,15 @@ impl Dispatcher {
     /// Removes an entry from the in-flight set. Returns its member and its size.
     fn take_back(&mut self, seq: u64) -> Option<(&mut MemberState, usize)> {
         let (key, bytes) = self.in_flight.remove(&seq)?;
-        let index = self.index_of(key)?;
-        let member = self.members.get_mut(index)?;
+        let member = self.member_mut(key)?;
         member.held -= 1;
         member.held_bytes -= bytes;
         Some((member, bytes))
+    }
+
+    fn member_mut(&mut self, key: MemberKey) -> Option<&mut MemberState> {
+        let index = self.index_of(key)?;
+        self.members.get_mut(index)
     }
 
     fn index_of(&self, key: MemberKey) -> Option<usize> {
@@ -499,6 +520,8 @@ impl MemberState {
     /// Records a finished entry, and occasionally raises the limit by one.
     fn finished(&mut self) {
         self.refused = false;
+        self.sending = Sending::default();
+        self.sending.may_have_unsent = self.held > 0;
         self.finished += 1;
         if self.limit < self.window
             && self.finished >= self.limit.saturating_mul(GROW_AFTER_WINDOWS)

@@ -187,23 +187,42 @@ impl KeyOrder {
             .is_some()
     }
 
-    /// The waiting entries and their total size, for each key that waits for `member`.
-    pub(super) fn backlog(
+    /// Whether a key's first waiting entry has a member, but must wait for earlier entries.
+    pub(super) fn is_blocked(&self, id: u64) -> bool {
+        let chosen = self.keys.get(&id).and_then(|key| key.chosen);
+        chosen.is_some_and(|chosen| !self.next.contains_key(&chosen))
+    }
+
+    /// Whether a key has entries in flight with `member`, and its next entry is for another.
+    pub(super) fn leaves(&self, id: u64, member: MemberKey) -> bool {
+        self.keys.get(&id).is_some_and(|key| {
+            key.moved == 0
+                && key.holder.is_some_and(|(holder, _)| holder == member)
+                && key.chosen.is_some_and(|(chosen, _)| chosen != member)
+        })
+    }
+
+    /// A key's waiting entries and their total size.
+    pub(super) fn waiting(&self, id: u64) -> Option<(&BTreeSet<Place>, usize)> {
+        self.keys
+            .get(&id)
+            .map(|key| (&key.waiting, key.waiting_bytes))
+    }
+
+    /// The keys that wait for `member`.
+    pub(super) fn keys_of(
         &self,
         member: MemberKey,
         is_member: impl Fn(MemberKey) -> bool,
-    ) -> impl Iterator<Item = (&BTreeSet<Place>, usize)> {
-        let waits = move |key: &&Key| {
+    ) -> impl Iterator<Item = u64> {
+        let waits = move |(_, key): &(&u64, &Key)| {
             let holder = key
                 .holder
                 .map(|(holder, _)| holder)
                 .filter(|holder| is_member(*holder));
             holder.or(key.chosen.map(|(chosen, _)| chosen)) == Some(member)
         };
-        self.keys
-            .values()
-            .filter(waits)
-            .map(|key| (&key.waiting, key.waiting_bytes))
+        self.keys.iter().filter(waits).map(|(id, _)| *id)
     }
 
     #[cfg(test)]

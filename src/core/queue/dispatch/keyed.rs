@@ -4,6 +4,8 @@
 //! goes to a new member only once the previous one has finished its entries, or has left and so
 //! returned them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::key_order::{KeyOrder, Path, Stage};
 use super::{Dispatched, Dispatcher, MemberKey};
 
@@ -24,7 +26,7 @@ impl Dispatcher {
             .as_mut()
             .is_some_and(|keys| keys.insert(seq, key, bytes, priority))
         {
-            self.wait(seq, bytes);
+            self.add(seq, bytes);
         }
     }
 
@@ -92,7 +94,7 @@ impl Dispatcher {
         keys: &mut KeyOrder,
         choose: &mut impl FnMut(u64, u64) -> Option<MemberKey>,
     ) {
-        while self.has_members()
+        while self.members.iter().any(|member| member.window > 0)
             && let Some((seq, key)) = keys.pop_changed()
         {
             if let Some(member) = choose(seq, key) {
@@ -136,23 +138,62 @@ impl Dispatcher {
             .is_some_and(|keys| self.next_of_ready(keys).any(|next| next.is_none()))
     }
 
-    /// The number and the size of the entries that wait for one member.
-    pub fn backlog_size(&self, member: MemberKey) -> (usize, usize) {
-        let keys = self
-            .keys
+    /// Makes the next dispatch choose the member of each key anew.
+    pub fn choose_again(&mut self) {
+        if let Some(keys) = &mut self.keys {
+            keys.forget_choices();
+        }
+    }
+
+    /// The keys whose entries wait for one member.
+    pub fn keys_of(&self, member: MemberKey) -> BTreeSet<u64> {
+        let is_member = |key| self.index_of(key).is_some();
+        self.keys
             .iter()
-            .flat_map(|keys| keys.backlog(member, |key| self.index_of(key).is_some()));
+            .flat_map(|keys| keys.keys_of(member, is_member))
+            .collect()
+    }
+
+    /// For each member, the keys that cannot be sent before it finishes an entry up to `last`.
+    pub fn blocked_keys(&self, last: u64) -> BTreeMap<MemberKey, BTreeSet<u64>> {
+        let mut blocked = BTreeMap::<_, BTreeSet<_>>::new();
+        for (seq, (member, _)) in self.in_flight.range(..=last) {
+            if let Some(keys) = &self.keys
+                && let Some(key) = keys.key_of(*seq).filter(|key| keys.is_blocked(*key))
+            {
+                blocked.entry(*member).or_default().insert(key);
+            }
+        }
+        blocked
+    }
+
+    /// Whether a key waits to move away from a member that could take its next entry.
+    pub fn could_keep(&self, member: MemberKey, key: u64) -> bool {
+        let state = self
+            .index_of(member)
+            .and_then(|index| self.members.get(index));
+        state.is_some_and(|state| state.free() > 0)
+            && self
+                .keys
+                .as_ref()
+                .is_some_and(|keys| keys.leaves(key, member))
+    }
+
+    /// The number and the size of the waiting entries of these keys.
+    pub fn size_of_keys(&self, keys: &BTreeSet<u64>) -> (usize, usize) {
+        let keys = keys
+            .iter()
+            .filter_map(|key| self.keys.as_ref()?.waiting(*key));
         keys.fold((0, 0), |(count, total), (waiting, bytes)| {
             (count + waiting.len(), total + bytes)
         })
     }
 
     /// Those entries with their sizes, oldest first.
-    pub fn backlog(&self, member: MemberKey) -> Vec<(u64, usize)> {
-        let keys = self
-            .keys
+    pub fn entries_of_keys(&self, keys: &BTreeSet<u64>) -> Vec<(u64, usize)> {
+        let keys = keys
             .iter()
-            .flat_map(|keys| keys.backlog(member, |key| self.index_of(key).is_some()));
+            .filter_map(|key| self.keys.as_ref()?.waiting(*key));
         let mut places: Vec<_> = keys
             .flat_map(|(waiting, _)| waiting.iter().copied())
             .collect();

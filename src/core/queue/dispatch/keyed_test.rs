@@ -37,7 +37,10 @@ fn a_full_member_delays_only_its_own_keys() {
     let mut dispatcher = with_entries(2, &[0, 0, 0, 0, 1]);
     assert_eq!(dispatch(&mut dispatcher, &[A, B]), [(1, A), (2, A), (5, B)]);
     assert_eq!(
-        (dispatcher.backlog(A), dispatcher.backlog_size(A)),
+        (
+            dispatcher.entries_of_keys(&dispatcher.keys_of(A)),
+            dispatcher.size_of_keys(&dispatcher.keys_of(A))
+        ),
         (vec![(3, 10), (4, 10)], (2, 20))
     );
     assert!(dispatcher.has_idle_member());
@@ -62,7 +65,10 @@ fn a_key_moves_when_its_previous_member_has_finished() {
     dispatch(&mut dispatcher, &[A]);
     dispatcher.done(1);
     assert_eq!(dispatch(&mut dispatcher, &[B]), []);
-    assert_eq!(dispatcher.backlog(A), [(3, 10)]);
+    assert_eq!(
+        dispatcher.entries_of_keys(&dispatcher.keys_of(A)),
+        [(3, 10)]
+    );
     dispatcher.done(2);
     assert_eq!(dispatch(&mut dispatcher, &[B]), [(3, B)]);
 }

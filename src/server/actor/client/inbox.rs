@@ -65,6 +65,7 @@ impl Client {
                 self.refresh_permissions();
                 self.recheck_grammar_permissions();
                 self.serve_inspections();
+                self.serve_dispatchers();
                 self.on_timer();
             }
             ClientItem::Read => self.resume_reads(),

@@ -2,17 +2,20 @@
 //! subscriptions, pending takeover flushes, and reservations for retained messages.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ahash::AHashMap;
 use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::actor::mailbox::member_backlog::Backlogs;
 use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
+use crate::actor::mailbox::shared_in_flight::SharedInFlight;
 use crate::mqtt::GroupId;
+use crate::replica::ShardId;
 
 use super::ServerContext;
 
@@ -22,6 +25,12 @@ pub struct Groups {
     pub(crate) actors: Mutex<AHashMap<GroupId, GroupMailbox>>,
     /// Entries from other nodes' dispatchers that wait for local members.
     pub(crate) backlogs: Backlogs,
+    /// The entries that local members have, from any dispatcher.
+    pub(crate) in_flight: Mutex<AHashMap<GroupId, SharedInFlight>>,
+    /// When this node became the leader of each shard that it leads.
+    pub(crate) led_since: Mutex<AHashMap<ShardId, Instant>>,
+    /// Set once this node answers the queries of dispatchers.
+    pub(crate) serving: OnceLock<()>,
 }
 
 impl Groups {

@@ -7,4 +7,6 @@ pub mod inbox;
 pub(crate) mod member_backlog;
 pub mod messages;
 pub mod patterns;
+pub(crate) mod seq_set;
+pub(crate) mod shared_in_flight;
 pub mod transport;

@@ -5,22 +5,36 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
+
+use super::{in_flight, queries, reports};
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::member_backlog::{Arrival, BacklogKey, Joined};
 use crate::actor::mailbox::messages::HubItem;
 use crate::actor::worker::fetch::{self, Fetched};
 use crate::mqtt::{Delivery, GroupId, Message, Source};
-use crate::replica::{Command, ConnectionRef, QueueRead, State};
+use crate::replica::{Command, ConnectionRef, NodeId, QueueRead, State};
 
 /// Handles an entry for a local member.
 pub(crate) fn arrive(
     node: &Arc<ServerContext>,
-    to: ConnectionRef,
+    from: NodeId,
+    (client, to): (&ByteString, ConnectionRef),
     (group, seq): (GroupId, u64),
     arrival: Arrival,
 ) {
     if !node.is_local(to.key()) {
         return; // an earlier incarnation, whose end the dispatcher sees in the routing table
+    }
+    if queries::is_replaced(node, &group, from) {
+        return; // the new leader may already have given the entry to another member
+    }
+    let is_finished = in_flight::record(node, &group, |record| {
+        record.pass(to, client, [seq]);
+        record.is_finished(seq)
+    });
+    if is_finished == Some(true) {
+        return reports::report(node, &group, vec![seq]);
     }
     let key = (to.connection, group);
     match node.groups.backlogs.join(&key, seq, arrival) {

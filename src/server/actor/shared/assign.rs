@@ -23,6 +23,7 @@ const UNDER_WAY_MAX: usize = 1024;
 /// An entry that was assigned to a member.
 #[derive(Debug)]
 pub(super) struct Moving {
+    pub(super) member: MemberKey,
     pub(super) client: ByteString,
     /// The member's shard.
     pub(super) shard: ShardId,

@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::replica::command::QueueStep;
 use crate::replica::{Command, State};
 
-use super::SharedSubscription;
+use super::{SharedSubscription, in_flight};
 
 impl SharedSubscription {
     /// Submits a turn's finished entries as one command. It waits for the next log entry if the
@@ -19,10 +19,15 @@ impl SharedSubscription {
         self.note_progress(&seqs);
         // The shard removes entries fastest from the head of the queue.
         seqs.sort();
+        let offered = self.dispatcher.offered();
+        if seqs.last() > Some(&offered) && in_flight::has_unique_seqs(&self.node, &self.group) {
+            self.finished_unread
+                .extend(seqs.iter().filter(|seq| **seq > offered));
+        }
         let are_of_members = self.dispatcher.done_together(&seqs);
         for seq in &seqs {
             self.entries.remove(*seq);
-            self.remote.remove(seq);
+            self.unconfirmed.remove(seq);
         }
         let is_short = |state: &State| {
             state

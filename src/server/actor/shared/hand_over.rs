@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
 use crate::mqtt::{Delivery, Message, QoS, Source};
+use crate::queue::Dispatched;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{ConnectionRef, ShardId, State, since};
@@ -17,22 +18,39 @@ use crate::routing::Member;
 
 use super::assign::Moving;
 use super::read_ahead::AHEAD_MAX;
-use super::{BUSY_RETRY, RESEND, RETRY, SharedSubscription};
+use super::{BUSY_RETRY, RESEND, RETRY, SharedSubscription, in_flight};
 
 impl SharedSubscription {
     pub(super) fn dispatch(&mut self, through: u64, ctx: &mut Context<Self>) {
+        // Entries for an unresponsive node would come back, and reach the other members after later
+        // ones.
+        let is_unresponsive = |node| {
+            self.recovery.awaits(node)
+                || self
+                    .node
+                    .cluster()
+                    .is_some_and(|cluster| !cluster.is_responsive(node))
+        };
+        let has_skipped = self.dispatcher.skip_nodes(is_unresponsive);
+        let chosen = self.choose_members(through);
+        self.hand_over(chosen, false, ctx);
+        if has_skipped {
+            self.retry_after(RETRY, ctx);
+        }
+    }
+
+    /// `is_probed` says that the members have just answered that they can send.
+    pub(super) fn hand_over(
+        &mut self,
+        chosen: Vec<Dispatched>,
+        is_probed: bool,
+        ctx: &mut Context<Self>,
+    ) {
         let version = self
             .node
             .cluster()
             .map_or(0, |cluster| cluster.cluster_version());
-        // Entries for an unresponsive node would come back, and reach the other members after later
-        // ones.
-        let is_unresponsive = |node| {
-            self.node
-                .cluster()
-                .is_some_and(|cluster| !cluster.is_responsive(node))
-        };
-        let mut refused = self.dispatcher.skip_nodes(is_unresponsive).then_some(RETRY);
+        let mut refused = None;
         let mut assignments = Vec::new();
         let mut busy = AHashSet::new();
         let mut local = std::mem::take(&mut self.local);
@@ -40,7 +58,7 @@ impl SharedSubscription {
         // With keys, the member whose link did not take an entry. Its further entries must not
         // overtake that one.
         let mut failed = None;
-        for handed in self.choose_members(through) {
+        for handed in chosen {
             let Some(message) = self.entries.message(handed.seq) else {
                 if self.entries.contains(handed.seq) {
                     steps.push((handed.seq, QueueStep::Completed));
@@ -67,10 +85,17 @@ impl SharedSubscription {
             if message.qos.min(member.options.qos) == QoS::ExactlyOnce {
                 // A busy member stays busy for this turn, so that later entries do not overtake the
                 // one it could not take.
-                if busy.contains(&handed.member) || self.is_busy(handed.member, member) {
+                if busy.contains(&handed.member)
+                    || self.was_blocked(handed.member)
+                    || self.is_busy(handed.member, member)
+                {
                     busy.insert(handed.member);
                     self.dispatcher.give_back(handed.seq);
                     refused = Some(BUSY_RETRY);
+                    continue;
+                }
+                if !is_probed && self.needs_probe(handed.member, member) {
+                    self.probe(handed, ctx);
                     continue;
                 }
                 let client = member.route.client.clone();
@@ -84,6 +109,7 @@ impl SharedSubscription {
                 self.moving.insert(
                     handed.seq,
                     Moving {
+                        member: handed.member,
                         client,
                         shard,
                         is_stored: false,
@@ -96,9 +122,9 @@ impl SharedSubscription {
             let delivery = self.delivery(handed.seq, message, member);
             let connection = ConnectionRef::from_key(handed.member);
             if self.node.is_local(handed.member) {
-                local.push((connection.connection, Box::new(delivery)));
+                local.push((handed, Box::new(delivery)));
             } else if failed != Some(handed.member) && self.send(connection, member, delivery) {
-                self.remote.insert(handed.seq, Instant::now());
+                self.unconfirmed.insert(handed.seq, Instant::now());
             } else {
                 failed = self.keyed.as_ref().map(|_| handed.member);
                 self.dispatcher.give_back(handed.seq);
@@ -115,56 +141,56 @@ impl SharedSubscription {
         }
     }
 
-    /// Sends overdue entries to remote members again. A member that still has the entry in flight
-    /// ignores the duplicate.
+    /// Sends overdue entries to their members again.
     pub(super) fn hand_over_again(&mut self) {
-        let overdue: Vec<u64> = self
-            .remote
+        let overdue = self
+            .unconfirmed
             .iter()
-            .filter(|(_, at)| at.elapsed() >= RESEND)
-            .map(|(seq, _)| *seq)
-            .collect();
-        for seq in overdue {
-            // The member's node acknowledged it directly, while this node was unreachable or not
-            // yet the leader.
-            if !self.is_queued(seq) {
-                self.dispatcher.done(seq);
-                self.entries.remove(seq);
-                self.remote.remove(&seq);
-                continue;
-            }
-            let handed = self
-                .dispatcher
-                .holder(seq)
-                .and_then(|key| Some((key, self.members.get(&key)?)));
-            let is_sent = match (
-                handed,
-                self.entries.message(seq),
-                self.entries.unloaded(seq),
-            ) {
-                (Some((key, member)), Some(message), _) => self.send(
-                    ConnectionRef::from_key(key),
-                    member,
-                    self.delivery(seq, message, member),
-                ),
-                (Some((key, member)), None, Some((qos, retain))) => self.send_stored(
-                    ConnectionRef::from_key(key),
-                    member,
-                    seq,
-                    (
-                        qos.min(member.options.qos),
-                        retain && member.options.retain_as_published,
-                    ),
-                ),
-                _ => {
-                    self.remote.remove(&seq);
-                    continue;
-                }
-            };
-            if is_sent {
-                self.remote.insert(seq, Instant::now());
-            }
+            .filter(|(_, at)| at.elapsed() >= RESEND);
+        for seq in overdue.map(|(seq, _)| *seq).collect::<Vec<_>>() {
+            self.resend(seq);
         }
+    }
+
+    /// A member that has the entry, or has finished it, does not get it twice. Returns false if the
+    /// link does not take it.
+    pub(super) fn resend(&mut self, seq: u64) -> bool {
+        // The member's node acknowledged it directly, while this node was unreachable or not yet
+        // the leader.
+        if !self.is_queued(seq) {
+            self.forget(seq);
+            return true;
+        }
+        let holder = self
+            .dispatcher
+            .holder(seq)
+            .filter(|key| !self.node.is_local(*key));
+        let Some((key, member)) = holder.and_then(|key| Some((key, self.holder(key)?))) else {
+            self.unconfirmed.remove(&seq);
+            return true;
+        };
+        let connection = ConnectionRef::from_key(key);
+        // The member may have subscribed again with QoS 2, which never takes this path.
+        let qos_max = member.options.qos.min(QoS::AtLeastOnce);
+        let is_sent = if let Some(message) = self.entries.message(seq) {
+            let qos = message.qos.min(qos_max);
+            self.send(
+                connection,
+                member,
+                Delivery {
+                    qos,
+                    ..self.delivery(seq, message, member)
+                },
+            )
+        } else {
+            let (qos, retain) = self.entries.unloaded(seq).unwrap_or((qos_max, false));
+            let retain = retain && member.options.retain_as_published;
+            self.send_stored(connection, member, seq, (qos.min(qos_max), retain))
+        };
+        if is_sent {
+            self.unconfirmed.insert(seq, Instant::now());
+        }
+        is_sent
     }
 
     fn is_queued(&self, seq: u64) -> bool {
@@ -197,12 +223,30 @@ impl SharedSubscription {
     }
 
     /// Posts each local member's deliveries at once, so that they leave in one write.
-    fn post(&self, local: &mut Vec<(u64, Box<Delivery>)>) {
-        local.sort_by_key(|(connection, _)| *connection);
+    fn post(&self, local: &mut Vec<(Dispatched, Box<Delivery>)>) {
+        if local.is_empty() {
+            return;
+        }
+        local.sort_by_key(|(handed, _)| handed.member);
+        in_flight::record(&self.node, &self.group, |record| {
+            for run in local.chunk_by(|(one, _), (other, _)| one.member == other.member) {
+                if let Some((first, _)) = run.first()
+                    && let Some(member) = self.members.get(&first.member)
+                {
+                    let seqs = run.iter().map(|(handed, _)| handed.seq);
+                    record.pass(
+                        ConnectionRef::from_key(first.member),
+                        &member.route.client,
+                        seqs,
+                    );
+                }
+            }
+        });
         let mut local = local.drain(..).peekable();
-        while let Some((connection, first)) = local.next() {
+        while let Some((Dispatched { member, .. }, first)) = local.next() {
+            let connection = ConnectionRef::from_key(member).connection;
             let following =
-                iter::from_fn(|| Some(local.next_if(|(next, _)| *next == connection)?.1));
+                iter::from_fn(|| Some(local.next_if(|(next, _)| next.member == member)?.1));
             if let Some(hub) = self.node.hub_of(connection) {
                 hub.dispatch(connection, iter::once(first).chain(following));
             }

@@ -16,7 +16,7 @@ use super::{BUSY_RETRY, SharedSubscription};
 /// An entry is held for long if it stays in flight from one check to the next, and so does its
 /// member's oldest. A member that is only slow therefore gets no extra room. Two intervals are well
 /// below the time after which publishers stop waiting for a receiver.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl SharedSubscription {
     /// Schedules a check, while entries are in flight or wait for the member of their key.
@@ -31,10 +31,12 @@ impl SharedSubscription {
             return;
         };
         self.watches_held = true;
+        self.dispatcher.begin_interval();
         let oldest = self.oldest_of_members(last);
         ctx.run_later(CHECK_INTERVAL, move |actor, ctx| {
             actor.watches_held = false;
             actor.set_aside(last, &oldest);
+            actor.recall_unsent(ctx);
             actor.advance(ctx);
         });
     }
@@ -55,7 +57,7 @@ impl SharedSubscription {
     /// Exempts the entries up to `last` from the queue's limits, if their member still has its
     /// `oldest`. If memory is short, it also unloads the messages of all that are still in flight.
     fn set_aside(&mut self, last: u64, oldest: &BTreeMap<MemberKey, u64>) {
-        let mut held = self.check_stalls();
+        let mut held = self.check_stalls(last);
         let Some(cluster) = self
             .node
             .cluster()

@@ -3,17 +3,18 @@
 use crate::actor::context::ServerContext;
 use crate::cluster::Cluster;
 use crate::mqtt::QoS;
+use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Session;
 use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::Member;
 
-use super::{MEMBER_WINDOW, SharedSubscription};
+use super::{MEMBER_WINDOW, SharedSubscription, in_flight};
 
 impl SharedSubscription {
     /// Keeps the connected members, and tells the dispatcher if they have changed. Members on a
     /// node that has probably crashed or is paused are left out, so that their messages do not wait
-    /// for its death.
+    /// for its death. A member that has unsubscribed keeps its entries while its connection lasts.
     pub(super) fn set_members(&mut self, all: Vec<Member>) {
         let suspected = self
             .node
@@ -30,11 +31,29 @@ impl SharedSubscription {
                 known.options == member.options && known.identifier == member.identifier
             })
         };
-        if connected.len() == self.members.len() && connected.iter().all(is_known) {
+        let keeps_entries = |key: &MemberKey, member: &Member| {
+            let connection = ConnectionRef::from_key(*key);
+            (self.dispatcher.in_flight_of(*key) > 0
+                || self.moving.values().any(|moving| moving.member == *key))
+                && !suspected.contains(&connection.node)
+                && in_flight::is_connected(&self.node, &member.route.client, connection)
+        };
+        if connected.len() == self.members.len()
+            && connected.iter().all(is_known)
+            && self
+                .unsubscribed
+                .iter()
+                .all(|(key, member)| keeps_entries(key, member))
+        {
             return;
         }
+        let before = std::mem::replace(&mut self.members, connected.into_iter().collect());
+        self.unsubscribed.extend(before);
+        self.unsubscribed
+            .retain(|key, member| !self.members.contains_key(key) && keeps_entries(key, member));
+        self.probes
+            .retain(|key, _| self.members.contains_key(key) || self.unsubscribed.contains_key(key));
         self.release_acknowledgements();
-        self.members = connected.into_iter().collect();
         self.windows.retain(|key, _| self.members.contains_key(key));
         for (key, member) in &self.members {
             self.windows
@@ -67,11 +86,43 @@ impl SharedSubscription {
             )
         };
         let mut connected: Vec<_> = self.members.iter().map(window).collect();
+        connected.extend(self.unsubscribed.keys().map(|key| (*key, 0)));
         connected.sort_unstable();
         for seq in self.dispatcher.set_members(&connected) {
-            self.remote.remove(&seq);
+            self.unconfirmed.remove(&seq);
         }
         self.keyed_members_changed();
+    }
+
+    /// A member that may have entries, whether or not it is still subscribed.
+    pub(super) fn holder(&self, key: MemberKey) -> Option<&Member> {
+        self.members
+            .get(&key)
+            .or_else(|| self.unsubscribed.get(&key))
+    }
+
+    /// Adds a connection that has entries from an earlier dispatcher. It counts as unsubscribed
+    /// until `set_members` finds it. Returns false if its session has ended.
+    pub(super) fn add_holder(&mut self, key: MemberKey, client: &str) -> bool {
+        if self.holder(key).is_none()
+            && let Some(route) = self.node.routing.client(client)
+        {
+            let options = SubscriptionOptions {
+                qos: QoS::AtLeastOnce,
+                no_local: false,
+                retain_as_published: false,
+                retain_handling: RetainHandling::Send,
+            };
+            self.unsubscribed.insert(
+                key,
+                Member {
+                    route,
+                    options,
+                    identifier: None,
+                },
+            );
+        }
+        self.holder(key).is_some()
     }
 }
 

@@ -1,27 +1,31 @@
 //! The dispatcher of a shared subscription. It gives each message of the group's replicated queue
 //! to one member, and runs on the leader of the group's shard.
 //!
-//! It reads members from the routing table and entries from the local replica, so a new leader
-//! needs no handover: it offers all unacknowledged QoS 1 entries again. It delivers only entries in
-//! its prefetch window (see `prefetch`). A QoS 2 message must complete with one member, so it moves
+//! It reads members from the routing table and entries from the local replica. A new leader asks
+//! the nodes which entries their members have (see `recovery`). It delivers only entries in its
+//! prefetch window (see `prefetch`). A QoS 2 message must complete with one member, so it moves
 //! through the outbox into that member's own queue, exactly once (see `assign`).
 
 pub(crate) mod arrivals;
 mod assign;
+mod blocked;
 pub mod declared;
 mod finish;
 mod hand_over;
 mod held;
+mod in_flight;
 mod keyed;
 mod members;
 mod offered;
 mod prefetch;
+pub(crate) mod queries;
 mod read_ahead;
 mod readers;
+mod recovery;
 mod removal;
 mod reports;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,15 +41,18 @@ use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
 use crate::actor::worker::fetch::Fetched;
 use crate::mqtt::{Delivery, GroupId};
 use crate::queue::dispatch::MemberKey;
-use crate::queue::{Dispatcher, PrefetchWindow};
+use crate::queue::{Dispatched, Dispatcher, PrefetchWindow};
 use crate::replica::{Command, Incarnation, ShardId};
 use crate::routing::Member;
 
 pub use arrivals::take_stored;
 use assign::Moving;
+use blocked::Probe;
 use keyed::Keyed;
 use offered::Offered;
 use read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
+use recovery::Recovery;
+use removal::Removing;
 pub(crate) use reports::withhold;
 pub use reports::{discard, done, refuse, refused, report};
 
@@ -58,6 +65,9 @@ const RETRY: Duration = Duration::from_millis(100);
 const BUSY_RETRY: Duration = Duration::from_millis(10);
 /// How long to wait for a remote member's result before the entry is sent again.
 const RESEND: Duration = Duration::from_secs(5);
+/// By this time, a new leader has applied the queues that its predecessor created. The dispatcher
+/// of a later queue has nothing to recover.
+const NEW_LEADER: Duration = Duration::from_secs(10);
 
 impl Groups {
     /// Returns the group's dispatcher, and starts it if needed.
@@ -77,6 +87,11 @@ pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
     let Some(cluster) = node.cluster() else {
         return;
     };
+    if leads {
+        node.groups.led_since.lock().insert(shard, Instant::now());
+    } else {
+        node.groups.led_since.lock().remove(&shard);
+    }
     let groups: Vec<GroupId> = cluster
         .read(shard, |state| {
             state.groups().map(|(id, _)| id.clone()).collect()
@@ -108,9 +123,15 @@ pub struct SharedSubscription {
     ahead_max: (usize, usize),
     /// Entries that were offered and are not finished.
     entries: Offered,
+    /// Entries that members finished before this dispatcher read them. They may still be queued.
+    finished_unread: BTreeSet<u64>,
+    recovery: Recovery,
     /// Entries that were read from disk.
     fetched: Fetched,
     members: AHashMap<MemberKey, Member>,
+    /// Former members that are still connected and have entries.
+    unsubscribed: BTreeMap<MemberKey, Member>,
+    probes: BTreeMap<MemberKey, Probe>,
     /// Each member's window for QoS 1 and 2.
     windows: AHashMap<MemberKey, u32>,
     /// The most entries that any member gets.
@@ -128,10 +149,11 @@ pub struct SharedSubscription {
     /// Commands that remove forgotten entries, and that an overloaded shard has refused. Nothing is
     /// dispatched until it accepts them, which bounds their number.
     postponed: Vec<Command>,
-    /// Space for a turn's deliveries to local members, with their connections.
-    local: Vec<(u64, Box<Delivery>)>,
-    /// When entries were sent to remote members. A broken link can lose an entry or its result.
-    remote: BTreeMap<u64, Instant>,
+    /// Space for a turn's deliveries to local members.
+    local: Vec<(Dispatched, Box<Delivery>)>,
+    /// When entries were sent to remote members, or recovered. Such an entry or its result can be
+    /// lost.
+    unconfirmed: BTreeMap<u64, Instant>,
     /// QoS 2 entries that are moving to members' own queues.
     moving: BTreeMap<u64, Moving>,
     /// A retry for refused entries is scheduled.
@@ -139,8 +161,7 @@ pub struct SharedSubscription {
     /// When the group was last seen in use, no node declared it. A new leader may never have seen
     /// it in use.
     was_undeclared: bool,
-    /// A step of the queue's removal, or the barriers before it, are pending.
-    removing: bool,
+    removing: Option<Removing>,
     has_logged_removal: bool,
 }
 
@@ -156,6 +177,7 @@ impl SharedSubscription {
             filter: (&*group.filter).into(),
         };
         let keyed = node.affinity(&group).map(Keyed::new);
+        let led_since = node.groups.led_since.lock().get(&shard).copied();
         let actor = Self {
             _critical: Critical("a shared subscription"),
             node: Arc::clone(node),
@@ -172,8 +194,12 @@ impl SharedSubscription {
             keyed,
             ahead_max: (AHEAD_MAX, AHEAD_BYTES_MAX),
             entries: Offered::default(),
+            finished_unread: BTreeSet::new(),
+            recovery: Recovery::new(led_since.is_none_or(|at| at.elapsed() < NEW_LEADER)),
             fetched: Fetched::default(),
             members: AHashMap::new(),
+            unsubscribed: BTreeMap::new(),
+            probes: BTreeMap::new(),
             windows: AHashMap::new(),
             window_max: MEMBER_WINDOW,
             prefetch: PrefetchWindow::default(),
@@ -184,11 +210,11 @@ impl SharedSubscription {
             holds_acknowledgements: false,
             postponed: Vec::new(),
             local: Vec::new(),
-            remote: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
             moving: BTreeMap::new(),
             retrying: false,
             was_undeclared: false,
-            removing: false,
+            removing: None,
             has_logged_removal: false,
         };
         match arbiter {
@@ -215,10 +241,16 @@ impl SharedSubscription {
         if !self.submit_postponed() {
             return self.retry_after(RETRY, ctx);
         }
+        if self.removing == Some(Removing::Step) {
+            return; // a member that has joined must not get the entries that are being dropped
+        }
+        if !self.recover(ctx) {
+            return self.retry_after(BUSY_RETRY, ctx);
+        }
         let all = self.node.routing.members(&self.group);
         let is_unused = all.is_empty() && !self.node.routing.is_kept(&self.group);
         self.set_members(all);
-        if is_unused {
+        if is_unused && self.unsubscribed.is_empty() {
             self.remove_queue(ctx);
             return;
         }
@@ -251,7 +283,7 @@ impl SharedSubscription {
     fn forget(&mut self, seq: u64) {
         self.dispatcher.done(seq);
         self.entries.remove(seq);
-        self.remote.remove(&seq);
+        self.unconfirmed.remove(&seq);
     }
 
     fn retry_after(&mut self, pause: Duration, ctx: &mut Context<Self>) {
@@ -264,9 +296,14 @@ impl SharedSubscription {
         }
     }
 
-    /// Forgets all offers, so that the queue is read from its start. Members may get QoS 1
-    /// duplicates.
+    /// Starts again like a new dispatcher.
     fn restart(&mut self) {
+        self.forget_offers();
+        self.recovery.is_due = true;
+    }
+
+    /// Forgets all offers, so that the queue is read from its start.
+    fn forget_offers(&mut self) {
         self.keyed = self.node.affinity(&self.group).map(Keyed::new);
         self.dispatcher = if self.keyed.is_some() {
             Dispatcher::keyed()
@@ -275,8 +312,11 @@ impl SharedSubscription {
         };
         self.prefetch.forget_holders();
         self.entries = Offered::default();
+        self.finished_unread.clear();
         self.members.clear();
-        self.remote.clear();
+        self.unsubscribed.clear();
+        self.probes.clear();
+        self.unconfirmed.clear();
         self.moving.clear();
     }
 }
@@ -304,28 +344,31 @@ impl InboxHandler for SharedSubscription {
         let mut batch = std::mem::take(&mut self.batch);
         self.inbox.take(&mut batch);
         let mut completed = Vec::new();
+        let mut stops = false;
         for item in batch.drain(..) {
             match item {
                 GroupItem::Look => {}
                 GroupItem::Done(entries) if completed.is_empty() => completed = entries,
                 GroupItem::Done(mut entries) => completed.append(&mut entries),
                 GroupItem::Refused { seq, member } => {
+                    self.recovery.note_refusal(seq, member);
                     // The entry may have gone to another member meanwhile.
                     if self.dispatcher.holder(seq) == Some(member) {
-                        self.dispatcher.refuse(seq);
-                        self.remote.remove(&seq);
+                        self.dispatcher.take_refused(seq);
+                        self.unconfirmed.remove(&seq);
                         self.retry_after(RETRY, ctx);
                     }
                 }
-                GroupItem::Stop => {
-                    self.release_acknowledgements();
-                    ctx.stop();
-                    return;
-                }
+                GroupItem::Stop => stops = true,
             }
         }
         self.batch = batch;
         self.entries_done(completed);
-        self.advance(ctx);
+        if stops {
+            self.release_acknowledgements();
+            ctx.stop();
+        } else {
+            self.advance(ctx);
+        }
     }
 }

@@ -61,10 +61,22 @@ impl SharedSubscription {
             },
             returned,
         ) = read.unwrap_or_default();
+        while self
+            .finished_unread
+            .first()
+            .is_some_and(|seq| *seq <= after)
+        {
+            self.finished_unread.pop_first();
+        }
+        let may_have_more = found.len() == want;
         let mut found = found.into_iter();
         while self.may_read_ahead()
             && let Some(Found { seq, entry, .. }) = found.next()
         {
+            if self.finished_unread.contains(&seq) {
+                self.dispatcher.set_offered(seq);
+                continue;
+            }
             let Some(entry) = entry.or_else(|| self.fetched.take(queue, seq)) else {
                 // Later entries must not overtake one that is on disk.
                 let last = found
@@ -93,6 +105,10 @@ impl SharedSubscription {
                     returned.binary_search_by_key(&seq, |it| it.seq).is_ok(),
                 ),
             }
+        }
+        if may_have_more && self.may_read_ahead() {
+            // Members already had some of these entries.
+            self.look_again();
         }
     }
 

@@ -1,4 +1,5 @@
-//! Removes the queue of a group that has no members, is not declared and waits for no member.
+//! Removes the queue of a group that has no members, is not declared, waits for no member and has no
+//! entry in flight.
 
 use std::time::Duration;
 
@@ -20,12 +21,20 @@ const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Limits the warnings about removed queues that clients can cause.
 static ABANDONED: RateLimited = RateLimited::new(Duration::from_secs(1));
 
+/// What a removal waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removing {
+    Barriers,
+    /// The command that drops entries.
+    Step,
+}
+
 impl SharedSubscription {
     /// Does the next step of removing the queue. The routing table may lag for another shard that
     /// has a member, so this first catches up with all shards. A queue from a backup may have to
     /// wait for its members.
     pub(super) fn remove_queue(&mut self, ctx: &mut Context<Self>) {
-        let Some(cluster) = self.node.cluster().filter(|_| !self.removing) else {
+        let Some(cluster) = self.node.cluster().filter(|_| self.removing.is_none()) else {
             return;
         };
         let queue = |state: &State| {
@@ -34,13 +43,9 @@ impl SharedSubscription {
                 .filter(|_| !state.waits_for_member(&self.group))?;
             let is_busy = state.outbox_bytes() >= OUTBOX_BYTES_MAX
                 || state.outbox_len_after(Position::default()) >= OUTBOX_EVENTS_MAX;
-            Some((
-                group.queue_head.next_seq,
-                group.queue.entries.len(),
-                is_busy,
-            ))
+            Some((group.queue_head.next_seq, is_busy))
         };
-        let Some((next_seq, messages, is_busy)) = cluster.read(self.shard, queue).flatten() else {
+        let Some((next_seq, is_busy)) = cluster.read(self.shard, queue).flatten() else {
             return;
         };
         if is_busy && self.has_logged_removal {
@@ -49,17 +54,18 @@ impl SharedSubscription {
         let barriers: Vec<_> = (0..cluster.shards())
             .map(|shard| cluster.submit(ShardId(shard), Command::no_op()))
             .collect();
-        self.removing = true;
+        self.removing = Some(Removing::Barriers);
         ctx.spawn(
             join_all(barriers)
                 .into_actor(self)
                 .map(move |reached, actor, ctx| {
-                    actor.removing = false;
+                    actor.removing = None;
                     // Otherwise the timer checks again.
                     if !actor.node.routing.group_exists(&actor.group)
+                        && !actor.dispatcher.has_members()
                         && reached.iter().all(Result::is_ok)
                     {
-                        actor.submit_removal(next_seq, messages, ctx);
+                        actor.submit_removal(next_seq, ctx);
                     }
                 }),
         );
@@ -67,15 +73,22 @@ impl SharedSubscription {
 
     /// The messages are read only if `$dropped` may have a subscriber. Otherwise one step removes
     /// them all.
-    fn submit_removal(&mut self, next_seq: u64, messages: usize, ctx: &mut Context<Self>) {
+    fn submit_removal(&mut self, next_seq: u64, ctx: &mut Context<Self>) {
+        let Some(cluster) = self
+            .node
+            .cluster()
+            .filter(|it| it.leads(self.shard))
+            .cloned()
+        else {
+            return;
+        };
+        let count = |state: &State| Some(state.group(&self.group)?.queue.entries.len());
+        let messages = cluster.read(self.shard, count).flatten().unwrap_or(0);
         if messages > 0 && !std::mem::replace(&mut self.has_logged_removal, true) {
             self.log_removal(messages);
         }
         // A member that joins between two steps must not be offered the entries that are gone.
-        self.restart();
-        let Some(cluster) = self.node.cluster() else {
-            return;
-        };
+        self.forget_offers();
         let is_heard = messages > 0
             && self.node.routing.has_dollar_filters()
             && cluster.cluster_version() >= since::EXTENSIONS;
@@ -92,10 +105,10 @@ impl SharedSubscription {
             .into(),
             None => Command::RemoveGroup { group, next_seq },
         };
-        self.removing = true;
+        self.removing = Some(Removing::Step);
         ctx.spawn(cluster.submit(self.shard, command).into_actor(self).map(
             |outcome, actor, ctx| {
-                actor.removing = false;
+                actor.removing = None;
                 if outcome.is_ok() {
                     actor.advance(ctx)
                 } else {

@@ -10,11 +10,15 @@ use crate::replica::command::QueueStep;
 use crate::replica::{Command, ConnectionRef, Extension, since};
 use crate::signal::withheld;
 
+use super::in_flight;
+
 /// Reports entries that a local member has finished to the dispatcher, on any node.
 pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     let Some(cluster) = node.cluster() else {
         return;
     };
+    // A leader that is elected after this finds the entries in the record.
+    in_flight::update(node, group, |record| record.finish(&seqs));
     let shard = node.shard_of_group(group);
     let reached = match cluster.leader(shard) {
         Some(leader) if leader == cluster.node() => return done(node, group, seqs),
@@ -119,6 +123,7 @@ pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: Conne
     let Some(cluster) = node.cluster() else {
         return;
     };
+    in_flight::update(node, group, |record| record.refuse(connection, seq));
     match cluster.leader(node.shard_of_group(group)) {
         Some(leader) if leader == cluster.node() => refused(node, group, seq, connection),
         // If this message is lost, the dispatcher sends the entry again later.

@@ -1,11 +1,13 @@
-//! Lets the admin service look at a connection of this node: what its CONNECT negotiated, and its
-//! in-memory queue. The functions run on the connection's arbiter, so they need no locks.
+//! Lets the admin service and dispatchers look at a connection of this node: what its CONNECT
+//! negotiated, its in-memory queue, and whether it can send. The functions run on the connection's
+//! arbiter, so they need no locks.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use ahash::AHashMap;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::actor::auth::authorizer::Subject;
@@ -14,8 +16,8 @@ use crate::actor::mailbox::messages::ClientItem;
 use crate::actor::mailbox::transport::{ListenerName, TransportDetails};
 use crate::auth::Principal;
 use crate::cluster::random;
-use crate::mqtt::Delivery;
 use crate::mqtt::packet::Connect;
+use crate::mqtt::{Delivery, GroupId};
 use crate::session::Activity;
 
 use super::hub::Local;
@@ -82,22 +84,58 @@ pub(crate) struct ClientRequest {
     pub(crate) reply: oneshot::Sender<Option<ClientView>>,
 }
 
+/// Whether a connection can send a QoS 1 or 2 message. Its JSON is part of node protocol 9.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct SendState {
+    pub(crate) is_blocked: bool,
+    /// Changes when the connection gets such a message.
+    pub(crate) deliveries: u32,
+}
+
+/// Like `ClientRequest`, from a dispatcher.
+#[derive(Debug)]
+pub(crate) struct SendStateRequest {
+    /// A blocked connection refuses the unsent entries of this group.
+    pub(crate) recalled: Option<GroupId>,
+    pub(crate) reply: oneshot::Sender<SendState>,
+}
+
 /// `None` unless the client is connected.
 #[doc(hidden)]
 pub async fn client(node: &ServerContext, connection: u64) -> Option<ClientView> {
     let (reply, view) = oneshot::channel();
+    let request = (connection, ClientRequest { reply });
+    ask_client(node, connection, |all| all.requests.push(request)).await;
+    view.await.ok()?
+}
+
+/// `None` if the connection has ended.
+pub(crate) async fn send_state(
+    node: &ServerContext,
+    connection: u64,
+    recalled: Option<GroupId>,
+) -> Option<SendState> {
+    let (reply, state) = oneshot::channel();
+    let request = (connection, SendStateRequest { recalled, reply });
+    ask_client(node, connection, |all| {
+        all.send_state_requests.push(request)
+    })
+    .await;
+    state.await.ok()
+}
+
+async fn ask_client(
+    node: &ServerContext,
+    connection: u64,
+    add_request: impl FnOnce(&mut Negotiated) + Send + 'static,
+) {
     let post = move |local: &Rc<Local>| {
         if let Some(mailbox) = local.mailbox(connection) {
-            local
-                .negotiated
-                .borrow_mut()
-                .requests
-                .push((connection, ClientRequest { reply }));
+            add_request(&mut local.negotiated.borrow_mut());
             mailbox.post(ClientItem::RECHECK);
         }
     };
     on_arbiter(node, connection, post).await;
-    view.await.ok()?
 }
 
 /// `None` if the connection has ended.
@@ -153,6 +191,7 @@ pub(crate) struct Negotiated {
     transports: AHashMap<u64, Box<TransportDetails>>,
     listeners: Vec<Arc<ListenerName>>,
     requests: Vec<(u64, ClientRequest)>,
+    send_state_requests: Vec<(u64, SendStateRequest)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -175,6 +214,7 @@ impl Default for Negotiated {
             transports: AHashMap::with_hasher(random::hasher()),
             listeners: Vec::new(),
             requests: Vec::new(),
+            send_state_requests: Vec::new(),
         }
     }
 }
@@ -226,7 +266,15 @@ impl Negotiated {
             .collect()
     }
 
+    pub(crate) fn take_send_state_requests(&mut self, connection: u64) -> Vec<SendStateRequest> {
+        self.send_state_requests
+            .extract_if(.., |(to, _)| *to == connection)
+            .map(|(_, request)| request)
+            .collect()
+    }
+
     pub(super) fn remove(&mut self, connection: u64) {
+        self.send_state_requests.retain(|(to, _)| *to != connection);
         self.requests.retain(|(to, _)| *to != connection);
         self.connections.remove(&connection);
         self.transports.remove(&connection);

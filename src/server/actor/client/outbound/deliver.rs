@@ -27,6 +27,11 @@ impl Client {
         {
             return;
         }
+        if delivery.qos != QoS::AtMostOnce
+            && let Some(extras) = self.extras.existing()
+        {
+            extras.outbound.deliveries = extras.outbound.deliveries.wrapping_add(1);
+        }
         let Some(delivery) = self.readable(delivery) else {
             return;
         };
@@ -164,13 +169,13 @@ impl Client {
         let message = &delivery.message;
         let goes_first = |earlier: &Delivery| {
             earlier.qos == QoS::AtMostOnce
-                || (earlier.retain
+                || (earlier.message.retain
                     && (!self.writer.is_writable() || earlier.message.topic == message.topic))
                 || (message.topic == SYNC && is_presence_message(&earlier.message))
                 || [&earlier.message, message].map(|it| certificate_of(&it.topic))
                     == [Some(Certificate::NodeDeath), Some(Certificate::NodeBirth)]
         };
-        (!self.writer.is_writable() && (delivery.retain || is_presence_message(message)))
+        (!self.writer.is_writable() && (message.retain || is_presence_message(message)))
             || self.outbound.delayed.iter().any(goes_first)
     }
 

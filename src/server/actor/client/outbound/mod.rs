@@ -7,6 +7,7 @@ mod deliver;
 mod first_window;
 mod progress;
 mod read_check;
+mod recall;
 mod shared_entries;
 
 use std::collections::VecDeque;
@@ -35,6 +36,8 @@ pub(super) struct Outbound {
 #[derive(Debug, Default)]
 pub(super) struct Extras {
     shared: shared_entries::SharedEntries,
+    /// See `SendState::deliveries`.
+    deliveries: u32,
     /// The last entry of the replicated queue that was skipped as expired, until its removal is
     /// applied.
     expired_seq: Option<u64>,

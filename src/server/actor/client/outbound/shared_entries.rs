@@ -1,7 +1,6 @@
 //! The entries of shared subscriptions that were given to one client.
 
-use std::collections::VecDeque;
-
+use crate::actor::mailbox::seq_set::SeqSet;
 use crate::mqtt::GroupId;
 
 /// A report has room for this many entries before it grows.
@@ -15,52 +14,15 @@ pub(super) struct SharedEntries(Vec<OfGroup>);
 struct OfGroup {
     group: GroupId,
     /// Unfinished entries, at most the client's window.
-    held: Held,
+    held: SeqSet,
     /// Finished entries that are not yet reported to the dispatcher.
     done: Vec<u64>,
 }
 
-/// Sorted sequence numbers. They nearly always arrive and finish in order, which touches only the
-/// ends.
-#[derive(Debug, Default)]
-pub(super) struct Held(VecDeque<u64>);
-
-impl Held {
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(super) fn contains(&self, seq: &u64) -> bool {
-        self.find(*seq).is_ok()
-    }
-
-    fn find(&self, seq: u64) -> Result<usize, usize> {
-        if self.0.back().is_none_or(|last| *last < seq) {
-            Err(self.0.len())
-        } else if self.0.front() == Some(&seq) {
-            Ok(0)
-        } else {
-            self.0.binary_search(&seq)
-        }
-    }
-
-    fn insert(&mut self, seq: u64) {
-        if let Err(index) = self.find(seq) {
-            self.0.insert(index, seq);
-        }
-    }
-
-    fn remove(&mut self, seq: u64) {
-        if let Ok(index) = self.find(seq) {
-            self.0.remove(index);
-        }
-    }
-}
-
 impl SharedEntries {
     /// The unfinished entries of a group.
-    pub(super) fn held(&self, group: &GroupId) -> &Held {
-        static NONE: Held = Held(VecDeque::new());
+    pub(super) fn held(&self, group: &GroupId) -> &SeqSet {
+        static NONE: SeqSet = SeqSet::EMPTY;
         self.0
             .iter()
             .find(|of| is_same(&of.group, group))
@@ -91,7 +53,7 @@ impl SharedEntries {
             if !of.done.is_empty() {
                 report(&of.group, std::mem::take(&mut of.done));
             }
-            !of.held.0.is_empty()
+            !of.held.is_empty()
         });
     }
 
@@ -103,7 +65,7 @@ impl SharedEntries {
             .unwrap_or_else(|| {
                 self.0.push(OfGroup {
                     group: group.clone(),
-                    held: Held::default(),
+                    held: SeqSet::default(),
                     done: Vec::new(),
                 });
                 self.0.len() - 1
@@ -143,26 +105,8 @@ mod tests {
         }
         assert_eq!(reported, [(one.clone(), vec![3, 1])]);
         assert_eq!(
-            (&entries.held(&one).0, entries.0.len()),
-            (&VecDeque::from([2]), 1)
-        );
-    }
-
-    #[test]
-    fn entries_may_arrive_twice_and_finish_in_any_order() {
-        let mut held = Held::default();
-        [5, 9, 2, 7, 5, 9, 2]
-            .into_iter()
-            .for_each(|seq| held.insert(seq));
-        [7, 1, 8, 10].into_iter().for_each(|seq| held.remove(seq));
-        assert_eq!(
-            (
-                (1..=10)
-                    .filter(|seq| held.contains(seq))
-                    .collect::<Vec<_>>(),
-                held.len()
-            ),
-            (vec![2, 5, 9], 3)
+            (entries.held(&one).iter().collect(), entries.0.len()),
+            (vec![2], 1)
         );
     }
 }

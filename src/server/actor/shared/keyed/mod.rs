@@ -2,7 +2,7 @@
 //!
 //! To find entries for an idle member, the dispatcher reads past the backlogs of the others. It
 //! remembers their keys, and reads their messages again when it needs them (`reload`). `returns`
-//! and `inherited` keep the order at QoS 2, and `stalled` keeps the backlog of a member that hangs
+//! and `inherited` keep the order at QoS 2, and `stalled` keeps entries that cannot be sent
 //! from filling the group's queue.
 
 mod inherited;
@@ -26,7 +26,7 @@ use crate::replica::{ConnectionRef, NodeId, State};
 use crate::routing::affinity::{self, Affinity};
 
 use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
-use super::{BUSY_RETRY, MEMBER_WINDOW, SharedSubscription};
+use super::{BUSY_RETRY, MEMBER_WINDOW, RETRY, SharedSubscription};
 use inherited::Inherited;
 use returns::Returns;
 use stalled::Stalls;
@@ -74,7 +74,7 @@ impl SharedSubscription {
         if !self.offer_returned() || !self.find_inherited(ctx) {
             return self.retry_after(BUSY_RETRY, ctx);
         }
-        self.take_back_lost();
+        self.resend_lost(ctx);
         let offered = self.dispatcher.offered();
         self.ahead_max = self.keyed_ahead_max();
         self.read_ahead(ctx);
@@ -113,8 +113,18 @@ impl SharedSubscription {
             .members
             .iter()
             .map(|(key, _)| ConnectionRef::from_key(*key).node);
+        let epoch = |node| self.node.cluster().map_or(0, |it| it.link_epoch(node));
         keyed.links = nodes
-            .map(|node| (node, keyed.links.get(&node).copied().unwrap_or(0)))
+            .map(|node| {
+                (
+                    node,
+                    keyed
+                        .links
+                        .get(&node)
+                        .copied()
+                        .unwrap_or_else(|| epoch(node)),
+                )
+            })
             .collect();
         keyed.returns.are_complete = false;
         keyed.inherited.is_checked = false;
@@ -157,7 +167,13 @@ impl SharedSubscription {
                     .is_some_and(|member| readers.may_read(member, message)),
                 _ => true,
             };
-            let holder = keyed.inherited.holders(key).find(&mut may_read);
+            let kept = keyed
+                .stalls
+                .kept
+                .get(&key)
+                .copied()
+                .filter(|member| self.members.contains_key(member));
+            let holder = keyed.inherited.holders(key).chain(kept).find(&mut may_read);
             holder.or_else(|| {
                 affinity::choose(
                     key,
@@ -242,28 +258,28 @@ impl SharedSubscription {
         (entries, self.dispatcher.waiting_bytes() + AHEAD_BYTES_MAX)
     }
 
-    /// Takes back the entries that a link may have lost when it broke, so that they are sent again
-    /// before later ones.
-    fn take_back_lost(&mut self) {
-        let (Some(keyed), Some(cluster)) = (&mut self.keyed, self.node.cluster()) else {
+    /// Resends the entries that a link may have lost when it broke, before any later ones.
+    fn resend_lost(&mut self, ctx: &mut Context<Self>) {
+        let (Some(keyed), Some(cluster)) = (&self.keyed, self.node.cluster()) else {
             return;
         };
-        for (node, known) in &mut keyed.links {
+        let broken = keyed.links.iter().filter_map(|(node, known)| {
             let epoch = cluster.link_epoch(*node);
-            if std::mem::replace(known, epoch) == epoch {
-                continue;
-            }
-            self.remote.retain(|seq, _| {
-                let is_lost = self
-                    .dispatcher
+            (epoch != *known).then_some((*node, epoch))
+        });
+        for (node, epoch) in broken.collect::<Vec<_>>() {
+            let is_lost = |seq: &u64| {
+                self.dispatcher
                     .holder(*seq)
-                    .is_some_and(|key| ConnectionRef::from_key(key).node == *node);
-                if is_lost {
-                    self.dispatcher.give_back(*seq);
-                }
-                !is_lost
-            });
-            self.dispatcher.retry();
+                    .is_some_and(|key| ConnectionRef::from_key(key).node == node)
+            };
+            let lost: Vec<u64> = self.unconfirmed.keys().copied().filter(is_lost).collect();
+            if !lost.into_iter().all(|seq| self.resend(seq)) {
+                self.dispatcher.skip_nodes(|other| other == node);
+                self.retry_after(RETRY, ctx);
+            } else if let Some(keyed) = &mut self.keyed {
+                keyed.links.insert(node, epoch);
+            }
         }
     }
 }

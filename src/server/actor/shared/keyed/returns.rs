@@ -99,7 +99,10 @@ impl SharedSubscription {
             through: returned.last().map_or(through, |last| last.seq),
             priority,
         };
-        for entry in &returned {
+        for entry in returned
+            .iter()
+            .filter(|it| !self.finished_unread.contains(&it.seq))
+        {
             self.entries
                 .insert_unloaded(entry.seq, QoS::ExactlyOnce, entry.retain);
             self.dispatcher.offer_keyed(
