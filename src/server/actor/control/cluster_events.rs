@@ -273,8 +273,8 @@ impl Hooks for NodeHooks {
                 retain,
                 subscription_ids,
                 dup,
+                client,
                 connection,
-                ..
             } => {
                 let source = Source::Share {
                     group: group.clone(),
@@ -290,7 +290,8 @@ impl Hooks for NodeHooks {
                 });
                 shared::arrivals::arrive(
                     &self.0,
-                    connection,
+                    from,
+                    (&client, connection),
                     (group, seq),
                     Arrival::Whole(delivery),
                 );
@@ -302,8 +303,8 @@ impl Hooks for NodeHooks {
                 retain,
                 subscription_ids,
                 dup,
+                client,
                 connection,
-                ..
             } => {
                 let delivery = move |message, source| Delivery {
                     message,
@@ -315,7 +316,8 @@ impl Hooks for NodeHooks {
                 };
                 shared::arrivals::arrive(
                     &self.0,
-                    connection,
+                    from,
+                    (&client, connection),
                     (group, seq),
                     Arrival::Stored(Box::new(delivery)),
                 );
@@ -332,7 +334,10 @@ impl Hooks for NodeHooks {
                 service,
                 ticket,
                 body,
-            } => self.0.on_call(from, &service, ticket, body),
+            } => {
+                shared::queries::serve(&self.0);
+                self.0.on_call(from, &service, ticket, body);
+            }
             PeerMessage::Response {
                 ticket,
                 is_error,
