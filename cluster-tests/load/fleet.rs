@@ -23,7 +23,7 @@ fn a_run_without_a_failure_says_so_and_cleans_up() {
             ["events", "states"].map(|key| figure(&json, key)),
             [10.0, 30.0]
         );
-        assert!(figure(&json, "readings") > 0.0 && figure(&json, "commands") > 0.0);
+        assert!(figure(&json, "readings") >= 50.0 && figure(&json, "commands") >= 24.0);
         assert!(
             json["notes"][0]
                 .to_string()
@@ -31,6 +31,12 @@ fn a_run_without_a_failure_says_so_and_cleans_up() {
             "{json}"
         );
     }
+    // These readings are due faster than the device's window lets them out.
+    let json = fine(
+        node.mqtt(),
+        "fleet --devices 1 --rate 10000 --duration 20ms",
+    );
+    assert!(figure(&json, "readings") >= 200.0, "{json}");
     wait::until("retained messages and sessions are gone", SOON, || {
         let left = [
             "com_hivemq_messages_retained_current",

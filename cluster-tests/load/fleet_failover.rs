@@ -31,7 +31,7 @@ struct Fleet {
 /// While its backend is on a frozen node, it sends more readings than a default queue holds.
 const SMALL: Fleet = Fleet {
     devices: 150,
-    rate: 400,
+    rate: 300,
     backends: 1,
     options: "--keep-alive 4 --pause 1",
 };

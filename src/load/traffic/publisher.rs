@@ -98,9 +98,14 @@ impl Publisher {
         self.window.narrow(receive_maximum);
     }
 
-    /// The number of messages sent so far, without resends.
-    pub(crate) fn sent(&self) -> u64 {
-        self.next
+    /// Ends the schedule `length_ns` after its start, and returns the number of all its messages.
+    /// Those that are overdue are still sent.
+    pub(crate) fn end_schedule(&mut self, length_ns: u64) -> u64 {
+        let due = self.schedule.map_or(0, |schedule| {
+            schedule.due_count(schedule.start_ns + length_ns)
+        });
+        self.limit = due.max(self.next);
+        self.limit
     }
 
     /// Adds this publisher's sent and unacknowledged messages to `streams`.

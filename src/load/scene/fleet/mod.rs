@@ -43,7 +43,7 @@ struct Fleet {
     /// Identifies the run in states and events.
     run: u32,
     ledger: Mutex<Ledger>,
-    /// The copies of all readings and commands that were sent. It is complete after `STOP`.
+    /// The copies of all readings and commands of the run. It is complete after `STOP`.
     deliveries: AtomicU64,
 }
 

@@ -29,7 +29,7 @@ use crate::worker::control::Control;
 use crate::worker::drive::Machine;
 use crate::worker::pace::Schedule;
 use crate::worker::thread::{Phase, Thread};
-use crate::worker::worker_pool::{FINISH, WorkerLink, enter_at};
+use crate::worker::worker_pool::{FINISH, WorkerLink};
 use crate::{Failure, Session};
 
 /// Maximum unacknowledged messages of a device and of a backend.
@@ -114,11 +114,13 @@ impl Worker {
         });
         start_publishing(thread, &link, &readings);
         start_publishing(thread, &link, &commands);
-        enter_at(thread, &mut link, STOP, Phase::Stopping).await;
+        link.wait(STOP).await;
+        // Leaving out the backlog of a slow or absent client would hide the worst latencies.
+        let length_ns = thread.clock.end().saturating_sub(thread.clock.begin_ns());
         let [readings, commands] = [readings, commands].map(|publishers| {
             publishers
                 .iter()
-                .map(|publisher| publisher.borrow().sent())
+                .map(|publisher| publisher.borrow_mut().end_schedule(length_ns))
                 .sum::<u64>()
         });
         let copies = if fleet.plan.shared {
@@ -395,8 +397,9 @@ async fn moment_to_subscribe(
         let is_due = if is_last {
             away == 0
         } else {
-            !thread.is_publishing()
-                || thread.clock.now_ns() >= due_ns
+            let now_ns = thread.clock.now_ns();
+            !thread.clock.counts(now_ns)
+                || now_ns >= due_ns
                 || back as f64 > share_back * (back + away) as f64
         };
         if is_due {
