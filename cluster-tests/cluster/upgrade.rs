@@ -313,6 +313,16 @@ async fn the_backup_of_commit_94c5fd8c_is_restored() {
 }
 
 #[tokio::test]
+async fn directories_of_commit_c9333376_are_served() {
+    directories_are_served("c9333376").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_commit_c9333376_is_restored() {
+    backup_is_restored("c9333376").await;
+}
+
+#[tokio::test]
 async fn directories_of_protocol_8_are_served() {
     directories_are_served("protocol-8").await;
 }
