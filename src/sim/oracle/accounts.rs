@@ -26,7 +26,7 @@ struct Account {
     delivered: BTreeSet<usize>,
     /// Deliveries whose PUBACK the broker may not have stored when their connection ended.
     unconfirmed: u64,
-    /// The client has ended one of its connections itself.
+    /// The client has ended one of its connections with DISCONNECT.
     has_left: bool,
 }
 
@@ -107,7 +107,7 @@ impl Accounts {
         }
     }
 
-    /// A shared subscription outlives a connection that a node has ended.
+    /// A shared subscription outlives a connection that ends without DISCONNECT.
     pub(super) fn ended(&mut self, client: usize, profile: &Profile, how: Ending, now_ms: u64) {
         let Some((account, queue)) = self.accounts.get_mut(&client).zip(profile.ending_queue)
         else {
@@ -115,8 +115,8 @@ impl Accounts {
         };
         // The window, and the acknowledgements that a node may hold back.
         account.unconfirmed += 2 * u64::from(queue.receive_maximum);
-        account.has_left |= how != Ending::ByNode;
-        if how != Ending::ByNode && queue.session_expiry_s == 0 {
+        account.has_left |= how == Ending::Disconnect;
+        if how == Ending::Disconnect && queue.session_expiry_s == 0 {
             account.end_period(now_ms);
         }
     }
