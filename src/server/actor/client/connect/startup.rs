@@ -10,11 +10,10 @@ use actix_rt::time::{sleep, timeout};
 
 use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
+use crate::actor::context::held_connects::HOLD_MAX;
 use crate::auth::Principal;
-use crate::session::{RefuseConnections, Registration};
+use crate::session::Registration;
 
-/// How long a CONNECT waits before it is refused with 0x88.
-const HOLD_MAX: Duration = Duration::from_secs(10);
 /// The interval between checks grows by a millisecond for each `HELD_PER_MS` waiting CONNECTs.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const HELD_PER_MS: usize = 50;
@@ -24,15 +23,9 @@ impl Client {
     pub(in crate::actor::client) fn register_when_started(&mut self, registration: Registration) {
         let node = self.local.node();
         // A client that is redirected gets in sooner on the other server.
-        let redirects = || {
-            node.settings
-                .session
-                .server_reference
-                .as_ref()
-                .is_some_and(|to| to.refuse != RefuseConnections::Never)
-        };
-        let held = (is_starting(node, &self.principal) && !redirects())
-            .then(|| node.held_connects.hold(size_bytes(&registration)));
+        let held = (is_starting(node, &self.principal)
+            && !node.settings.session.redirects_connects())
+        .then(|| node.held_connects.hold(size_bytes(&registration)));
         let Some(held) = held.flatten() else {
             return self.register(registration);
         };
