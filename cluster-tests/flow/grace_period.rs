@@ -1,10 +1,13 @@
 //! A stored queue is limited in bytes only while its subscriber is away or catches up.
 
+use troupemq_core::replica::ShardId;
 use troupemq_mqtt::{QoS, ReasonCode};
+use troupemq_storage::{Mode, Storage};
 
 use super::{DROPPED, acknowledged, burst, expect, queues, subscriber};
+use crate::cluster::upgrade::unpack;
 use crate::harness::client::{Client, Options};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, SHARDS};
 use crate::harness::node::Node;
 use crate::harness::{SOON, wait};
 
@@ -87,4 +90,33 @@ async fn the_excess_gives_way_to_other_messages() {
     });
     let mut backlog = Client::connect(node.mqtt(), &Options::v5("backlog").persistent()).await;
     expect(&mut backlog, 0..20).await;
+}
+
+#[tokio::test]
+async fn the_directory_with_queues_beyond_their_limits_is_served() {
+    let mut node = Node::new(Config::default());
+    unpack("record-6", &node);
+    let storage = Storage::open(&node.data(), Mode::File, "node1", SHARDS, 0).unwrap();
+    for (owner, key, format) in [
+        ("backend", &b"\x05"[..], 1),
+        ("backend", b"\x06", 1),
+        ("backend", b"\x10backend", 6),
+        ("backend", b"\x1bbackend", 1),
+        ("device", b"\x1fdevice", 1),
+        ("$share/workers/jobs", b"\x2b\0\0\0\x07workersjobs", 1),
+    ] {
+        let store = storage.state(ShardId::of(owner, SHARDS).0 + 1).unwrap();
+        assert_eq!(
+            store.get(key).unwrap().map(|value| value[0]),
+            Some(format),
+            "{key:?}"
+        );
+    }
+    drop(storage);
+    node.start();
+    for (id, numbers) in [("backend", 1..6), ("member", 1..6), ("device", 0..0)] {
+        let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
+        assert!(client.session_present(), "{id}");
+        expect(&mut client, numbers).await;
+    }
 }
