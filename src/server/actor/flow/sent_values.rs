@@ -29,6 +29,8 @@ pub(crate) struct Value {
 impl Value {
     /// Stands for a deletion, and for a topic without a retained message.
     pub(crate) const NONE: Self = Self { hash: 0, bytes: 0 };
+    /// Differs from every stored value.
+    const UNKNOWN: Self = Self { hash: 1, bytes: 0 };
 
     pub(crate) fn of(message: &Message) -> Self {
         if message.payload.is_empty() {
@@ -69,6 +71,8 @@ pub(crate) struct Entry {
     pub(crate) has_deletion: bool,
     /// The time of the last message without RETAIN that was sent on the topic.
     pub(crate) unretained_at_ms: u64,
+    /// The subscriber was sent a value that it cannot have discarded as a duplicate.
+    has_delivery: bool,
     /// `Stored::changed_index` when the stored value was found equal to `sent`.
     agreed_index: Option<u64>,
 }
@@ -81,6 +85,7 @@ impl Entry {
             expected: Value::NONE,
             has_deletion: false,
             unretained_at_ms: 0,
+            has_delivery: false,
             agreed_index: None,
         }
     }
@@ -149,12 +154,25 @@ impl SentValues {
             let value = Value::of(message);
             self.update(topic, value, |entry| {
                 entry.sent = value;
+                entry.has_delivery = true;
                 entry.has_deletion |= value == Value::NONE;
                 entry.unretained_at_ms = 0;
             });
         } else if let Some(entry) = self.maps().into_iter().find_map(|map| map.get_mut(topic)) {
             entry.unretained_at_ms = message.received_at_ms;
         }
+    }
+
+    /// Like `sent`, for a retained QoS 2 message with DUP. The client may discard it, and would then
+    /// keep a QoS 1 message that was resent before it.
+    pub(crate) fn resent_qos2(&mut self, message: &Message) {
+        let value = Value::of(message);
+        self.update(&message.topic, value, |entry| {
+            let is_certain = !entry.has_delivery || entry.sent == value;
+            entry.sent = if is_certain { value } else { Value::UNKNOWN };
+            entry.has_deletion |= value == Value::NONE;
+            entry.unretained_at_ms = 0;
+        });
     }
 
     /// Records that the replica has replaced the value `former`.

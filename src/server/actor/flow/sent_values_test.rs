@@ -105,3 +105,14 @@ fn only_differing_topics_count_towards_the_budget() {
     values.sent(&message('b'));
     assert_eq!(values.differing_bytes(), 0);
 }
+
+#[test]
+fn a_resent_qos_2_message_is_repeated_only_after_a_value_with_another_qos() {
+    let mut values = SentValues::default();
+    values.resent_qos2(&message('a'));
+    values.resent_qos2(&message('b'));
+    assert_eq!(corrections(&mut values, 'b'), []);
+    values.sent(&message('a'));
+    values.resent_qos2(&message('b'));
+    assert_eq!(corrections(&mut values, 'b'), [value('b')]);
+}

@@ -46,7 +46,9 @@ impl Local {
         }
         let message = &delivery.message;
         let all = &mut self.corrections.borrow_mut().by_connection;
-        if is_retained(message)
+        if is_retained(message) && delivery.dup && delivery.qos == QoS::ExactlyOnce {
+            all.entry(connection).or_default().resent_qos2(message);
+        } else if is_retained(message)
             && (!is_scanned || clock::wall_ms().abs_diff(message.received_at_ms) < RECENT_MS)
         {
             all.entry(connection).or_default().sent(message);
