@@ -1,13 +1,15 @@
-//! The Wills and events of a lost node's clients reach subscribers with short queues.
+//! The Wills and events of many clients reach subscribers with short queues.
 
 use std::collections::BTreeSet;
 
 use tokio::task::JoinSet;
 
-use super::queues;
+use super::{acknowledged, burst, queues};
 use crate::harness::client::{Client, Options};
+use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
 
 const DEVICES: usize = 150;
 
@@ -49,4 +51,38 @@ async fn a_burst_of_wills_and_events_reaches_every_kind_of_subscriber_beside_a_s
     }
     trio.nodes[2].kill();
     assert_eq!(watchers.join_all().await, [DEVICES; 3]);
+}
+
+#[tokio::test]
+async fn discard_oldest_keeps_a_burst_and_the_newest_message() {
+    const WILLS: usize = 30;
+    let node = Node::ready(queues(
+        "<max-queue-size>10</max-queue-size><strategy>discard-oldest</strategy><backpressure>off</backpressure>",
+    ));
+    let mut waiting = Vec::new();
+    for (options, filter) in [
+        (Options::v5("clean"), "#"),
+        (Options::v5("persistent").persistent(), "#"),
+        (Options::v5("member"), "$share/g/#"),
+    ] {
+        waiting.push(Client::subscribed(node.mqtt(), &options.receive_maximum(1), &[filter]).await);
+    }
+    for number in 0..WILLS {
+        let options = Options::v5(&format!("device-{number}")).will("state", "offline", 0);
+        Client::connect(node.mqtt(), &options).await.reset();
+    }
+    wait::until("the stored queues have the Wills", SOON, || {
+        (node.metric("com_hivemq_messages_queued_count") >= (2 * WILLS) as f64).then_some(())
+    });
+    acknowledged(&mut burst(node.mqtt(), "readings", 50).await).await;
+    for client in &mut waiting {
+        for _ in 0..WILLS {
+            assert_eq!(client.text().await, "offline");
+        }
+        let mut older = 0;
+        while client.text().await != "49" {
+            older += 1;
+        }
+        assert!(older < 15, "{older}");
+    }
 }

@@ -64,6 +64,8 @@ pub struct ClientQueue {
     qos0_bytes: usize,
     /// Number of the next arrival.
     next: u64,
+    /// `discard-oldest` spares the counted deliveries with a lower number.
+    kept_before: u64,
     /// The last delivery was QoS 1/2, so QoS 0 goes next.
     qos0_turn: bool,
 }
@@ -115,7 +117,12 @@ impl ClientQueue {
             }
             (_, true) => (Kind::Retained, self.retained.len() >= RETAINED_LEN_MAX),
         };
-        if !is_full {
+        let discards_counted = is_full && limits.discard_oldest && kind == Kind::Normal;
+        let unkept = discards_counted
+            .then(|| self.normal.first_from(self.kept_before))
+            .flatten();
+        // The newest message has a place behind those that are kept.
+        if !is_full || (discards_counted && unkept.is_none() && self.normal.len() > 0) {
             self.append(kind, delivery);
             return Push::Accepted;
         }
@@ -127,7 +134,13 @@ impl ClientQueue {
             };
         }
         let reason = DropReason::ClientMessageQueueFull;
-        let oldest = if limits.discard_oldest {
+        let oldest = if let Some(number) = unkept {
+            // The next search need not pass the gap.
+            self.kept_before = number + 1;
+            self.normal
+                .remove(number)
+                .map(|taken| self.unindex(kind, (number, taken)))
+        } else if limits.discard_oldest {
             self.take_first(kind)
         } else {
             None
@@ -148,6 +161,12 @@ impl ClientQueue {
                 pushed_accepted: false,
             },
         }
+    }
+
+    /// Makes `discard-oldest` spare the counted deliveries up to and including the next one.
+    #[doc(hidden)]
+    pub fn keep_through_next(&mut self) {
+        self.kept_before = self.next + 1;
     }
 
     /// Takes the next delivery, alternating between QoS 1/2 and QoS 0. QoS 1/2 is taken only while
@@ -389,6 +408,12 @@ impl List {
 
     fn first(&self) -> Option<u64> {
         self.slots.front().map(|(number, _)| *number)
+    }
+
+    fn first_from(&self, from: u64) -> Option<u64> {
+        let start = self.slots.partition_point(|(number, _)| *number < from);
+        let (number, _) = self.slots.range(start..).find(|(_, slot)| slot.is_some())?;
+        Some(*number)
     }
 
     fn append(&mut self, number: u64, delivery: Box<Delivery>) {

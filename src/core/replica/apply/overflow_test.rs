@@ -252,9 +252,10 @@ fn the_encodings_never_change() {
         exempt: 2,
         is_catching_up: true,
         base_bytes: 3,
+        burst_seq: 6,
         excess,
     };
-    assert_eq!(encode(&overflow), [1, 1, 2, 1, 3, 4, 5]);
+    assert_eq!(encode(&overflow), [1, 1, 2, 1, 3, 4, 5, 6]);
     assert_eq!(encode(&with_grace(30).state.rules), [1, 9, 30]);
     assert_eq!(
         [RecordKey::Rules.encode(), RecordKey::ExcessMax.encode()],

@@ -27,6 +27,7 @@ const UNBOUNDED: Bounds = Bounds {
     bytes_max: u64::MAX,
     extra_entries: usize::MAX,
     may_discard: false,
+    kept_seq: 0,
     overflow: None,
 };
 

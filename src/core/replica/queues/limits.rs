@@ -20,6 +20,8 @@ pub(crate) struct Bounds {
     /// Entries allowed beyond the queue's limit.
     pub extra_entries: usize,
     pub may_discard: bool,
+    /// The entries up to this one are not discarded.
+    pub kept_seq: u64,
     /// `None` if the queue cannot exceed these bounds (see `overflow`).
     pub overflow: Option<Arrival>,
 }
@@ -38,6 +40,7 @@ impl Bounds {
         bytes_max: u64::MAX,
         extra_entries: 0,
         may_discard: true,
+        kept_seq: 0,
         overflow: None,
     };
 }

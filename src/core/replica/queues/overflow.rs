@@ -26,6 +26,8 @@ pub(crate) struct Overflow {
     /// The size of the queue when it passed its limit.
     pub base_bytes: u64,
     pub excess: Held,
+    /// The last entry of a burst. `discard-oldest` spares the entries up to it.
+    pub burst_seq: u64,
 }
 
 impl Overflow {
@@ -40,7 +42,11 @@ impl Overflow {
             bytes: queue.bytes().saturating_sub(self.base_bytes),
         };
         self.exempt = self.exempt.min(entries);
-        let is_needed = self.exempt > 0 || self.is_catching_up;
+        let has_burst = queue
+            .entries
+            .front()
+            .is_some_and(|first| first.seq() <= self.burst_seq);
+        let is_needed = has_burst || self.exempt > 0 || self.is_catching_up;
         (is_needed && !is_short(queue, head)).then_some(self)
     }
 }

@@ -135,7 +135,11 @@ impl Queue {
         let mut discarded = Vec::new();
         if is_full || excess_bytes > 0 {
             if head.discard_oldest && bounds.may_discard {
-                discarded = self.discard_oldest(head.sent_seq, entry.retained_origin, excess_bytes);
+                discarded = self.discard_oldest(
+                    head.sent_seq.max(bounds.kept_seq),
+                    entry.retained_origin,
+                    excess_bytes,
+                );
             }
             if discarded.is_empty() {
                 return Pushed::Refused;

@@ -59,6 +59,7 @@ impl Queues {
             bytes_max: limits.queue_bytes_max,
             extra_entries: 0,
             may_discard: !limits.reject,
+            kept_seq: 0,
             overflow: None,
         };
         self.limits.map_or(Bounds::NONE, of)

@@ -66,11 +66,20 @@ impl State {
         bounds.extra_entries = bounds
             .extra_entries
             .saturating_add(overflow.exempt as usize);
+        bounds.kept_seq = overflow.burst_seq;
+        let follows_burst = queue
+            .entries
+            .back()
+            .is_some_and(|last| last.seq() <= overflow.burst_seq);
         if arrival == Arrival::Burst && !is_offline && idle_ms < BURST_IDLE_MAX_MS {
             overflow.exempt = overflow.exempt.saturating_add(1);
+            overflow.burst_seq = head.next_seq;
             bounds.extra_entries = usize::MAX;
         } else if idle_ms < self.grace_ms() && queue.is_full(head, bounds) {
             overflow.is_catching_up = true;
+            bounds.extra_entries = usize::MAX;
+        } else if follows_burst && head.discard_oldest && bounds.may_discard {
+            // The newest message has a place, although no entry can be discarded for it.
             bounds.extra_entries = usize::MAX;
         }
         Some((bounds, overflow))

@@ -136,6 +136,7 @@ impl MemoryQueue {
             }
             .saturating_add(1);
             limits.max_queue_size = u32::MAX;
+            self.queue.keep_through_next();
         }
         limits.max_queue_size = limits.max_queue_size.saturating_add(self.exempt);
         limits
