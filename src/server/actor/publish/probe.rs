@@ -240,6 +240,8 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
         let fill = match state.catching_up(&owner) {
             Some((excess, max)) => fraction(u64::from(excess.entries) + 1, max.entries.into())
                 .max(fraction(excess.bytes + 1, max.bytes)),
+            // A hung member's backlog is exempted in steps, for which publishers would wait.
+            None if held.entries >= head.limit && state.may_exceed_limit(&owner) => 0,
             None => fraction(messages.into(), head.limit.into()),
         };
         let fill = fill.max(fraction(queue.bytes() - held.bytes, bytes_max));
