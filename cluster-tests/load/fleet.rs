@@ -129,6 +129,18 @@ fn each_device_logs_in_to_mosquitto_as_its_own_user() {
         );
         assert!(!json.to_string().contains("se;cond"), "{json}");
     }
+    let wrong = write(
+        "wrong.csv",
+        "username,password\n0000000,first\n0000001,wrong\n",
+    );
+    let refused = run(
+        &mut bench(address, &format!("{fleet} --devices 2 --logins {wrong}")),
+        WITHIN,
+    );
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("\"0000001\""),
+        "{refused:?}"
+    );
     let mut command = bench(address, "connect --clients 1 --hold 0 --user backend");
     let finished = run(command.env("TROUPEMQ_MQTT_PASSWORD", "secret"), WITHIN);
     assert_eq!(finished.code, Some(0), "{finished:?}");

@@ -1,11 +1,12 @@
 //! One thread's part of the fleet. It creates and connects the clients, and collects their records.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::client::{FleetClient, Role};
@@ -35,6 +36,8 @@ use crate::{Failure, Session};
 /// Maximum unacknowledged messages of a device and of a backend.
 const READINGS_IN_FLIGHT: u16 = 16;
 const COMMANDS_IN_FLIGHT: u16 = 1000;
+/// How long an aborted run waits for the devices that are connecting.
+const HANDSHAKES_WITHIN: Duration = Duration::from_secs(5);
 /// Interval at which a dashboard checks whether it is time to subscribe.
 const DASHBOARD_POLL: Duration = Duration::from_millis(20);
 
@@ -53,6 +56,8 @@ struct Worker {
     backends: RefCell<Vec<Duplex>>,
     tasks: RefCell<Vec<JoinHandle<()>>>,
     reconnect_times: Rc<RefCell<Latency>>,
+    /// Devices are being connected, and further ones may begin.
+    is_connecting: Cell<bool>,
 }
 
 pub(super) async fn work(
@@ -68,11 +73,17 @@ pub(super) async fn work(
         backends: RefCell::default(),
         tasks: RefCell::default(),
         reconnect_times: Rc::default(),
+        is_connecting: Cell::new(false),
     };
+    let mut run = Box::pin(worker.run());
     let ran = tokio::select! {
-        ran = Box::pin(worker.run()) => ran,
+        ran = &mut run => ran,
         _ = link.wait(FINISH) => Ok(()),
     };
+    if worker.is_connecting.replace(false) {
+        _ = tokio::time::timeout(HANDSHAKES_WITHIN, &mut run).await;
+    }
+    drop(run);
     worker.thread.enter(Phase::Finishing);
     join_all(worker.tasks.take(), DISCONNECT_WITHIN).await;
     ran.map(|()| worker.result())
@@ -95,11 +106,7 @@ impl Worker {
         if !link.wait(CONNECT_DEVICES).await {
             return Ok(());
         }
-        stream::iter(client_numbers(thread, fleet.plan.devices))
-            .map(|number| self.start_device(number))
-            .buffer_unordered(fleet.names.handshakes_of(thread))
-            .try_collect::<()>()
-            .await?;
+        self.start_devices().await?;
         link.done(CONNECT_DEVICES).await;
         if !link.wait(GO).await {
             return Ok(());
@@ -134,6 +141,24 @@ impl Worker {
         Ok(())
     }
 
+    /// A handshake that has begun is completed after a failure too. Otherwise the cleanup would miss
+    /// its session and its Will.
+    async fn start_devices(&self) -> Result<(), Failure> {
+        let has_failed = Cell::new(false);
+        self.is_connecting.set(true);
+        let result = stream::iter(client_numbers(&self.thread, self.fleet.plan.devices))
+            .take_while(|_| ready(self.is_connecting.get() && !has_failed.get()))
+            .map(|number| self.start_device(number))
+            .buffer_unordered(self.fleet.names.handshakes_of(&self.thread))
+            .inspect(|started| has_failed.set(has_failed.get() || started.is_err()))
+            .fold(Ok(()), |all: Result<(), Failure>, started| {
+                ready(all.and(started))
+            })
+            .await;
+        self.is_connecting.set(false);
+        result
+    }
+
     async fn start_device(&self, number: usize) -> Result<(), Failure> {
         let Fleet { plan, names, .. } = &*self.fleet;
         let stream = stream_of(number);
@@ -158,8 +183,15 @@ impl Worker {
             id: names.client(DEVICE, number),
             filter: Some(topic(&self.fleet.topics("commands"), number)),
         };
-        self.start(self.state(number, identity, Device::new(number, duplex), control))
-            .await
+        let mut started = self
+            .start(self.state(number, identity, Device::new(number, duplex), control))
+            .await;
+        if let Err(Failure::Refused { reason, .. }) = &mut started
+            && let Some((user, _)) = plan.logins.get(number)
+        {
+            *reason = format!("{reason}; check the login of {user:?}");
+        }
+        started
     }
 
     async fn start_backends(&self) -> Result<(), Failure> {
