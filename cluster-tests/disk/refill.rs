@@ -238,6 +238,15 @@ async fn a_copy_of_a_stopped_node_forms_no_majority_with_a_peer_that_saw_a_later
         .as_u64()
         .unwrap()
         .to_le_bytes();
+    // Only the member's record has its address before the number. A shard can store the number first.
+    let port = trio.nodes[2]
+        .config
+        .cluster
+        .as_ref()
+        .unwrap()
+        .port
+        .to_string();
+    let registered = [port.as_bytes(), b"\xfd", &registered].concat();
     wait::until("the peer has stored the later start", SOON, || {
         let mut files = tree(&trio.nodes[1].data().join("state"))
             .into_iter()
