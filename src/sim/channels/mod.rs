@@ -190,10 +190,15 @@ impl Process {
             let follow = async {
                 let mut last = 0;
                 while let Ok(events) = subscription.next().await {
+                    let before = last;
                     last = self
                         .ledger
                         .lock()
                         .delivered(self.index, replays, last, &events);
+                    // A cursor that repeats one event would keep the simulated time from advancing.
+                    if last <= before {
+                        pause(200).await;
+                    }
                 }
             };
             let _ = timeout(
