@@ -338,8 +338,8 @@ fn files_are_loaded_from_disk() {
     );
     assert!(render(&settings).contains("$share/g/t"));
     let off = EMBEDDED.replace(
-        "<hivemq>",
-        "<hivemq><mqtt><shared-subscriptions><enabled>false</enabled></shared-subscriptions></mqtt>",
+        "<mqtt>",
+        "<mqtt><shared-subscriptions><enabled>false</enabled></shared-subscriptions>",
     );
     std::fs::write(&path, off).unwrap();
     let error = load(&path, |_| None).unwrap_err().to_string();

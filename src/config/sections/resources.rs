@@ -238,11 +238,11 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(config.section(), Some(&expected));
-        assert!(
-            config
-                .render()
-                .contains(&(line(BACKPRESSURE, "off") + &line(MAX_IN_FLIGHT, 65_535)))
-        );
+        assert!(config.render().contains(
+            &(line(BACKPRESSURE, "off")
+                + &line(GRACE_PERIOD, "0 s")
+                + &line(MAX_IN_FLIGHT, 65_535))
+        ));
         for (mode, max, wrong) in [
             ("on", "1", BACKPRESSURE),
             ("auto", "0", MAX_IN_FLIGHT),

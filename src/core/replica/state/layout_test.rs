@@ -238,8 +238,8 @@ fn a_damaged_inline_record_and_separate_records_beside_it_are_refused() {
         .for_each(|length| assert!(refusal(&key, &value[..length]).contains("damaged")));
     assert!(refusal(&key, &[value, &[0][..]].concat()).contains("left over"));
     assert!(
-        refusal(&key, &[&[6][..], &value[1..]].concat())
-            .contains("format version 6, this program reads up to 5")
+        refusal(&key, &[&[7][..], &value[1..]].concat())
+            .contains("format version 7, this program reads up to 6")
     );
 
     let stale = subscription("old", QoS::AtLeastOnce);
