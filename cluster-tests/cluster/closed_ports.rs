@@ -17,9 +17,9 @@ async fn a_node_that_is_drained_or_has_no_majority_closes_its_client_ports_until
         &format!("<sse><port>{sse}</port></sse><kubemq><grpc><port>{grpc}</port></grpc></kubemq>");
     trio.start_all();
     let mqtt = trio.mqtt(0);
-    let all = [mqtt.port(), websocket, sse, grpc].map(|port| SocketAddr::new(mqtt.ip(), port));
-    let expect_closed = |trio: &Trio| {
-        all.into_iter().for_each(ports::wait_closed);
+    let all = [mqtt.port(), websocket, grpc, sse].map(|port| SocketAddr::new(mqtt.ip(), port));
+    let expect_closed = |trio: &Trio, closed: &[SocketAddr]| {
+        closed.iter().copied().for_each(ports::wait_closed);
         assert!(TcpListener::bind(mqtt).is_err(), "the port stays reserved");
         let liveness = http::get(trio.nodes[0].http(), "/api/v1/health/liveness");
         assert_eq!(liveness.map(|(status, _)| status), Some(200));
@@ -36,13 +36,17 @@ async fn a_node_that_is_drained_or_has_no_majority_closes_its_client_ports_until
 
     expect_open(&trio).await;
     assert_eq!(trio.nodes[0].admin(&["drain"]).code, Some(0));
-    expect_closed(&trio);
+    expect_closed(&trio, &all);
     assert_eq!(trio.nodes[0].admin(&["undrain"]).code, Some(0));
     expect_open(&trio).await;
 
     trio.nodes[1].kill();
     trio.nodes[2].kill();
-    expect_closed(&trio);
+    expect_closed(&trio, &all[..3]);
+    assert!(
+        !ports::is_closed(all[3]),
+        "SSE still tells browsers to retry"
+    );
     trio.nodes[1].launch();
     trio.nodes[1].wait_ready();
     expect_open(&trio).await;

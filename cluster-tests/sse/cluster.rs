@@ -2,12 +2,12 @@
 
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 
-use super::{ENVELOPE, Reader, address, section};
+use super::{ENVELOPE, Reader, section};
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::wire::WiredTrio;
-use crate::harness::{SOON, ports, wait};
+use crate::harness::{SOON, wait};
 
 #[tokio::test]
 async fn a_stream_on_any_node_sees_a_message_from_any_node_once() {
@@ -86,18 +86,10 @@ async fn a_node_that_is_cut_off_ends_its_streams_and_serves_again_later() {
     let reader = Reader::of(&wired.trio.nodes[0]);
     let stream = reader.stream("").await;
     wired.set_alone(0, true);
-    let node = &wired.trio.nodes[0];
-    wait::until("the node is not ready", SOON, || {
-        (!node.is_up()).then_some(())
-    });
+    stream.ends().await;
     assert_eq!(reader.status("/mqtt-sse").await, 503);
     reader.is_told_to_retry("").await;
-    stream.ends().await;
-    ports::wait_closed(address(node));
     wired.set_alone(0, false);
-    wait::until("the port is open", 2 * SOON, || {
-        (!ports::is_closed(address(node))).then_some(())
-    });
     wait::until_async("the node serves again", 2 * SOON, async || {
         (reader.status("/mqtt-sse").await == 200).then_some(())
     })

@@ -57,7 +57,9 @@ pub(super) async fn accept(service: Arc<Service>, socket: TcpListener, files: Fi
             std::future::ready(())
         })
     };
-    let port = ClientPort::default();
+    // Without a majority, all nodes would close their ports. A proxy then answers 502, after which
+    // a browser never reconnects.
+    let port = ClientPort::open_until_drained();
     service
         .stop
         .run_until_cancelled(port.serve(&service.node, socket, run))

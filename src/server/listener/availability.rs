@@ -28,9 +28,18 @@ static FAILED: RateLimited = RateLimited::new(Duration::from_secs(5));
 #[derive(Debug, Default)]
 pub struct ClientPort {
     closed_sockets: AtomicUsize,
+    closes_only_for_drain: bool,
 }
 
 impl ClientPort {
+    /// A port that stays open while the node is not ready, and closes only when it is drained.
+    pub fn open_until_drained() -> Self {
+        Self {
+            closes_only_for_drain: true,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.closed_sockets.load(Ordering::Acquire) == 0
     }
@@ -53,7 +62,7 @@ impl ClientPort {
         loop {
             tokio::select! {
                 () = accept(socket) => return,
-                () = until_unavailable(node) => {}
+                () = until_unavailable(node, self.closes_only_for_drain) => {}
             }
             let address = reserved.address;
             if self.closed_sockets.fetch_add(1, Ordering::AcqRel) == 0 {
@@ -68,14 +77,14 @@ impl ClientPort {
 }
 
 /// Resolves when the node is drained, or has refused clients for `REFUSING_MAX`.
-async fn until_unavailable(node: &ServerContext) {
+async fn until_unavailable(node: &ServerContext, only_drained: bool) {
     // A node that starts makes clients wait before it refuses them.
     let mut refuses_from = Instant::now() + HOLD_MAX;
     loop {
         if node.accepts_clients() {
             refuses_from = Instant::now();
         } else if node.cluster().is_some_and(Cluster::is_draining)
-            || Instant::now() >= refuses_from + REFUSING_MAX
+            || (!only_drained && Instant::now() >= refuses_from + REFUSING_MAX)
         {
             return;
         }
