@@ -122,3 +122,9 @@ pub const MEMBER_WAITS: u16 = 9;
 pub const RESTARTED_DEADLINES: u16 = 9;
 /// A dispatcher asks the nodes which entries their members have.
 pub const DISPATCH_QUERIES: u16 = 9;
+/// Bans are stored in the access table.
+pub const REPLICATED_BANS: u16 = 9;
+/// A withdrawal ends logins, and a Will is checked when it is due.
+pub const WITHDRAWALS: u16 = 9;
+/// Cluster events and failovers are recorded in replicated state.
+pub const CLUSTER_EVENTS: u16 = 9;
