@@ -253,6 +253,18 @@ impl State {
         }
     }
 
+    /// Like `read_copy`, for records that were not loaded and may be outdated. It finds no event,
+    /// because the other replica has no checksum with which to verify one.
+    #[doc(hidden)]
+    pub fn read_stored_copy(&self, wanted: Wanted) -> CopyRead {
+        let is_event = matches!(wanted, Wanted::Event { .. });
+        let disk = self.disk.clone().filter(|_| !is_event);
+        CopyRead {
+            wanted,
+            found: disk.map_or(Found::Nothing, Found::OnDisk),
+        }
+    }
+
     /// The commands that give up the queued messages which need these records, each with its number
     /// of messages.
     #[doc(hidden)]
