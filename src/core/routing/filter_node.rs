@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use super::connected::ConnectedMembers;
 use super::route::RouteKey;
 use super::small_set::{Iter, SmallSet};
 use crate::mqtt::packet::SubscriptionOptions;
@@ -56,6 +57,8 @@ pub(super) struct FilterNode {
 pub(super) struct Group {
     id: GroupId,
     members: SmallSet<Subscriber>,
+    /// Copied on a change only while a reader holds it.
+    pub(super) connected: Arc<ConnectedMembers>,
     /// Member counts by granted QoS, so that matching need not visit the members.
     by_qos: [u32; 3],
     /// While it has any, the group exists even without members, and queues QoS 1 and 2 messages for
@@ -150,6 +153,23 @@ impl FilterNode {
         }
     }
 
+    /// Records that a member of a group has a new connection, or none.
+    pub(super) fn set_connected(&mut self, share: &str, route: &RouteKey, is_connected: bool) {
+        if let Some(group) = self
+            .groups
+            .as_mut()
+            .and_then(|groups| groups.get_mut(share))
+            && let Some(member) = group.members.get(route)
+        {
+            let connected = Arc::make_mut(&mut group.connected);
+            if is_connected {
+                connected.insert(member.into());
+            } else {
+                connected.remove(&route.0.client);
+            }
+        }
+    }
+
     /// Adds or removes a keeper. Returns whether the group exists afterwards.
     pub(super) fn set_keeper(
         &mut self,
@@ -226,6 +246,7 @@ impl Group {
         Self {
             id,
             members: SmallSet::Empty,
+            connected: Arc::default(),
             by_qos: [0; 3],
             keepers: Vec::new(),
             turn: AtomicUsize::new(0),
@@ -258,6 +279,9 @@ impl Group {
     /// Whether the member is new.
     fn insert(&mut self, member: Subscriber) -> bool {
         self.by_qos[member.options.qos as usize] += 1;
+        if member.route.0.state().connection.is_some() {
+            Arc::make_mut(&mut self.connected).insert((&member).into());
+        }
         let replaced = self.members.insert(member);
         if let Some(replaced) = &replaced {
             self.by_qos[replaced.options.qos as usize] -= 1;
@@ -269,6 +293,7 @@ impl Group {
         let removed = self.members.remove(route);
         if let Some(removed) = &removed {
             self.by_qos[removed.options.qos as usize] -= 1;
+            Arc::make_mut(&mut self.connected).remove(&route.0.client);
         }
         removed.is_some()
     }

@@ -5,7 +5,10 @@
 
 #[doc(hidden)]
 pub mod affinity;
+mod client_filters;
 mod collect;
+mod connected;
+mod filter_index;
 mod filter_node;
 mod last_members;
 mod route;
@@ -13,6 +16,12 @@ mod small_set;
 pub mod table;
 mod trie;
 
+#[doc(hidden)]
+pub use client_filters::filter_weight;
 pub use collect::{ClientMatch, GroupMatch, Matches};
+#[doc(hidden)]
+pub use connected::ConnectedMembers;
+#[doc(hidden)]
+pub use filter_index::FilterIndex;
 pub use route::{ClientRoute, RouteState};
 pub use table::{Member, Table};

@@ -4,7 +4,7 @@
 //! Wildcard filters are in a trie under one lock. Each client entry lists its filters, so removing
 //! a client visits only those.
 //!
-//! The lock order is clients, filters, groups. A writer holds one filter lock at a time.
+//! The lock order is clients, summaries, filters, groups. A writer holds one filter lock at a time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -17,7 +17,9 @@ use bytestring::ByteString;
 use hashbrown::HashTable;
 use parking_lot::RwLock;
 
+use super::client_filters::{FilterKey, FilterSummary};
 use super::collect::{MatchedNodes, Matches, collect};
+use super::connected::ConnectedMembers;
 use super::filter_node::{FilterNode, Group, Inserted, Keeper, Removed, Subscriber};
 use super::last_members::LastMembers;
 use super::route::{ClientRoute, RouteKey, RouteState};
@@ -42,6 +44,8 @@ pub struct Member {
 #[derive(Debug, Default)]
 pub struct Table {
     clients: Clients,
+    /// By client id, from the first filter that a summary includes.
+    summaries: Parts<ByteString, FilterSummary>,
     exact: Parts<Arc<str>, FilterNode>,
     wildcards: RwLock<Trie>,
     /// Number of filters in `wildcards`. While it is 0, matching skips that lock.
@@ -68,13 +72,6 @@ impl ClientEntry {
     fn is_of(&self, client: &str) -> bool {
         self.route.0.client == client
     }
-}
-
-/// Identifies one of a client's subscriptions. The strings are shared with the filter's node.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct FilterKey {
-    filter: Arc<str>,
-    share: Option<Arc<str>>,
 }
 
 impl Table {
@@ -131,6 +128,13 @@ impl Table {
         };
         let (key, new) = self.insert(filter, subscriber);
         if new {
+            if FilterSummary::includes(filter) {
+                let mut summaries = self.summaries.part(client).write();
+                summaries
+                    .entry(entry.route.0.client.clone())
+                    .or_default()
+                    .add(&key, filter);
+            }
             entry.filters.insert(Box::new(key));
             self.subscriptions.fetch_add(1, Ordering::Relaxed);
             self.count_of(&filter.filter)
@@ -150,17 +154,53 @@ impl Table {
         };
         if let Some(known) = entry.filters.remove(&key) {
             self.remove(&known, &entry.route);
+            if let Some(summary) = self.summaries.part(client).write().get_mut(client) {
+                summary.remove(&known, filter);
+            }
         }
     }
 
     /// Sets a client's route state, creating the client if needed.
     pub fn set_state(&self, shard: u16, client: &ByteString, state: RouteState) {
         let (hash, part) = self.clients.part(client);
-        self.clients
-            .entry(hash, &mut part.write(), shard, client, state)
-            .route
-            .0
-            .set_state(state);
+        let mut clients = part.write();
+        let entry = self.clients.entry(hash, &mut clients, shard, client, state);
+        // In this order, a group never lists a member that has no connection.
+        if state.connection.is_some() {
+            entry.route.0.set_state(state);
+            self.set_connected(entry, true);
+        } else {
+            self.set_connected(entry, false);
+            entry.route.0.set_state(state);
+        }
+    }
+
+    /// Updates the connected members of a client's groups.
+    fn set_connected(&self, entry: &ClientEntry, is_connected: bool) {
+        if entry.filters.is_empty() {
+            return;
+        }
+        self.with_summary(&entry.route.0.client, |summary| {
+            for FilterKey { filter, share } in summary.shared.iter() {
+                let share = share.as_deref().unwrap_or_default();
+                let set =
+                    |node: &mut FilterNode| node.set_connected(share, &entry.route, is_connected);
+                if has_wildcard(filter) {
+                    self.wildcards.write().change(filter, set);
+                } else if let Some(node) = self.exact.part(filter).write().get_mut(filter) {
+                    set(node);
+                }
+            }
+        });
+    }
+
+    fn with_summary<R: Default>(&self, client: &str, read: impl FnOnce(&FilterSummary) -> R) -> R {
+        self.summaries
+            .part(client)
+            .read()
+            .get(client)
+            .map(read)
+            .unwrap_or_default()
     }
 
     /// Removes a client and all its subscriptions.
@@ -170,6 +210,9 @@ impl Table {
         if let Ok(known) = clients.find_entry(hash, |entry| entry.is_of(client)) {
             let (entry, _) = known.remove();
             self.forget(&entry);
+            let mut summaries = self.summaries.part(client).write();
+            summaries.remove(client);
+            shrink(&mut summaries);
             if is_mostly_empty(clients.capacity(), clients.len()) {
                 let len = clients.len();
                 clients.shrink_to(len * 2, |entry| {
@@ -219,6 +262,43 @@ impl Table {
             .collect();
         all.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         all
+    }
+
+    /// The shared subscriptions of a client, sorted.
+    #[doc(hidden)]
+    pub fn groups_of(&self, client: &str) -> Vec<GroupId> {
+        let id = |key: &FilterKey| {
+            Some(GroupId {
+                share: key.share.as_deref()?.into(),
+                filter: (&*key.filter).into(),
+            })
+        };
+        let mut groups: Vec<_> = self.with_summary(client, |summary| {
+            summary.shared.iter().filter_map(id).collect()
+        });
+        groups.sort_unstable();
+        groups
+    }
+
+    /// The sum of `filter_weight` over a client's subscriptions. It is 0 only if there are none.
+    #[doc(hidden)]
+    pub fn weight_of(&self, client: &str) -> usize {
+        let (hash, part) = self.clients.part(client);
+        part.read()
+            .find(hash, |entry| entry.is_of(client))
+            .map_or(0, |entry| {
+                entry.filters.len() + self.with_summary(client, |summary| summary.excess_weight)
+            })
+    }
+
+    /// `None` if the group has no members, not even offline ones. While the caller holds a result,
+    /// the next is the same `Arc` only if no connected member has changed.
+    #[doc(hidden)]
+    pub fn connected_members(&self, group: &GroupId) -> Option<Arc<ConnectedMembers>> {
+        self.with_node(&group.filter, |node| {
+            let group = node.group(&group.share)?;
+            group.members().next().map(|_| Arc::clone(&group.connected))
+        })?
     }
 
     /// Members of a shared subscription, all of them, connected or not, sorted by client id.

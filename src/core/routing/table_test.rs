@@ -780,3 +780,59 @@ fn the_generation_advances_with_each_change_that_affects_a_match() {
         );
     }
 }
+
+proptest! {
+    #[test]
+    fn connected_members_and_summaries_follow_every_change(
+        changes in prop::collection::vec((0..6_u8, "[a-d]", 0..5_usize, 0..3_u8), 1..80),
+    ) {
+        let deep = "+/".repeat(40);
+        let filters = [shared("g", "t"), shared("g", "t/+"), shared("h", &deep), plain("t"), plain(&deep)];
+        let table = Table::new();
+        for (kind, client, filter, number) in changes {
+            let client = ByteString::from(client);
+            let connection = (number > 0).then_some((1, 1, number.into()));
+            match kind {
+                0 | 1 => table.subscribe(0, &client, &filters[filter], options(number), None),
+                2 | 3 => table.set_state(0, &client, RouteState { connection, persistent: true }),
+                4 => table.unsubscribe(&client, &filters[filter]),
+                _ => table.remove_client(&client),
+            }
+            let own: Vec<_> = table.subscriptions_of(&client).into_iter().map(|it| it.0).collect();
+            let id = |it: &SubscriptionFilter| Some(group(it.share.as_ref()?, &it.filter));
+            let weight: usize = own.iter().map(|it| if it.filter == deep { 3 } else { 1 }).sum();
+            prop_assert_eq!(table.weight_of(&client), weight);
+            prop_assert_eq!(table.groups_of(&client), own.iter().filter_map(id).collect::<Vec<_>>());
+            for group in filters.iter().filter_map(id) {
+                let all = table.members(&group);
+                let connected = table.connected_members(&group);
+                prop_assert_eq!(connected.is_none(), all.is_empty());
+                let expected = all.iter().filter(|it| it.route.state().connection.is_some());
+                let expected = expected.map(|it| (it.options, crate::routing::affinity::hash(&it.route.client)));
+                let found = connected.iter().flat_map(|it| it.hashed()).map(|(it, hash)| (it.options, hash));
+                prop_assert!(found.eq(expected));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_connected_members_are_copied_only_when_they_change() {
+    let table = Table::new();
+    let connect = |client: &str, number| {
+        let state = RouteState {
+            connection: Some((1, 1, number)),
+            persistent: true,
+        };
+        table.set_state(0, &client.into(), state);
+    };
+    let connected = || table.connected_members(&group("g", "t/+")).unwrap();
+    connect("member", 1);
+    table.subscribe(0, &"member".into(), &shared("g", "t/+"), options(1), None);
+    let first = connected();
+    connect("other", 2);
+    table.subscribe(0, &"other".into(), &plain("t/+"), options(1), None);
+    assert!(Arc::ptr_eq(&first, &connected()));
+    connect("member", 3);
+    assert!(!Arc::ptr_eq(&first, &connected()));
+}

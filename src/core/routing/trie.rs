@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::collect::MatchedNodes;
 use super::filter_node::FilterNode;
 use super::small_set::SmallSet;
 
@@ -18,30 +17,30 @@ const ROOT: u32 = 0;
 /// No node.
 const NIL: u32 = u32::MAX;
 
-/// All filters with wildcards.
+/// Filters, each with a `T`.
 #[derive(Debug)]
-pub(super) struct Trie {
-    nodes: Vec<Node>,
+pub(super) struct Trie<T = FilterNode> {
+    nodes: Vec<Node<T>>,
     free: Vec<u32>,
     filters: usize,
 }
 
 /// A filter with its subscriptions.
 #[derive(Debug)]
-pub(super) struct Terminal {
+pub(super) struct Terminal<T> {
     pub(super) filter: Arc<str>,
-    pub(super) node: FilterNode,
+    pub(super) node: T,
 }
 
 #[derive(Debug)]
-struct Node {
+struct Node<T> {
     children: SmallSet<Edge>,
     /// The child for the level `+`.
     plus: u32,
     /// The filter that ends here.
-    here: Option<Box<Terminal>>,
+    here: Option<Box<Terminal<T>>>,
     /// The filter that ends here with `#`.
-    hash: Option<Box<Terminal>>,
+    hash: Option<Box<Terminal<T>>>,
 }
 
 /// An edge to a child, keyed by its level.
@@ -71,7 +70,7 @@ impl Borrow<str> for Edge {
     }
 }
 
-impl Default for Trie {
+impl<T> Default for Trie<T> {
     fn default() -> Self {
         Self {
             nodes: vec![Node::default()],
@@ -81,7 +80,7 @@ impl Default for Trie {
     }
 }
 
-impl Trie {
+impl<T: Default> Trie<T> {
     /// Up to this many free nodes never trigger a rebuild.
     const FREE_KEPT: usize = 1024;
 
@@ -91,7 +90,7 @@ impl Trie {
     }
 
     /// Adds to `found` every filter that matches `topic`.
-    pub(super) fn matching<'a>(&'a self, topic: &str, found: &mut MatchedNodes<'a>) {
+    pub(super) fn matching<'a>(&'a self, topic: &str, found: &mut SmallVec<[&'a T; 8]>) {
         let is_reserved = topic.starts_with('$');
         let end = topic.len() + 1;
         // Nodes to visit, each with the offset of the topic's next level. A node has a fixed depth,
@@ -126,7 +125,7 @@ impl Trie {
         }
     }
 
-    pub(super) fn get(&self, filter: &str) -> Option<&Terminal> {
+    pub(super) fn get(&self, filter: &str) -> Option<&Terminal<T>> {
         let (levels, is_hash) = levels(filter);
         let mut at = ROOT;
         for level in levels {
@@ -141,53 +140,16 @@ impl Trie {
     }
 
     /// Returns a filter's entry, creating it if needed.
-    pub(super) fn entry(&mut self, filter: &str) -> &mut Terminal {
+    pub(super) fn entry(&mut self, filter: &str) -> &mut Terminal<T> {
         let at = self.path_to(filter);
         let made = &mut self.filters;
         self.nodes[at as usize].slot(filter).get_or_insert_with(|| {
             *made += 1;
             Box::new(Terminal {
                 filter: filter.into(),
-                node: FilterNode::default(),
+                node: T::default(),
             })
         })
-    }
-
-    /// Changes a filter's subscriptions. If none remain, removes the filter and the nodes that only
-    /// it used.
-    pub(super) fn change<R>(
-        &mut self,
-        filter: &str,
-        change: impl FnOnce(&mut FilterNode) -> R,
-    ) -> Option<R> {
-        let mut path: SmallVec<[(u32, &str); 32]> = SmallVec::new();
-        let mut at = ROOT;
-        for level in levels(filter).0 {
-            path.push((at, level));
-            at = self.child(at, level)?;
-        }
-        let slot = self.nodes[at as usize].slot(filter);
-        let terminal = slot.as_mut()?;
-        let result = change(&mut terminal.node);
-        if !terminal.node.is_empty() {
-            return Some(result);
-        }
-        *slot = None;
-        self.filters -= 1;
-        while let Some((parent, level)) = path.pop()
-            && self.node(at).is_bare()
-        {
-            self.unlink(parent, level);
-            self.nodes[at as usize] = Node::default();
-            self.free.push(at);
-            at = parent;
-        }
-        let most_are_free =
-            self.free.len() > Self::FREE_KEPT && self.free.len() / 4 * 5 > self.nodes.len();
-        if most_are_free || self.filters == 0 {
-            self.rebuild();
-        }
-        Some(result)
     }
 
     /// Nodes in use, the root not counted.
@@ -226,7 +188,7 @@ impl Trie {
         at
     }
 
-    fn node(&self, at: u32) -> &Node {
+    fn node(&self, at: u32) -> &Node<T> {
         &self.nodes[at as usize]
     }
 
@@ -279,7 +241,46 @@ impl Trie {
     }
 }
 
-impl Default for Node {
+impl Trie {
+    /// Changes a filter's subscriptions. If none remain, removes the filter and the nodes that only
+    /// it used.
+    pub(super) fn change<R>(
+        &mut self,
+        filter: &str,
+        change: impl FnOnce(&mut FilterNode) -> R,
+    ) -> Option<R> {
+        let mut path: SmallVec<[(u32, &str); 32]> = SmallVec::new();
+        let mut at = ROOT;
+        for level in levels(filter).0 {
+            path.push((at, level));
+            at = self.child(at, level)?;
+        }
+        let slot = self.nodes[at as usize].slot(filter);
+        let terminal = slot.as_mut()?;
+        let result = change(&mut terminal.node);
+        if !terminal.node.is_empty() {
+            return Some(result);
+        }
+        *slot = None;
+        self.filters -= 1;
+        while let Some((parent, level)) = path.pop()
+            && self.node(at).is_bare()
+        {
+            self.unlink(parent, level);
+            self.nodes[at as usize] = Node::default();
+            self.free.push(at);
+            at = parent;
+        }
+        let most_are_free =
+            self.free.len() > Self::FREE_KEPT && self.free.len() / 4 * 5 > self.nodes.len();
+        if most_are_free || self.filters == 0 {
+            self.rebuild();
+        }
+        Some(result)
+    }
+}
+
+impl<T> Default for Node<T> {
     fn default() -> Self {
         Self {
             children: SmallSet::Empty,
@@ -290,9 +291,9 @@ impl Default for Node {
     }
 }
 
-impl Node {
+impl<T> Node<T> {
     /// The field that holds a filter whose levels, without a trailing `#`, lead to this node.
-    fn slot(&mut self, filter: &str) -> &mut Option<Box<Terminal>> {
+    fn slot(&mut self, filter: &str) -> &mut Option<Box<Terminal<T>>> {
         if levels(filter).1 {
             &mut self.hash
         } else {

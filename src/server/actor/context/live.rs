@@ -18,7 +18,7 @@ use crate::actor::flow::sent_values::{SentValues, Value};
 use crate::actor::mailbox::clock;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{Delivery, GroupId, Message, QoS, Source, SubscriptionFilter, SubscriptionIds};
-use crate::routing::Table;
+use crate::routing::{RouteState, Table};
 use crate::signal::{DropReason, Receiver};
 
 /// The arbiter index in the number of the live session's connection.
@@ -201,6 +201,12 @@ impl LiveSubscribers {
             waker: AtomicWaker::new(),
         });
         self.queues.write().insert(id.clone(), Arc::clone(&queue));
+        // A subscriber counts as connected for as long as it is in the table.
+        let state = RouteState {
+            connection: Some((0, 0, 0)),
+            persistent: false,
+        };
+        self.table.set_state(0, &id, state);
         for filter in filters {
             self.table
                 .subscribe(0, &id, filter, options_for(filter), None);
@@ -349,9 +355,9 @@ impl ServerContext {
                 .iter()
                 .for_each(|found| push(&found.route.client)),
             Some(group) => {
-                let members = live.table.members(group);
+                let members = live.table.connected_members(group).unwrap_or_default();
                 live.table
-                    .next_of(group, &members)
+                    .next_of(group, members.all())
                     .into_iter()
                     .for_each(|member| push(&member.route.client));
             }

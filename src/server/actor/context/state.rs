@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::actor::mailbox::member_backlog::Backlogs;
 use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
 use crate::actor::mailbox::shared_in_flight::SharedInFlight;
-use crate::mqtt::GroupId;
+use crate::mqtt::{GroupId, SubscriptionFilter};
 use crate::replica::ShardId;
 
 use super::ServerContext;
@@ -63,16 +63,17 @@ impl Groups {
         if self.actors.lock().is_empty() {
             return Vec::new();
         }
-        node.routing
-            .subscriptions_of(client)
-            .into_iter()
-            .filter_map(|(filter, _, _)| {
-                filter.share.map(|share| GroupId {
-                    share,
-                    filter: filter.filter,
-                })
-            })
-            .collect()
+        node.routing.groups_of(client)
+    }
+
+    /// Notifies the dispatcher of the group that a filter names, if there is one.
+    pub(crate) fn subscription_changed(&self, filter: &SubscriptionFilter) {
+        if let Some(share) = &filter.share {
+            self.notify(&[GroupId {
+                share: share.clone(),
+                filter: filter.filter.clone(),
+            }]);
+        }
     }
 
     pub fn member_changed(&self, node: &ServerContext, client: &ByteString) {

@@ -527,14 +527,11 @@ impl NodeHooks {
                     record.options,
                     record.identifier,
                 );
-                if record.filter.share.is_some() {
-                    node.groups.member_changed(node, client);
-                }
+                node.groups.subscription_changed(&record.filter);
             }
             Event::Unsubscribed { client, filter } => {
-                let groups = node.groups.of_client(node, client);
                 node.routing.unsubscribe(client, filter);
-                node.groups.notify(&groups);
+                node.groups.subscription_changed(filter);
             }
             Event::Queued { client } => self.queued(client),
             Event::GroupQueued { group } => {
@@ -595,8 +592,9 @@ mod tests {
     use super::*;
     use crate::actor::fixture;
     use crate::actor::mailbox::inbox::Mailbox;
-    use crate::mqtt::GroupId;
-    use crate::replica::command::DeclareCommand;
+    use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
+    use crate::mqtt::{GroupId, QoS, SubscriptionFilter};
+    use crate::replica::command::{DeclareCommand, SubscriptionRecord};
     use crate::replica::{Batch, Command, Proposal};
 
     const SHARDS: u16 = 3;
@@ -646,6 +644,55 @@ mod tests {
 
     fn declared(hooks: &NodeHooks) -> [bool; 3] {
         [0, 1, 2].map(|shard| hooks.0.routing.is_declared(&group_in(shard)))
+    }
+
+    #[actix_rt::test]
+    async fn a_changed_subscription_notifies_only_its_own_group() {
+        let hooks = starting();
+        let options = SubscriptionOptions {
+            qos: QoS::AtLeastOnce,
+            no_local: false,
+            retain_as_published: false,
+            retain_handling: RetainHandling::Send,
+        };
+        let groups = [0, 1, 2].map(group_in);
+        let filter = |group: &GroupId| SubscriptionFilter {
+            share: Some(group.share.clone()),
+            filter: group.filter.clone(),
+        };
+        for group in &groups {
+            hooks
+                .0
+                .groups
+                .actors
+                .lock()
+                .insert(group.clone(), Mailbox::new(Arc::default()));
+            let subscription = SubscriptionRecord {
+                filter: filter(group),
+                options,
+                identifier: None,
+            };
+            hooks.event(
+                ShardId(0),
+                &Event::Subscribed {
+                    client: "c".into(),
+                    subscription,
+                },
+                false,
+            );
+        }
+        hooks.event(
+            ShardId(0),
+            &Event::Unsubscribed {
+                client: "c".into(),
+                filter: filter(&groups[1]),
+            },
+            false,
+        );
+        assert_eq!(
+            groups.map(|group| hooks.0.groups.get(&group).unwrap().len()),
+            [1, 2, 1]
+        );
     }
 
     #[actix_rt::test]

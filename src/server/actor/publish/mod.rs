@@ -46,7 +46,7 @@ use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectionRef, NodeId, RoutingOptions, ShardId, Target, consumer};
-use crate::routing::{ClientMatch, GroupMatch, Matches, Member, RouteState};
+use crate::routing::{ClientMatch, GroupMatch, Matches, RouteState};
 use crate::signal::{DropReason, Receiver};
 
 use admission::{Admission, Refusal, Request, Reservations, admit};
@@ -274,16 +274,8 @@ fn deliver_local_if(
 /// Delivers a QoS 0 message to one connected member of a shared subscription, round-robin. Returns
 /// false if none is connected.
 pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &GroupMatch) -> bool {
-    let members: Vec<Member> = node
-        .routing
-        .members(&found.group)
-        .into_iter()
-        .filter(|m| m.route.state().connection.is_some())
-        .collect();
-    if members.is_empty() {
-        return false; // as in HiveMQ, QoS 0 for offline members is neither queued nor counted
-    }
-    let Some(member) = readable::next_reader(node, found, &members, message) else {
+    // As in HiveMQ, QoS 0 for offline members is neither queued nor counted.
+    let Some(member) = readable::next_reader(node, found, message) else {
         return false;
     };
     let Some(connection) = connection_of(member.route.state()) else {

@@ -77,9 +77,8 @@ impl Watched {
             Self::Client(route) => route.state().connection.is_some(),
             Self::Group(group, _) => node
                 .routing
-                .members(group)
-                .iter()
-                .any(|member| member.route.state().connection.is_some()),
+                .connected_members(group)
+                .is_some_and(|connected| !connected.all().is_empty()),
         }
     }
 

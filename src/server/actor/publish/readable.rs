@@ -106,25 +106,29 @@ impl ServerContext {
 pub(super) fn next_reader(
     node: &ServerContext,
     found: &GroupMatch,
-    members: &[Member],
     message: &Message,
 ) -> Option<Member> {
-    // The groups of KubeMQ's gRPC clients always take turns.
+    let connected = node.routing.connected_members(&found.group)?;
+    let members = connected.all();
+    // The groups of KubeMQ's gRPC clients always take turns. An internal client id sorts first.
     if let Some(affinity) = node.affinity(&found.group)
-        && !members
-            .iter()
-            .any(|member| consumer::is_internal(&member.route.client))
+        && !consumer::is_internal(&members.first()?.route.client)
     {
+        let key = affinity.key(message);
         let mut readers = Readers::of(node);
-        let allowed = members.iter().filter(|member| {
+        let mut may_read = |member: &Member| {
             readers
                 .as_mut()
                 .is_none_or(|readers| readers.may_read(member, message))
-        });
-        let chosen = affinity::choose(
-            affinity.key(message),
-            allowed.map(|member| (member, affinity::hash(&member.route.client))),
-        );
+        };
+        let chosen = affinity::choose(key, connected.hashed())
+            .filter(|member| may_read(member))
+            .or_else(|| {
+                affinity::choose(
+                    key,
+                    connected.hashed().filter(|(member, _)| may_read(member)),
+                )
+            });
         return chosen.or(members.first()).cloned();
     }
     let next = node.routing.next_of(&found.group, members)?;

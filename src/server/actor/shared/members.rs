@@ -1,5 +1,7 @@
 //! The dispatcher's members and their windows.
 
+use std::sync::Arc;
+
 use crate::actor::context::ServerContext;
 use crate::cluster::Cluster;
 use crate::mqtt::QoS;
@@ -7,7 +9,7 @@ use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Session;
 use crate::replica::{ConnectionRef, ShardId, State};
-use crate::routing::Member;
+use crate::routing::{ConnectedMembers, Member};
 
 use super::{MEMBER_WINDOW, SharedSubscription, in_flight};
 
@@ -15,14 +17,24 @@ impl SharedSubscription {
     /// Keeps the connected members, and tells the dispatcher if they have changed. Members on a
     /// node that has probably crashed or is paused are left out, so that their messages do not wait
     /// for its death. A member that has unsubscribed keeps its entries while its connection lasts.
-    pub(super) fn set_members(&mut self, all: Vec<Member>) {
+    pub(super) fn set_members(&mut self, listed: Option<Arc<ConnectedMembers>>) {
         let suspected = self
             .node
             .cluster()
             .map_or_else(Vec::new, Cluster::suspected_peers);
-        let connected = all
-            .into_iter()
-            .filter_map(|member| Some((member.route.state().connection?, member)));
+        let listed = listed.unwrap_or_default();
+        let source = self
+            .members_source
+            .replace((Arc::clone(&listed), suspected.clone()));
+        if self.unsubscribed.is_empty()
+            && source.is_some_and(|(list, nodes)| Arc::ptr_eq(&list, &listed) && nodes == suspected)
+        {
+            return;
+        }
+        let connected = listed
+            .all()
+            .iter()
+            .filter_map(|member| Some((member.route.state().connection?, member.clone())));
         let connected: Vec<_> = connected
             .filter(|(key, _)| !suspected.contains(&ConnectionRef::from_key(*key).node))
             .collect();

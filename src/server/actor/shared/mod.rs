@@ -42,8 +42,8 @@ use crate::actor::worker::fetch::Fetched;
 use crate::mqtt::{Delivery, GroupId};
 use crate::queue::dispatch::MemberKey;
 use crate::queue::{Dispatched, Dispatcher, PrefetchWindow};
-use crate::replica::{Command, Incarnation, ShardId};
-use crate::routing::Member;
+use crate::replica::{Command, Incarnation, NodeId, ShardId};
+use crate::routing::{ConnectedMembers, Member};
 
 pub use arrivals::take_stored;
 use assign::Moving;
@@ -129,6 +129,8 @@ pub struct SharedSubscription {
     /// Entries that were read from disk.
     fetched: Fetched,
     members: AHashMap<MemberKey, Member>,
+    /// The list and the suspected nodes that `members` was made from.
+    members_source: Option<(Arc<ConnectedMembers>, Vec<NodeId>)>,
     /// Former members that are still connected and have entries.
     unsubscribed: BTreeMap<MemberKey, Member>,
     probes: BTreeMap<MemberKey, Probe>,
@@ -198,6 +200,7 @@ impl SharedSubscription {
             recovery: Recovery::new(led_since.is_none_or(|at| at.elapsed() < NEW_LEADER)),
             fetched: Fetched::default(),
             members: AHashMap::new(),
+            members_source: None,
             unsubscribed: BTreeMap::new(),
             probes: BTreeMap::new(),
             windows: AHashMap::new(),
@@ -247,9 +250,9 @@ impl SharedSubscription {
         if !self.recover(ctx) {
             return self.retry_after(BUSY_RETRY, ctx);
         }
-        let all = self.node.routing.members(&self.group);
-        let is_unused = all.is_empty() && !self.node.routing.is_kept(&self.group);
-        self.set_members(all);
+        let connected = self.node.routing.connected_members(&self.group);
+        let is_unused = connected.is_none() && !self.node.routing.is_kept(&self.group);
+        self.set_members(connected);
         if is_unused && self.unsubscribed.is_empty() {
             self.remove_queue(ctx);
             return;
@@ -314,6 +317,7 @@ impl SharedSubscription {
         self.entries = Offered::default();
         self.finished_unread.clear();
         self.members.clear();
+        self.members_source = None;
         self.unsubscribed.clear();
         self.probes.clear();
         self.unconfirmed.clear();

@@ -153,11 +153,8 @@ async fn propose(
     command: Arc<ConnectCommand>,
     window: usize,
 ) -> Result<Outcome, SubmitError> {
-    let ends_subscriptions = command.clean_start
-        && !node
-            .routing
-            .subscriptions_of(&command.facts.client_id)
-            .is_empty();
+    let ends_subscriptions =
+        command.clean_start && node.routing.weight_of(&command.facts.client_id) > 0;
     // The connection leaves no durable state and replaces none.
     let is_volatile = command.session_expiry_interval_s == 0
         && command.will.is_none()
