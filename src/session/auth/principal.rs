@@ -1,5 +1,6 @@
 //! The identity and permissions of an authenticated client.
 
+mod role_index;
 mod scope;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use super::mosquitto::{AclGrant, PasswordLogin};
 use crate::config::attributes::AttributeNames;
 use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
+use role_index::RoleIndexes;
 use scope::Scope;
 
 /// An authenticated client. `FileRbac::refresh` gives its permissions after the file has changed.
@@ -20,6 +22,8 @@ pub struct Principal {
     client_id: ByteString,
     /// `None`: everything is allowed, unless there is an ACL.
     roles: Option<Arc<[Arc<Role>]>>,
+    /// Reset this whenever `roles` changes.
+    indexes: RoleIndexes,
     /// Decides instead of the roles.
     acl: Option<Box<AclGrant>>,
     /// Set if the client logged in with a Mosquitto password file.
@@ -264,6 +268,7 @@ impl Principal {
         } else {
             Refreshed::Changed(Self {
                 roles: Some(roles),
+                indexes: RoleIndexes::default(),
                 ..self.clone()
             })
         }
@@ -300,7 +305,7 @@ impl Principal {
     /// The first permission that allows the message.
     #[doc(hidden)]
     pub fn rule_to_publish(&self, topic: &str, qos: QoS, retain: bool) -> Option<Rule<'_>> {
-        self.find_rule(|permission, filter| {
+        self.find_rule(topic, |permission, filter| {
             permission.activity != Activity::Subscribe
                 && permission.covers_qos(qos)
                 && match permission.retain {
@@ -330,7 +335,7 @@ impl Principal {
     /// The first permission that allows the subscription.
     #[doc(hidden)]
     pub fn rule_to_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> Option<Rule<'_>> {
-        self.find_rule(|permission, filter| {
+        self.find_rule(&asked.filter, |permission, filter| {
             permission.activity != Activity::Publish
                 && permission.covers_qos(qos)
                 && match (permission.share, &asked.share) {
@@ -376,7 +381,7 @@ impl Principal {
         }
         self.roles.is_none()
             || self
-                .find_rule(|rule, filter| {
+                .find_rule(topic, |rule, filter| {
                     rule.activity != Activity::Publish && topic_filter::matches(filter, topic)
                 })
                 .is_some()
@@ -405,16 +410,30 @@ impl Principal {
         })
     }
 
-    fn find_rule(&self, fits: impl Fn(&Permission, &str) -> bool) -> Option<Rule<'_>> {
+    /// The first rule that `fits`, which must require that its filter matches or covers `asked`.
+    fn find_rule(&self, asked: &str, fits: impl Fn(&Permission, &str) -> bool) -> Option<Rule<'_>> {
         let names = Substitutes {
             client_id: &self.client_id,
             user_name: self.user_name.as_deref(),
         };
-        self.rules().find(|(_, permission)| {
+        let applies = |(_, permission): &Rule<'_>| {
             permission
                 .topic
                 .filter(names)
                 .is_some_and(|filter| fits(permission, &filter))
+        };
+        let roles = self.roles.as_deref()?;
+        let indexes = self.indexes.of(roles);
+        if indexes.is_empty() {
+            return self.rules().find(applies);
+        }
+        let values = [names.client_id, names.user_name.unwrap_or_default()];
+        roles.iter().zip(indexes).find_map(|(role, index)| {
+            index
+                .candidates(asked, values)
+                .into_iter()
+                .filter_map(|at| Some((&**role, role.permissions.get(at)?)))
+                .find(applies)
         })
     }
 }

@@ -163,3 +163,42 @@ fn any_matching_permission_suffices_and_without_one_nothing_is_allowed() {
         assert!(all.may_publish("t", Q[2], true) && all.may_subscribe(&filter("$dead/#"), Q[2]));
     }
 }
+
+fn with_a_thousand_rules(prefix: &str) -> Principal {
+    principal(
+        (0..1000)
+            .map(|number| permission(&format!("{prefix}/+/{number}/#")))
+            .collect(),
+    )
+}
+
+#[test]
+fn a_check_visits_one_of_a_thousand_rules_in_an_index_that_clients_share() {
+    let one = with_a_thousand_rules("dev");
+    let visits = std::cell::Cell::new(0);
+    one.find_rule("dev/a/700/state", |_, _| {
+        visits.update(|count| count + 1);
+        false
+    });
+    assert_eq!(visits.get(), 1);
+    let roles = one.roles.clone().unwrap();
+    let other = Principal::with_roles("v".into(), "d".into(), Arc::clone(&roles));
+    assert!(Arc::ptr_eq(
+        &one.indexes.of(&roles)[0],
+        &other.indexes.of(&roles)[0]
+    ));
+}
+
+#[test]
+fn a_changed_role_gets_a_new_index() {
+    let allowed =
+        |it: &Principal| ["old/a/7", "new/a/7"].map(|topic| it.may_publish(topic, Q[0], false));
+    let before = with_a_thousand_rules("old").following_user();
+    assert_eq!(allowed(&before), [true, false]);
+    let Refreshed::Changed(after) =
+        before.refresh(|_| with_a_thousand_rules("new").roles, |_| None)
+    else {
+        panic!("the roles have changed")
+    };
+    assert_eq!(allowed(&after), [false, true]);
+}

@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use troupemq_core::routing::FilterIndex;
 
 use super::MosquittoPolicy;
 use crate::config::mosquitto::{Access, AclRule};
@@ -45,18 +46,22 @@ impl AclGrant {
     /// Whether one rule allows reading every topic that matches `asked`, and none before it denies
     /// any.
     pub fn may_read_all(&self, asked: &str) -> bool {
-        self.subject()
-            .decide(&self.policy, Access::Read, |access, filter| match access {
+        self.subject().decide(
+            &self.policy,
+            Access::Read,
+            None,
+            |access, filter| match access {
                 Access::Deny => topic_filter::overlap(filter, asked),
                 _ => topic_filter::covers(filter, asked),
-            })
+            },
+        )
     }
 
     /// Whether the first rule that covers all of `asked` allows reading. Narrower `deny` rules are
     /// left to the check of each message.
     pub(crate) fn covers(&self, asked: &str) -> bool {
         self.subject()
-            .decide(&self.policy, Access::Read, |_, filter| {
+            .decide(&self.policy, Access::Read, Some(asked), |_, filter| {
                 topic_filter::covers(filter, asked)
             })
     }
@@ -77,33 +82,38 @@ pub(super) struct Subject<'a> {
 
 impl Subject<'_> {
     pub(super) fn may_read(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
-        self.decide(policy, Access::Read, |_, filter| {
+        self.decide(policy, Access::Read, Some(topic), |_, filter| {
             topic_filter::matches(filter, topic)
         })
     }
 
     pub(super) fn may_write(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
-        self.decide(policy, Access::Write, |_, filter| {
+        self.decide(policy, Access::Write, Some(topic), |_, filter| {
             topic_filter::matches(filter, topic)
         })
     }
 
+    /// With `asked`, only the rules whose filter matches or covers it can apply.
     fn decide(
         &self,
         policy: &MosquittoPolicy,
         wanted: Access,
+        asked: Option<&str>,
         applies: impl Fn(Access, &str) -> bool,
     ) -> bool {
         let files = policy.0.files.read();
         let Some(acl) = &files.acl else { return false };
-        let own = match self.user_name {
-            Some(user) => acl.users.get(user).map_or(&[][..], Vec::as_slice),
-            None => &acl.anonymous,
+        let (own, index) = match self.user_name {
+            Some(user) => (
+                acl.users.get(user).map_or(&[][..], Vec::as_slice),
+                files.users.get(user),
+            ),
+            None => (acl.anonymous.as_slice(), files.anonymous.as_ref()),
         };
         let relevant =
             |rule: &&AclRule| [wanted, Access::ReadWrite, Access::Deny].contains(&rule.access);
-        if let Some(rule) = own
-            .iter()
+        if let Some(rule) = self
+            .candidates(own, index.zip(asked))
             .filter(relevant)
             .find(|rule| applies(rule.access, &rule.filter))
         {
@@ -118,12 +128,31 @@ impl Subject<'_> {
         {
             return false;
         }
-        let mut patterns = acl.patterns.iter().filter(relevant);
+        let mut patterns = self
+            .candidates(&acl.patterns, files.patterns.as_ref().zip(asked))
+            .filter(relevant);
         let rule = patterns.find(|rule| {
             self.fill(&rule.filter)
                 .is_some_and(|filter| applies(rule.access, &filter))
         });
         rule.is_some_and(|rule| rule.access != Access::Deny)
+    }
+
+    /// The rules that an index finds, or all of them, in their order.
+    fn candidates<'a>(
+        &self,
+        rules: &'a [AclRule],
+        search: Option<(&FilterIndex, &str)>,
+    ) -> impl Iterator<Item = &'a AclRule> {
+        let names = [self.client_id, self.user_name.unwrap_or_default()];
+        let (found, scanned) = match search {
+            Some((index, asked)) => (index.candidates(asked, names), &[][..]),
+            None => (Default::default(), rules),
+        };
+        found
+            .into_iter()
+            .filter_map(|at| rules.get(at))
+            .chain(scanned)
     }
 
     /// Replaces `%c` and `%u`. Returns `None` if the client has no user name for `%u`, or if a name

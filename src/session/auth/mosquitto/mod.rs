@@ -1,6 +1,7 @@
 //! Authenticates clients as Mosquitto does with a password file and an ACL file.
 
 mod grant;
+mod index;
 mod login;
 mod sessions;
 
@@ -16,6 +17,7 @@ pub use sessions::SessionAcls;
 use super::{Answer, Authenticator, Principal, Refusal, Request, Verdict, password};
 use crate::config::mosquitto::{PasswordHash, Policy, PolicyFiles};
 use crate::mqtt::ReasonCode;
+use index::IndexedFiles;
 
 /// One policy with the current contents of its files. Clones share them.
 #[derive(Clone)]
@@ -23,14 +25,14 @@ pub struct MosquittoPolicy(Arc<Inner>);
 
 struct Inner {
     policy: Policy,
-    files: RwLock<PolicyFiles>,
+    files: RwLock<IndexedFiles>,
 }
 
 impl MosquittoPolicy {
     pub fn new(policy: Policy, files: PolicyFiles) -> Self {
         Self(Arc::new(Inner {
             policy,
-            files: RwLock::new(files),
+            files: RwLock::new(IndexedFiles::new(files)),
         }))
     }
 
@@ -55,8 +57,9 @@ impl MosquittoPolicy {
     /// Replaces the files, and returns whether they differ. The new ACL applies to connected
     /// clients at once.
     pub fn replace(&self, files: PolicyFiles) -> bool {
-        let changed = *self.0.files.read() != files;
+        let changed = **self.0.files.read() != files;
         if changed {
+            let files = IndexedFiles::new(files);
             // The old contents are dropped outside the lock.
             let _old = std::mem::replace(&mut *self.0.files.write(), files);
         }
