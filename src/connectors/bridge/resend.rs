@@ -101,7 +101,9 @@ impl Source {
                 break;
             };
             let range = cluster.read(ShardId(next.shard), |state| {
-                state.retained_range(&route.filter, next.after.as_deref(), READ_MESSAGES, now_ms)
+                state
+                    .search_retained(&route.filter, next.after.as_deref(), READ_MESSAGES, now_ms)
+                    .0
             })?;
             for message in range.messages {
                 if Route::find(routes, &message.topic)

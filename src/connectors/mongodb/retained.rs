@@ -189,7 +189,9 @@ impl Retained {
             let mut after = None;
             loop {
                 let page = self.cluster.read(shard, |state| {
-                    state.retained_range(filter, after.as_deref(), page_max, wall_ms())
+                    state
+                        .search_retained(filter, after.as_deref(), page_max, wall_ms())
+                        .0
                 });
                 let mut page = page.ok_or_else(unreadable)?;
                 page.messages.retain(|message| {

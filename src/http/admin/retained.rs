@@ -24,7 +24,7 @@ fn matching(filter: &str) -> impl Fn(&State, Option<&str>) -> Chunk<Arc<Message>
     let now_ms = Timestamp::now().0;
     move |state, after| {
         let RetainedRange { messages, through } =
-            state.retained_range(filter, after, CHUNK_MAX, now_ms);
+            state.search_retained(filter, after, CHUNK_MAX, now_ms).0;
         Chunk {
             found: messages
                 .into_iter()

@@ -161,7 +161,9 @@ impl Replay {
             return Next::Done;
         };
         let range = cluster.read(ShardId(*shard), |state| {
-            state.retained_range(filter, after.as_deref(), PAGE, wall_ms)
+            state
+                .search_retained(filter, after.as_deref(), PAGE, wall_ms)
+                .0
         });
         let range = range.unwrap_or_default();
         self.cursor = (shard + u16::from(range.through.is_none()), range.through);

@@ -116,17 +116,18 @@ pub fn push(local: &Rc<Local>, connection: ConnectionRef, own: Vec<Delivery>) {
 }
 
 fn matching(node: &ServerContext, subscription: &Subscription) -> Vec<Arc<Message>> {
-    let read = |shard| {
-        node.read(
-            &subscription.filter.filter,
-            &RetainedCursor::start_of(ShardId(shard)),
-            usize::MAX,
-        )
-    };
-    (0..node.shards())
-        .filter_map(read)
-        .flat_map(|range| range.messages)
-        .collect()
+    let mut messages = Vec::new();
+    for shard in 0..node.shards() {
+        let mut cursor = RetainedCursor::start_of(ShardId(shard));
+        while let Some((range, _)) = node.read(&subscription.filter.filter, &cursor, usize::MAX) {
+            messages.extend(range.messages);
+            cursor.after = range.through;
+            if cursor.after.is_none() {
+                break;
+            }
+        }
+    }
+    messages
 }
 
 /// Queues all messages in order, one window at a time, so that one subscriber does not use up the

@@ -2,6 +2,7 @@
 
 mod claims;
 pub(super) mod cursor;
+mod search;
 mod store;
 mod tree;
 

@@ -11,7 +11,13 @@ use std::collections::{BTreeSet, btree_set};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use bytestring::ByteString;
+
+use super::cursor::RetainedRange;
 use crate::mqtt::Message;
+
+/// A seek steps over this many topics before it searches from the root. Most seeks are short.
+const STEPS_MAX: usize = 4;
 
 /// Retained messages, one per topic.
 #[derive(Debug, Default, Clone)]
@@ -51,30 +57,57 @@ impl RetainedTree {
     /// It costs one search per match and per level that a `+` tries, regardless of what else is
     /// stored.
     pub fn matching<'a>(&'a self, filter: &'a str) -> Matching<'a> {
-        let levels: Vec<&str> = filter.split('/').collect();
-        let start = start_of(&levels);
-        Matching {
-            messages: &self.messages,
-            range: self.from(&start),
-            levels,
-            is_over: false,
-        }
+        self.matching_after(filter, None)
     }
 
-    /// Like [`Self::matching`], but continues after a topic that matches the filter.
+    /// Like [`Self::matching`], but continues after a topic that a search for the filter has
+    /// reached.
     pub fn matching_after<'a>(&'a self, filter: &'a str, after: Option<&str>) -> Matching<'a> {
-        let Some(after) = after else {
-            return self.matching(filter);
+        let levels: Vec<&str> = filter.split('/').collect();
+        let range = match after {
+            Some(after) => self
+                .messages
+                .range::<dyn Topic, _>((Bound::Excluded(&after as &dyn Topic), Bound::Unbounded)),
+            None => self.from(&start_of(&levels)),
         };
-        let range = self
-            .messages
-            .range::<dyn Topic, _>((Bound::Excluded(&after as &dyn Topic), Bound::Unbounded));
         Matching {
             messages: &self.messages,
             range,
-            levels: filter.split('/').collect(),
-            is_over: false,
+            levels,
+            target: String::new(),
+            is_seeking: false,
         }
+    }
+
+    /// Up to `max` of the messages of [`Self::matching_after`], and the number of *misses*: topics
+    /// that were visited and do not match. The range ends early at `misses_max`.
+    #[doc(hidden)]
+    pub fn search(
+        &self,
+        filter: &str,
+        after: Option<&str>,
+        max: usize,
+        misses_max: usize,
+    ) -> (RetainedRange, usize) {
+        let mut matching = self.matching_after(filter, after);
+        let mut messages: Vec<Arc<Message>> = Vec::new();
+        let mut misses = 0;
+        let last = loop {
+            match matching.visit() {
+                None => break None,
+                Some((_, true)) if messages.len() == max => break messages.last(),
+                Some((message, true)) => messages.push(Arc::clone(message)),
+                Some((message, false)) => {
+                    misses += 1;
+                    if misses >= misses_max {
+                        break Some(message);
+                    }
+                }
+            }
+        };
+        // A copy, because the topic may share its allocation with a large payload.
+        let through = last.map(|last| ByteString::from(&*last.topic));
+        (RetainedRange { messages, through }, misses)
     }
 
     /// All messages in order of their topics.
@@ -106,40 +139,75 @@ pub struct Matching<'a> {
     messages: &'a BTreeSet<Entry>,
     range: btree_set::Range<'a, Entry>,
     levels: Vec<&'a str>,
-    is_over: bool,
+    /// The topic of the last `Step::Seek`.
+    target: String,
+    is_seeking: bool,
+}
+
+impl<'a> Matching<'a> {
+    /// The next message that may match, and whether it does.
+    fn visit(&mut self) -> Option<(&'a Arc<Message>, bool)> {
+        let Entry(message) = if std::mem::take(&mut self.is_seeking) {
+            self.seek()?
+        } else {
+            self.range.next()?
+        };
+        match compare(&self.levels, &message.topic) {
+            Step::Match => Some((message, true)),
+            Step::Seek(pieces) => {
+                self.target.clear();
+                self.target.extend(pieces);
+                self.is_seeking = true;
+                Some((message, false))
+            }
+            Step::End => {
+                self.range = btree_set::Range::default();
+                None
+            }
+        }
+    }
+
+    /// Takes the first entry at or after the target.
+    fn seek(&mut self) -> Option<&'a Entry> {
+        let target = self.target.as_str();
+        for _ in 0..STEPS_MAX {
+            let entry = self.range.next()?;
+            if (entry as &dyn Topic).cmp(&target as &dyn Topic).is_ge() {
+                return Some(entry);
+            }
+        }
+        self.range = range_from(self.messages, target);
+        self.range.next()
+    }
 }
 
 impl<'a> Iterator for Matching<'a> {
     type Item = &'a Arc<Message>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while !self.is_over {
-            let message = &self.range.next()?.0;
-            match compare(&self.levels, &message.topic) {
-                Step::Match => return Some(message),
-                Step::Seek(topic) => self.range = range_from(self.messages, &topic),
-                Step::End => self.is_over = true,
+        loop {
+            if let (message, true) = self.visit()? {
+                return Some(message);
             }
         }
-        None
     }
 }
 
 /// The next step of a search.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum Step<'a> {
     Match,
-    /// Seek forward to the first topic at or after this one. Nothing in between matches.
-    Seek(String),
+    /// Seek forward to the first topic at or after the joined pieces. Nothing in between matches.
+    Seek([&'a str; 3]),
     /// No later topic matches.
     End,
 }
 
 /// Compares a topic with a filter. The topic must not sort before the first possible match.
-fn compare(levels: &[&str], topic: &str) -> Step {
+fn compare<'a>(levels: &[&'a str], topic: &'a str) -> Step<'a> {
     if topic.starts_with('$') && levels.first().is_some_and(|first| is_wildcard(first)) {
         // [MQTT-4.7.2-1]: `%` is the character after `$`.
-        return Step::Seek("%".into());
+        return Step::Seek(["%", "", ""]);
     }
     // Offset of the topic's next level; past the end if there is none.
     let mut from = 0;
@@ -152,22 +220,19 @@ fn compare(levels: &[&str], topic: &str) -> Step {
         let Some(rest) = topic.get(from..) else {
             // The topic has fewer levels than the filter: seek to its first descendant that can
             // match.
-            let mut next = String::with_capacity(topic.len() + 1 + level.len());
-            next.push_str(topic);
-            next.push('/');
-            if !is_wildcard(level) {
-                next.push_str(level);
-            }
-            return Step::Seek(next);
+            return Step::Seek([topic, "/", if is_wildcard(level) { "" } else { level }]);
         };
-        let end = rest.find('/').map_or(topic.len(), |slash| from + slash);
+        let end = rest
+            .bytes()
+            .position(|byte| byte == b'/')
+            .map_or(topic.len(), |slash| from + slash);
         let part = &topic[from..end];
         if *level == "+" {
             plus_end = Some(end);
         } else {
             match part.cmp(level) {
                 Ordering::Equal => {}
-                Ordering::Less => return Step::Seek(format!("{}{level}", &topic[..from])),
+                Ordering::Less => return Step::Seek([&topic[..from], level, ""]),
                 Ordering::Greater => {
                     return plus_end.map_or(Step::End, |end| after_subtree(&topic[..end]));
                 }
@@ -183,8 +248,8 @@ fn compare(levels: &[&str], topic: &str) -> Step {
 }
 
 /// Seeks past a topic and all its descendants. U+0000 is the lowest character after `/`.
-fn after_subtree(topic: &str) -> Step {
-    Step::Seek(format!("{topic}\0"))
+fn after_subtree(topic: &str) -> Step<'_> {
+    Step::Seek([topic, "\0", ""])
 }
 
 /// The levels before the first wildcard, which all matches begin with.

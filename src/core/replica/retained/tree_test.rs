@@ -133,17 +133,9 @@ fn a_match_skips_ranges_that_cannot_match() {
         }
     }
     let steps = |filter: &str| {
-        let mut steps = 0;
         let mut matching = tree.matching(filter);
-        while let Some(entry) = matching.range.next() {
-            steps += 1;
-            match compare(&matching.levels, &entry.0.topic) {
-                Step::Match => {}
-                Step::Seek(topic) => matching.range = range_from(&tree.messages, &topic),
-                Step::End => break,
-            }
-        }
-        steps
+        // The last step finds the end.
+        std::iter::from_fn(|| matching.visit()).count() + 1
     };
     assert_eq!(steps("site/07/#"), 101);
     assert!(steps("site/07/device/42/state") <= 2);
@@ -214,6 +206,20 @@ proptest! {
         prop_assert!(tree.iter().eq(list.values()));
         for filter in &filters {
             let expected: Vec<_> = list.values().filter(|m| oracle(filter, &m.topic)).collect();
+            for misses_max in 1..4 {
+                let mut paged = Vec::new();
+                let mut after = None;
+                loop {
+                    let (range, misses) = tree.search(filter, after.as_deref(), 2, misses_max);
+                    prop_assert!(misses <= misses_max && range.messages.len() <= 2);
+                    paged.extend(range.messages);
+                    after = range.through;
+                    if after.is_none() {
+                        break;
+                    }
+                }
+                prop_assert!(paged.iter().eq(expected.iter().copied()), "{}", filter);
+            }
             prop_assert_eq!(
                 tree.matching(filter).collect::<Vec<_>>(),
                 expected,

@@ -380,22 +380,8 @@ impl State {
         max: usize,
         now_ms: u64,
     ) -> RetainedRange {
-        let now_ms = shift(now_ms, self.local_skew_ms());
-        let mut matching = self.retained.tree.matching_after(filter, after);
-        let mut messages = Vec::new();
-        let mut last = None;
-        for message in matching.by_ref().take(max) {
-            last = Some(message);
-            if !message.is_expired(now_ms) {
-                messages.push(self.in_local_time(message));
-            }
-        }
-        // A copy, because the topic may share its allocation with a large payload.
-        let through = matching
-            .next()
-            .and(last)
-            .map(|last| ByteString::from(&*last.topic));
-        RetainedRange { messages, through }
+        let (range, _) = self.retained.tree.search(filter, after, max, usize::MAX);
+        self.unexpired(range, now_ms)
     }
 
     /// The subscriptions of a session that have retained messages left to queue, by Topic Filter.

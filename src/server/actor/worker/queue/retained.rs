@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 use bytestring::ByteString;
+use tokio::sync::Semaphore;
 
 use super::{Batch, Queue};
 use crate::actor::mailbox::clock;
@@ -23,8 +25,8 @@ use crate::replica::session::{QueueEntry, Session};
 const STORED_RETAINED_MAX: u32 = 512;
 /// A feed may always use this much memory, however low the queue's limit is.
 const FEED_BYTES_MIN: usize = 1024 * 1024;
-/// The time for the arbiter's other clients after a long search.
-const SEARCH_PAUSE: Duration = Duration::from_millis(10);
+/// The time for the arbiter's other clients between two turns of long searches.
+const SEARCH_PAUSE: Duration = Duration::from_millis(1);
 /// Live messages wait about this long for a SUBSCRIBE, whose shard may have no leader.
 const LIVE_HOLD_MS: u64 = 2_000;
 
@@ -44,6 +46,17 @@ pub(super) struct LiveHold {
 
 fn topic_hash(message: &Message) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(&*message.topic)
+}
+
+/// Waits until a long search may continue. The searches of an arbiter take turns, so its other
+/// clients wait for one page, however many connections search.
+async fn search_turn() {
+    thread_local! {
+        static TURN: Rc<Semaphore> = Rc::new(Semaphore::new(1));
+    }
+    let turn = TURN.with(Rc::clone);
+    let _permit = turn.acquire().await;
+    tokio::time::sleep(SEARCH_PAUSE).await;
 }
 
 /// How to go on with an entry of the replicated queue.
@@ -277,15 +290,15 @@ impl Queue {
         }
         if page.has_searched_long() {
             feed.is_yielding = true;
-            ctx.run_later(SEARCH_PAUSE, |queue, _| {
+            ctx.spawn(search_turn().into_actor(self).map(|(), queue, _| {
                 queue
                     .own
                     .retained
                     .borrow_mut()
                     .iter_mut()
-                    .for_each(|feed| feed.is_yielding = false);
+                    .for_each(|feed| feed.begin_turn());
                 queue.own.post(super::QueueItem::Queued);
-            });
+            }));
         }
         let Some(page) = page.for_shard(grant.client(), grant.connection) else {
             return;

@@ -17,9 +17,10 @@ use crate::replica::{ConnectionRef, ShardId};
 /// Limits of one page. The message that reaches the byte limit is included.
 const PAGE_MESSAGES: usize = 256;
 const PAGE_BYTES: usize = 1024 * 1024;
-/// A page also ends after searching this long. A filter with `+` may visit many topics and match
-/// none.
-const PAGE_SEARCH_MS: u64 = 20;
+/// A filter with `+` may visit many topics and match none. So a page also ends after this many
+/// misses, and its connection then waits for a turn, in which a page may have more.
+const PAGE_MISSES: usize = 1024;
+const TURN_MISSES: usize = 16 * PAGE_MISSES;
 /// The next page is read when at most this many messages, and half a page's bytes, are unsent.
 const REFILL_MESSAGES: usize = PAGE_MESSAGES / 2;
 /// Above this many unsent messages, a SUBSCRIBE gets no page at once, and every live message waits
@@ -104,7 +105,8 @@ impl Scan {
 /// The part of a page that the session's shard must store.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
-    searched_ms: u64,
+    misses: usize,
+    has_turn: bool,
     entries: Vec<RetainedEntry>,
     cursors: Vec<(ByteString, Option<RetainedCursor>)>,
     /// The size of the whole page, including the messages that stay in memory.
@@ -114,11 +116,16 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn has_searched_long(&self) -> bool {
-        self.searched_ms >= PAGE_SEARCH_MS
+        self.misses >= PAGE_MISSES
     }
 
     fn is_full(&self) -> bool {
-        self.has_searched_long() || self.messages >= PAGE_MESSAGES || self.bytes >= PAGE_BYTES
+        let misses_max = if self.has_turn {
+            TURN_MISSES
+        } else {
+            PAGE_MISSES
+        };
+        self.misses >= misses_max || self.messages >= PAGE_MESSAGES || self.bytes >= PAGE_BYTES
     }
 
     /// `None` if there is nothing to store.
@@ -155,6 +162,8 @@ struct Updated {
 pub(crate) struct RetainedFeed {
     /// No page is read until other tasks have run.
     pub(crate) is_yielding: bool,
+    /// The feed has yielded since its last page.
+    has_turn: bool,
     /// Incomplete scans, in the order of their subscriptions.
     scans: VecDeque<Scan>,
     /// The filters of `scans`.
@@ -202,6 +211,7 @@ impl RetainedFeed {
             live_turns: None,
             idle_ticks: 0,
             is_yielding: false,
+            has_turn: false,
         }
     }
 
@@ -300,6 +310,12 @@ impl RetainedFeed {
         at.and_then(|at| self.scans.remove(at)).is_some()
     }
 
+    /// Ends the wait after a long search.
+    pub(crate) fn begin_turn(&mut self) {
+        self.is_yielding = false;
+        self.has_turn = true;
+    }
+
     /// The filter whose scan would fill the next page, if it is time for one.
     pub(crate) fn due(&self) -> Option<&ByteString> {
         let unsent = || {
@@ -326,6 +342,7 @@ impl RetainedFeed {
         let Some(mut scan) = self.scans.pop_front() else {
             return false;
         };
+        page.has_turn |= std::mem::take(&mut self.has_turn);
         scan.wanted.qos = qos;
         scan.wanted.identifier = identifier;
         self.advance(&mut scan, page, source);
@@ -340,8 +357,7 @@ impl RetainedFeed {
     fn advance(&mut self, scan: &mut Scan, page: &mut Page, source: &impl RetainedSource) {
         while !scan.is_complete()
             && !page.is_full()
-            && let began_ms = scan.wanted.filter.contains('+').then(|| source.mono_ms())
-            && let Some(range) = source.read(
+            && let Some((range, misses)) = source.read(
                 &scan.wanted.filter,
                 &scan.cursor,
                 PAGE_MESSAGES - page.messages,
@@ -360,8 +376,7 @@ impl RetainedFeed {
                     break;
                 }
             }
-            page.searched_ms +=
-                began_ms.map_or(0, |began_ms| source.mono_ms().saturating_sub(began_ms));
+            page.misses += misses;
             scan.cursor = match through {
                 Some(after) => RetainedCursor {
                     shard: scan.cursor.shard,

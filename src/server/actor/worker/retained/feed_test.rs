@@ -11,8 +11,8 @@ const QOS1: QoS = QoS::AtLeastOnce;
 /// Messages with this arrival time are Wills.
 const WILL_AT_MS: u64 = 99;
 
-/// The shards, and a clock that each search without a match advances.
-struct Store(Vec<RetainedTree>, Cell<u64>);
+/// The shards, and the misses of all searches.
+struct Store(Vec<RetainedTree>, Cell<usize>);
 
 impl Store {
     /// Retains `t/0` and the following topics, all received at time 1.
@@ -34,10 +34,6 @@ impl Store {
 }
 
 impl RetainedSource for Store {
-    fn mono_ms(&self) -> u64 {
-        self.1.get()
-    }
-
     fn shards(&self) -> u16 {
         SHARDS
     }
@@ -50,16 +46,16 @@ impl RetainedSource for Store {
         message.received_at_ms == WILL_AT_MS
     }
 
-    fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange> {
-        let mut matching =
-            self.0[usize::from(cursor.shard.0)].matching_after(filter, cursor.after.as_deref());
-        let messages: Vec<_> = matching.by_ref().take(max).cloned().collect();
-        let through = matching
-            .next()
-            .and(messages.last())
-            .map(|last| last.topic.clone());
-        self.1.update(|ms| ms + u64::from(messages.is_empty()));
-        Some(RetainedRange { messages, through })
+    fn read(
+        &self,
+        filter: &str,
+        cursor: &RetainedCursor,
+        max: usize,
+    ) -> Option<(RetainedRange, usize)> {
+        let tree = &self.0[usize::from(cursor.shard.0)];
+        let (range, misses) = tree.search(filter, cursor.after.as_deref(), max, 1);
+        self.1.update(|sum| sum + misses);
+        Some((range, misses))
     }
 }
 
@@ -299,7 +295,7 @@ fn filters_that_search_in_vain_are_spread_over_pages() {
     let store = Store::of(10, QOS1);
     let mut feed = RetainedFeed::new(0);
     let mut page = Page::default();
-    for filter in (0..100)
+    for filter in (0..2000)
         .map(|number| format!("t/+/{number}"))
         .chain(["t/+".to_owned()])
     {
@@ -313,6 +309,13 @@ fn filters_that_search_in_vain_are_spread_over_pages() {
             &store,
         );
     }
-    assert_eq!(store.mono_ms(), PAGE_SEARCH_MS);
+    assert_eq!(store.1.take(), PAGE_MISSES);
+    feed.begin_turn();
+    for expected in [TURN_MISSES, PAGE_MISSES] {
+        let mut page = Page::default();
+        while feed.fill(&mut page, (QOS1, None), &store) {}
+        assert!(page.has_searched_long());
+        assert_eq!(store.1.take(), expected);
+    }
     assert_eq!(drain(&mut feed, &store).len(), 10);
 }

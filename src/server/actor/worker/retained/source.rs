@@ -14,14 +14,16 @@ use crate::replica::{ShardId, State};
 pub(crate) trait RetainedSource {
     fn shards(&self) -> u16;
 
-    /// The clock that times searches.
-    fn mono_ms(&self) -> u64;
-
     fn shard_of(&self, topic: &str) -> ShardId;
 
-    /// About `max` matching messages after the cursor, from the cursor's shard only. `None` if the
-    /// shard cannot be read now.
-    fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange>;
+    /// About `max` matching messages after the cursor, from the cursor's shard only, and the misses
+    /// of `State::search_retained`. `None` if the shard cannot be read now.
+    fn read(
+        &self,
+        filter: &str,
+        cursor: &RetainedCursor,
+        max: usize,
+    ) -> Option<(RetainedRange, usize)>;
 
     /// Whether a live message is a Will. `read` includes a Will as soon as this node delivers it.
     fn is_will(&self, message: &Message) -> bool;
@@ -29,16 +31,13 @@ pub(crate) trait RetainedSource {
     /// The message that is retained for a topic.
     fn get(&self, topic: &str) -> Option<Arc<Message>> {
         self.read(topic, &RetainedCursor::start_of(self.shard_of(topic)), 1)?
+            .0
             .messages
             .pop()
     }
 }
 
 impl RetainedSource for ServerContext {
-    fn mono_ms(&self) -> u64 {
-        clock::now().mono_ms
-    }
-
     fn shards(&self) -> u16 {
         self.cluster().map_or(0, crate::cluster::Cluster::shards)
     }
@@ -53,7 +52,12 @@ impl RetainedSource for ServerContext {
 
     /// Reads the shard, and then applies the messages that are still in outboxes. In this order, a
     /// message that is consumed in between is not missed.
-    fn read(&self, filter: &str, cursor: &RetainedCursor, max: usize) -> Option<RetainedRange> {
+    fn read(
+        &self,
+        filter: &str,
+        cursor: &RetainedCursor,
+        max: usize,
+    ) -> Option<(RetainedRange, usize)> {
         let cluster = self.cluster()?;
         let shard = cursor.shard;
         let now_ms = clock::wall_ms();
@@ -61,11 +65,11 @@ impl RetainedSource for ServerContext {
         let read = |state: &State| {
             let taken: Vec<_> = sources().map(|source| state.taken(source)).collect();
             (
-                state.retained_range(filter, cursor.after.as_deref(), max, now_ms),
+                state.search_retained(filter, cursor.after.as_deref(), max, now_ms),
                 taken,
             )
         };
-        let (mut range, taken) = cluster.read(shard, read)?;
+        let ((mut range, misses), taken) = cluster.read(shard, read)?;
         for (source, taken) in sources().zip(taken) {
             let read = |state: &State| -> Vec<_> {
                 state
@@ -91,7 +95,7 @@ impl RetainedSource for ServerContext {
                 put(&mut range.messages, message, now_ms);
             }
         }
-        Some(range)
+        Some((range, misses))
     }
 }
 
