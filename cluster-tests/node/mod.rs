@@ -11,6 +11,7 @@ mod dropped;
 mod event_log;
 mod extremes;
 mod first_window;
+mod growth;
 mod health;
 mod hostile;
 mod init;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::log_copies::AppliedEntries;
 use crate::replica::{ReadError, ShardId, State, StoredRecords, since};
 use crate::storage::repair::Scanned;
-use crate::storage::state::Reads;
+use crate::storage::state::{Reads, Summarize};
 use crate::storage::{StateStore, Storage, StorageError};
 
 /// The source of the cluster version. Without it, records have formats that all releases read.
@@ -52,26 +52,37 @@ impl Disk {
 
     /// Loads the stored state. A damaged queued message does not prevent that.
     pub(super) fn load(&self, shard: ShardId) -> Result<State, StorageError> {
+        let loaded = self.load_with(shard, State::summary_of_part);
+        if self.store.damaged_count() == 0 {
+            return loaded;
+        }
+        // A payload that the state needs is damaged. A scan that reads it can correct a flipped bit.
+        drop(loaded);
+        self.load_with(shard, |_, _, _| None)
+    }
+
+    fn load_with(&self, shard: ShardId, summarize: Summarize) -> Result<State, StorageError> {
         let mut state = State::with_disk(shard, self.records(None), self.resident_bytes_max);
         let mut has_damage = false;
-        self.store.scan(true, &mut |key, scanned| match scanned {
-            Scanned::Intact(value) => state.load(key, value).map_err(|error| {
-                // The record may need a damaged payload.
-                if has_damage {
-                    beyond_repair(shard, error)
-                } else {
-                    StorageError::Engine(error.to_string())
+        self.store
+            .scan_summarizing(summarize, &mut |key, scanned| match scanned {
+                Scanned::Intact(value) => state.load(key, value).map_err(|error| {
+                    // The record may need a damaged payload.
+                    if has_damage {
+                        beyond_repair(shard, error)
+                    } else {
+                        StorageError::Engine(error.to_string())
+                    }
+                }),
+                Scanned::Damaged(unverified, error) => {
+                    has_damage = true;
+                    if state.load_damaged(key, unverified) {
+                        Ok(())
+                    } else {
+                        Err(beyond_repair(shard, error))
+                    }
                 }
-            }),
-            Scanned::Damaged(unverified, error) => {
-                has_damage = true;
-                if state.load_damaged(key, unverified) {
-                    Ok(())
-                } else {
-                    Err(beyond_repair(shard, error))
-                }
-            }
-        })?;
+            })?;
         state.finish_load();
         match state.failure() {
             Some(error) if error.is_damaged() => Err(beyond_repair(shard, error)),

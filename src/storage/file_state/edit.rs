@@ -339,11 +339,12 @@ fn refer<'a>(record: &'a NewRecord, (position, entry): &(Position, Bytes)) -> Op
         entry.split_at_checked(entry.len().checked_sub(copy.from_end)?)?;
     let (bytes, value_after) = value_rest.split_at_checked(copy.len)?;
     let (same, entry_after) = entry_rest.split_at_checked(copy.len)?;
+    // A record without a summary keeps its whole head, from which a start makes one.
     let before = value_before
         .iter()
         .rev()
         .zip(entry_before.iter().rev())
-        .take_while(|(a, b)| a == b)
+        .take_while(|(a, b)| a == b && !record.summary.is_empty())
         .count();
     let after = value_after
         .iter()

@@ -37,7 +37,7 @@ use crate::engine::record::{KEY_LEN_MAX, VALUE_LEN_MAX, seal, unseal};
 use crate::engine::{self, Sizes};
 use crate::interface::error::{StorageError, closed};
 use crate::interface::repair::{Checked, DamagedKeys, FromSummary, ScanVisitor, intact_or_error};
-use crate::interface::state::{Changes, Incoming, NewRecord, Reads, StateStore};
+use crate::interface::state::{Changes, Incoming, NewRecord, Reads, StateStore, Summarize};
 use crate::interface::stats::{self, Health};
 use crate::wal::Wal;
 
@@ -443,6 +443,24 @@ impl Reads for FileState {
     }
 }
 
+impl FileState {
+    /// Damage that is not repairable poisons the storage. Every snapshot and backup of this node
+    /// would otherwise fail, without end.
+    fn scan_in(&self, detail: Detail, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
+        let view = View::current(&self.shared, self.group)?;
+        let scanned = view.scan(
+            detail,
+            &mut |key, value| visit(key, value).map(|()| true),
+            &mut Err,
+        );
+        if matches!(scanned, Err(StorageError::Damaged { .. })) {
+            self.shared.stop_on_error(scanned)
+        } else {
+            scanned
+        }
+    }
+}
+
 impl StateStore for FileState {
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError> {
         self.write_with_new(changes, Vec::new(), applied)
@@ -509,25 +527,21 @@ impl StateStore for FileState {
         intact_or_error(|found| self.scan(true, found), visit)
     }
 
-    /// Other damage poisons the storage. Every snapshot and backup of this node would otherwise
-    /// fail, without end.
     fn scan(&self, summaries: bool, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
-        let view = View::current(&self.shared, self.group)?;
         let detail = if summaries {
-            Detail::Summary
+            Detail::Summary(|_, _, _| None)
         } else {
             Detail::Value
         };
-        let scanned = view.scan(
-            detail,
-            &mut |key, value| visit(key, value).map(|()| true),
-            &mut Err,
-        );
-        if matches!(scanned, Err(StorageError::Damaged { .. })) {
-            self.shared.stop_on_error(scanned)
-        } else {
-            scanned
-        }
+        self.scan_in(detail, visit)
+    }
+
+    fn scan_summarizing(
+        &self,
+        summarize: Summarize,
+        visit: &mut ScanVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan_in(Detail::Summary(summarize), visit)
     }
 
     fn check(&self, from: &[u8], bytes_max: u64) -> Result<Checked, StorageError> {

@@ -12,6 +12,7 @@ use super::{Engine, KEY_LEN_SHOWN, RESERVED, Shared, long_key, place};
 use crate::engine::{self, record::unseal};
 use crate::interface::error::{StorageError, closed};
 use crate::interface::repair::Scanned;
+use crate::interface::state::Summarize;
 use crate::telemetry::rate_limited::RateLimited;
 use crate::telemetry::warn_limited;
 use crate::wal::Position;
@@ -29,11 +30,11 @@ pub(super) type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<bool, StorageError
 pub(super) type VisitScanned<'a> = dyn FnMut(&[u8], Scanned<'_>) -> Result<bool, StorageError> + 'a;
 
 /// What a visitor gets for a record that is in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub(super) enum Detail {
     Value,
-    /// Its summary, if it has one.
-    Summary,
+    /// Its summary, if it has one or the function makes one.
+    Summary(Summarize),
 }
 
 pub(super) struct View<'a> {
@@ -275,8 +276,22 @@ impl<'a> View<'a> {
             key[stem.len()] = *byte;
             let value = match *item {
                 Item::Inline(value) => Scanned::Intact(value),
-                Item::InLog { summary, .. } if detail == Detail::Summary && !summary.is_empty() => {
+                Item::InLog { summary, .. }
+                    if matches!(detail, Detail::Summary(_)) && !summary.is_empty() =>
+                {
                     Scanned::Intact(summary)
+                }
+                Item::InLog {
+                    head,
+                    position,
+                    tail,
+                    ..
+                } if let Detail::Summary(summarize) = detail
+                    && let Some(summary) =
+                        summarize(&key, head, head.len() + position.len as usize + tail.len()) =>
+                {
+                    value = summary;
+                    Scanned::Intact(&value)
                 }
                 Item::InLog {
                     head,
@@ -290,7 +305,7 @@ impl<'a> View<'a> {
                     let mut verified = read.load(self.shared, position, later.clone());
                     // A start may need this value, and cannot wait for a peer's copy.
                     if verified.is_err()
-                        && detail == Detail::Summary
+                        && matches!(detail, Detail::Summary(_))
                         && self.shared.wal.correct_bit(position, read.bytes(position))
                     {
                         read = LastRead::default();

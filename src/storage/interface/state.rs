@@ -7,6 +7,10 @@ use smallvec::SmallVec;
 use super::error::StorageError;
 use super::repair::{Checked, FromSummary, ScanVisitor, Scanned};
 
+/// Makes a record's summary from its key, the start of its value, and the length of its value.
+#[doc(hidden)]
+pub type Summarize = fn(&[u8], &[u8], usize) -> Option<Vec<u8>>;
+
 /// Changed records as key and new value. `None` deletes the record.
 pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
@@ -110,6 +114,15 @@ pub trait StateStore: Reads {
     #[doc(hidden)]
     fn scan(&self, _summaries: bool, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
         self.load(&mut |key, value| visit(key, Scanned::Intact(value)))
+    }
+    /// Like `scan` with summaries. `summarize` is asked for those that are not stored.
+    #[doc(hidden)]
+    fn scan_summarizing(
+        &self,
+        _summarize: Summarize,
+        visit: &mut ScanVisitor<'_>,
+    ) -> Result<(), StorageError> {
+        self.scan(true, visit)
     }
     /// Verifies about `bytes_max` of records, from the start if `from` is empty. Repairable damage
     /// goes to `damaged_keys`. Other damage is an error that does not poison the storage.

@@ -113,13 +113,7 @@ impl Payload {
     /// Appends a part. Returns false if it is not the expected next part.
     fn append(&mut self, offset: usize, part: &[u8]) -> bool {
         let end = offset.saturating_add(part.len());
-        let is_last = end == self.bytes_total;
-        let fits = self.content.len() == offset
-            && offset.is_multiple_of(self.part_bytes)
-            && !part.is_empty()
-            && end <= self.bytes_total
-            && (is_last || part.len() == self.part_bytes)
-            && part.len() <= self.part_bytes;
+        let fits = self.is_next_part(offset, part.len());
         match &mut self.content {
             Content::Filling(bytes) if fits => bytes.extend_from_slice(part),
             Content::Stored(length) if fits => *length = end,
@@ -127,7 +121,18 @@ impl Payload {
         }
         true
     }
+
+    fn is_next_part(&self, offset: usize, len: usize) -> bool {
+        let end = offset.saturating_add(len);
+        self.content.len() == offset
+            && offset.is_multiple_of(self.part_bytes)
+            && (1..=self.part_bytes).contains(&len)
+            && end <= self.bytes_total
+            && (end == self.bytes_total || len == self.part_bytes)
+    }
 }
+
+const NOT_NEXT_PART: &str = "it is not the next part";
 
 /// The payloads of a shard, and the byte counts of its queues.
 #[derive(Debug, Default)]
@@ -668,6 +673,34 @@ impl PayloadStore {
         part: &[u8],
         over_disk: bool,
     ) -> Result<(), &'static str> {
+        let offset = self.begin_load((id, ordinal), bytes_total, part.len(), over_disk)?;
+        self.append(id, offset, part).ok_or(NOT_NEXT_PART)
+    }
+
+    /// Like `load` over a disk, given only the length of the part.
+    pub(crate) fn load_length(
+        &mut self,
+        (id, ordinal): (PayloadId, u32),
+        bytes_total: u64,
+        len: usize,
+    ) -> Result<(), &'static str> {
+        let offset = self.begin_load((id, ordinal), bytes_total, len, true)?;
+        let payload = self
+            .by_id
+            .get_mut(&id)
+            .filter(|it| it.is_next_part(offset, len));
+        payload.ok_or(NOT_NEXT_PART)?.content = Content::Stored(offset + len);
+        Ok(())
+    }
+
+    /// Creates the payload for its first part. Returns the offset of the part.
+    fn begin_load(
+        &mut self,
+        (id, ordinal): (PayloadId, u32),
+        bytes_total: u64,
+        len: usize,
+        over_disk: bool,
+    ) -> Result<usize, &'static str> {
         let bytes_total = usize::try_from(bytes_total)
             .ok()
             .filter(|total| *total <= PAYLOAD_BYTES_MAX)
@@ -676,9 +709,9 @@ impl PayloadStore {
             return Err("it occurs twice");
         }
         if ordinal == 0 && over_disk {
-            self.begin(id, bytes_total, part.len(), Content::Stored(0));
+            self.begin(id, bytes_total, len, Content::Stored(0));
         } else if ordinal == 0 {
-            self.begin_filling(id, bytes_total, part.len());
+            self.begin_filling(id, bytes_total, len);
         }
         if matches!(id.node, NUMBERED | MESSAGE) {
             self.last_serial = self.last_serial.max(id.seq);
@@ -693,8 +726,7 @@ impl PayloadStore {
         let offset = usize::try_from(ordinal)
             .unwrap_or(usize::MAX)
             .saturating_mul(payload.part_bytes);
-        self.append(id, offset, part)
-            .ok_or("it is not the next part")
+        Ok(offset)
     }
 
     /// Treats unreferenced payloads as unfinished uploads, and returns them.

@@ -17,8 +17,8 @@ use crate::replica::queues::{
     Group, NO_MESSAGE, Queue, QueueEntry, QueueHead, SEQ_MAX, Slot, decode_entry,
 };
 use crate::replica::records::{
-    ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, damaged,
-    decode, decode_part, decode_versioned, decode_with_reference, encode, encode_part,
+    ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, SUMMARY,
+    damaged, decode, decode_part, decode_versioned, decode_with_reference, encode, encode_part,
     encode_referring, encode_versioned,
 };
 use crate::replica::sessions::{
@@ -214,6 +214,15 @@ impl State {
                 None => self.head = decode(key, value)?,
             },
             RecordKey::Ended(version) => self.presence.load(version, key, value)?,
+            RecordKey::PayloadPart(id, ordinal)
+                if self.disk.is_some()
+                    && let [SUMMARY, lengths @ ..] = value =>
+            {
+                let (bytes_total, len) = decode(key, lengths)?;
+                self.payloads
+                    .load_length((id, ordinal), bytes_total, len)
+                    .map_err(|what| damaged(key, what))?;
+            }
             RecordKey::PayloadPart(id, ordinal) => {
                 let (bytes_total, part) = decode_part(key, value)?;
                 self.payloads
@@ -389,6 +398,18 @@ impl State {
             }
         }
         Ok(())
+    }
+
+    /// What `load` takes in place of a part of a payload, for a state with a disk. It is made from
+    /// the first bytes and the length of the value, and is never stored.
+    #[doc(hidden)]
+    pub fn summary_of_part(key: &[u8], head: &[u8], value_len: usize) -> Option<Vec<u8>> {
+        let RecordKey::PayloadPart(..) = RecordKey::decode(key).ok()? else {
+            return None;
+        };
+        let (bytes_total, start) = decode_part(key, head).ok()?;
+        let len = value_len.checked_sub(head.len() - start.len())?;
+        Some([vec![SUMMARY], encode(&(bytes_total, len))].concat())
     }
 
     /// Like `load`, for a record whose value has the right length but cannot be trusted. Returns
