@@ -150,3 +150,36 @@ async fn the_limit_on_subscriptions_holds_with_the_kubemq_grammar() {
         QuotaExceeded
     );
 }
+
+#[tokio::test]
+async fn a_filter_of_1000_levels_counts_as_63_subscriptions() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let deep = |number: usize| format!("{}{number}", "/".repeat(999));
+    let fitting = 100_000 / 63;
+    let mut client = Client::connect(node.mqtt(), &Options::v5("c")).await;
+    let mut sent = Vec::new();
+    for numbers in [0..800, 800..fitting, fitting..fitting + 1, 0..1] {
+        sent.push(send_subscribe(&mut client, numbers.map(deep)).await);
+    }
+    for (packet_id, code) in
+        sent.into_iter()
+            .zip([GrantedQoS1, GrantedQoS1, QuotaExceeded, GrantedQoS1])
+    {
+        assert_eq!(suback(&mut client, packet_id).await[0], code);
+    }
+    client.unsubscribe(&deep(0)).await;
+    subscribe_all(&mut client, [deep(fitting)]).await;
+}
+
+#[tokio::test]
+async fn an_unsubscribe_too_large_to_replicate_ends_the_connection() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    let mut client = Client::connect(node.mqtt(), &Options::v5("c")).await;
+    // The Remaining Length is 1,048,572, so the packet has exactly 1 MiB.
+    let mut packet = vec![0xA2, 0xFC, 0xFF, 0x3F, 0, 1, 0];
+    packet.extend(b"\0\x01a".repeat(349_523));
+    client.send_bytes(&packet).await.unwrap();
+    assert_eq!(client.closed().await, Some(QuotaExceeded));
+}

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use troupemq_mqtt::packet::{
-    Publish, PublishProperties, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest,
-};
-use troupemq_mqtt::{Packet, QoS, ReasonCode};
+use troupemq_mqtt::packet::{Publish, PublishProperties};
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;
@@ -83,46 +81,25 @@ async fn a_session_resumed_with_expiry_0_gets_its_queued_messages() {
     assert!(!sleeper.session_present());
 }
 
-/// A SUBSCRIBE of 71 MB cannot be sent between nodes. It must be refused without affecting the
-/// node.
+/// Only the fixed header is sent, so the refusal comes before any memory is spent.
 #[tokio::test]
-async fn a_subscribe_too_large_to_replicate_is_refused_alone() {
+async fn a_packet_over_1_mib_is_refused_at_its_header_unless_it_is_a_publish() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
-    let mut greedy = Client::connect(node.mqtt(), &Options::v5("greedy")).await;
-    let options = SubscriptionOptions {
-        qos: QoS::AtMostOnce,
-        no_local: false,
-        retain_as_published: false,
-        retain_handling: RetainHandling::Send,
-    };
-    let filters = (0..600)
-        .map(|n| SubscriptionRequest {
-            filter: format!("{n:065000}").into(),
-            options,
-        })
-        .collect();
-    let packet_id = std::num::NonZeroU16::MIN;
-    let subscribe = Subscribe {
-        packet_id,
-        subscription_identifier: None,
-        user_properties: Vec::new(),
-        filters,
-    };
-    greedy
-        .send(&Packet::Subscribe(Box::new(subscribe)))
-        .await
-        .expect("a broker that reads");
-    match greedy.next_packet(SOON).await.expect("an answer") {
-        Packet::Suback(suback) => assert!(
-            suback
-                .reason_codes
-                .iter()
-                .all(|code| *code == ReasonCode::QuotaExceeded)
-        ),
-        other => panic!("{other:?}"),
+    for (options, code) in [
+        (Options::v5("greedy"), Some(ReasonCode::PacketTooLarge)),
+        (Options::v3("greedy"), None),
+    ] {
+        // SUBSCRIBE, UNSUBSCRIBE and PUBACK.
+        for first_byte in [0x82, 0xA2, 0x40] {
+            let mut greedy = Client::connect(node.mqtt(), &options).await;
+            greedy
+                .send_bytes(&[first_byte, 0x80, 0x80, 0x40])
+                .await
+                .unwrap();
+            assert_eq!(greedy.closed().await, code);
+        }
     }
-    greedy.ping().await;
     let mut other = Client::connect(node.mqtt(), &Options::v5("other").persistent()).await;
     other.subscribe("t", QoS::AtLeastOnce).await;
     other.publish("t", b"served", QoS::AtLeastOnce).await;

@@ -73,8 +73,10 @@ impl ClientLimits {
             && topic.matches('/').count() as u64 >= self.topic_levels
     }
 
-    pub(crate) fn allows_subscriptions(&self, count: usize) -> bool {
+    /// `weight` is the sum of their `filter_weight`. A lowered limit still allows long filters.
+    pub(crate) fn allows_subscriptions(&self, count: usize, weight: usize) -> bool {
         count as u64 <= self.subscriptions
+            && weight as u64 <= self.subscriptions.max(SUBSCRIPTIONS_DEFAULT)
     }
 }
 
@@ -91,7 +93,8 @@ impl CustomSection for ClientLimits {
             Rule::number(
                 "max-subscriptions",
                 1..=1_000_000_000,
-                "The subscriptions of one session. A SUBSCRIBE that would exceed it is refused as a whole with Quota exceeded (0x97).",
+                "The subscriptions of one session. A SUBSCRIBE that would exceed it is refused as a whole with Quota exceeded (0x97). \
+                 A long filter counts once for every 512 bytes or 16 levels, against this value or the default, whichever is higher.",
             )
             .default(SUBSCRIPTIONS_DEFAULT),
         ];

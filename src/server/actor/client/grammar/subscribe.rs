@@ -124,7 +124,9 @@ impl Client {
             .patterns()
             .map_or(usize::MAX, |patterns| patterns.subscriptions_max());
         let limits = self.rules().limits;
-        let has_room = |count: usize| count < max && limits.allows_subscriptions(count + 1);
+        // This leaves out the filters that are not stored yet, which a few packets bound.
+        let weight = self.weight_with([request]);
+        let has_room = |count: usize| count < max && limits.allows_subscriptions(count + 1, weight);
         let is_full = |known: &Subscriptions| {
             !has_room(known.len()) && known.get(&subscribed.written).is_none()
         };
@@ -161,6 +163,7 @@ impl Client {
                         &mut client.effects,
                     );
                 }
+                Some(Ok(Outcome::Refused(code))) => client.unsubscribe_refused(code),
                 Some(Ok(_)) => {}
                 Some(Err(_)) => client.unavailable(),
             }

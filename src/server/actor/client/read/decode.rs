@@ -15,6 +15,11 @@ use super::Input;
 
 /// The first byte of the packet.
 const DISCONNECT: u8 = 0xE0;
+/// The packet type, in the high bits of the first byte.
+const PUBLISH: u8 = 3;
+/// The limit on every packet but PUBLISH. A list of short filters takes 40 times its size once it
+/// is decoded.
+const CONTROL_PACKET_BYTES_MAX: usize = 1024 * 1024;
 
 static BUDGET_EXCEEDED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -92,12 +97,22 @@ impl Client {
         self.run_effects(ctx);
     }
 
+    /// Reads a fixed header. A packet that is too large is refused before its body arrives.
+    #[inline]
+    fn frame(&self, bytes: &[u8]) -> Result<Option<codec::Frame>, codec::DecodeError> {
+        let mut max = self.machine.max_packet_size_bytes();
+        if bytes.first().is_some_and(|byte| byte >> 4 != PUBLISH) {
+            max = max.min(CONTROL_PACKET_BYTES_MAX);
+        }
+        codec::frame_of_any_version(bytes, max)
+    }
+
     /// Handles packets directly from the thread's read buffer. Returns the bytes consumed.
     fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
         let mut used = 0;
         while self.may_take(Input::Packet) {
             let rest = bytes.get(used..).unwrap_or_default();
-            match codec::frame_of_any_version(rest, self.machine.max_packet_size_bytes()) {
+            match self.frame(rest) {
                 Ok(Some(frame)) if rest.len() >= frame.total_len() => {
                     let packet = rest.get(..frame.total_len()).unwrap_or_default();
                     used += frame.total_len();
@@ -124,10 +139,7 @@ impl Client {
     /// Handles the complete packets in the connection's own buffer.
     pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
         while self.may_take(Input::Packet) && !self.reader.partial.is_empty() {
-            match codec::frame_of_any_version(
-                self.reader.partial.bytes(),
-                self.machine.max_packet_size_bytes(),
-            ) {
+            match self.frame(self.reader.partial.bytes()) {
                 Ok(Some(frame)) if self.reader.partial.bytes().len() >= frame.total_len() => {
                     let packet = self.reader.partial.take(frame.total_len());
                     self.on_packet(frame, packet, ctx);
@@ -251,7 +263,6 @@ impl Client {
 
     /// Counts the refusal of a packet that was not decoded, if its first byte is that of a PUBLISH.
     fn count_if_publish(&self, first_byte: Option<u8>, refusal: PublishRefusal) {
-        const PUBLISH: u8 = 3;
         if self.acceptance.is_accepted() && first_byte.is_some_and(|byte| byte >> 4 == PUBLISH) {
             self.local.node().metrics.own.publish_refused(refusal);
         }

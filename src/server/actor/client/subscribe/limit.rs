@@ -6,6 +6,7 @@ use crate::actor::client::Client;
 use crate::mqtt::ReasonCode;
 use crate::replica::State;
 use crate::replica::command::SubscriptionRecord;
+use crate::routing::filter_weight;
 use crate::session::{Subscription, Ticket};
 use crate::telemetry::RateLimited;
 
@@ -19,14 +20,14 @@ impl Client {
         subscriptions: Vec<Subscription>,
     ) {
         self.grant_subscribed(&subscriptions);
-        // Each filter that is not stored yet counts at least this much in `storing_bytes`.
-        let pending_at_most = self.inbound.storing_bytes() / size_of::<SubscriptionRecord>();
+        // In `storing_bytes`, each filter that is not stored yet counts at least a record, and at
+        // least its weight.
+        let pending_bytes = self.inbound.storing_bytes();
+        let pending_at_most = pending_bytes / size_of::<SubscriptionRecord>();
         let (stored, _) = self.count_subscriptions(&[]);
-        if self
-            .rules()
-            .limits
-            .allows_subscriptions(stored + pending_at_most + subscriptions.len())
-        {
+        let count = stored + pending_at_most + subscriptions.len();
+        let weight = self.weight_with(&subscriptions) + pending_bytes;
+        if self.rules().limits.allows_subscriptions(count, weight) {
             return self.subscribe(ticket, subscriptions);
         }
         // No further packet is handled until then, so none overtakes this one.
@@ -36,7 +37,9 @@ impl Client {
             move |subscriptions, client, ctx| {
                 client.extras.get_mut().subscribe.counts_subscriptions = false;
                 let (stored, new) = client.count_subscriptions(&subscriptions);
-                if new == 0 || client.rules().limits.allows_subscriptions(stored + new) {
+                let count = stored + new.len();
+                let weight = client.weight_with(new);
+                if count == stored || client.rules().limits.allows_subscriptions(count, weight) {
                     return client.subscribe(ticket, subscriptions);
                 }
                 let client_id = client
@@ -58,10 +61,24 @@ impl Client {
         );
     }
 
-    /// The number of the session's subscriptions, and of those in `asked` that it lacks.
-    fn count_subscriptions(&self, asked: &[Subscription]) -> (usize, usize) {
+    /// The weight of the session's subscriptions and of `new` ones.
+    pub(in crate::actor::client) fn weight_with<'a>(
+        &self,
+        new: impl IntoIterator<Item = &'a Subscription>,
+    ) -> usize {
+        let routing = &self.local.node().routing;
+        let stored = self
+            .identity
+            .as_ref()
+            .map_or(0, |it| routing.weight_of(it.client()));
+        new.into_iter()
+            .fold(stored, |sum, it| sum + filter_weight(&it.filter))
+    }
+
+    /// The number of the session's subscriptions, and those in `asked` that it lacks.
+    fn count_subscriptions<'a>(&self, asked: &'a [Subscription]) -> (usize, Vec<&'a Subscription>) {
         let (Some(identity), Some(cluster)) = (&self.identity, self.local.node().cluster()) else {
-            return (0, 0);
+            return (0, Vec::new());
         };
         let count = |state: &State| {
             let stored = &state.session(identity.client())?.subscriptions;
@@ -70,7 +87,7 @@ impl Client {
                 asked
                     .iter()
                     .filter(|it| !stored.contains_key(&it.filter))
-                    .count(),
+                    .collect(),
             ))
         };
         cluster

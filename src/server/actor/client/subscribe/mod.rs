@@ -6,6 +6,7 @@ pub mod retained;
 use actix::Context;
 use bytestring::ByteString;
 
+use crate::actor::findings::Kind;
 use crate::cluster::SubmitError;
 use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::Command;
@@ -130,6 +131,18 @@ impl Client {
         }
     }
 
+    /// Disconnects, because UNSUBACK has no code for a limit, and in MQTT 3 none for any failure.
+    pub(super) fn unsubscribe_refused(&mut self, code: ReasonCode) {
+        // A connection that was taken over is closed by its shard instead.
+        if code != ReasonCode::SessionTakenOver {
+            self.disconnect(
+                Kind::ClosedAtLimit,
+                code,
+                "the UNSUBSCRIBE cannot be stored",
+            );
+        }
+    }
+
     pub(super) fn unsubscribe(&mut self, ticket: Ticket, filters: Vec<SubscriptionFilter>) {
         let Some(identity) = &self.identity else {
             return;
@@ -168,6 +181,7 @@ impl Client {
                         &mut client.effects,
                     );
                 }
+                Ok(Outcome::Refused(code)) => client.unsubscribe_refused(code),
                 Ok(_) => {}
                 Err(_) => client.unavailable(),
             }
