@@ -2,6 +2,7 @@
 //! above the header.
 
 use std::collections::HashSet;
+use std::io::Read;
 
 use csv::{ReaderBuilder, StringRecord};
 use troupemq_session::auth::built_in::hashes;
@@ -12,6 +13,8 @@ use crate::admin::users::user::{ATTRIBUTES_MAX, Change, Secret, check_attribute_
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The header is searched for within this many bytes.
 const HEAD_BYTES: usize = 64 * 1024;
+/// The parser takes at least eight bytes for each cell, even an empty one.
+const ROW_BYTES_MAX: usize = 1024 * 1024;
 
 /// The titles of each column, in lowercase and without punctuation. An earlier one takes
 /// precedence.
@@ -102,16 +105,22 @@ type Positions = [Option<usize>; COLUMNS.len()];
 /// A record with its first line, and its text as written.
 type Located<'a> = (u32, StringRecord, &'a str);
 
-/// Lines of `text` end with a line feed.
+/// Lines of `text` end with a line feed. A row is cut just after `ROW_BYTES_MAX`, and is then the
+/// last.
 fn records(text: &str, delimiter: u8) -> impl Iterator<Item = Located<'_>> {
     let mut reader = ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
         .delimiter(delimiter)
-        .from_reader(text.as_bytes());
+        .from_reader(text.as_bytes().take(0));
     let mut start = 0;
     let mut line = 1_u32;
     std::iter::from_fn(move || {
+        let row_start = text.len() - text.get(start..)?.trim_start_matches('\n').len();
+        let cut = text.ceil_char_boundary(row_start + ROW_BYTES_MAX + 1);
+        let source = reader.get_mut();
+        let taken = text.len() - source.get_ref().len();
+        source.set_limit((cut - taken) as u64);
         // Reading a string fails only for rows of unequal length, which are allowed here.
         let mut record = StringRecord::new();
         reader
@@ -230,9 +239,17 @@ pub(super) fn read(
             .iter()
             .all(|cell| cell.chars().all(|c| c.is_whitespace() || "-+:".contains(c)))
     };
-    for (line, cells, written) in
-        records(text, header.delimiter).filter(|(line, ..)| *line > header.line)
-    {
+    for (line, cells, written) in records(text, header.delimiter) {
+        if written.len() > ROW_BYTES_MAX {
+            problems.add(
+                line,
+                "the row is longer than 1 MiB; check its quotation marks and its line end",
+            );
+            break;
+        }
+        if line <= header.line {
+            continue;
+        }
         let may_be_header = cells.iter().any(|cell| has_title(cell, NAME));
         if is_blank(&cells)
             || (may_be_header && cells.iter().map(title).eq(header.cells.iter().map(title)))

@@ -261,3 +261,22 @@ fn a_column_sets_an_attribute_unless_its_cell_is_empty() {
         assert!(read(text).unwrap_err().contains(why), "{text}");
     }
 }
+
+#[test]
+fn a_row_is_limited_but_the_empty_lines_before_it_are_not() {
+    for piece in [",", "ä", "€", "\"\n\","] {
+        let row = piece.repeat(1_100_000 / piece.len());
+        let error = read(format!("username,password\na,pw\n{row}\nb,pw\n")).unwrap_err();
+        assert!(
+            error.starts_with("On line 3: the row is longer than 1 MiB"),
+            "{error}"
+        );
+    }
+    let gap = "\n".repeat(1_100_000);
+    assert_eq!(
+        read(format!("username,password\na,pw\n{gap}b,pw\n"))
+            .unwrap()
+            .len(),
+        2
+    );
+}
