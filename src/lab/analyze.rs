@@ -9,7 +9,7 @@ use crate::capture::file;
 use crate::capture::link;
 use crate::capture::skipped::SkippedFrames;
 use crate::capture::{Flows, KeyLog};
-use crate::diagnosis::{Sink, TimelineLimit};
+use crate::diagnosis::{Sink, TimelineLimit, too_many_connections};
 use crate::input::{Damage, Input};
 use crate::recording;
 
@@ -68,7 +68,8 @@ fn read(
     summary.format = Some(format);
     let mut flows = Flows::new(ports.to_vec(), timeline_limit).with_keys(keys.clone());
     let mut skipped = SkippedFrames::default();
-    let result = reader(input, keys, &mut |frame| {
+    let max = sink.connections_max();
+    let mut result = reader(input, keys, &mut |frame| {
         summary.records += 1;
         flows.advance(frame.time_us);
         let segment = link::segment(frame.link_type, frame.data, frame.cut);
@@ -77,8 +78,11 @@ fn read(
         }) {
             skipped.count(kind, &frame);
         }
-        !sink.is_closed()
+        !sink.is_closed() && flows.open_count() <= max
     });
+    if flows.open_count() > max {
+        result = Err(Damage::new(input.offset(), too_many_connections(max)));
+    }
     flows.finish(sink);
     summary.other_tcp_connections = flows.ignored;
     summary.skipped_frames = skipped.by_name();

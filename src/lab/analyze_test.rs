@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::analyze::{Summary, analyze};
 use crate::capture::KeyLog;
-use crate::diagnosis::{Report, TimelineLimit};
+use crate::diagnosis::{Report, Sink, TimelineLimit};
 
 fn corpus() -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/reassembly");
@@ -81,5 +81,31 @@ fn changed_bytes_cause_no_panic_and_no_control_characters() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn reading_stops_at_the_first_connection_beyond_the_limit() {
+    struct NoRoom;
+    impl Sink for NoRoom {
+        fn report(&mut self, _: Report) {}
+
+        fn connections_max(&self) -> usize {
+            0
+        }
+    }
+    for file in corpus() {
+        let limit = TimelineLimit { events_max: 30 };
+        let summary = analyze(&file[..], &[], &KeyLog::default(), limit, &mut NoRoom);
+        // The recording begins with a note, which belongs to no connection.
+        let notes = u64::from(summary.format == Some("recording"));
+        assert_eq!(summary.records, notes + 1);
+        assert!(
+            summary
+                .error
+                .unwrap()
+                .to_string()
+                .contains("--max-connections")
+        );
     }
 }

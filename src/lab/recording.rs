@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnosis::{Connection, Sink, TimelineLimit};
+use crate::diagnosis::{Connection, Sink, TimelineLimit, too_many_connections};
 use crate::event::{Event, Kind, TIME_US_MAX};
 use crate::input::{Damage, Input};
 
@@ -73,6 +73,12 @@ fn read_lines(
         let json = trimmed(line);
         if len == 0 || sink.is_closed() {
             break;
+        }
+        if open.connections.len() > sink.connections_max() {
+            return Err(Damage::new(
+                offset,
+                too_many_connections(sink.connections_max()),
+            ));
         }
         match serde_json::from_slice::<Record>(json) {
             Ok(record) if (0..=TIME_US_MAX).contains(&record.event.time_us) => {

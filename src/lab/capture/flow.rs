@@ -14,6 +14,7 @@ use crate::wire::Decoder;
 const HELD_EVENTS_MAX: usize = 512;
 /// Enough for the packets of one segment, so that the next one needs no allocation.
 const HELD_CAPACITY_KEPT: usize = 64;
+const QUIET_RELEASES_MAX: u8 = 32;
 /// The lowest ephemeral port on Linux. Other systems start higher.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
 /// The ALPN list of a browser or HTTP library. An MQTT client never offers HTTP/2.
@@ -40,6 +41,8 @@ pub(super) struct Flow {
     known_broker: Option<usize>,
     fin: [bool; 2],
     reset: bool,
+    /// The calls of `release`. A quiet connection keeps no buffer between them.
+    releases: u8,
     decoded: Decoded,
 }
 
@@ -60,6 +63,7 @@ impl Flow {
             known_broker,
             fin: [false; 2],
             reset: false,
+            releases: 0,
             decoded: Decoded {
                 on_mqtt_port: known_broker.is_some(),
                 keys,
@@ -296,7 +300,11 @@ impl Flow {
             observe(&self.connection, &event);
             self.connection.push(event);
         }
-        self.decoded.held.shrink_to(HELD_CAPACITY_KEPT);
+        self.releases = self.releases.saturating_add(1);
+        let is_quiet = self.releases <= QUIET_RELEASES_MAX;
+        self.decoded
+            .held
+            .shrink_to(if is_quiet { 0 } else { HELD_CAPACITY_KEPT });
     }
 
     /// Picks the client by port, for a capture that shows neither the handshake nor a one-sided

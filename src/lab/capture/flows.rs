@@ -159,6 +159,11 @@ impl Flows {
         self.remove_where(|_| true, sink);
     }
 
+    /// The connections in the table, without those that have closed.
+    pub(crate) fn open_count(&self) -> usize {
+        self.open.len().saturating_sub(self.closed.len())
+    }
+
     #[cfg(any(test, feature = "fuzzing"))]
     pub(crate) fn len(&self) -> usize {
         self.open.len()

@@ -39,6 +39,9 @@ pub(super) struct AnalyzeArgs {
     /// Events to keep per connection, or `all`
     #[arg(long, value_name = "COUNT", default_value = "200", value_parser = timeline_len)]
     timeline: usize,
+    /// Stop when more connections than this are open at once, because each takes memory
+    #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
+    max_connections: usize,
 }
 
 fn timeline_len(text: &str) -> Result<usize, &'static str> {
@@ -232,6 +235,10 @@ impl Sink for Output<'_> {
         if let Some(report) = due.filter(|_| self.failure.is_none()) {
             self.failure = self.write_report(&report).err();
         }
+    }
+
+    fn connections_max(&self) -> usize {
+        self.args.max_connections
     }
 
     fn is_closed(&self) -> bool {

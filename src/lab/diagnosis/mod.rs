@@ -30,10 +30,22 @@ pub(crate) trait Sink {
 
     fn report(&mut self, report: Report);
 
+    /// Reading fails when more connections than this are in memory.
+    fn connections_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Whether reading can stop, because the output is closed.
     fn is_closed(&self) -> bool {
         false
     }
+}
+
+/// The error for a file that exceeds `Sink::connections_max`.
+pub(crate) fn too_many_connections(max: usize) -> String {
+    format!(
+        "more than {max} connections are open at once; raise --max-connections, which needs at least 4 kB of memory for each"
+    )
 }
 
 impl Sink for Vec<Report> {

@@ -33,6 +33,8 @@ impl Timeline {
 
     pub(super) fn push(&mut self, event: Event) {
         if self.first.len() < FIRST_EVENTS_MAX.min(self.len_max / 4) {
+            // Most connections of a large fleet have few events.
+            self.first.reserve_exact(1);
             return self.first.push(event);
         }
         if self.first.len() + self.recent.len() >= self.len_max {
