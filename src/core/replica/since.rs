@@ -122,6 +122,12 @@ pub const MEMBER_WAITS: u16 = 9;
 pub const RESTARTED_DEADLINES: u16 = 9;
 /// A dispatcher asks the nodes which entries their members have.
 pub const DISPATCH_QUERIES: u16 = 9;
+/// `Extension::SetWindow`.
+pub const SEND_AHEAD: u16 = 9;
+/// `Extension::ReturnAssigned`.
+pub const RECALLED_ASSIGNMENTS: u16 = 9;
+/// `Extension::SetUnconfirmed`.
+pub const UNCONFIRMED_VALUES: u16 = 9;
 /// Bans are stored in the access table.
 pub const REPLICATED_BANS: u16 = 9;
 /// A withdrawal ends logins, and a Will is checked when it is due.

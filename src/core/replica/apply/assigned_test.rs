@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::mqtt::{Message, QoS, SubscriptionFilter, SubscriptionIds};
-use crate::replica::command::{Assignment, Command, DeclareCommand, TakeCommand, Target};
+use crate::replica::command::{
+    Assignment, Command, DeclareCommand, Extension, TakeCommand, Target,
+};
 use crate::replica::event::Event;
 use crate::replica::ids::ShardId;
 use crate::replica::outbox::OutboxEvent;
@@ -110,6 +112,30 @@ fn both(bench: Bench, check: impl Fn(&mut Bench)) {
     check(&mut bench);
     check(&mut restarted);
     assert_eq!(bench.state.digest(), restarted.state.digest());
+}
+
+#[test]
+fn only_the_current_connection_returns_assigned_messages() {
+    let mut bench = Bench::new();
+    join(&mut bench, "c", MEMBER, 100);
+    for topic in ["t/1", "t/2", "t/3"] {
+        hand(&mut bench, "c", topic);
+    }
+    let give_back = |connection| {
+        Command::from(Extension::ReturnAssigned {
+            client: "c".into(),
+            connection,
+            seqs: vec![2, 9],
+        })
+    };
+    both(bench, |bench| {
+        assert_eq!(outbox_of(&bench.run(give_back(on(1, 1, 2))).1), [""; 0]);
+        assert_eq!(
+            outbox_of(&bench.run(give_back(MEMBER)).1),
+            ["return t/2 to $share/g/t/+"]
+        );
+        assert_eq!(bench.queued_seqs("c"), [1, 3]);
+    });
 }
 
 #[test]

@@ -11,8 +11,7 @@ use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
 use crate::replica::presence::Status;
 use crate::replica::queues::QueueHead;
-use crate::replica::records::{QueueOwner, RecordKey};
-use crate::replica::sessions::{Ending, Session, Stored, WillAction};
+use crate::replica::sessions::{Ending, Session, WillAction};
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent};
@@ -205,12 +204,11 @@ impl State {
             self.sessions
                 .take_will(client, &mut self.due, &mut self.dirty);
         }
-        let Some(Stored {
-            session, layout, ..
-        }) = self.sessions.table.stored_mut(client)
-        else {
+        let Some(stored) = self.sessions.table.stored_mut(client) else {
             return Vec::new();
         };
+        stored.set_window(window, &mut self.due, &mut self.dirty);
+        let session = &mut stored.session;
         debug_assert!(
             session.connection.is_none(),
             "the previous connection was ended"
@@ -230,15 +228,6 @@ impl State {
             head.discard_oldest = command.discard_oldest;
             self.dirty.session_queue(client);
         }
-        if std::mem::replace(&mut session.window, window) != window && layout.has_window_record {
-            self.dirty.mark(RecordKey::Window(client.clone()));
-        }
-        let before_ms = session.queue.next_expiry_ms();
-        session.queue.shield(session.window());
-        self.due
-            .change(before_ms, session.queue.next_expiry_ms(), || {
-                DueKey::Queue(QueueOwner::Session(client.clone()))
-            });
         session
             .received
             .iter()

@@ -223,7 +223,7 @@ impl State {
             &session.queue,
             reason,
         );
-        self.retained.forget_cursors(client, &mut self.dirty);
+        self.retained.forget_session(client, &mut self.dirty);
         self.update_channels().forget_store_positions(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);
         scope.emit_session_removed(client.clone(), expired_at_ms);

@@ -10,6 +10,7 @@ use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::command::{Assignment, DeclareCommand};
 use crate::replica::event::{Event, QueueEvent};
+use crate::replica::ids::ConnectionRef;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Bounds, Held, Pushed, QueueEntry, QueueHead, QueueStep};
 use crate::replica::records::QueueOwner;
@@ -174,9 +175,39 @@ impl State {
 
     /// Returns unsent messages to their groups, in order. Sent ones stay with the session.
     pub(super) fn return_unsent(&mut self, scope: &mut Scope, client: &ByteString) {
-        for (group, slot) in self
+        self.return_chosen(scope, client, |_| true);
+    }
+
+    /// `seqs` are in ascending order.
+    pub(super) fn return_assigned(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        connection: ConnectionRef,
+        seqs: &[u64],
+    ) {
+        if self
             .sessions
-            .take_unsent(client, &mut self.due, &mut self.dirty)
+            .table
+            .current_mut(client, connection)
+            .is_some()
+        {
+            self.return_chosen(scope, client, |seq| seqs.binary_search(&seq).is_ok());
+            self.note_progress(scope, &QueueOwner::Session(client.clone()), &[]);
+            // Further entries move into the send window.
+            scope.emit_queued(client);
+        }
+    }
+
+    fn return_chosen(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        is_chosen: impl Fn(u64) -> bool,
+    ) {
+        for (group, slot) in
+            self.sessions
+                .take_unsent(client, is_chosen, &mut self.due, &mut self.dirty)
         {
             let owner = QueueOwner::Session(client.clone());
             self.queues

@@ -47,6 +47,8 @@ mod queue_test;
 mod removal_test;
 #[cfg(test)]
 mod retained_cursor_test;
+#[cfg(test)]
+mod session_test;
 
 use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
@@ -339,6 +341,21 @@ impl State {
                     state.acknowledge(scope, client, *connection, steps)
                 });
             }
+            Extension::SetWindow {
+                client,
+                connection,
+                window,
+            } => return self.set_window(client, *connection, *window),
+            Extension::ReturnAssigned {
+                client,
+                connection,
+                seqs,
+            } => self.return_assigned(scope, client, *connection, seqs),
+            Extension::SetUnconfirmed {
+                client,
+                connection,
+                values,
+            } => return self.set_unconfirmed(client, *connection, values),
             Extension::WithholdShared { group, seqs } => {
                 self.withhold(scope, seqs, |state, scope, steps| {
                     state.acknowledge_shared(scope, group, steps)

@@ -14,6 +14,7 @@ use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::records::{QueueOwner, RecordKey};
+use crate::replica::retained::UnconfirmedValue;
 use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
 use crate::replica::sessions::{ConsumerAction, SubscriptionRecord, client_id};
 use crate::replica::state::State;
@@ -111,6 +112,45 @@ impl State {
             }
         }
         Outcome::Done
+    }
+
+    pub(super) fn set_window(
+        &mut self,
+        client: &ByteString,
+        connection: ConnectionRef,
+        window: u16,
+    ) -> Outcome {
+        let stored = self.sessions.table.stored_mut(client);
+        let Some(stored) = stored.filter(|it| it.session.connection == Some(connection)) else {
+            return superseded();
+        };
+        stored.set_window(window, &mut self.due, &mut self.dirty);
+        self.dirty.session(client);
+        Outcome::Done
+    }
+
+    pub(super) fn set_unconfirmed(
+        &mut self,
+        client: &ByteString,
+        connection: ConnectionRef,
+        values: &[UnconfirmedValue],
+    ) -> Outcome {
+        if self
+            .sessions
+            .table
+            .current_mut(client, connection)
+            .is_none()
+        {
+            superseded()
+        } else if self
+            .retained
+            .unconfirmed
+            .set(client, values, &mut self.dirty)
+        {
+            Outcome::Done
+        } else {
+            Outcome::Refused(ReasonCode::QuotaExceeded)
+        }
     }
 
     /// Stores the Packet Identifier with the message that is passed on (MQTT 5 section 4.3.3,

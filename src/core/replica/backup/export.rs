@@ -202,6 +202,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
             | RecordKey::Interrupted(_)
+            | RecordKey::Unconfirmed(_)
             | RecordKey::Held(_)
             | RecordKey::GroupEpoch(_)
             | RecordKey::FirstGroupSeq

@@ -10,6 +10,7 @@ use crate::mqtt::GroupId;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
 use crate::replica::records::QueueOwner;
+use crate::replica::retained::UnconfirmedValue;
 use crate::replica::since;
 use crate::signal::namespace::Annotation;
 
@@ -87,6 +88,27 @@ pub enum Extension {
     /// Starts again, after an outage, the waits for members and the deadlines of the sessions whose
     /// connections ended with their node.
     RestartDeadlines,
+    /// Sets how many entries at the head of a session's queue its current connection may have been
+    /// sent.
+    SetWindow {
+        client: ByteString,
+        connection: ConnectionRef,
+        window: u16,
+    },
+    /// Returns assigned entries to their shared subscriptions. The session's current connection has
+    /// not sent them, and never will.
+    ReturnAssigned {
+        client: ByteString,
+        connection: ConnectionRef,
+        seqs: Vec<u64>,
+    },
+    /// Replaces the retained values that the session's next connection must check. Outcome:
+    /// `Refused` if the shard has no room for them.
+    SetUnconfirmed {
+        client: ByteString,
+        connection: ConnectionRef,
+        values: Vec<UnconfirmedValue>,
+    },
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -112,6 +134,9 @@ impl Extension {
             | Self::WithholdShared { .. }
             | Self::CancelWill { .. }
             | Self::RemoveAbandoned { .. } => since::EXTENSIONS,
+            Self::SetWindow { .. } => since::SEND_AHEAD,
+            Self::ReturnAssigned { .. } => since::RECALLED_ASSIGNMENTS,
+            Self::SetUnconfirmed { .. } => since::UNCONFIRMED_VALUES,
             Self::Configure { version, .. } => since::IDENTITIES.max(*version),
             Self::With { options, command } => options
                 .iter()

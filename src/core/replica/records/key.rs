@@ -79,6 +79,8 @@ pub(crate) enum RecordKey {
     Consumer(ConsumerRecord),
     /// An ended session that readers of presence may know, by its version; since cluster version 7.
     Ended(u64),
+    /// The retained values that a session's next connection must check; since cluster version 9.
+    Unconfirmed(ByteString),
     /// A session whose connection ended with its node; since cluster version 9.
     Interrupted(ByteString),
     Group(GroupId),
@@ -123,6 +125,7 @@ const CONSUMER: u8 = 0x18;
 const CHECKPOINT: u8 = 0x19;
 const ENDED: u8 = 0x1A;
 const SESSION_OVERFLOW: u8 = 0x1B;
+const UNCONFIRMED: u8 = 0x1C;
 const INTERRUPTED: u8 = 0x1F;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
@@ -222,6 +225,7 @@ impl RecordKey {
             Self::Entry(owner, seq) => owner.entry_key(*seq),
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::Interrupted(client) => joined(INTERRUPTED, &[client.as_ref()]),
+            Self::Unconfirmed(client) => joined(UNCONFIRMED, &[client.as_ref()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
             Self::RetainedCursor(client, filter) => joined(
                 RETAINED_CURSOR,
@@ -318,6 +322,7 @@ impl RecordKey {
                 Self::Assigned(name(client)?, u64::from_be_bytes(*seq))
             }
             INTERRUPTED => Self::Interrupted(name(rest)?),
+            UNCONFIRMED => Self::Unconfirmed(name(rest)?),
             WINDOW => Self::Window(name(rest)?),
             RETAINED_CURSOR => {
                 let (client, filter) = counted_name(rest)?;

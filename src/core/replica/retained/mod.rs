@@ -5,8 +5,11 @@ pub(super) mod cursor;
 mod search;
 mod store;
 mod tree;
+mod unconfirmed;
 
 pub use tree::{Matching, RetainedTree};
+#[doc(hidden)]
+pub use unconfirmed::UnconfirmedValue;
 
 pub(super) use claims::Claim;
 pub(super) use store::RetainedStore;

@@ -9,6 +9,7 @@ use bytestring::ByteString;
 use super::claims::Claims;
 use super::cursor::RetainedCursor;
 use super::tree::RetainedTree;
+use super::unconfirmed::Unconfirmed;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::records::{DirtyRecords, RecordKey};
@@ -19,6 +20,7 @@ pub(crate) struct RetainedStore {
     pub tree: RetainedTree,
     /// Subscriptions with retained messages left to queue, by client and Topic Filter.
     pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
+    pub unconfirmed: Unconfirmed,
     pub claims: Claims,
     /// The log index of the last `QueueEvent::Retained` since this replica was loaded.
     pub changed_index: u64,
@@ -102,7 +104,8 @@ impl RetainedStore {
         }
     }
 
-    pub(crate) fn forget_cursors(&mut self, client: &ByteString, dirty: &mut DirtyRecords) {
+    pub(crate) fn forget_session(&mut self, client: &ByteString, dirty: &mut DirtyRecords) {
+        self.unconfirmed.remove(client, dirty);
         for filter in self
             .cursors
             .remove(client)

@@ -2,8 +2,8 @@
 //!
 //! Once delivery to a member has begun, it completes with that member [MQTT-4.8.2-4] or not at all
 //! [MQTT-4.8.2-5]. A message that was assigned but never sent returns to the group when the
-//! member's connection ends. So the shard tracks each such entry's group until the entry is removed
-//! or received. If the entry is dropped or expires, the report names the group.
+//! member's connection ends or gives it back. So the shard tracks each such entry's group until the
+//! entry is removed or received. If the entry is dropped or expires, the report names the group.
 
 use bytestring::ByteString;
 
@@ -30,10 +30,11 @@ impl Sessions {
         dirty.created(RecordKey::Assigned(client.clone(), seq));
     }
 
-    /// Takes the assigned entries that were never sent out of a session's queue, in order.
+    /// Takes the chosen assigned entries that were never sent out of a session's queue, in order.
     pub(crate) fn take_unsent(
         &mut self,
         client: &ByteString,
+        is_chosen: impl Fn(u64) -> bool,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
     ) -> Vec<(GroupId, Slot)> {
@@ -43,7 +44,10 @@ impl Sessions {
         let Some(assigned) = self.assigned.get_mut(client) else {
             return Vec::new();
         };
-        let unsent = assigned.split_off(&session.queue_head.sent_seq.saturating_add(1));
+        let first = session.queue_head.sent_seq.saturating_add(1);
+        let unsent: Vec<_> = assigned
+            .extract_if(first.., |seq, _| is_chosen(*seq))
+            .collect();
         if assigned.is_empty() {
             self.assigned.remove(client);
         }

@@ -14,6 +14,7 @@ mod shard;
 mod slots;
 mod subscriptions;
 mod table;
+mod window;
 
 pub use checkpoint::Checkpoint;
 pub use consumer::{

@@ -12,6 +12,7 @@ use crate::replica::queues::{
     fetch_entries,
 };
 use crate::replica::records::QueueOwner;
+use crate::replica::retained::UnconfirmedValue;
 use crate::replica::sessions::Session;
 
 impl State {
@@ -129,6 +130,17 @@ impl State {
         client: &ByteString,
         sent_seq: u64,
     ) -> impl Iterator<Item = &GroupId> {
+        self.unsent_assigned(client, sent_seq)
+            .map(|(_, group)| group)
+    }
+
+    /// Like `assigned_after`, with each entry's `seq`.
+    #[doc(hidden)]
+    pub fn unsent_assigned(
+        &self,
+        client: &ByteString,
+        sent_seq: u64,
+    ) -> impl Iterator<Item = (u64, &GroupId)> {
         let sent_seq = self
             .sessions
             .get(client)
@@ -137,7 +149,16 @@ impl State {
         let assigned = self.sessions.assigned.get(client).into_iter().flatten();
         assigned
             .filter(move |(seq, _)| **seq > sent_seq)
-            .map(|(_, group)| group)
+            .map(|(seq, group)| (*seq, group))
+    }
+
+    /// The retained values that a session's next connection must check.
+    #[doc(hidden)]
+    pub fn unconfirmed_values(&self, client: &str) -> &[UnconfirmedValue] {
+        self.retained
+            .unconfirmed
+            .get(client)
+            .map_or(&[], Vec::as_slice)
     }
 
     /// Whether a connected client has entries from a shared subscription that have not had their

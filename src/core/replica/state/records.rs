@@ -159,6 +159,7 @@ impl State {
             .chain(windows)
             .chain(cursors)
             .chain(consumers)
+            .chain(self.retained.unconfirmed.records())
             .chain(self.sessions.interrupted_records())
     }
 
@@ -317,6 +318,10 @@ impl State {
                 }
                 session.window = decode(key, value)?;
                 layout.has_window_record = true;
+            }
+            RecordKey::Unconfirmed(client) => {
+                self.owner(key, &client)?;
+                self.retained.unconfirmed.load(client, decode(key, value)?);
             }
             RecordKey::RetainedCursor(client, filter) => {
                 self.owner(key, &client)?;
@@ -544,6 +549,7 @@ impl State {
                     .session_with(client, |layout| layout.has_window_record)?
                     .window,
             )),
+            RecordKey::Unconfirmed(client) => self.retained.unconfirmed.get(client).map(encode),
             RecordKey::RetainedCursor(client, filter) => {
                 self.retained.cursors.get(client)?.get(filter).map(encode)
             }

@@ -171,6 +171,7 @@ impl State {
                 | RecordKey::Claim(_)
                 | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)
+                | RecordKey::Unconfirmed(_)
                 | RecordKey::Declared(_)
                 | RecordKey::MemberWait
                 | RecordKey::Waiting(_)

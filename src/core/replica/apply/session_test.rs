@@ -1,0 +1,119 @@
+//! Tests of a session's stored window and its unconfirmed retained values.
+
+use crate::mqtt::ReasonCode;
+use crate::replica::records::{RecordKey, encode};
+use crate::replica::retained::UnconfirmedValue;
+use crate::replica::testing::{Bench, connect, disconnect, message, on};
+use crate::replica::{Command, ConnectCommand, Extension, Outcome};
+
+fn persistent(client: &str, connection: u64) -> ConnectCommand {
+    ConnectCommand {
+        session_expiry_interval_s: 100,
+        queue_limit: 200,
+        discard_oldest: true,
+        ..connect(client, on(1, 1, connection))
+    }
+}
+
+fn set_window(connection: u64, window: u16) -> Extension {
+    Extension::SetWindow {
+        client: "c".into(),
+        connection: on(1, 1, connection),
+        window,
+    }
+}
+
+fn value() -> UnconfirmedValue {
+    UnconfirmedValue {
+        topic: "t".into(),
+        hash: 7,
+        message_bytes: 8,
+        has_deletion: true,
+        unretained_at_ms: 9,
+    }
+}
+
+fn set_unconfirmed(client: &str, count: usize) -> Extension {
+    Extension::SetUnconfirmed {
+        client: client.into(),
+        connection: on(1, 1, 1),
+        values: vec![value(); count],
+    }
+}
+
+#[test]
+fn a_wide_window_protects_its_entries_until_it_is_narrowed() {
+    let mut bench = Bench::new();
+    bench.connect(persistent("c", 1));
+    bench.run(set_window(1, 100).into());
+    assert_eq!(
+        bench.run(set_window(2, 10).into()).0,
+        Outcome::Refused(ReasonCode::SessionTakenOver)
+    );
+    assert_eq!(bench.reloaded().session("c").unwrap().window(), 100);
+    for _ in 0..201 {
+        bench.enqueue("c", &message("t"));
+    }
+    bench.run(set_window(1, 50).into());
+    bench.enqueue("c", &message("t"));
+    let kept: Vec<u64> = (1..=202).filter(|seq| ![51, 101].contains(seq)).collect();
+    assert_eq!(bench.queued_seqs("c"), kept);
+}
+
+#[test]
+fn a_wide_window_counts_as_sent_and_ends_with_its_connection() {
+    let mut bench = Bench::new();
+    bench.connect(persistent("c", 1));
+    bench.run(set_window(1, 100).into());
+    for _ in 0..150 {
+        bench.enqueue("c", &message("t"));
+    }
+    bench.connect(persistent("c", 2));
+    let session = bench.state.session("c").unwrap();
+    assert_eq!((session.queue_head.sent_seq, session.window()), (100, 50));
+}
+
+#[test]
+fn unconfirmed_values_last_as_long_as_their_session() {
+    let mut bench = Bench::new();
+    bench.connect(persistent("c", 1));
+    bench.run(set_unconfirmed("c", 1).into());
+    bench.run(disconnect("c", on(1, 1, 1), false));
+    bench.run(set_unconfirmed("c", 0).into());
+    assert_eq!(bench.reloaded().unconfirmed_values("c"), [value()]);
+    bench.pass(101_000);
+    assert_eq!(bench.reloaded().unconfirmed_values("c"), []);
+}
+
+#[test]
+fn sessions_with_many_unconfirmed_values_leave_room_for_one_with_few() {
+    let mut bench = Bench::new();
+    let mut store = |client: usize, count| {
+        let client = client.to_string();
+        bench.connect(persistent(&client, 1));
+        bench.run(set_unconfirmed(&client, count).into()).0 == Outcome::Done
+    };
+    assert_eq!((0..16).filter(|client| store(*client, 16_000)).count(), 15);
+    assert!(store(16, 1));
+}
+
+#[test]
+fn the_encodings_are_fixed() {
+    let give_back = Extension::ReturnAssigned {
+        client: "c".into(),
+        connection: on(1, 1, 1),
+        seqs: vec![5],
+    };
+    for (command, bytes) in [
+        (set_window(1, 100), &[1, 16, 1, b'c', 1, 1, 1, 100][..]),
+        (give_back, &[1, 17, 1, b'c', 1, 1, 1, 1, 5]),
+        (
+            set_unconfirmed("c", 1),
+            &[1, 18, 1, b'c', 1, 1, 1, 1, 1, b't', 7, 8, 1, 9],
+        ),
+    ] {
+        assert_eq!(encode(&command), bytes);
+        assert_eq!(Command::from(command).since(), 9);
+    }
+    assert_eq!(RecordKey::Unconfirmed("c".into()).encode(), b"\x1Cc");
+}
