@@ -223,6 +223,35 @@ async fn no_job_waits_for_a_busy_worker_while_another_is_idle() {
     }
 }
 
+#[tokio::test]
+async fn a_qos_2_job_that_waits_in_a_busy_workers_session_goes_to_an_idle_one() {
+    let _permit = acquire(Weight::Node);
+    let node = start();
+    let mut source = Client::connect(node.mqtt(), &Options::v3("source")).await;
+    let options = Options::v5("").receive_maximum(1);
+    let filter = "$share/g/short";
+    let mut busy = member(
+        node.mqtt(),
+        options.clone().manual_ack(),
+        filter,
+        ExactlyOnce,
+    )
+    .await;
+    busy.subscribe("$share/g/long", AtLeastOnce).await;
+    send(&mut source, "long", 0..1, AtLeastOnce).await;
+    let long = receive(&mut busy, 0..1).await;
+    // The only member is assigned the job at once.
+    send(&mut source, "short", 0..1, ExactlyOnce).await;
+    busy.nothing().await;
+
+    let mut idle = member(node.mqtt(), options, filter, ExactlyOnce).await;
+    receive(&mut idle, 0..1).await;
+    idle.unsubscribe(filter).await;
+    finish(&mut busy, &long).await;
+    send(&mut source, "short", 1..2, ExactlyOnce).await;
+    receive(&mut busy, 1..2).await;
+}
+
 /// Four of ten devices have an open message with `a` when `b` joins.
 async fn keys_wait_for_open_messages(strategy: &str, unsubscribes: bool) {
     const FILTER: &str = "$share/hashed/t/+";

@@ -1,8 +1,8 @@
 //! Keeps entries away from members whose send window is full of other subscriptions' messages.
 //!
-//! An unsent QoS 1 entry is recalled (see `queue::dispatch::recall`). A QoS 2 entry cannot be,
-//! because it moves to the member's own queue, so the dispatcher asks before it assigns one. With a
-//! hash strategy neither applies, because no other member may take the entry.
+//! An unsent entry is recalled (see `queue::dispatch::recall`). A QoS 2 entry has moved to the
+//! member's own queue, and returns to the end of the group's. So the dispatcher also asks before it
+//! assigns one. With a hash strategy neither applies, because no other member may take the entry.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::queries::{self, Query};
 use super::{BUSY_RETRY, RETRY, SharedSubscription};
 use crate::actor::worker::inspection::SendState;
+use crate::mqtt::QoS;
 use crate::queue::Dispatched;
 use crate::queue::dispatch::MemberKey;
 use crate::replica::{ConnectionRef, ShardId, State};
@@ -26,6 +27,8 @@ pub(super) struct Probe {
     /// `SendState::deliveries` of the last answer, if the connection was blocked.
     deliveries: Option<u32>,
     blocked_at: Option<Instant>,
+    /// The group's first entry in the member's queue at the last check.
+    first_assigned: Option<u64>,
 }
 
 impl SharedSubscription {
@@ -40,6 +43,45 @@ impl SharedSubscription {
                     .set_blocked(member, state.map(|it| it.is_blocked));
             });
         }
+    }
+
+    /// Recalls the QoS 2 entries of members that have received none since the last check, if another
+    /// member has nothing to do. Returns whether any member has such entries.
+    pub(super) fn recall_assigned(&mut self, ctx: &mut Context<Self>) -> bool {
+        let Some(cluster) = self.node.cluster().filter(|_| self.keyed.is_none()) else {
+            return false;
+        };
+        let mut stalled = Vec::new();
+        let mut has_assigned = false;
+        for (key, member) in self
+            .members
+            .iter()
+            .filter(|(_, it)| it.options.qos == QoS::ExactlyOnce)
+        {
+            let first = |state: &State| {
+                let mut assigned = state.unsent_assigned(&member.route.client, 0);
+                Some(assigned.find(|(_, group)| **group == self.group)?.0)
+            };
+            let first = cluster.read(ShardId(member.route.shard), first).flatten();
+            let probe = self.probes.entry(*key).or_default();
+            has_assigned |= first.is_some();
+            if std::mem::replace(&mut probe.first_assigned, first) == first && first.is_some() {
+                stalled.push(*key);
+            }
+        }
+        let is_idle = |(key, member): (&MemberKey, &Member)| {
+            self.probes
+                .get(key)
+                .is_none_or(|it| it.first_assigned.is_none())
+                && !self.is_busy(*key, member)
+        };
+        if !stalled.is_empty() && self.dispatcher.waiting() == 0 && self.members.iter().any(is_idle)
+        {
+            for member in stalled {
+                self.ask_send_state(member, true, ctx, |_, _, _| {});
+            }
+        }
+        has_assigned
     }
 
     /// Whether the member must be asked before it is assigned a QoS 2 entry.

@@ -19,14 +19,14 @@ use super::{BUSY_RETRY, SharedSubscription};
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl SharedSubscription {
-    /// Schedules a check, while entries are in flight or wait for the member of their key.
+    /// Schedules a check, while entries are in flight or wait for one member.
     pub(super) fn watch_held(&mut self, ctx: &mut Context<Self>) {
         let has_backlog =
             || self.keyed.is_some() && self.dispatcher.waiting() > 0 && !self.members.is_empty();
         let last = self
             .dispatcher
             .last_in_flight()
-            .or_else(|| has_backlog().then_some(0));
+            .or_else(|| (self.has_assigned || has_backlog()).then_some(0));
         let Some(last) = last.filter(|_| !self.watches_held) else {
             return;
         };
@@ -37,6 +37,7 @@ impl SharedSubscription {
             actor.watches_held = false;
             actor.set_aside(last, &oldest);
             actor.recall_unsent(ctx);
+            actor.has_assigned = actor.recall_assigned(ctx);
             actor.advance(ctx);
         });
     }

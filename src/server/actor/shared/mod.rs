@@ -146,6 +146,8 @@ pub struct SharedSubscription {
     expiry_scheduled: bool,
     /// A check for entries that members hold for long is scheduled.
     watches_held: bool,
+    /// A member may have QoS 2 entries of this group in its own queue.
+    has_assigned: bool,
     /// The last acknowledgements were submitted to wait for the next log entry.
     holds_acknowledgements: bool,
     /// Commands that remove forgotten entries, and that an overloaded shard has refused. Nothing is
@@ -210,6 +212,7 @@ impl SharedSubscription {
             stall_from: None,
             expiry_scheduled: false,
             watches_held: false,
+            has_assigned: true,
             holds_acknowledgements: false,
             postponed: Vec::new(),
             local: Vec::new(),

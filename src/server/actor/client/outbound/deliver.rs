@@ -90,6 +90,7 @@ impl Client {
         let is_sent = self.outbound.delayed.get().is_none_or(VecDeque::is_empty)
             && self.outbound.subscribing == 0
             && !self.waits_for_expired(delivery)
+            && !self.is_returned(delivery)
             && self.write_delivery(delivery);
         if is_sent && let Source::Queue { seq } = delivery.source {
             self.outbound.sent_seq = self.outbound.sent_seq.max(seq);
@@ -126,6 +127,10 @@ impl Client {
         let Source::Queue { seq } = delivery.source else {
             return self.machine.deliver(delivery, self.now, &mut self.effects);
         };
+        if self.is_returned(&delivery) {
+            self.local.completed(self.connection.connection, 1);
+            return true;
+        }
         self.outbound.sent_seq = self.outbound.sent_seq.max(seq);
         let is_taken = self.machine.deliver(delivery, self.now, &mut self.effects);
         if is_taken && matches!(self.effects.last(), Some(Effect::Expired { .. })) {

@@ -10,7 +10,7 @@ mod read_check;
 mod recall;
 mod shared_entries;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::mqtt::Delivery;
 use crate::replica::command::QueueStep;
@@ -38,6 +38,8 @@ pub(super) struct Extras {
     shared: shared_entries::SharedEntries,
     /// See `SendState::deliveries`.
     deliveries: u32,
+    /// Entries of the replicated queue that went back to their shared subscriptions.
+    returned: BTreeSet<u64>,
     /// The last entry of the replicated queue that was skipped as expired, until its removal is
     /// applied.
     expired_seq: Option<u64>,
