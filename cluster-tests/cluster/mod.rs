@@ -31,6 +31,7 @@ mod retained;
 mod retained_last;
 mod retained_order;
 mod routing;
+mod send_ahead;
 mod shared;
 mod shared_acl;
 mod storm;

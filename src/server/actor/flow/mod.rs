@@ -11,6 +11,7 @@ pub mod rate_limit;
 pub(crate) mod read_ahead;
 pub mod read_budget;
 pub(crate) mod receiver_window;
+pub(crate) mod send_ahead;
 pub(crate) mod sent_values;
 pub mod throttle;
 

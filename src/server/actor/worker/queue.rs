@@ -8,6 +8,7 @@ mod births;
 mod corrections;
 mod presence;
 mod retained;
+mod stored_window;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, WrapFuture};
 use tokio::sync::oneshot;
 
 use crate::actor::flow::receiver_window::fraction;
+use crate::actor::flow::send_ahead::SendAhead;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant};
@@ -134,6 +136,8 @@ struct Entries {
     read: QueueRead,
     /// The most entries that the read could return. It may be less than requested.
     allowed: usize,
+    /// Only the stored window holds a QoS 1 entry back.
+    is_window_short: bool,
 }
 
 /// The queue actor.
@@ -153,6 +157,7 @@ pub struct Queue {
     cursor: u64,
     /// Entries up to this position were sent on an earlier connection.
     sent_seq: u64,
+    ahead: SendAhead,
     may_have_entries: bool,
     /// Entries of the replicated queue that were read from disk.
     fetched: Fetched,
@@ -213,6 +218,7 @@ impl Queue {
             live_hold: None,
             cursor: 0,
             sent_seq: 0,
+            ahead: SendAhead::default(),
             may_have_entries: false,
             fetched: Fetched::default(),
             own: mailbox,
@@ -257,6 +263,7 @@ impl Queue {
                     .iter_mut()
                     .for_each(|feed| feed.tick());
                 self.expire();
+                self.narrow_stored_window(ctx);
                 self.waiting.tick(
                     &self.local,
                     self.connection,
@@ -508,7 +515,11 @@ impl Queue {
                     fetch,
                 },
             allowed,
+            is_window_short,
         } = self.entries_after(&grant, cursor, want);
+        if is_window_short {
+            self.widen_stored_window(ctx);
+        }
         // If the queue is a full window ahead of the applied acknowledgements, the next of those
         // causes `Queued`.
         self.may_have_entries = found.len() == allowed;
@@ -564,6 +575,7 @@ impl Queue {
             }
             self.cursor = entry.seq;
             self.own.fast_path.handed_out();
+            self.ahead.count_sent();
             self.hand_over(self.item_of(entry));
         }
     }
@@ -636,15 +648,18 @@ impl Queue {
                 .filter(|session| session.connection == Some(grant.connection));
             let Some(current) = current else {
                 return Entries {
-                    read: QueueRead::default(),
                     allowed: max,
+                    ..Entries::default()
                 };
             };
             let handed = state.handed_out(grant.client(), after);
-            let allowed = max.min(current.window().saturating_sub(handed));
+            let limit = self.ahead.limit(grant.window, current.window());
+            let allowed = max.min(limit.saturating_sub(handed));
+            let next = current.queue.entries.get(limit).filter(|_| allowed < max);
             Entries {
                 read: state.read_queue(grant.client(), after, allowed),
                 allowed,
+                is_window_short: next.is_some_and(|slot| slot.qos() == QoS::AtLeastOnce),
             }
         };
         self.local
@@ -807,7 +822,10 @@ impl InboxHandler for Queue {
                 self.own.fast_path.in_flight(),
             );
         }
-        let needs_tick = self.may_have_entries || self.waiting.needs_tick() || self.has_retained();
+        let needs_tick = self.may_have_entries
+            || self.waiting.needs_tick()
+            || self.ahead.needs_tick()
+            || self.has_retained();
         if needs_tick && !std::mem::replace(&mut self.ticking, true) {
             self.local.ask_for_tick(self.connection);
         }
