@@ -152,6 +152,40 @@ async fn only_a_value_that_was_overtaken_is_sent_again() {
 }
 
 #[tokio::test]
+async fn a_session_that_leaves_before_it_has_a_correction_gets_it_on_its_return() {
+    const QUEUE: &str = "<queued-messages><max-queue-size>2</max-queue-size>\
+                         <backpressure>off</backpressure></queued-messages>";
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt = QUEUE.to_owned());
+    let mut device = Client::connect(trio.mqtt(0), &Options::v5("device")).await;
+    for (number, was_sent) in [(1, false), (5, true)] {
+        let topic = format!("state/{number}");
+        let options = watcher(number).receive_maximum(1).manual_ack();
+        let mut slow = Client::subscribed(trio.mqtt(1), &options, &[&topic]).await;
+        device.publish(&topic, b"first", AtLeastOnce).await;
+        let first = slow.message().await;
+        device.publish_retained(&topic, b"old", AtLeastOnce).await;
+        // The full queue drops this one.
+        device.publish_retained(&topic, b"new", AtLeastOnce).await;
+        slow.puback(&first).await;
+        let old = slow.message().await;
+        assert_eq!(old.payload, "old");
+        slow.puback(&old).await;
+        if was_sent {
+            assert_eq!(slow.text().await, "new");
+        } else {
+            slow.disconnect().await;
+        }
+        let mut back = Client::connect(trio.mqtt(2), &watcher(number)).await;
+        assert_eq!(back.text().await, "new");
+        back.disconnect().await;
+        Client::connect(trio.mqtt(0), &watcher(number))
+            .await
+            .nothing()
+            .await;
+    }
+}
+
+#[tokio::test]
 async fn dashboards_end_with_the_state_of_each_device_after_a_failover() {
     const DEVICES: usize = 60;
     let mut trio = Trio::ready_with(Weight::Cluster, |_| {});

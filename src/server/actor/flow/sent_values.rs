@@ -12,14 +12,16 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use ahash::RandomState;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::mqtt::Message;
+use crate::replica::retained::UnconfirmedValue;
 
 /// The memory of an entry, without its topic.
 const ENTRY_BYTES: usize = 160;
 
-/// Identifies the content of a message, so that no entry holds a payload.
+/// Identifies the content of a message, so that no entry holds a payload. Sessions store the hash,
+/// so it must be the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Value {
     hash: u64,
@@ -36,15 +38,18 @@ impl Value {
         if message.payload.is_empty() {
             return Self::NONE;
         }
-        let content = (
-            &message.payload,
-            &message.content_type,
-            &message.response_topic,
-            &message.correlation_data,
-            &message.user_properties,
-        );
+        let texts = message.content_type.iter().chain(&message.response_topic);
+        let properties = message
+            .user_properties
+            .iter()
+            .flat_map(|(name, value)| [name, value]);
+        let parts = texts
+            .chain(properties)
+            .map(|text| text.as_bytes())
+            .chain(&message.correlation_data)
+            .chain([&message.payload]);
         Self {
-            hash: RandomState::with_seeds(1, 2, 3, 4).hash_one(content),
+            hash: parts.fold(0, |hash, part| xxh3_64_with_seed(part, hash)),
             bytes: message.size_bytes(),
         }
     }
@@ -268,6 +273,45 @@ impl SentValues {
     /// Takes back a topic from `pop_due` whose stored value has changed meanwhile.
     pub(crate) fn restart(&mut self, topic: &str, popped: Entry) {
         self.update(topic, popped.sent, |entry| *entry = popped);
+    }
+
+    /// Records that a correction may not have arrived.
+    pub(crate) fn unacknowledged(&mut self, topic: &str, is_deletion: bool) {
+        self.update(topic, Value::UNKNOWN, |entry| {
+            entry.sent = Value::UNKNOWN;
+            entry.has_deletion |= is_deletion;
+        });
+    }
+
+    /// The topics that differ from the `stored` values, those that have differed longest first.
+    pub(crate) fn unconfirmed(
+        &self,
+        stored: impl Fn(&str) -> Option<Value>,
+    ) -> impl Iterator<Item = UnconfirmedValue> {
+        [&self.confirming, &self.differing, &self.quiet, &self.active]
+            .into_iter()
+            .flatten()
+            .filter(move |(topic, entry)| stored(topic) != Some(entry.sent))
+            .map(|(topic, entry)| UnconfirmedValue {
+                topic: topic.clone(),
+                hash: entry.sent.hash,
+                message_bytes: entry.sent.bytes,
+                has_deletion: entry.has_deletion,
+                unretained_at_ms: entry.unretained_at_ms,
+            })
+    }
+
+    /// Continues a comparison of the session's last connection. Call it before any delivery.
+    pub(crate) fn resume(&mut self, value: &UnconfirmedValue) {
+        let sent = Value {
+            hash: value.hash,
+            bytes: value.message_bytes,
+        };
+        self.update(&value.topic, sent, |entry| {
+            entry.sent = sent;
+            entry.has_deletion |= value.has_deletion;
+            entry.unretained_at_ms = value.unretained_at_ms;
+        });
     }
 
     /// Makes a topic active. `sent` is the value of a new entry.

@@ -22,6 +22,8 @@ pub(crate) struct FastPath {
     in_flight: Cell<usize>,
     /// Finished ones, from which publishers see the receiver's pace.
     pub(super) finished: Cell<u64>,
+    /// Like `finished`, with those that are still in the queue actor's inbox.
+    pub(super) reported: Cell<u64>,
     /// The limit for `in_flight` while the path is open.
     window: Cell<Option<usize>>,
 }

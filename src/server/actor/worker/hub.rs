@@ -244,6 +244,7 @@ impl Local {
                 .session(grant.client())
                 .is_some_and(|session| !session.queue.entries.is_empty())
                 || state.retained_cursors(grant.client()).next().is_some()
+                || !state.unconfirmed_values(grant.client()).is_empty()
         };
         self.node
             .cluster()
@@ -327,6 +328,7 @@ impl Local {
             .borrow()
             .get(&connection)
             .and_then(|client| client.queue.as_ref())
+            .inspect(|queue| queue.fast_path.reported.update(|it| it + count as u64))
         {
             Some(queue) if queue.fast_path.is_open() => queue.fast_path.completed(count),
             Some(queue) => queue.post(QueueItem::Completed(count)),

@@ -285,6 +285,7 @@ impl Queue {
         });
         self.sent_seq = sent.unwrap_or(0);
         self.resume_retained(&grant);
+        self.local.resume_unconfirmed(&grant);
         self.grant = Some(grant);
     }
 

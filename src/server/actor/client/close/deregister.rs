@@ -20,7 +20,14 @@ const RETRY: Duration = Duration::from_millis(200);
 impl Client {
     pub(in crate::actor::client) fn end(&mut self, end: End) {
         self.lifecycle.ended = (end.initiator, end.reason_code);
+        self.store_unconfirmed();
         self.propose_end(end);
+    }
+
+    pub(in crate::actor::client) fn store_unconfirmed(&self) {
+        if let Some(identity) = self.identity.as_ref().filter(|it| it.persistent) {
+            self.local.store_unconfirmed(identity, self.connection);
+        }
     }
 
     /// Submits the disconnect of a connection whose actor panicked.

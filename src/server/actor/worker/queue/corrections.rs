@@ -90,6 +90,14 @@ impl Queue {
             && let Some(message) = next()
         {
             let delivery = self.correction_for(&grant, &message, &mut wildcards);
+            if delivery
+                .as_ref()
+                .is_some_and(|it| it.qos != QoS::AtMostOnce)
+            {
+                let path = &self.own.fast_path;
+                let position = path.finished.get() + path.in_flight() as u64 + 1;
+                local.note_correction(self.connection, &message, position);
+            }
             self.send_ahead(delivery, batch);
         }
     }

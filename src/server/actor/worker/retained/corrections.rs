@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::unconfirmed::InFlight;
 use crate::actor::context::ServerContext;
 use crate::actor::flow::sent_values::{Entry, QueueEnds, SentValues, Stored, Value, is_retained};
 use crate::actor::mailbox::clock;
@@ -33,6 +34,7 @@ static OVER_BUDGET: RateLimited = RateLimited::new(Duration::from_secs(10));
 pub(crate) struct Corrections {
     pub(crate) by_connection: BTreeMap<u64, SentValues>,
     reported: BTreeMap<ShardId, u64>,
+    pub(super) in_flight: InFlight,
     /// The arbiter's part of `RetainedChanges::bytes`.
     bytes: usize,
 }
@@ -64,20 +66,13 @@ impl Local {
     pub(crate) fn compare_sent_values(self: &Rc<Self>, barriers: u64) {
         let node = &**self.node();
         let corrections = &mut *self.corrections.borrow_mut();
+        corrections.take_changes(self);
+        corrections.in_flight.forget_acknowledged(self);
         let Corrections {
             by_connection,
             reported,
             ..
         } = corrections;
-        for change in node.retained_changes.take(self.arbiter(), reported) {
-            for connection in change.connections {
-                by_connection.entry(connection).or_default().changed(
-                    &change.topic,
-                    change.former,
-                    change.value,
-                );
-            }
-        }
         let stored = |topic: &str| {
             let (message, changed_index) = read_stored(node, topic)?;
             Some(Stored {
@@ -125,6 +120,19 @@ impl Local {
 }
 
 impl Corrections {
+    pub(super) fn take_changes(&mut self, local: &Local) {
+        let changes = &local.node().retained_changes;
+        for change in changes.take(local.arbiter(), &mut self.reported) {
+            for connection in change.connections {
+                self.by_connection.entry(connection).or_default().changed(
+                    &change.topic,
+                    change.former,
+                    change.value,
+                );
+            }
+        }
+    }
+
     /// Above the budget, disconnects the subscribers that are furthest behind. They would otherwise
     /// keep old values without knowing it.
     fn keep_within_budget(&mut self, local: &Local) {
@@ -194,7 +202,10 @@ fn exceeds_limit(node: &ServerContext, entry: &Entry) -> bool {
         || (bytes > 0 && !retained_limits::has_room(node, messages, bytes))
 }
 
-fn read_stored(node: &ServerContext, topic: &str) -> Option<(Option<Arc<Message>>, u64)> {
+pub(super) fn read_stored(
+    node: &ServerContext,
+    topic: &str,
+) -> Option<(Option<Arc<Message>>, u64)> {
     node.cluster()?.read(node.shard_of(topic), |state| {
         (
             state.retained_message(topic, clock::wall_ms()),

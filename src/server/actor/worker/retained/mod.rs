@@ -15,6 +15,7 @@ mod corrections;
 mod feed;
 pub(crate) mod source;
 mod store;
+mod unconfirmed;
 mod watch;
 
 pub(crate) use corrections::{Corrections, next_correction};
