@@ -29,6 +29,8 @@ pub mod replica;
 pub mod routing;
 pub mod signal;
 #[doc(hidden)]
+pub mod tenant;
+#[doc(hidden)]
 pub mod token_bucket;
 
 #[doc(hidden)]

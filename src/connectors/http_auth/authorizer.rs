@@ -95,7 +95,9 @@ impl RemoteAuthorizer for HttpAuthorizer {
         let Some(key) = self.0.key(&[&generation.to_be_bytes(), &body]) else {
             return Box::pin(ready(ServiceAnswer::Unavailable));
         };
-        let mut waiter = self.0.join(key, body.into(), subject.address.as_deref());
+        let tenant = subject.mount_point.as_ref();
+        let address = subject.address.as_deref();
+        let mut waiter = self.0.join_for(tenant, key, body.into(), address);
         Box::pin(async move {
             let outcome = waiter.outcome().await;
             if matches!(outcome, Err(Failure::NoTurn)) {

@@ -9,6 +9,7 @@ use std::time::Duration;
 /// prompt response time does not grow beyond the timeout.
 const ANSWERS_PER_STEP: usize = 2;
 
+#[derive(Clone)]
 pub(super) struct Concurrency {
     open: usize,
     /// The limit, times `ANSWERS_PER_STEP`.
@@ -31,7 +32,24 @@ impl Concurrency {
     }
 
     pub(super) fn has_capacity(&self) -> bool {
-        self.open < self.credit / ANSWERS_PER_STEP
+        self.free() > 0
+    }
+
+    pub(super) fn open(&self) -> usize {
+        self.open
+    }
+
+    pub(super) fn free(&self) -> usize {
+        (self.credit / ANSWERS_PER_STEP).saturating_sub(self.open)
+    }
+
+    /// Like `end`, while another limit allows no further request. A timeout then lowers this limit
+    /// below the requests that are open.
+    pub(super) fn end_at_other_limit(&mut self, elapsed: Duration) {
+        if elapsed >= self.timeout {
+            self.credit = self.credit.min(self.open * ANSWERS_PER_STEP);
+        }
+        self.end(elapsed);
     }
 
     pub(super) fn begin(&mut self) {

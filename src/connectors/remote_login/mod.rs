@@ -5,6 +5,7 @@ mod concurrency;
 mod grant;
 mod pending;
 mod requests;
+mod tenants;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

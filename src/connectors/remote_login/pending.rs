@@ -1,6 +1,7 @@
 //! The requests that wait for a turn or for their answer. Equal requests are sent once.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use tokio::sync::watch;
 use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
 
 use super::concurrency::Concurrency;
+use super::tenants::Tenants;
 
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -52,11 +54,16 @@ struct Entry<T> {
     /// `None` once the request is sent.
     ticket: Option<Ticket>,
     waiters: usize,
+    /// The prefix of the tenant that asked first.
+    tenant: Option<Arc<str>>,
 }
 
 pub(super) struct Pending<T> {
     entries: HashMap<Key, Entry<T>>,
+    /// The requests that belong to no tenant. They alternate with those of the tenants.
     waiting: LoginQueue<(Key, Bytes)>,
+    tenants: Tenants,
+    prefers_tenants: bool,
     concurrency: Concurrency,
     order: Order,
 }
@@ -66,22 +73,43 @@ impl<T> Pending<T> {
         Self {
             entries: HashMap::new(),
             waiting: LoginQueue::new(order.waiting_max(), WAITING_BYTES_MAX),
+            tenants: Tenants::new(
+                concurrency.clone(),
+                (order.waiting_max(), WAITING_BYTES_MAX),
+            ),
+            prefers_tenants: false,
             concurrency,
             order,
         }
     }
 
     /// Adds a waiter. A waiting request keeps or takes the position that is served first.
-    pub(super) fn join(&mut self, key: Key, body: Bytes, address: Option<&str>) -> Answer<T> {
+    pub(super) fn join(
+        &mut self,
+        tenant: Option<&Arc<str>>,
+        key: Key,
+        body: Bytes,
+        address: Option<&str>,
+    ) -> Answer<T> {
         let is_new = !self.entries.contains_key(&key);
         let unanswered = || Entry {
             answer: watch::Sender::new(Err(Failure::NoTurn)),
             ticket: None,
             waiters: 0,
+            tenant: tenant.cloned(),
         };
         let entry = self.entries.entry(key).or_insert_with(unanswered);
         entry.waiters += 1;
         let answer = entry.answer.subscribe();
+        if let Some(tenant) = &entry.tenant {
+            if is_new {
+                entry.ticket = self.tenants.push(tenant, address, (key, body));
+                if entry.ticket.is_none() {
+                    self.entries.remove(&key);
+                }
+            }
+            return answer;
+        }
         let moved = entry
             .ticket
             .filter(|_| matches!(self.order, Order::NewestFirst));
@@ -116,7 +144,10 @@ impl<T> Pending<T> {
         };
         entry.waiters -= 1;
         if entry.waiters == 0 {
-            self.waiting.remove(ticket);
+            match &entry.tenant {
+                Some(tenant) => self.tenants.remove(tenant, ticket),
+                None => _ = self.waiting.remove(ticket),
+            }
             self.entries.remove(key);
         }
         true
@@ -127,10 +158,17 @@ impl<T> Pending<T> {
         if !self.concurrency.has_capacity() {
             return None;
         }
-        let (key, body) = match self.order {
+        let mut of_tenants = || self.tenants.start_next(self.concurrency.free());
+        let mut of_others = || match self.order {
             Order::NewestFirst => self.waiting.pop(),
             Order::OldestFirst => self.waiting.pop_oldest(),
+        };
+        let (key, body) = if self.prefers_tenants {
+            of_tenants().or_else(of_others)
+        } else {
+            of_others().or_else(of_tenants)
         }?;
+        self.prefers_tenants = !self.prefers_tenants;
         debug_assert!(
             self.entries
                 .get(&key)
@@ -150,16 +188,54 @@ impl<T> Pending<T> {
                 .is_some_and(|entry| entry.ticket.is_none()),
             "a sent request stays until it ends"
         );
-        self.concurrency.end(elapsed);
         if let Some(entry) = self.entries.remove(key) {
+            if let Some(tenant) = &entry.tenant {
+                self.tenants
+                    .finish(tenant, elapsed, self.concurrency.free());
+            }
             _ = entry.answer.send(outcome);
         }
+        self.concurrency.end(elapsed);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_timeouts_of_a_tenant_lower_only_its_own_limit() {
+        let timeout = Duration::from_secs(1);
+        let mut pending = Pending::new(Concurrency::new(32, timeout), Order::OldestFirst);
+        let start = |pending: &mut Pending<()>| -> Vec<Key> {
+            std::iter::from_fn(|| Some(pending.start_next()?.0)).collect()
+        };
+        for number in 0..100 {
+            pending.join(Some(&"a/".into()), [number; 32], Bytes::new(), None);
+        }
+        let mut open = start(&mut pending);
+        assert_eq!(open.len(), 16);
+        for _ in 0..50 {
+            pending.finish(&open.remove(0), Err(Failure::NoAnswer), timeout);
+            open.extend(start(&mut pending));
+        }
+        for number in 100..200 {
+            pending.join(Some(&"b/".into()), [number; 32], Bytes::new(), None);
+        }
+        assert_eq!((open.len(), start(&mut pending).len()), (1, 16));
+    }
+
+    #[test]
+    fn a_tenant_cannot_fill_the_queue() {
+        let mut pending =
+            Pending::<()>::new(Concurrency::new(1, Duration::MAX), Order::OldestFirst);
+        let body = Bytes::from(vec![0; WAITING_BYTES_MAX / 4]);
+        let waits = [(1, "a/"), (2, "a/"), (3, "a/"), (4, "b/")].map(|(number, tenant)| {
+            let answer = pending.join(Some(&tenant.into()), [number; 32], body.clone(), None);
+            answer.has_changed().is_ok()
+        });
+        assert_eq!(waits, [true, true, false, true]);
+    }
 
     #[test]
     fn clients_that_ask_again_at_once_take_turns() {
@@ -170,6 +246,7 @@ mod tests {
             );
             let join = |pending: &mut Pending<()>, client: u8| {
                 drop(pending.join(
+                    None,
                     [client; 32],
                     Bytes::new(),
                     Some(&format!("192.0.2.{}", client % addresses)),

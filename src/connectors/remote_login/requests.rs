@@ -114,7 +114,18 @@ impl<S: System> Requests<S> {
         body: Bytes,
         address: Option<&str>,
     ) -> Waiter<S> {
-        let answer = self.pending.lock().join(key, body, address);
+        self.join_for(None, key, body, address)
+    }
+
+    /// Like `join`, within the share of the tenant with this prefix.
+    pub(crate) fn join_for(
+        self: &Arc<Self>,
+        tenant: Option<&Arc<str>>,
+        key: Key,
+        body: Bytes,
+        address: Option<&str>,
+    ) -> Waiter<S> {
+        let answer = self.pending.lock().join(tenant, key, body, address);
         self.send_waiting();
         Waiter {
             requests: Arc::clone(self),

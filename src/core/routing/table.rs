@@ -316,6 +316,14 @@ impl Table {
         members
     }
 
+    /// One member of a shared subscription.
+    #[doc(hidden)]
+    pub fn any_member(&self, group: &GroupId) -> Option<Member> {
+        self.with_node(&group.filter, |node| {
+            node.group(&group.share)?.members().next().map(Member::from)
+        })?
+    }
+
     /// The client that most recently left a shared subscription without members, unless it is
     /// forgotten.
     #[doc(hidden)]

@@ -6,9 +6,7 @@
 //! the client id.
 
 use bytestring::ByteString;
-
-const START: &str = "mount:";
-const SEPARATOR: &str = "#";
+use troupemq_core::tenant::{KEY_SEPARATOR, KEY_START, key_parts as parts};
 
 /// The key of a session on a node with mount points. Without a prefix it is the client id. An id
 /// that has the form of a key is wrapped even then, so that no client can name the session of a
@@ -36,12 +34,11 @@ pub fn own_client_id<'a>(key: &'a str, prefix: Option<&str>) -> &'a str {
 
 /// The key, if it differs from the client id.
 pub(crate) fn wrapped(prefix: &str, client_id: &str) -> Option<ByteString> {
-    (!prefix.is_empty() || parts(client_id).is_some())
-        .then(|| [START, prefix, SEPARATOR, client_id].concat().into())
-}
-
-fn parts(key: &str) -> Option<(&str, &str)> {
-    key.strip_prefix(START)?.split_once(SEPARATOR)
+    (!prefix.is_empty() || parts(client_id).is_some()).then(|| {
+        [KEY_START, prefix, KEY_SEPARATOR, client_id]
+            .concat()
+            .into()
+    })
 }
 
 #[cfg(test)]

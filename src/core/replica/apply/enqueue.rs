@@ -14,6 +14,7 @@ use crate::replica::records::QueueOwner;
 use crate::replica::state::State;
 use crate::signal::withheld::DROP_DETAIL;
 use crate::signal::{DropReason, Receiver};
+use crate::tenant;
 
 impl State {
     /// Queues one message for each target.
@@ -127,7 +128,7 @@ impl State {
             self.dirty.session_queue(client);
             scope.emit_queued(client);
         }
-        self.record_push(scope, pushed, (message, qos), owner);
+        self.record_push(scope, pushed, (message, qos), tenant::of_key(client), owner);
     }
 
     /// Marks the records that a push changed, and reports any dropped message.
@@ -136,6 +137,7 @@ impl State {
         scope: &mut Scope,
         pushed: Pushed,
         (message, qos): (&Arc<Message>, QoS),
+        session_tenant: Option<&str>,
         owner: impl Fn() -> QueueOwner,
     ) {
         let discarded = match pushed {
@@ -156,6 +158,9 @@ impl State {
             &mut self.dirty,
             &mut self.payloads,
         );
+        if let Some(tenant) = session_tenant.or_else(|| tenant::of_publisher(message)) {
+            self.charge_newest_entry(tenant, owner());
+        }
         for slot in discarded {
             let owner = owner();
             let qos = slot.qos();
@@ -173,6 +178,13 @@ impl State {
                     DropReason::ClientMessageQueueFull,
                 );
             }
+        }
+    }
+
+    fn charge_newest_entry(&mut self, tenant: &str, owner: QueueOwner) {
+        let newest = self.queue_of(&owner).and_then(|queue| queue.entries.back());
+        if let Some((seq, bytes)) = newest.map(|slot| (slot.seq(), slot.bytes())) {
+            self.queues.tenants.charge(tenant, owner, seq, bytes);
         }
     }
 

@@ -60,7 +60,7 @@ impl State {
         if pushed != Pushed::Refused {
             scope.emit_group_queued(id);
         }
-        self.record_push(scope, pushed, (message, qos), owner);
+        self.record_push(scope, pushed, (message, qos), None, owner);
     }
 
     /// Applies the steps of deliveries to members.

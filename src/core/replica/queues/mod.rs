@@ -11,6 +11,7 @@ mod read;
 pub(crate) mod returned;
 mod shard;
 mod slot;
+mod tenants;
 mod waits;
 
 pub use groups::Group;

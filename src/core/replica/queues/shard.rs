@@ -4,6 +4,7 @@ use super::limits::{Bounds, StoredLimits};
 use super::on_disk::ReadAhead;
 use super::queue::{Pushed, Queue, QueueHead};
 use super::slot::{QueueEntry, QueueStep, Slot};
+use super::tenants::TenantEntries;
 use crate::mqtt::{Message, QoS};
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::payloads::PayloadStore;
@@ -22,6 +23,7 @@ pub(crate) struct Queues {
     pub read_ahead: ReadAhead,
     /// The queue that last became nearly full.
     pub nearly_full: Option<QueueOwner>,
+    pub tenants: TenantEntries,
     entry_count: usize,
 }
 
@@ -121,6 +123,7 @@ impl Queues {
         payloads: &mut PayloadStore,
     ) {
         payloads.release(slot.stored());
+        self.tenants.release(owner, slot);
         self.uncount(owner, slot, dirty);
     }
 
@@ -165,6 +168,7 @@ impl Queues {
             };
             // Every step ends the entry's need for its message.
             payloads.release(slot.stored());
+            self.tenants.release(owner, slot);
             let loss = match step {
                 QueueStep::Received => {
                     if slot.is_written() {
@@ -199,7 +203,9 @@ impl Queues {
         due: &mut DueTimes,
     ) {
         self.entry_count = 0;
+        self.tenants = TenantEntries::default();
         for (owner, queue) in queues {
+            self.tenants.load(&owner, queue);
             due.change(None, queue.next_expiry_ms(), || DueKey::Queue(owner));
             self.entry_count += queue.entries.len();
         }

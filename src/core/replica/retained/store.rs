@@ -12,7 +12,9 @@ use super::tree::RetainedTree;
 use super::unconfirmed::Unconfirmed;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::payloads::INLINE_BYTES_MAX;
 use crate::replica::records::{DirtyRecords, RecordKey};
+use crate::tenant::{self, Usage, UsageByTenant};
 
 /// The retained messages of a shard. Each topic has at most one.
 #[derive(Debug, Default)]
@@ -22,6 +24,8 @@ pub(crate) struct RetainedStore {
     pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     pub unconfirmed: Unconfirmed,
     pub claims: Claims,
+    /// A message counts for the tenant that published it.
+    pub tenants: UsageByTenant,
     /// The log index of the last `QueueEvent::Retained` since this replica was loaded.
     pub changed_index: u64,
 }
@@ -43,6 +47,12 @@ impl RetainedStore {
             return former;
         }
         let former = self.tree.insert(message.clone());
+        if let Some(tenant) = tenant::of_publisher(message) {
+            self.tenants.charge(tenant, usage_of(message));
+        }
+        if let Some(former) = &former {
+            self.release(former);
+        }
         let former_due_ms = former.as_ref().and_then(|former| former.expires_at_ms());
         due.change(former_due_ms, message.expires_at_ms(), || {
             DueKey::Retained(topic.clone())
@@ -60,10 +70,17 @@ impl RetainedStore {
         let Some(former) = self.tree.remove(topic) else {
             return;
         };
+        self.release(&former);
         due.change(former.expires_at_ms(), None, || {
             DueKey::Retained(topic.clone())
         });
         dirty.retained(topic, None);
+    }
+
+    fn release(&mut self, former: &Message) {
+        if let Some(tenant) = tenant::of_publisher(former) {
+            self.tenants.release(tenant, usage_of(former));
+        }
     }
 
     pub(crate) fn set_cursor(
@@ -116,12 +133,23 @@ impl RetainedStore {
         }
     }
 
-    /// Rebuilds the deadlines, which the caller has cleared.
-    pub(crate) fn finish_load(&self, due: &mut DueTimes) {
+    /// Rebuilds the tenants' usage, and the deadlines, which the caller has cleared.
+    pub(crate) fn finish_load(&mut self, due: &mut DueTimes) {
+        self.tenants = UsageByTenant::default();
         for message in self.tree.iter() {
+            if let Some(tenant) = tenant::of_publisher(message) {
+                self.tenants.charge(tenant, usage_of(message));
+            }
             due.change(None, message.expires_at_ms(), || {
                 DueKey::Retained(message.topic.clone())
             });
         }
     }
+}
+
+/// A large payload is in the payload store, so it counts for the stored bytes too.
+fn usage_of(message: &Message) -> Usage {
+    let bytes = message.size_bytes();
+    let is_large = message.payload.len() > INLINE_BYTES_MAX;
+    Usage::retained((1, bytes)) + Usage::stored(if is_large { bytes as u64 } else { 0 })
 }

@@ -14,6 +14,7 @@ use crate::replica::queues::{
 use crate::replica::records::QueueOwner;
 use crate::replica::retained::UnconfirmedValue;
 use crate::replica::sessions::Session;
+use crate::tenant::Usage;
 
 impl State {
     pub(crate) fn queue_of(&self, owner: &QueueOwner) -> Option<&Queue> {
@@ -69,6 +70,12 @@ impl State {
                 .entries
                 .partition_point(|entry| entry.seq() <= seq)
         })
+    }
+
+    /// What the tenant with this prefix holds in this replica.
+    #[doc(hidden)]
+    pub fn tenant_usage(&self, tenant: &str) -> Usage {
+        self.queues.tenants.usage.get(tenant) + self.retained.tenants.get(tenant)
     }
 
     /// Queued messages of all sessions and groups.

@@ -10,6 +10,7 @@ use super::memory::Memory;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
 use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
+use crate::actor::flow::tenant_pending::TenantPending;
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
@@ -28,6 +29,7 @@ pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
     pub(crate) windows: ReceiverWindows,
+    pub(crate) tenant_pending: TenantPending,
     pub(crate) hub_pressure: Arc<InboxPressure>,
     /// Permits for reading queued messages from disk.
     pub(crate) fetches: Arc<Semaphore>,
@@ -39,6 +41,7 @@ impl NodeLimits {
             resources,
             memory: Memory::new(settings, &resources),
             windows: ReceiverWindows::default(),
+            tenant_pending: TenantPending::default(),
             hub_pressure: Arc::new(InboxPressure::new(HUB_ITEMS_MAX)),
             fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
         }
@@ -98,17 +101,21 @@ impl ServerContext {
     /// Whether this many more stored bytes would exceed `stored-max-bytes`.
     #[doc(hidden)]
     pub fn exceeds_stored_bytes(&self, bytes: usize) -> bool {
-        let stored = |cluster: &Cluster| {
+        self.resources()
+            .stored_max_bytes
+            .is_some_and(|max| self.stored_bytes() + bytes as u64 > max)
+    }
+
+    /// The bytes that count for `stored-max-bytes`.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.cluster().map_or(0, |cluster| {
             cluster
                 .local_shards()
                 .iter()
                 // Excess gives way to other messages.
                 .map(|shard| shard.stored_bytes().saturating_sub(shard.excess_bytes()))
-                .sum::<u64>()
-        };
-        self.resources()
-            .stored_max_bytes
-            .is_some_and(|max| self.cluster().map_or(0, stored) + bytes as u64 > max)
+                .sum()
+        })
     }
 
     /// What stored queues can still take beyond their limits in messages, before the cluster would

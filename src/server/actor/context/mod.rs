@@ -24,6 +24,7 @@ pub(crate) mod retained_changes;
 pub mod signal_bus;
 pub mod state;
 pub(crate) mod tenant_connects;
+pub(crate) mod tenant_shares;
 pub(crate) mod topic_access;
 pub(crate) mod unconsumed_retained;
 #[doc(hidden)]

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::actor::flow::tenant_pending::TenantCharge;
 use crate::actor::mailbox::member_backlog::Backlogs;
 use crate::actor::mailbox::messages::{GroupItem, GroupMailbox};
 use crate::actor::mailbox::shared_in_flight::SharedInFlight;
@@ -138,6 +139,7 @@ impl RetainedReservations {
             counts: Arc::clone(&self.0),
             messages,
             bytes,
+            tenant: None,
         }
     }
 }
@@ -154,6 +156,7 @@ pub struct Reserved {
     counts: Arc<Counts>,
     messages: usize,
     bytes: usize,
+    pub(crate) tenant: Option<Box<TenantCharge>>,
 }
 
 impl Drop for Reserved {

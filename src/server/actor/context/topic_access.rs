@@ -162,6 +162,17 @@ impl ServerContext {
         self
     }
 
+    /// Whether any listener has a mount point.
+    #[inline]
+    pub fn has_tenants(&self) -> bool {
+        !self.topic_access.mounted.is_empty()
+    }
+
+    /// The attributes that the mount points of this node use.
+    pub fn tenant_attributes(&self) -> &[String] {
+        &self.topic_access.tenant_attributes
+    }
+
     pub fn authorizer(&self) -> Option<&Arc<Authorizer>> {
         self.topic_access.authorizer.as_ref()
     }
@@ -202,7 +213,7 @@ impl ServerContext {
     ) -> Principal {
         let principal = principal
             .with_mount_point(mount_point)
-            .beside_tenants(!self.topic_access.mounted.is_empty());
+            .beside_tenants(self.has_tenants());
         match self.authorizer() {
             Some(authorizer) => authorizer.apply_to(principal),
             None => principal,

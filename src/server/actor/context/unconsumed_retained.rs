@@ -5,8 +5,10 @@
 //! added or consumed since the last one.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use troupemq_core::tenant::{self, Usage, UsageByTenant};
 
 use crate::cluster::Cluster;
 use crate::mqtt::Message;
@@ -16,6 +18,8 @@ use crate::replica::{OutboxEvent, Position, ShardId, State};
 type Growth = (usize, usize);
 /// The shard of an outbox, and that of a topic.
 type Route = (ShardId, ShardId);
+/// A message, with the tenant that published it.
+type Waiting = (Position, Growth, Option<Arc<str>>);
 
 /// Its methods read the replicas, so a hook of the cluster must not call them.
 #[derive(Default)]
@@ -24,8 +28,9 @@ pub(crate) struct UnconsumedRetained(Mutex<Totals>);
 #[derive(Default)]
 struct Totals {
     read_through: BTreeMap<ShardId, Position>,
-    waiting: BTreeMap<Route, VecDeque<(Position, Growth)>>,
+    waiting: BTreeMap<Route, VecDeque<Waiting>>,
     growth: Growth,
+    tenants: UsageByTenant,
 }
 
 impl UnconsumedRetained {
@@ -35,6 +40,11 @@ impl UnconsumedRetained {
         let mut totals = self.0.lock();
         totals.update(cluster);
         totals.growth
+    }
+
+    /// A tenant's part of the last result of `growth`.
+    pub(crate) fn growth_of(&self, tenant: &str) -> Usage {
+        self.0.lock().tenants.get(tenant)
     }
 
     /// The position of the last message that waits on each route.
@@ -58,9 +68,14 @@ impl Totals {
             let taken = cluster
                 .read(*shard, |state| state.taken(*source))
                 .unwrap_or_default();
-            while let Some((_, growth)) = waiting.pop_front_if(|(position, _)| *position <= taken) {
+            while let Some((_, growth, tenant)) =
+                waiting.pop_front_if(|(position, ..)| *position <= taken)
+            {
                 self.growth.0 -= growth.0;
                 self.growth.1 -= growth.1;
+                if let Some(tenant) = tenant {
+                    self.tenants.release(&tenant, Usage::retained(growth));
+                }
             }
             !waiting.is_empty()
         });
@@ -86,10 +101,14 @@ impl Totals {
                 };
                 self.growth.0 += growth.0;
                 self.growth.1 += growth.1;
+                let tenant = tenant::of_publisher(message).map(|tenant| {
+                    self.tenants.charge(tenant, Usage::retained(growth));
+                    self.tenants.name(tenant)
+                });
                 self.waiting
                     .entry((source, shard))
                     .or_default()
-                    .push_back((position, growth));
+                    .push_back((position, growth, tenant));
             }
         }
     }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::tenant_pending::TenantCharge;
 use crate::replica::NodeId;
 
 /// A peer's report is ignored after this long. Peers repeat it every second.
@@ -87,6 +88,7 @@ pub struct Charge {
     completed: Arc<AtomicU64>,
     /// Much of the share is in use, so the publisher should be slowed.
     pub should_slow: bool,
+    pub(crate) tenant: Option<Box<TenantCharge>>,
 }
 
 impl Charge {
@@ -139,6 +141,7 @@ impl DiskBudget {
             bytes,
             completed: Arc::clone(&self.completed),
             should_slow: before > share / 4,
+            tenant: None,
         })
     }
 

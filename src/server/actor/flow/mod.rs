@@ -13,6 +13,7 @@ pub mod read_budget;
 pub(crate) mod receiver_window;
 pub(crate) mod send_ahead;
 pub(crate) mod sent_values;
+pub(crate) mod tenant_pending;
 pub mod throttle;
 
 #[doc(hidden)]

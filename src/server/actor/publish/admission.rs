@@ -2,6 +2,8 @@
 //!
 //! The checks read the local replicas, so messages that are on their way can exceed the limits.
 
+mod stored_share;
+
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -145,7 +147,7 @@ pub(crate) fn admit<'a>(
             Some(Storage::Retention) => {
                 accept_without_retention(node, cluster, message, matches, request)
             }
-            Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches),
+            Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches, limit),
             None => refuse(node, message, matches, request, limit),
         },
     }
@@ -170,6 +172,7 @@ fn storage_to_omit(limit: Refusal, message: &Message, request: Request<'_>) -> O
         Refusal::DiskReserve if message.qos == QoS::AtMostOnce || message.publisher().is_none() => {
             Some(Storage::Queues)
         }
+        Refusal::StoredBytes if message.publisher().is_none() => Some(Storage::Queues),
         _ => None,
     }
 }
@@ -193,7 +196,7 @@ fn accept_without_retention<'a>(
             ..reserved
         }),
         Err(limit) if storage_to_omit(limit, message, request) == Some(Storage::Queues) => {
-            accept_without_queues(node, cluster, message, matches)
+            accept_without_queues(node, cluster, message, matches, limit)
         }
         Err(limit) => refuse(node, message, matches, request, limit),
     }
@@ -204,8 +207,9 @@ fn accept_without_queues<'a>(
     cluster: &'a Cluster,
     message: &Arc<Message>,
     matches: &Matches,
+    limit: Refusal,
 ) -> Admission<'a> {
-    node.metrics.disk.refused_messages_total.inc();
+    count_refusal(node, limit);
     report_not_queued(node, message, matches);
     if message.publisher().is_none() {
         node.metrics.own.addon_messages_not_stored_total.inc();
@@ -225,18 +229,22 @@ fn refuse(
     request: Request<'_>,
     refusal: Refusal,
 ) -> Admission<'static> {
-    match refusal {
-        Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
-        Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
-        Refusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
-        Refusal::RetainedLimit | Refusal::NoCluster => {}
-    }
+    count_refusal(node, refusal);
     // Such a publisher does not learn of the refusal, and does not send the message again.
     if message.qos == QoS::AtMostOnce && !request.can_reject {
         report_not_queued(node, message, matches);
     }
     node.observers.each(|observer| observer.refused(message));
     Admission::Refuse(refusal)
+}
+
+fn count_refusal(node: &ServerContext, refusal: Refusal) {
+    match refusal {
+        Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
+        Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
+        Refusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
+        Refusal::RetainedLimit | Refusal::NoCluster => {}
+    }
 }
 
 /// Tells the observers which durable consumers miss the message.
@@ -319,11 +327,16 @@ fn reserve<'a>(
         } else {
             Retention::Transient
         };
-        reservations.disk = Some(
-            node.disk
-                .admit(retention, bytes)
-                .ok_or(Refusal::DiskReserve)?,
-        );
+        let tenant = if node.has_tenants() && is_stored {
+            stored_share::reserve(node, cluster, message, matches, queues)?
+        } else {
+            None
+        };
+        let charge = node.disk.admit(retention, bytes);
+        reservations
+            .disk
+            .insert(charge.ok_or(Refusal::DiskReserve)?)
+            .tenant = tenant;
     }
     if is_retained {
         let Capacity::There(reserved) = retained_limits::reserve(node, cluster, message) else {

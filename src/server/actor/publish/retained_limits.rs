@@ -6,13 +6,18 @@
 //! limit, though it may refuse slightly early. Several nodes together can exceed it by their
 //! pending messages.
 //!
+//! A tenant gets only its share of each limit (`tenant::may_take`).
+//!
 //! Deleting a message always succeeds, and so does replacing it with one that is no larger.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use troupemq_core::tenant::{Usage, may_take};
+
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
+use crate::actor::context::tenant_shares::{self, pending_elsewhere};
 use crate::actor::context::unconsumed_retained::growth_by;
 use crate::actor::mailbox::clock;
 use crate::actor::publish;
@@ -35,6 +40,9 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     if message.payload.is_empty() {
         return Capacity::There(node.retaining.reserve(0, 0));
     }
+    if let Some(tenant) = node.tenant_of(message) {
+        return reserve_for_tenant(node, cluster, message, tenant);
+    }
     let size = message.size_bytes();
     // Far below the limits, the message counts as new, which saves a search for the one it
     // replaces.
@@ -43,7 +51,61 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     if let Some(reserved) = as_new.filter(|_| is_far_below_limits(node, cluster, 0)) {
         return Capacity::There(reserved);
     }
-    let (messages, bytes) = growth_by(cluster, message);
+    reserve_growth(node, cluster, growth_by(cluster, message))
+}
+
+fn reserve_for_tenant(
+    node: &ServerContext,
+    cluster: &Cluster,
+    message: &Message,
+    tenant: &str,
+) -> Capacity {
+    let growth = growth_by(cluster, message);
+    let wanted = Usage::retained(growth);
+    let (charge, pending) = node.limits.tenant_pending.charge(tenant, wanted);
+    if !has_share(node, cluster, tenant, wanted, pending) {
+        tenant_shares::warn_share_used(tenant, "mqtt/retained-messages");
+        return Capacity::Full;
+    }
+    let mut capacity = reserve_growth(node, cluster, growth);
+    if let Capacity::There(reserved) = &mut capacity {
+        reserved.tenant = Some(charge);
+    }
+    capacity
+}
+
+/// Whether a tenant's share has room for `wanted`, after what this node has `pending` for it.
+fn has_share(
+    node: &ServerContext,
+    cluster: &Cluster,
+    tenant: &str,
+    wanted: Usage,
+    pending: Usage,
+) -> bool {
+    if wanted == Usage::default() {
+        return true;
+    }
+    let waiting = Usage::retained(node.unconsumed_retained.growth(cluster));
+    let held = node.unconsumed_retained.growth_of(tenant) + tenant_shares::usage(cluster, tenant);
+    let used = waiting + Usage::retained(stored(cluster));
+    let fits = |max: u64, of: fn(Usage) -> u64| {
+        let pending = of(pending) + pending_elsewhere(cluster, of(pending));
+        may_take(
+            of(held) + pending,
+            of(wanted),
+            max.saturating_sub(of(used) + pending),
+        )
+    };
+    let limits = node.settings.retained;
+    fits(limits.messages_max, |it| it.retained_messages)
+        && fits(limits.bytes_max, |it| it.retained_bytes)
+}
+
+fn reserve_growth(
+    node: &ServerContext,
+    cluster: &Cluster,
+    (messages, bytes): (usize, usize),
+) -> Capacity {
     let reserved = node.retaining.reserve(messages, bytes);
     if messages == 0 && bytes == 0 {
         return Capacity::There(reserved);
@@ -88,12 +150,25 @@ fn is_far_below_limits(node: &ServerContext, cluster: &Cluster, more_bytes: usiz
         && (bytes + more_bytes) as u64 <= limits.bytes_max / 2
 }
 
-/// Whether the retained messages could grow by this much.
-pub(crate) fn has_room(node: &ServerContext, messages: usize, bytes: usize) -> bool {
+/// Whether the retained messages could grow by this much, within the share of the tenant that
+/// published the message `replaced`.
+pub(crate) fn has_room(
+    node: &ServerContext,
+    replaced: &Message,
+    messages: usize,
+    bytes: usize,
+) -> bool {
     let stored = node.cluster().map(stored).unwrap_or_default();
     let limits = node.settings.retained;
     (messages == 0 || (stored.0 + messages) as u64 <= limits.messages_max)
         && (stored.1 + bytes) as u64 <= limits.bytes_max
+        && node
+            .cluster()
+            .zip(node.tenant_of(replaced))
+            .is_none_or(|(cluster, tenant)| {
+                let wanted = Usage::retained((messages, bytes));
+                has_share(node, cluster, tenant, wanted, Usage::default())
+            })
 }
 
 /// Whether a refusal can be reported to the publisher. If not, the message is acknowledged and

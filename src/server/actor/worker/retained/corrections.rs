@@ -188,18 +188,20 @@ pub(crate) fn next_correction(
                 && (entry.has_deletion || node.retained_changes.was_deleted(&topic)))
             .then(|| deletion(&topic)),
         };
-        if correction.is_some() && !exceeds_limit(node, &entry) {
+        if let Some(message) = &correction
+            && !exceeds_limit(node, &entry, message)
+        {
             return correction;
         }
     }
 }
 
 /// Whether a limit keeps the sent message from being retained. The stored one is then the older.
-fn exceeds_limit(node: &ServerContext, entry: &Entry) -> bool {
+fn exceeds_limit(node: &ServerContext, entry: &Entry, stored: &Message) -> bool {
     let messages = usize::from(entry.expected == Value::NONE);
     let bytes = entry.sent.bytes.saturating_sub(entry.expected.bytes);
     !node.disk.full_nodes().is_empty()
-        || (bytes > 0 && !retained_limits::has_room(node, messages, bytes))
+        || (bytes > 0 && !retained_limits::has_room(node, stored, messages, bytes))
 }
 
 pub(super) fn read_stored(

@@ -1,0 +1,140 @@
+//! The requests of tenants. Each tenant gets its share of the open and of the waiting requests.
+//!
+//! Each also has its own adaptive limit, so that its timeouts do not slow the others.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use troupemq_core::tenant::may_take;
+use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
+
+use super::concurrency::Concurrency;
+use super::pending::Key;
+
+/// A number of waiting requests, and their bytes.
+type Size = (usize, usize);
+
+struct Tenant {
+    waiting: LoginQueue<(Key, Bytes)>,
+    size: Size,
+    concurrency: Concurrency,
+    /// When it arrived or last had a turn.
+    turn: u64,
+}
+
+pub(super) struct Tenants {
+    /// Those with waiting or open requests, by prefix.
+    active: HashMap<Arc<str>, Tenant>,
+    /// Those with a request that their own limit allows, by open requests and turn.
+    ready: BTreeMap<(usize, u64), Arc<str>>,
+    last_turn: u64,
+    free: Size,
+    initial_limit: Concurrency,
+}
+
+fn has_share(held: usize, wanted: usize, free: usize) -> bool {
+    may_take(held as u64, wanted as u64, free as u64)
+}
+
+impl Tenant {
+    fn rank(&self) -> (usize, u64) {
+        (self.concurrency.open(), self.turn)
+    }
+
+    fn uncount(&mut self, body: &Bytes) {
+        self.size = (self.size.0 - 1, self.size.1 - body.len());
+    }
+}
+
+impl Tenants {
+    pub(super) fn new(initial_limit: Concurrency, waiting_max: Size) -> Self {
+        Self {
+            active: HashMap::new(),
+            ready: BTreeMap::new(),
+            last_turn: 0,
+            free: waiting_max,
+            initial_limit,
+        }
+    }
+
+    /// `None` if the tenant has its share of the waiting requests.
+    pub(super) fn push(
+        &mut self,
+        prefix: &Arc<str>,
+        address: Option<&str>,
+        request: (Key, Bytes),
+    ) -> Option<Ticket> {
+        let free = self.free;
+        let bytes = request.1.len();
+        self.change(prefix, |tenant| {
+            let held = tenant.size;
+            (has_share(held.0, 1, free.0) && has_share(held.1, bytes, free.1)).then(|| {
+                tenant.size = (held.0 + 1, held.1 + bytes);
+                tenant.waiting.push(address, request, bytes).0
+            })
+        })
+    }
+
+    pub(super) fn remove(&mut self, prefix: &Arc<str>, ticket: Ticket) {
+        self.change(prefix, |tenant| {
+            if let Some((_, body)) = tenant.waiting.remove(ticket) {
+                tenant.uncount(&body);
+            }
+        });
+    }
+
+    /// Takes a request of the tenant with the fewest open ones, if it may have one of the `free`.
+    pub(super) fn start_next(&mut self, free: usize) -> Option<(Key, Bytes)> {
+        let (&(open, _), prefix) = self.ready.first_key_value()?;
+        let prefix = has_share(open, 1, free).then(|| Arc::clone(prefix))?;
+        self.last_turn += 1;
+        let turn = self.last_turn;
+        self.change(&prefix, |tenant| {
+            let request = tenant.waiting.pop_oldest()?;
+            tenant.uncount(&request.1);
+            tenant.concurrency.begin();
+            tenant.turn = turn;
+            Some(request)
+        })
+    }
+
+    pub(super) fn finish(&mut self, prefix: &Arc<str>, elapsed: Duration, free: usize) {
+        self.change(prefix, |tenant| {
+            if has_share(tenant.concurrency.open(), 1, free) {
+                tenant.concurrency.end(elapsed);
+            } else {
+                tenant.concurrency.end_at_other_limit(elapsed);
+            }
+        });
+    }
+
+    /// Changes a tenant, and updates all that is derived from it.
+    fn change<R>(&mut self, prefix: &Arc<str>, change: impl FnOnce(&mut Tenant) -> R) -> R {
+        self.last_turn += 1;
+        let tenant = self
+            .active
+            .entry(Arc::clone(prefix))
+            .or_insert_with(|| Tenant {
+                waiting: LoginQueue::new(usize::MAX, usize::MAX),
+                size: (0, 0),
+                concurrency: self.initial_limit.clone(),
+                turn: self.last_turn,
+            });
+        self.ready.remove(&tenant.rank());
+        let before = tenant.size;
+        let result = change(tenant);
+        let after = tenant.size;
+        self.free = (
+            self.free.0 + before.0 - after.0,
+            self.free.1 + before.1 - after.1,
+        );
+        if after.0 > 0 && tenant.concurrency.has_capacity() {
+            self.ready.insert(tenant.rank(), Arc::clone(prefix));
+        } else if after.0 == 0 && tenant.concurrency.open() == 0 {
+            self.active.remove(prefix);
+        }
+        result
+    }
+}
