@@ -53,5 +53,10 @@ async fn a_tenant_gets_the_reports_of_its_own_topics_without_the_prefix() {
     }
 
     backend.publish("bolt/unread", b"m", AtLeastOnce).await;
-    assert_eq!(bolt.line().await, "$dead/unread m");
+    let report = bolt.message().await;
+    assert_eq!(
+        (&*report.topic, &*report.payload),
+        ("$dead/unread", &b"m"[..])
+    );
+    assert_eq!(user_property(&report, "hmq-dead-client"), None);
 }

@@ -19,6 +19,28 @@ pub fn certificate_of(topic: &str) -> Option<Certificate> {
     kind_of(topic.strip_prefix(NAMESPACE)?)
 }
 
+/// Like [`certificate_of`]. With tenants, a mount point may precede the namespace.
+#[doc(hidden)]
+#[inline]
+pub fn certificate_in(topic: &str, has_tenants: bool) -> Option<Certificate> {
+    if has_tenants {
+        certificate_of(split_prefix(topic).1)
+    } else {
+        certificate_of(topic)
+    }
+}
+
+/// Splits the topic of a certificate before its namespace. Any other topic has an empty prefix.
+#[doc(hidden)]
+pub fn split_prefix(topic: &str) -> (&str, &str) {
+    // The namespace is followed by three or four levels.
+    let slashes = topic.rmatch_indices('/').skip(2).take(2);
+    slashes
+        .filter_map(|(at, _)| topic.split_at_checked((at + 1).checked_sub(NAMESPACE.len())?))
+        .find(|(prefix, own)| !prefix.starts_with('$') && certificate_of(own).is_some())
+        .unwrap_or(("", topic))
+}
+
 fn kind_of(levels: &str) -> Option<Certificate> {
     let mut levels = levels.split('/').skip(1);
     match (levels.next()?, levels.count()) {
@@ -55,6 +77,12 @@ mod tests {
             ("spAv1.0/g/NBIRTH/e", None),
         ] {
             assert_eq!(certificate_of(topic), expected, "{topic}");
+            for prefix in ["teams/a/", "spBv1.0/", "é"] {
+                let full = format!("{prefix}{topic}");
+                assert_eq!(certificate_in(&full, true), expected, "{full}");
+                assert_eq!(certificate_in(&format!("$dead/{full}"), true), None);
+            }
+            assert_eq!(certificate_in(&format!("a/{topic}"), false), None);
             assert_eq!(
                 death_topic(topic).as_deref(),
                 (expected == Some(Certificate::NodeBirth)).then_some("spBv1.0/g/NDEATH/e")

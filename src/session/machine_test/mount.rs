@@ -266,7 +266,15 @@ fn aliases_and_the_packet_size_do_not_depend_on_the_prefix() {
 fn a_report_names_clients_and_groups_as_the_tenant_knows_them() {
     let table = [
         ("hmq-drop-client", "mount:a/#c", Some("c")),
-        ("hmq-dead-client", "backend", Some("backend")),
+        ("hmq-dead-client", "backend", None),
+        ("hmq-drop-consumer", "billing", None),
+        (
+            "hmq-drop-consumer",
+            "retained-messages",
+            Some("retained-messages"),
+        ),
+        ("hmq-exp-consumer", "billing", None),
+        ("troupemq-drop-detail", "400 Bad Request", None),
         ("hmq-exp-client", "mount:a/b/#c", None),
         (
             "hmq-drop-shared-subscription",

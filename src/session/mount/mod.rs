@@ -13,7 +13,9 @@ use bytestring::ByteString;
 pub use key::{own_client_id, session_key, split_key};
 
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter, UserProperties};
+use crate::signal::Receiver;
 use crate::signal::namespace::{TOPIC_BYTES_MAX, chain};
+use crate::signal::sparkplug::CERTIFICATES;
 
 /// The prefix of one client's topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,8 +65,8 @@ impl MountPoint {
     /// The full filter of a subscription of the client.
     ///
     /// # Errors
-    /// The code for SUBACK. Of the `$` topics, only the reports about messages can be limited to a
-    /// prefix.
+    /// The code for SUBACK. Of the `$` topics, only the reports about messages and Sparkplug's
+    /// certificates can be limited to a prefix.
     pub fn mount_filter(&self, own: &SubscriptionFilter) -> Result<SubscriptionFilter, ReasonCode> {
         let (namespace, filter) = split_namespace(&own.filter);
         if filter.starts_with('$') {
@@ -136,26 +138,34 @@ impl MountPoint {
         Some(own.into())
     }
 
-    /// `None` if the property names a client of another tenant, or a filter outside the prefix.
+    /// `None` if the property names a client, a connector or a filter that is not the tenant's, or
+    /// has the answer that a connector got.
     fn strip_property(&self, name: &str, value: ByteString) -> Option<ByteString> {
         match name {
             "hmq-drop-client" | "hmq-exp-client" | "hmq-dead-client" => {
                 let (prefix, client_id) = split_key(&value);
+                // With shared client ids, no key has a prefix.
                 prefix
-                    .is_none_or(|prefix| prefix == self.prefix())
+                    .map_or(self.shares_client_ids, |prefix| prefix == self.prefix())
                     .then(|| client_id.into())
             }
             "hmq-drop-shared-subscription" | "hmq-exp-shared-subscription" => Some(
                 self.strip_filter(&SubscriptionFilter::parse(&value).ok()?)?
                     .full(),
             ),
+            "hmq-drop-consumer" if value == Receiver::RETAINED => Some(value),
+            "hmq-drop-consumer" | "hmq-exp-consumer" | "troupemq-drop-detail" => None,
             _ => Some(value),
         }
     }
 }
 
-/// Splits a topic or filter after a leading `$dropped/`, `$expired/` or `$dead/`.
+/// Splits a topic or filter after a leading `$dropped/`, `$expired/`, `$dead/` or
+/// `$sparkplug/certificates/`.
 fn split_namespace(topic: &str) -> (&str, &str) {
+    if let Some(birth) = topic.strip_prefix(CERTIFICATES) {
+        return (CERTIFICATES, birth);
+    }
     let namespace = if topic.starts_with('$') {
         chain(topic).next()
     } else {

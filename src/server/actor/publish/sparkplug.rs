@@ -9,17 +9,41 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::cluster::PublishSequence;
 use crate::mqtt::{Message, QoS};
-use crate::replica::ShardId;
+use crate::replica::{ShardId, State};
 use crate::signal::namespace::TOPIC_BYTES_MAX;
-use crate::signal::sparkplug::{CERTIFICATES, Certificate, certificate_of};
+use crate::signal::sparkplug::{CERTIFICATES, Certificate, certificate_of, split_prefix};
 
 /// Whether `with_certificate` retains the message.
 pub(crate) fn has_certificate(node: &ServerContext, message: &Message) -> bool {
     node.is_sparkplug_aware
         && matches!(
-            certificate_of(&message.topic),
+            certificate_of(own_topic(node, message)),
             Some(Certificate::NodeBirth | Certificate::DeviceBirth)
         )
+}
+
+/// The topic without the publisher's mount point, if that leaves the topic of a certificate.
+pub(crate) fn own_topic<'a>(node: &ServerContext, message: &'a Message) -> &'a str {
+    if !node.has_tenants() {
+        return &message.topic;
+    }
+    let (prefix, own) = split_prefix(&message.topic);
+    // With shared client ids, only the session has the prefix.
+    let has_prefix = |client: &ByteString| {
+        let read =
+            |state: &State| state.session(client).and_then(|it| it.mount_point()) == Some(prefix);
+        node.cluster()
+            .and_then(|it| it.read(node.shard_of(client), read))
+            == Some(true)
+    };
+    if prefix.is_empty()
+        || node.tenant_of(message) == Some(prefix)
+        || message.publisher().is_some_and(has_prefix)
+    {
+        own
+    } else {
+        &message.topic
+    }
 }
 
 /// Publishes the certificate of a birth that was routed as `birth`. The result is the birth's, once

@@ -29,7 +29,7 @@ use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::Matches;
 use crate::signal::ConnectionFacts;
 use crate::signal::presence_topic::is_presence;
-use crate::signal::sparkplug::{Certificate, certificate_of};
+use crate::signal::sparkplug::{Certificate, certificate_in};
 
 use super::close_pacer::ClosePacer;
 use super::inspection::{self, Negotiated};
@@ -303,7 +303,8 @@ impl Local {
             ..
         }) = self.clients.borrow().get(&connection)
             && (!may_have_entries
-                || certificate_of(&delivery.message.topic) != Some(Certificate::NodeBirth))
+                || certificate_in(&delivery.message.topic, self.node.has_tenants())
+                    != Some(Certificate::NodeBirth))
             && (delivery.message.message_expiry_interval.is_none() || !self.node.is_stale())
             && queue
                 .fast_path

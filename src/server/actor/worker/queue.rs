@@ -30,7 +30,7 @@ use crate::replica::command::QueueStep;
 use crate::replica::session::QueueEntry;
 use crate::replica::{Command, Fetch, Found, IN_FLIGHT_MAX, QueueRead, State, consumer};
 use crate::signal::removal::{Removal, RemovalReason};
-use crate::signal::sparkplug::certificate_of;
+use crate::signal::sparkplug::certificate_in;
 use crate::signal::{DropReason, Receiver};
 
 use super::fast_path::FastPath;
@@ -312,7 +312,8 @@ impl Queue {
             return dropped(&delivery, DropReason::ClientMessageQueueFull);
         }
         let live = (!retained && self.has_retained()).then(|| Arc::clone(&delivery.message));
-        let certificate = certificate_of(&delivery.message.topic).filter(|_| !retained);
+        let certificate = certificate_in(&delivery.message.topic, self.local.node().has_tenants())
+            .filter(|_| !retained);
         let qos = delivery.qos;
         if !self
             .waiting

@@ -208,7 +208,9 @@ pub(super) struct FirstBirth {
 
 impl FirstBirth {
     pub(super) fn of(node: &ServerContext, identity: &Identity, first: &Message) -> Option<Self> {
-        let death_topic = death_topic(&first.topic)?;
+        let own = sparkplug::own_topic(node, first);
+        let mut death_topic = death_topic(own)?;
+        death_topic.insert_str(0, first.topic.strip_suffix(own)?);
         Some(Self {
             former: FormerEdgeClient::of(node, identity, (&first.topic, &death_topic)),
             death_topic,

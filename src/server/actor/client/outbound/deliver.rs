@@ -10,7 +10,7 @@ use crate::replica::command::QueueStep;
 use crate::session::Effect;
 use crate::signal::DropReason;
 use crate::signal::presence_topic::SYNC;
-use crate::signal::sparkplug::{Certificate, certificate_of};
+use crate::signal::sparkplug::{Certificate, certificate_in};
 
 /// The most QoS 0 messages that wait for a message without send quota. It is two batches of the
 /// queue.
@@ -177,7 +177,8 @@ impl Client {
                 || (earlier.message.retain
                     && (!self.writer.is_writable() || earlier.message.topic == message.topic))
                 || (message.topic == SYNC && is_presence_message(&earlier.message))
-                || [&earlier.message, message].map(|it| certificate_of(&it.topic))
+                || [&earlier.message, message]
+                    .map(|it| certificate_in(&it.topic, self.local.node().has_tenants()))
                     == [Some(Certificate::NodeDeath), Some(Certificate::NodeBirth)]
         };
         (!self.writer.is_writable() && (message.retain || is_presence_message(message)))

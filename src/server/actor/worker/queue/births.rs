@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use super::{Queue, QueueItem};
 use crate::mqtt::{Delivery, Message, QoS};
 use crate::replica::State;
-use crate::signal::sparkplug::{Certificate, certificate_of};
+use crate::signal::sparkplug::{Certificate, certificate_of, split_prefix};
 
 #[derive(Default)]
 pub(super) struct Births {
@@ -46,7 +46,7 @@ impl BirthOrder {
 }
 
 fn is_death(message: &Message) -> bool {
-    certificate_of(&message.topic) == Some(Certificate::NodeDeath)
+    certificate_of(split_prefix(&message.topic).1) == Some(Certificate::NodeDeath)
 }
 
 impl Queue {
