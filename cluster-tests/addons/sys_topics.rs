@@ -6,6 +6,7 @@ use std::time::Instant;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 use troupemq_mqtt::ReasonCode;
 
+use crate::backup::api as backups;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -141,4 +142,19 @@ async fn the_topics_are_off_by_default() {
         .0
         .nothing()
         .await;
+}
+
+#[tokio::test]
+async fn a_backup_has_the_state_of_a_bridge_and_no_statistics() {
+    let _permit = acquire(Weight::Node);
+    let node = backups::lone_node(|config| config.more += SECTION);
+    let mut monitor = Monitor::start(&node, Options::v5("monitor")).await;
+    monitor.sees(&[("clients/connected", "1")]).await;
+    monitor
+        .0
+        .publish_retained("$SYS/broker/connection/b/state", b"1", AtLeastOnce)
+        .await;
+    let backup = backups::create(&node);
+    assert_eq!(backup["contents"]["retainedMessages"], 1);
+    backups::restore(&node, &backup);
 }

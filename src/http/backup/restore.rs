@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use troupemq_cluster::SubmitError;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::backup::{
-    EntryItem, Held, Item, Owner, Part, Restore, SessionItem, Shared, Step, WillItem,
+    EntryItem, Held, Item, Owner, Part, Restore, SessionItem, Shared, Step, WillItem, is_statistic,
 };
 use troupemq_core::replica::channel::{BackupPosition, Reader};
 use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
@@ -593,6 +593,8 @@ impl<S: Source> Restorer<'_, S> {
         Ok(
             match self.read(&message.topic, |state| retained(state, &message.topic))? {
                 _ if message.is_expired(wall_ms()) => Plan::Decided(Verdict::Skipped),
+                // The backups of older releases have them.
+                _ if is_statistic(&message.topic) => Plan::Decided(Verdict::Skipped),
                 Some(present) if present.received_at_ms >= message.received_at_ms => {
                     Plan::Decided(if has_same_content(&present, &message) {
                         Verdict::Skipped

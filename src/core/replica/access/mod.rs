@@ -1,7 +1,7 @@
-//! The access table: the cluster's users, roles and revoked certificates, as texts by key.
+//! The access table: the cluster's users, roles, revoked certificates and bans, as texts by key.
 //!
-//! `session::auth::built_in` defines the keys and the texts. One shard holds the whole table, so
-//! that an import takes effect with one command.
+//! `session::auth::built_in` defines the keys and the texts, except those of bans. One shard holds
+//! the whole table, so that an import takes effect with one command.
 
 mod command;
 mod table;
@@ -16,6 +16,10 @@ use crate::replica::ids::ShardId;
 
 /// The shard that holds the table.
 pub const SHARD: ShardId = ShardId(0);
+
+/// The start of the keys of bans. A backup has other items for them, so it omits these records.
+#[doc(hidden)]
+pub const BANS: &str = "ban/";
 
 /// A backup has no item for a record of the table. So it is an `Item::AwaitsRetained` of this
 /// client id, which no client can have. The filter is the key, U+0000 and the text.

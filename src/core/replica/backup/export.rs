@@ -8,6 +8,7 @@ use bytestring::ByteString;
 use super::cut::Cut;
 use super::item::{EntryItem, Held, Item, Owner, SessionItem, Shared, WillItem, shift_header};
 use crate::mqtt::Message;
+use crate::mqtt::topic_name::is_bridge_state;
 use crate::replica::access::{self, Import};
 use crate::replica::channel;
 use crate::replica::command::Target;
@@ -165,7 +166,7 @@ impl<'a> Exporter<'a> {
             }
             RecordKey::Entry(owner, _) => self.entry(owner, key, value, out)?,
             RecordKey::Retained(topic) => {
-                if !self.to_retain.contains_key(&topic) {
+                if !self.to_retain.contains_key(&topic) && !is_statistic(&topic) {
                     let (message, reference) = decode_with_reference::<Arc<Message>>(key, value)?;
                     if !self.is_lost(reference) {
                         out.push(Item::Retained(self.held(key, &message, reference)?));
@@ -251,7 +252,7 @@ impl<'a> Exporter<'a> {
                 .is_none_or(|keys| !keys.contains(&name))
                 .then_some(name),
         };
-        if let Some(name) = in_effect {
+        if let Some(name) = in_effect.filter(|name| !name.starts_with(access::BANS)) {
             let filter = format!("{name}\0{}", decode::<String>(key, value)?).into();
             out.push(Item::AwaitsRetained {
                 client: ByteString::from_static(access::BACKUP_CLIENT),
@@ -394,6 +395,13 @@ impl<'a> Exporter<'a> {
             shared,
         })
     }
+}
+
+/// Whether the topic has a `$SYS` value. These describe the running cluster, which publishes its
+/// own.
+#[doc(hidden)]
+pub fn is_statistic(topic: &str) -> bool {
+    topic.starts_with("$SYS/broker/") && !is_bridge_state(topic)
 }
 
 fn entry_item(owner: Owner, entry: QueueEntry, was_sent: bool, message: Option<Held>) -> EntryItem {

@@ -11,7 +11,7 @@ mod item;
 mod backup_test;
 
 pub use cut::{Cut, InTransit, Transfers};
-pub use export::Exporter;
+pub use export::{Exporter, is_statistic};
 pub use item::{
     Counts, EntryItem, Held, Item, Owner, Part, SessionItem, Shared, WillItem, shift_header,
 };
