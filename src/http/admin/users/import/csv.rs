@@ -85,6 +85,8 @@ const HASH_BYTES_MIN: usize = 26;
 
 /// What a database writes in place of a missing value.
 const NULL_VALUES: [&str; 4] = ["null", "\\N", "(null)", "<null>"];
+/// What people write in place of a missing attribute.
+const NOT_APPLICABLE: [&str; 4] = ["n/a", "n.a.", "none", "(none)"];
 /// What a spreadsheet writes in place of a formula that has failed.
 const ERROR_VALUES: [&str; 7] = [
     "#NAME?", "#VALUE!", "#REF!", "#N/A", "#DIV/0!", "#NUM!", "#ERROR!",
@@ -334,7 +336,10 @@ impl Header {
             if value.is_empty() {
                 continue;
             }
-            if is_placeholder(value) {
+            if is_placeholder(value)
+                || NOT_APPLICABLE.contains(&value.to_lowercase().as_str())
+                || value.chars().all(|c| "-–—?".contains(c))
+            {
                 return Err(format!(
                     "the attribute {name} stands for a missing value; enter it, or leave the cell empty"
                 ));

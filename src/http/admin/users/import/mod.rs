@@ -96,6 +96,22 @@ impl Planned {
     }
 }
 
+/// Refuses a name that differs only in case from one that a mount point `needs`. Its user could
+/// not log in, or would stay in its former tenant.
+fn check_attribute_case(attributes: &[(String, String)], needs: &[String]) -> Result<(), String> {
+    let names = || attributes.iter().map(|(name, _)| name);
+    for needed in needs.iter().filter(|it| names().all(|name| name != *it)) {
+        if let Some(name) =
+            names().find(|it| it.eq_ignore_ascii_case(needed) && !needs.contains(it))
+        {
+            return Err(format!(
+                "the attribute is named {name}, but the mount point needs {needed}; give its column the title attr.{needed}"
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl Admin {
     /// Resolves when the import holds on all serving nodes. It continues if the caller leaves.
     pub(crate) async fn import_users(
@@ -210,6 +226,7 @@ impl Admin {
         let users_max = self.access_bytes_max() / AccessTable::bytes_of_record(USER_BYTES);
         options.users_max = Some(users_max);
         let users = Arc::clone(users);
+        let node = Arc::clone(&self.node);
         let read = move || {
             let mut problems = Problems::default();
             let contents = file::read(file, &options, &roles, &mut problems);
@@ -255,6 +272,9 @@ impl Admin {
                 } else if let Err(why) = change
                     .check(name, users.is_password_optional || base.is_some(), is_role)
                     .and_then(|()| change.check_attributes(base.as_deref()))
+                    .and_then(|()| {
+                        check_attribute_case(&change.attributes, node.tenant_attributes())
+                    })
                 {
                     problems.add_for_user(*line, name, &why);
                 }
@@ -380,7 +400,7 @@ impl Admin {
         ))
     }
 
-    async fn stage(
+    pub(in crate::admin) async fn stage(
         &self,
         import: u64,
         records: impl IntoIterator<Item = (String, String)>,
