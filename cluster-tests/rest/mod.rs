@@ -2,6 +2,7 @@
 
 mod access;
 pub mod api;
+mod bans;
 mod clients;
 mod findings;
 mod management;

@@ -1,23 +1,26 @@
-//! Bans. Those of operators are records, and hold on all nodes. Those for unstable clients are
-//! detected by each node, and are listed and removed here too.
+//! Bans. Those of operators are replicated. Those for unstable clients are detected by each node,
+//! and are listed and removed here too.
 
-use std::collections::BTreeMap;
+pub(super) mod store;
+
+use std::collections::{BTreeMap, HashSet};
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::State;
+use troupemq_core::replica::access::SHARD;
+use troupemq_core::tenant::key_parts;
 use troupemq_server::actor::context::ServerContext;
-use troupemq_server::actor::context::operator_bans::BanSet;
+use troupemq_server::actor::context::operator_bans::{ADDRESS_KEY, CLIENT_KEY};
+use troupemq_session::mount::split_key;
 
 use super::clients::{is_from, parse_network, sessions};
 use super::peers::{Request, ask_own};
-use super::records::Record;
 use super::scan::Scan;
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
 use crate::rest::model::{Ban, BanCause, BanRequest, BanResponse, Timestamp};
 
-const PREFIX: &str = "ban/";
 const BANS_MAX: usize = 10_000;
 const CLIENT_ID_BYTES_MAX: usize = 1024;
 const REASON_CHARS_MAX: usize = 200;
@@ -47,8 +50,8 @@ impl BanTarget {
 
     pub(super) fn key(&self) -> String {
         match self {
-            Self::ClientId(id) => format!("{PREFIX}client/{id}"),
-            Self::Address(address) => format!("{PREFIX}address/{address}"),
+            Self::ClientId(id) => format!("{CLIENT_KEY}{id}"),
+            Self::Address(address) => format!("{ADDRESS_KEY}{address}"),
         }
     }
 
@@ -73,28 +76,6 @@ fn until_ms(ban: &Ban) -> u64 {
 }
 
 impl Admin {
-    /// The active bans of operators.
-    pub fn operator_bans(&self) -> Vec<Ban> {
-        let now_ms = Timestamp::now().0;
-        self.records.list(PREFIX, |_, record| match record {
-            Record::Ban(ban) if until_ms(ban) > now_ms => Some(ban.clone()),
-            _ => None,
-        })
-    }
-
-    pub(super) fn apply_bans(&self) {
-        let mut set = BanSet::default();
-        for ban in self.operator_bans() {
-            let until_ms = until_ms(&ban);
-            if let Some(network) = ban.address.and_then(|address| address.parse().ok()) {
-                set.ban_network(network, until_ms);
-            } else if let Some(client_id) = ban.client_id {
-                set.ban_client_id(client_id, until_ms);
-            }
-        }
-        self.node.guard.operator_bans().replace(set);
-    }
-
     /// A page of all bans, addresses first.
     pub async fn bans(
         &self,
@@ -154,7 +135,7 @@ impl Admin {
             .map_err(|why| invalid(&why))?;
         self.check_current()?;
         self.check_upgraded()?;
-        if self.records.get(&target.key()).is_none() && self.operator_bans().len() >= BANS_MAX {
+        if !self.has_ban(&target) && self.ban_count() >= BANS_MAX {
             return Err(ApiError::conflict(format_args!(
                 "There are already {BANS_MAX} bans; remove some, or ban a network"
             )));
@@ -172,28 +153,47 @@ impl Admin {
                 .duration_seconds
                 .map(|seconds| Timestamp(now.0 + u64::from(seconds) * 1000)),
         };
-        self.records
-            .set(target.key(), Record::Ban(ban.clone()), until_ms(&ban));
-        let stored = self.commit_records().await;
-        let disconnected = self.disconnect_banned(&target).await?;
+        let stored = self.store_bans([(target.key(), Some(&ban))].into()).await;
+        // A ban can be in effect although a node has not confirmed it.
+        let disconnected = if self.has_ban(&target) {
+            self.disconnect_banned(&[target]).await?
+        } else {
+            0
+        };
         stored.map(|()| BanResponse { ban, disconnected })
     }
 
-    async fn disconnect_banned(&self, target: &BanTarget) -> Result<usize, ApiError> {
-        let network = match target {
-            BanTarget::Address(address) => parse_network(address).map_err(ApiError::invalid)?,
-            BanTarget::ClientId(id) if self.is_connected(id).await == Ok(true) => {
-                return self.kick(id.as_str().into(), true).await.map(|()| 1);
+    async fn disconnect_banned(&self, targets: &[BanTarget]) -> Result<usize, ApiError> {
+        let mut count = 0;
+        let mut networks = Vec::new();
+        let mut in_any_tenant = HashSet::new();
+        for target in targets {
+            match target {
+                BanTarget::Address(address) => {
+                    networks.push(parse_network(address).map_err(ApiError::invalid)?)
+                }
+                BanTarget::ClientId(id) if self.node.has_tenants() && key_parts(id).is_none() => {
+                    in_any_tenant.insert(id.as_str());
+                }
+                BanTarget::ClientId(id) if self.is_connected(id).await == Ok(true) => {
+                    self.kick(id.as_str().into(), true).await?;
+                    count += 1;
+                }
+                BanTarget::ClientId(_) => {}
             }
-            BanTarget::ClientId(_) => return Ok(0),
-        };
+        }
+        if networks.is_empty() && in_any_tenant.is_empty() {
+            return Ok(count);
+        }
         let read = |state: &State, after: Option<&str>| {
             sessions(state, after, |session| {
-                (session.connection.is_some() && is_from(session, network)).then_some(())
+                session.connection?;
+                let is_banned = in_any_tenant.contains(split_key(&session.client).1)
+                    || networks.iter().any(|network| is_from(session, *network));
+                is_banned.then_some(())
             })
         };
         let mut scan = Scan::new(self, str::cmp, None, read);
-        let mut count = 0;
         while let Some(found) = scan.next().await? {
             count += try_join_all(
                 found
@@ -208,7 +208,12 @@ impl Admin {
 
     /// Removes a ban of either kind on all nodes.
     pub async fn unban(&self, target: BanTarget) -> Result<(), ApiError> {
-        let was_set = self.records.remove(&target.key());
+        // A detected ban can be removed without a majority.
+        let _ = self.catch_up([SHARD]).await;
+        let was_set = self.has_ban(&target);
+        if was_set {
+            self.store_bans([(target.key(), None)].into()).await?;
+        }
         let answers = self
             .ask_all::<bool>(&Request::RemoveDetectedBan(target.clone()))
             .await
@@ -219,7 +224,7 @@ impl Admin {
                 client_id.or(address).unwrap_or_default(),
             ));
         }
-        self.commit_records().await
+        Ok(())
     }
 
     /// Adds the bans of a backup whose targets have none, and disconnects their clients. Returns
@@ -233,20 +238,15 @@ impl Admin {
             .ask_all::<usize>(&Request::AddDetectedBans(detected))
             .await
             .answers;
-        new.retain(|ban| {
-            until_ms(ban) > now_ms && self.records.get(&BanTarget::of(ban).key()).is_none()
-        });
-        for ban in &new {
-            self.records.set(
-                BanTarget::of(ban).key(),
-                Record::Ban(ban.clone()),
-                until_ms(ban),
-            );
-        }
-        self.commit_records().await?;
-        for ban in &new {
-            self.disconnect_banned(&BanTarget::of(ban)).await?;
-        }
+        new.retain(|ban| until_ms(ban) > now_ms && !self.has_ban(&BanTarget::of(ban)));
+        let targets: Vec<BanTarget> = new.iter().map(BanTarget::of).collect();
+        let changes = targets
+            .iter()
+            .map(BanTarget::key)
+            .zip(new.iter().map(Some))
+            .collect();
+        self.store_bans(changes).await?;
+        self.disconnect_banned(&targets).await?;
         Ok(new.len()
             + counts
                 .into_iter()

@@ -2,7 +2,7 @@
 //! is its network interface.
 //!
 //! Replicated state is read from the local replicas in small chunks (`scan`), so a shard is never
-//! locked for long. What only one node knows is requested from that node (`peers`). Bans, trace
+//! locked for long. What only one node knows is requested from that node (`peers`). Trace
 //! recordings and logins are kept outside the shards, in `records`.
 
 mod abandoned;
@@ -203,6 +203,7 @@ impl Admin {
                     share,
                     trace,
                     import,
+                    Box::pin(self.maintain_bans()),
                     self.run_offline_checks(),
                     Box::pin(self.run_surveys())
                 )

@@ -1,11 +1,13 @@
-//! Bans, trace recordings and logins: small records that every node holds.
+//! Trace recordings and logins: small records that every node holds. The bans of older releases are
+//! among them until `bans::store` has migrated them.
 //!
 //! They form a last-writer-wins map. A node stores a change, passes it to its peers at once, and
 //! later to those that missed it. It needs no majority, so operators can still log in and trace
 //! while the cluster is in trouble.
 
+mod file;
+
 use std::collections::{BTreeMap, HashMap};
-use std::io::ErrorKind;
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -123,15 +125,7 @@ impl Records {
     pub(super) fn load(path: Option<PathBuf>, own: NodeId) -> Result<Self, String> {
         let mut map = Map::default();
         if let Some(path) = &path {
-            let failed = |error: &dyn std::fmt::Display| {
-                let remedy = "remove the file: the node then gets the bans, traces and logins from its peers, if it has any";
-                format!("cannot read {}: {error}; {remedy}", path.display())
-            };
-            let entries: BTreeMap<String, Entry> = match std::fs::read(path) {
-                Ok(json) => serde_json::from_slice(&json).map_err(|error| failed(&error))?,
-                Err(error) if error.kind() == ErrorKind::NotFound => BTreeMap::new(),
-                Err(error) => return Err(failed(&error)),
-            };
+            let entries = file::read(path)?;
             let now_ms = Timestamp::now().0;
             for (key, entry) in entries {
                 map.merge(key, entry, now_ms);
@@ -188,6 +182,14 @@ impl Records {
             self.write(key.to_owned(), None, 0);
         }
         existed
+    }
+
+    /// Drops the entries whose keys begin with `prefix`, on this node only.
+    pub(super) fn forget(&self, prefix: &str) {
+        let mut map = self.map.lock();
+        let before = map.entries.len();
+        map.entries.retain(|key, _| !key.starts_with(prefix));
+        map.changes += u64::from(map.entries.len() < before);
     }
 
     fn write(&self, key: String, record: Option<Record>, until_ms: u64) {
@@ -284,9 +286,9 @@ impl Admin {
             (map.entries.clone(), map.changes)
         };
         if let Err(error) =
-            blocking(move || files::replace(&path, &serde_json::to_vec(&entries)?)).await?
+            blocking(move || files::replace(&path, &file::encode(&entries)?)).await?
         {
-            warn_limited!(CANNOT_SAVE, %error, "cannot store bans, traces and logins in the data directory");
+            warn_limited!(CANNOT_SAVE, %error, "cannot store traces and logins in the data directory");
             return Err(ApiError::unavailable(format_args!(
                 "The change is in effect, but this node cannot store it ({error})"
             )));
@@ -307,7 +309,11 @@ impl Admin {
         join_all(peers.map(|peer| self.push_to(peer.id, peer.incarnation))).await;
     }
 
-    async fn push_to(&self, peer: NodeId, incarnation: Incarnation) {
+    pub(super) async fn push_to(
+        &self,
+        peer: NodeId,
+        incarnation: Incarnation,
+    ) -> Result<(), ApiError> {
         // A new process may have lost its disk, so it gets everything.
         let confirmed = self
             .records
@@ -318,18 +324,14 @@ impl Admin {
             .map_or(0, |(_, change)| *change);
         let (entries, changes) = self.records.changed_after(confirmed);
         for batch in entries.chunks(PUSH_BATCH) {
-            if self
-                .ask::<()>(peer, &Request::MergeRecords(batch.to_vec()), PUSH_TIMEOUT)
-                .await
-                .is_err()
-            {
-                return;
-            }
+            self.ask::<()>(peer, &Request::MergeRecords(batch.to_vec()), PUSH_TIMEOUT)
+                .await?;
         }
         self.records
             .pushed
             .lock()
             .insert(peer, (incarnation, changes));
+        Ok(())
     }
 }
 
@@ -372,18 +374,6 @@ mod tests {
         assert_eq!(
             [one.get("a"), other.get("a")],
             [Some(login("bob")), Some(login("bob"))]
-        );
-    }
-
-    #[test]
-    fn a_damaged_file_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("records.json");
-        std::fs::write(&path, "{").unwrap();
-        let error = Records::load(Some(path), 1).map(drop).unwrap_err();
-        assert!(
-            error.contains("records.json") && error.contains("remove the file"),
-            "{error}"
         );
     }
 }

@@ -61,7 +61,11 @@ impl Admin {
         }
     }
 
-    fn access_record(&self, kind: &str, name: &str) -> Result<Option<Arc<str>>, ApiError> {
+    pub(super) fn access_record(
+        &self,
+        kind: &str,
+        name: &str,
+    ) -> Result<Option<Arc<str>>, ApiError> {
         self.read(SHARD, |state| {
             state.access().get(&[kind, name].concat()).cloned()
         })
@@ -116,7 +120,7 @@ impl Admin {
 
     /// Replaces a record with what `change` makes of it, and returns the new text. It resolves when
     /// all serving nodes have applied that. `None` stands for no record.
-    async fn change_access_record(
+    pub(super) async fn change_access_record(
         &self,
         kind: &str,
         name: &str,

@@ -70,6 +70,7 @@ impl Watchers {
         // Any connection may have a role.
         let Some(hashes) = keys
             .iter()
+            .filter(|key| !key.starts_with(crate::replica::access::BANS))
             .map(|key| hash(key))
             .collect::<Option<Vec<u64>>>()
         else {

@@ -84,6 +84,9 @@ impl Hooks for NodeHooks {
                 routing.set_declared(group, false);
             }
         });
+        if shard == access::SHARD {
+            self.0.guard.operator_bans().load(state.access());
+        }
         will_order::on_shard_loaded(&self.0, shard, state);
         skipped_events::on_shard_loaded(&self.0, shard, state);
         // A snapshot skips events, so connections must compare themselves with the new state.
@@ -190,6 +193,7 @@ impl Hooks for NodeHooks {
     }
 
     fn access_changed(&self, changes: &AccessChanges) {
+        self.0.update_bans(changes);
         if let Some(service) = self.0.auth_service() {
             service.access_changed(changes);
         }

@@ -36,7 +36,8 @@ impl Client {
                 // The client gave up. This CONNECT must not take over the connection it has by now.
                 client.machine.registration_unknown(&mut client.effects);
             }
-            if !client.machine.is_closed() {
+            // The node may have learned of a ban while it caught up.
+            if !client.machine.is_closed() && !client.refuse_if_banned(&registration.client_id) {
                 // A node may get a new incarnation while it starts.
                 client.connection = client
                     .local
