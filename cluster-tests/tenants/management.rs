@@ -4,11 +4,13 @@ use serde_json::json;
 use troupemq_mqtt::QoS::AtLeastOnce;
 use troupemq_mqtt::ReasonCode::{AdministrativeAction, Banned, Success};
 
-use super::{ACME, BACKEND, BOLT, Platform, tenant};
+use super::{ACME, BACKEND, BOLT, MOUNT_POINT, Platform, tenant};
+use crate::harness::config::Config;
 use crate::harness::events;
+use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::http_auth::code;
-use crate::rest::api::{Api, encoded};
+use crate::rest::api::{Api, answer, encoded, refused};
 
 const KEY: &str = "mount:acme/#pump";
 
@@ -104,4 +106,31 @@ async fn an_operator_sees_full_topics_and_addresses_the_client_of_one_tenant() {
     backend.ping().await;
     bolt.ping().await;
     assert_eq!(code(&platform.node, tenant(BOLT, "pump")).await, Success);
+
+    let mut bolt = platform.connect(tenant(BOLT, "pump"), &[]).await;
+    let (_, created) = api.post("mqtt/bans", &json!({"clientId": "pump"})).await;
+    assert_eq!(created["disconnected"], 2);
+    assert_eq!(bolt.closed().await, Some(AdministrativeAction));
+    assert_eq!(code(&platform.node, tenant(BOLT, "pump")).await, Banned);
+    assert_eq!(code(&platform.node, tenant(BOLT, "valve")).await, Success);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_refuses_a_misspelled_attribute_and_a_missing_tenant() {
+    let _permit = acquire(Weight::Node);
+    let mut config = Config::default();
+    crate::users::enable_with(&mut config, "");
+    config.listener_options += MOUNT_POINT;
+    let node = Node::ready(config);
+    for (title, cell, cause) in [
+        ("ATTR.TEAM", "acme/", "the title attr.team"),
+        ("attr.team", "N/A", "a missing value"),
+        ("attr.team", "-", "a missing value"),
+    ] {
+        let request = Api::of(&node)
+            .request(reqwest::Method::POST, "access/import")
+            .header("Content-Type", "text/csv");
+        let file = format!("user,{title},password\nann,{cell},secret\n");
+        refused(answer(request.body(file)).await, 400, cause);
+    }
 }

@@ -7,6 +7,8 @@ mod logins;
 mod management;
 mod omissions;
 mod reports;
+mod shares;
+mod sparkplug;
 mod streams;
 mod suites;
 mod topics;
