@@ -116,8 +116,9 @@ async fn users_roles_and_certificates_are_managed() {
         &["client", "check", "c", "news/a", "--publish"],
         "May not publish it",
     );
-    has(&["client", "unsubscribe", "c", "news/#"], "unsubscribed c");
     has(&["client", "why", "c"], "No problem is known");
+    has(&["client", "unsubscribe", "c", "news/#"], "unsubscribed c");
+    has(&["client", "why", "c"], "The client has no subscription");
     cli.fails(&["user", "disable", "cra"], 1, "not found");
     has(&["user", "disable", "car"], "disabled");
     assert_eq!(car.closed().await, Some(ReasonCode::NotAuthorized));

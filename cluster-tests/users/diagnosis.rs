@@ -8,7 +8,9 @@ use troupemq_mqtt::ReasonCode;
 
 use super::{connack, enable, login, put_role, put_user};
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::permit::Weight;
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, program, wait};
@@ -176,9 +178,7 @@ async fn each_ordinary_cause_of_missing_messages_is_named() {
             .filter(|log| lines.iter().all(|line| log.contains(line)))
     });
 
-    trio.nodes[1..]
-        .iter_mut()
-        .for_each(crate::harness::node::Node::kill);
+    trio.nodes[1..].iter_mut().for_each(Node::kill);
     let why = run(
         Command::new(program()).args(["client", "why", "full", "--url", &api.base]),
         SOON,
@@ -188,5 +188,75 @@ async fn each_ordinary_cause_of_missing_messages_is_named() {
         why.contains("3 messages on to/full were dropped")
             && why.contains("No answer from node2, node3"),
         "{why}"
+    );
+}
+
+/// Waits until `troupemq client why` prints all the texts.
+fn expect_why(node: &Node, id: &str, texts: &[&str]) {
+    let url = Api::of(node).base;
+    wait::until(
+        &format!("the diagnosis of {id} has {texts:?}"),
+        SOON,
+        || {
+            let why = run(
+                Command::new(program()).args(["client", "why", id, "--url", &url]),
+                SOON,
+            )
+            .stdout;
+            texts.iter().all(|text| why.contains(text)).then_some(())
+        },
+    );
+}
+
+#[tokio::test]
+async fn the_advice_fits_a_refused_will_and_a_client_that_can_receive_nothing() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config {
+        mqtt: "<quality-of-service><max-qos>1</max-qos></quality-of-service>\
+            <retained-messages><enabled>false</enabled></retained-messages>"
+            .to_owned(),
+        more: crate::rest::api::xml(""),
+        addons: false,
+        ..Config::default()
+    });
+    let will = |id| Options::v5(id).will("state", "off", 0);
+    let qos2 = will("qos")
+        .with(|connect| connect.will.as_mut().unwrap().qos = troupemq_mqtt::QoS::ExactlyOnce);
+    for (options, advice) in [
+        (qos2, "Lower the QoS of the client's Will"),
+        (will("retain").retained_will(), "Clear the Retain flag"),
+        (
+            Options::v5("topic").will("$SYS/a", "", 0),
+            "Change the topic",
+        ),
+    ] {
+        assert!(connack(node.mqtt(), &options).await.is_error());
+        expect_why(&node, options.client_id(), &[advice]);
+    }
+
+    let mut client = Client::connect(node.mqtt(), &Options::v5("c")).await;
+    expect_why(&node, "c", &["The client has no subscription"]);
+    client.subscribe("plant/#", AtLeastOnce).await;
+    expect_why(&node, "c", &["No problem is known"]);
+    client.subscribe("$client-events/#", AtLeastOnce).await;
+    client.subscribe("$share/g/$dropped/#", AtLeastOnce).await;
+    expect_why(&node, "c", &["/# and 1 more", "Turn the topic on"]);
+}
+
+#[tokio::test]
+async fn a_refused_login_is_found_under_the_key_of_a_tenant() {
+    let _permit = acquire(Weight::Node);
+    let mut config = Config::default();
+    enable(&mut config);
+    config.listener_options = "<mount-point>teams/${{username}}/</mount-point>".to_owned();
+    let node = Node::ready(config);
+    let api = Api::of(&node);
+    put_role(&api, "device", &["#"]).await;
+    put_user(&api, "a", "device").await;
+    connack(node.mqtt(), &login("a").named("pump").password("x")).await;
+    expect_why(
+        &node,
+        "mount:teams/a/#pump",
+        &["wrong password for user a", "The tenant is not known"],
     );
 }

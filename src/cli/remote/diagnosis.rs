@@ -16,6 +16,7 @@ use crate::edge::rest::model::Timestamp;
 struct Diagnosis {
     findings: Vec<Finding>,
     connected: bool,
+    subscribed: Option<bool>,
     counters: Counters,
     permissions: Permissions,
     certificate_sha256: Option<String>,
@@ -175,6 +176,10 @@ fn gaps(missing_nodes: &[String], evicted_clients: u64) -> Vec<String> {
     gaps
 }
 
+/// It is not a finding, because many clients only publish.
+const NO_SUBSCRIPTION: &str = "The client has no subscription, so it receives no messages.
+  If it should, make it subscribe after each connect that starts a new session.";
+
 fn describe(it: Diagnosis) -> String {
     let finding = |it: &Finding| {
         format!(
@@ -186,6 +191,9 @@ fn describe(it: Diagnosis) -> String {
         )
     };
     let mut parts: Vec<String> = it.findings.iter().map(finding).collect();
+    if it.subscribed == Some(false) {
+        parts.push(NO_SUBSCRIPTION.to_owned());
+    }
     if parts.is_empty() {
         parts.push("No problem is known for this client ID. `troupemq client check` tells whether it would receive a message.".to_owned());
     }

@@ -4,6 +4,8 @@
 //! that can hit all clients at once, so that a flood of either evicts no other finding. An id that
 //! is a token is stored only as a hash.
 
+mod refusal;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,6 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::jwt::is_token;
 use crate::session::mount::split_key;
+
+#[doc(hidden)]
+pub use refusal::RefusalCause;
 
 /// The limit of each of the three tables.
 const TABLE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -75,6 +80,7 @@ pub struct Incident<'a> {
     /// Every node sees it.
     pub is_replicated: bool,
     count: u64,
+    refusal: Option<RefusalCause>,
 }
 
 impl<'a> Incident<'a> {
@@ -86,6 +92,15 @@ impl<'a> Incident<'a> {
             subject,
             is_replicated: false,
             count: 1,
+            refusal: None,
+        }
+    }
+
+    /// A refused connect of `user`. `reason` describes the cause.
+    pub(crate) fn refused(cause: RefusalCause, reason: &'a str, user: &'a str, at_ms: u64) -> Self {
+        Self {
+            refusal: Some(cause),
+            ..Self::new(Kind::RefusedConnect, reason, user, at_ms)
         }
     }
 
@@ -117,6 +132,10 @@ pub struct Finding {
     pub last_at_ms: u64,
     /// The latest ones, newest first.
     pub subjects: Vec<String>,
+    /// The cause of a refused connect. Without it, `explain::cause_of` finds it by the reason.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<RefusalCause>,
 }
 
 /// A client id as a list shows it.
@@ -295,6 +314,7 @@ fn add(
         subject,
         is_replicated,
         count,
+        refusal,
     }: Incident<'_>,
 ) {
     let [cause, subject] = [cause, subject].map(clip);
@@ -308,6 +328,7 @@ fn add(
         count: 0,
         last_at_ms: 0,
         subjects: Vec::new(),
+        refusal,
     };
     let finding = move_to_front(findings, FINDINGS_PER_CLIENT_MAX, is_same, new);
     finding.count += count;
@@ -383,6 +404,7 @@ pub fn merge(mut all: Vec<Finding>) -> Vec<Finding> {
             continue;
         };
         known.count += own;
+        known.refusal = known.refusal.or(finding.refusal);
         *most = replicated.max(*most);
         for subject in finding.subjects {
             if known.subjects.len() < SUBJECTS_MAX && !known.subjects.contains(&subject) {
@@ -423,6 +445,23 @@ mod tests {
             ["100", "98", "twin"]
         );
         assert!(latest.is_truncated);
+    }
+
+    #[test]
+    fn a_refusal_from_an_older_or_a_newer_node_is_read() {
+        for (field, expected) in [
+            ("", None),
+            (r#","refusal":"WillQos""#, Some(RefusalCause::WillQos)),
+            (r#","refusal":"Newer""#, Some(RefusalCause::Other)),
+        ] {
+            let json = format!(
+                r#"{{"kind":"RefusedConnect","cause":"c","is_replicated":false,"count":1,"last_at_ms":2,"subjects":[]{field}}}"#
+            );
+            assert_eq!(
+                serde_json::from_str::<Finding>(&json).unwrap().refusal,
+                expected
+            );
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::actor::client::Client;
-use crate::actor::findings::{Incident, Kind};
+use crate::actor::findings::{Incident, RefusalCause};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::transport::ListenerName;
 use crate::actor::worker::hub::Local;
@@ -342,7 +342,7 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
                     let cause = error.to_string();
                     local.node().findings.record(
                         "",
-                        Incident::new(Kind::RefusedConnect, &cause, "", clock::wall_ms()),
+                        Incident::refused(RefusalCause::TlsHandshake, &cause, "", clock::wall_ms()),
                     );
                 }
                 None => tracing::debug!(%peer, %error, "a connection ended before MQTT began"),

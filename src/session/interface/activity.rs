@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytestring::ByteString;
 
-use crate::mqtt::{PublishRefusal, QoS};
+use crate::mqtt::{PublishRefusal, QoS, ReasonCode};
 
 /// The most denials that wait for the caller.
 const DENIALS_MAX: usize = 64;
@@ -76,6 +76,9 @@ pub struct Fault {
     pub kind: FaultKind,
     /// The broken rule, after the type of the packet if one caused it.
     pub text: String,
+    /// The Reason Code for MQTT 5, whatever the client's version.
+    #[doc(hidden)]
+    pub code: ReasonCode,
 }
 
 /// It is exhaustive, so that a new kind cannot be left without a finding.

@@ -193,6 +193,7 @@ impl Violation {
         };
         Fault {
             kind,
+            code: self.reason_code(),
             text: packet.map_or_else(|| self.to_string(), |packet| format!("{packet}: {self}")),
         }
     }

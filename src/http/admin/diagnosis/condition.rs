@@ -7,6 +7,7 @@ use troupemq_mqtt::QoS;
 use troupemq_server::actor::context::ServerContext;
 use troupemq_session::kubemq;
 
+use crate::admin::Admin;
 use crate::admin::queues::stored;
 use crate::rest::model::{ClientCounters, FindingKind, QueueKind};
 
@@ -27,6 +28,11 @@ pub(in crate::admin) enum Condition {
     },
     /// A persistent session has subscriptions that queue nothing while it is offline.
     Qos0Subscriptions {
+        count: usize,
+        first: String,
+    },
+    /// A session subscribes to topics of the broker that are turned off.
+    TopicsOff {
         count: usize,
         first: String,
     },
@@ -104,26 +110,30 @@ impl Condition {
         })
     }
 
-    pub(super) fn of_emqx_subscriptions(
-        node: &ServerContext,
-        session: &Session,
-    ) -> [Option<Self>; 2] {
-        [EmqxPrefix::Queue, EmqxPrefix::Stream].map(|prefix| {
-            let all = session
-                .subscriptions
-                .values()
-                .take(SUBSCRIPTIONS_MAX)
-                .map(|it| &it.filter.filter);
-            let mut found = all.filter(|it| {
-                EmqxPrefix::of(it) == Some(prefix) && !node.bridged_topics.contains(it)
-            });
+    /// The subscriptions on which nothing can arrive.
+    pub(super) fn of_unreachable(admin: &Admin, session: &Session) -> [Option<Self>; 3] {
+        let find = |is_wanted: &dyn Fn(&str) -> bool| -> Option<(usize, String)> {
+            let all = session.subscriptions.values().take(SUBSCRIPTIONS_MAX);
+            let mut found = all.map(|it| &it.filter.filter).filter(|it| is_wanted(it));
             let first = found.next()?.chars().take(FILTER_CHARS_MAX).collect();
+            Some((1 + found.count(), first))
+        };
+        let [queue, stream] = [EmqxPrefix::Queue, EmqxPrefix::Stream].map(|prefix| {
+            let (count, first) = find(&|it| {
+                EmqxPrefix::of(it) == Some(prefix) && !admin.node.bridged_topics.contains(it)
+            })?;
             Some(Self::UnreachableSubscriptions {
                 prefix,
-                count: 1 + found.count(),
+                count,
                 first,
             })
-        })
+        });
+        let off = find(&|it| admin.is_topic_off(it));
+        [
+            queue,
+            stream,
+            off.map(|(count, first)| Self::TopicsOff { count, first }),
+        ]
     }
 
     pub(super) fn kind(&self) -> FindingKind {
@@ -132,7 +142,9 @@ impl Condition {
             Self::QueueFull { .. } => FindingKind::QueueFull,
             Self::HoldingPublishers { .. } => FindingKind::HoldingPublishers,
             Self::Qos0Subscriptions { .. } => FindingKind::Qos0Subscription,
-            Self::UnreachableSubscriptions { .. } => FindingKind::UnreachableSubscription,
+            Self::UnreachableSubscriptions { .. } | Self::TopicsOff { .. } => {
+                FindingKind::UnreachableSubscription
+            }
         }
     }
 }

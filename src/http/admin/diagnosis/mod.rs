@@ -11,6 +11,7 @@ pub(super) mod survey;
 mod text;
 mod topic_check;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use troupemq_core::replica::{ConnectionRef, State};
 use troupemq_server::actor::findings::{self, Finding, Kind};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::actor::worker::inspection::{self, ClientView};
+use troupemq_session::mount::split_key;
 
 use super::Admin;
 use super::clients::is_internal;
@@ -65,9 +67,11 @@ impl Admin {
         let shard = self.node.shard_of(id);
         // Without a majority, the last known state is used.
         let _ = self.catch_up([shard]).await;
-        let all = self
-            .ask_all::<NodeDiagnosis>(&Request::Diagnosis(id.to_owned()))
-            .await;
+        let request = Request::Diagnosis(id.to_owned());
+        let (all, before_login) = tokio::join!(
+            self.ask_all::<NodeDiagnosis>(&request),
+            self.refusals_before_login(id)
+        );
         let mut nodes: Vec<NodeDiagnosis> =
             all.answers.into_iter().map(|(_, _, node)| node).collect();
         let live = nodes.iter_mut().find_map(|node| node.connection.take());
@@ -79,21 +83,23 @@ impl Admin {
         );
         let read = |state: &State| {
             let session = state.session(id).filter(|_| !is_internal(id))?;
-            let [queue, stream] = Condition::of_emqx_subscriptions(&self.node, session);
+            let [queue, stream, off] = Condition::of_unreachable(self, session);
             let conditions = [
                 Condition::of_stored_queue(state, session),
                 Condition::of_subscriptions(session),
                 queue,
                 stream,
+                off,
             ];
             Some((
                 Some(session.facts.clone()),
                 session.connection.is_some(),
                 session.queue.entries.len(),
+                Some(session.subscriptions.values().next().is_some()),
                 conditions,
             ))
         };
-        let (facts, connected, stored, [full_queue, qos0, queue, stream]) =
+        let (facts, connected, stored, subscribed, [full_queue, qos0, queue, stream, off]) =
             self.cluster.read(shard, read).flatten().unwrap_or_default();
 
         let own = facts.as_ref().and_then(|facts| facts.client_ip.as_deref());
@@ -108,6 +114,7 @@ impl Admin {
             }),
             queue,
             stream,
+            off,
             qos0,
         ];
         found.extend(
@@ -116,10 +123,13 @@ impl Admin {
                 .flatten()
                 .map(|condition| text::of_present(condition, Timestamp::now())),
         );
+        let present = found.len();
         found.extend(
             past.iter()
                 .filter_map(|finding| text::of_past(finding, self.node.has_queue_prefix())),
         );
+        found.extend(before_login);
+        found[present..].sort_by_key(|finding| Reverse(finding.last_at.0));
 
         let user = facts.as_ref().and_then(|facts| facts.username.as_deref());
         let has_service = self.node.authorizer().is_some();
@@ -135,12 +145,44 @@ impl Admin {
         Diagnosis {
             findings: found,
             connected,
+            subscribed,
             counters,
             permissions,
             certificate_sha256,
             evicted_clients,
             missing_nodes: all.missing,
         }
+    }
+
+    /// The refused connects that may be those of a tenant's session key. A client gets its prefix
+    /// from its login, so they are recorded under the client id alone.
+    async fn refusals_before_login(&self, key: &str) -> Vec<ClientFinding> {
+        let (Some(_), id) = split_key(key) else {
+            return Vec::new();
+        };
+        let all = self
+            .ask_all::<NodeDiagnosis>(&Request::Diagnosis(id.to_owned()))
+            .await;
+        let refusals = all
+            .answers
+            .into_iter()
+            .flat_map(|(_, _, node)| node.findings)
+            .filter(|finding| matches!(finding.kind, Kind::RefusedConnect | Kind::Banned));
+        let mut past = findings::merge(refusals.collect());
+        let is_banned = past.iter().any(|finding| finding.kind == Kind::Banned);
+        let ban = is_banned
+            .then(|| self.current_ban(id, None, &mut past))
+            .flatten();
+        let past = past
+            .iter()
+            .filter_map(|finding| text::of_past(finding, self.node.has_queue_prefix()));
+        ban.into_iter()
+            .chain(past)
+            .map(|mut finding| {
+                finding.detail.push_str(text::TENANT_UNKNOWN);
+                finding
+            })
+            .collect()
     }
 
     /// Reports a ban on the client id, on its `own` address or on one that it was refused from. The

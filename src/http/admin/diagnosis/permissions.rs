@@ -244,6 +244,16 @@ impl Admin {
         Ok(response)
     }
 
+    /// Whether the filter is for one of the broker's own topics that the configuration leaves off.
+    pub(super) fn is_topic_off(&self, filter: &str) -> bool {
+        topic_name::is_reserved(filter)
+            && !self.node.bridged_topics.contains(filter)
+            && filter
+                .split('/')
+                .next()
+                .is_some_and(|level| self.control.is_topic_off(level))
+    }
+
     /// Why the broker accepts no such message, whatever the permissions are.
     fn refusal_of(&self, request: &CheckRequest, topic: &str) -> Option<&'static str> {
         let settings = &self.node.settings.session;
@@ -253,15 +263,8 @@ impl Admin {
             if let Some(prefix) = EmqxPrefix::of(topic).filter(|_| is_reserved) {
                 return Some(text::unreachable(prefix).0);
             }
-            if is_reserved
-                && topic
-                    .split('/')
-                    .next()
-                    .is_some_and(|level| self.control.is_topic_off(level))
-            {
-                return Some(
-                    "The broker publishes nothing there, because its configuration does not turn this topic on.",
-                );
+            if self.is_topic_off(topic) {
+                return Some(text::TOPIC_OFF);
             }
             let is_own = is_brokers_own(topic)
                 || ["$presence", "$sparkplug/"]

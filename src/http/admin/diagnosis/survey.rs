@@ -149,8 +149,8 @@ impl Admin {
                     .map_or(0, |_| session.queue.entries.len());
                 let is_in_memory =
                     !session.is_persistent() && session.subscriptions.values().next().is_some();
-                let unreachable = Condition::of_emqx_subscriptions(&self.node, session)
-                    .map(|it| Some((it?, now)));
+                let unreachable =
+                    Condition::of_unreachable(self, session).map(|it| Some((it?, now)));
                 let conditions: Vec<_> = [full, qos0]
                     .into_iter()
                     .chain(unreachable)

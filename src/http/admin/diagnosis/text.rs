@@ -4,17 +4,17 @@ use serde::Deserialize;
 use serde::de::value::{self, U32Deserializer};
 use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
-use troupemq_server::actor::auth::explain::{
-    AUTHORIZATION_UNAVAILABLE, DISABLED_USER, MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE,
-    NO_MOUNT_POINT, NO_MOUNT_POINT_ON_NODE, NO_VERIFIER, PREFIX_REQUIRED, UNKNOWN_USER,
-    WILL_DENIED_BY_SERVICE, WRONG_PASSWORD, WRONG_PASSWORD_OR_USER,
-};
-use troupemq_server::actor::findings::{Finding, Kind};
+use troupemq_server::actor::auth::explain::cause_of;
+use troupemq_server::actor::findings::{Finding, Kind, RefusalCause};
 
 use super::condition::{Condition, EmqxPrefix};
 use crate::rest::model::{ClientCounters, ClientFinding, FindingKind, Timestamp};
 
 type Text = (String, &'static str);
+
+pub(super) const TOPIC_OFF: &str =
+    "The broker publishes nothing there, because its configuration does not turn this topic on.";
+pub(super) const TENANT_UNKNOWN: &str = " The tenant is not known before a login succeeds, so this can be another tenant's client with the same id.";
 
 const QUEUE_REMEDY: &str =
     "Bring the client online, make it read faster, or raise mqtt/queued-messages/max-queue-size.";
@@ -57,6 +57,7 @@ pub(super) fn of_present(condition: &Condition, last_at: Timestamp) -> ClientFin
         Condition::Qos0Subscriptions { count, first } => {
             (*count, qos0_subscriptions(*count, first))
         }
+        Condition::TopicsOff { count, first } => (*count, topics_off(*count, first)),
         Condition::UnreachableSubscriptions {
             prefix,
             count,
@@ -101,6 +102,16 @@ pub(super) fn unreachable(prefix: EmqxPrefix) -> (&'static str, &'static str) {
             "Subscribe to the topic itself. A persistent session with QoS 1 keeps its messages while the client is offline.",
         ),
     }
+}
+
+fn topics_off(count: usize, first: &str) -> Text {
+    (
+        format!(
+            "The client subscribes to {first}{}. {TOPIC_OFF}",
+            others(count)
+        ),
+        "Turn the topic on in the configuration of every node, and restart the nodes one at a time.",
+    )
 }
 
 fn qos0_subscriptions(count: usize, first: &str) -> Text {
@@ -238,16 +249,19 @@ fn describe_past(finding: &Finding) -> Option<(String, &'static str)> {
     let refused = format!("The broker refused {}", counted(count, "packet", "packets"));
     let (detail, remedy) = match finding.kind {
         Kind::RefusedConnect => {
-            let user = with(
-                if matches!(cause, UNKNOWN_USER | DISABLED_USER | WRONG_PASSWORD_OR_USER) {
-                    ""
-                } else {
-                    " for user"
-                },
-            );
+            let refusal = finding
+                .refusal
+                .or_else(|| cause_of(cause))
+                .unwrap_or(RefusalCause::Other);
+            let user = with(match refusal {
+                RefusalCause::UnknownUser
+                | RefusalCause::DisabledUser
+                | RefusalCause::WrongPasswordOrUser => "",
+                _ => " for user",
+            });
             (
                 format!("{connects} refused: {}{user}.", cause.trim_end_matches('.')),
-                refusal_remedy(cause),
+                refusal_remedy(refusal),
             )
         }
         Kind::Banned => (
@@ -380,53 +394,78 @@ fn describe_past(finding: &Finding) -> Option<(String, &'static str)> {
     Some((detail, remedy))
 }
 
-fn refusal_remedy(cause: &str) -> &'static str {
+fn refusal_remedy(cause: RefusalCause) -> &'static str {
     match cause {
-        WRONG_PASSWORD => "Correct the password on the device, or set a new one for the user.",
-        UNKNOWN_USER => "Add the user, or correct the user name on the device.",
-        DISABLED_USER => "Enable the user.",
-        NO_VERIFIER => {
-            "Set the password again, or let the device use one of the user's mechanisms."
+        RefusalCause::WrongPassword => {
+            "Correct the password on the device, or set a new one for the user."
         }
-        WRONG_PASSWORD_OR_USER => {
+        RefusalCause::UnknownUser => "Add the user, or correct the user name on the device.",
+        RefusalCause::DisabledUser => "Enable the user.",
+        RefusalCause::WrongPasswordOrUser => {
             "Check the device's user name and password against the password file or the authentication service."
         }
-        AUTHORIZATION_UNAVAILABLE => UNAVAILABLE_REMEDY,
-        WILL_DENIED_BY_SERVICE => {
-            "Allow the Will's topic in the authorization service, or change that topic."
+        RefusalCause::NoVerifier => {
+            "Set the password again, or let the device use one of the user's mechanisms."
         }
-        MOUNT_POINT_FULL => {
-            "Close other connections of this tenant, or raise the listener's max-connections-per-mount-point."
+        RefusalCause::AuthenticationMethod => {
+            "Make the client use an Authentication Method that the broker has, or none."
         }
-        NO_MOUNT_POINT | NO_MOUNT_POINT_ON_NODE => {
-            "Give every listener and SSE the same mount-point, on all nodes."
+        RefusalCause::AuthenticationUnavailable => {
+            "Check the service or database that decides logins, and the cluster's state. Then let the client try again."
         }
-        PREFIX_REQUIRED => {
-            "Give the login a tenant and the listener a mount-point, or add the user to users-without-prefix."
-        }
-        MOUNT_POINTS_NEED_UPGRADE => "Upgrade the remaining nodes.",
-        _ if cause.contains("mount point") => {
-            "Give the login a valid value for each placeholder in the listener's mount-point."
-        }
-        _ if cause.contains("revoked") => {
-            "Give the device a new certificate, or remove the revocation."
-        }
-        _ if cause.starts_with("TLS") => {
-            "Check that the device uses TLS, trusts the CA, and has a valid certificate if it needs one."
-        }
-        _ if cause.contains("will") => {
-            "Allow the user to publish the Will's topic, or change that topic."
-        }
-        _ if cause.contains("too many failed") => {
+        RefusalCause::TooManyFailures => {
             "Correct the cause of the earlier refusals, and wait a few seconds."
         }
-        _ if ["available", "busy", "moment", "the node was"]
-            .iter()
-            .any(|word| cause.to_lowercase().contains(word)) =>
-        {
+        RefusalCause::RevokedCertificate => {
+            "Give the device a new certificate, or remove the revocation."
+        }
+        RefusalCause::TlsHandshake => {
+            "Check that the device uses TLS, trusts the CA, and has a valid certificate if it needs one."
+        }
+        RefusalCause::ForeignSession => {
+            "Give the device its own client id, or delete the other user's session."
+        }
+        RefusalCause::EmptyClientId => "Give the device a client id.",
+        RefusalCause::ProtocolVersion => {
+            "Make the client use a version of MQTT that the listener accepts."
+        }
+        RefusalCause::Protocol => PROTOCOL_REMEDY,
+        RefusalCause::Limit => LIMIT_REMEDY,
+        RefusalCause::WillQos => {
+            "Lower the QoS of the client's Will, or raise mqtt/quality-of-service/max-qos."
+        }
+        RefusalCause::WillRetain => {
+            "Clear the Retain flag of the client's Will, or turn on mqtt/retained-messages."
+        }
+        RefusalCause::WillTopic => "Change the topic of the client's Will.",
+        RefusalCause::WillDenied => {
+            "Allow the user to publish the Will's topic, or change that topic."
+        }
+        RefusalCause::WillDeniedByService => {
+            "Allow the Will's topic in the authorization service, or change that topic."
+        }
+        RefusalCause::AuthorizationUnavailable => UNAVAILABLE_REMEDY,
+        RefusalCause::InvalidMountPoint => {
+            "Give the login a valid value for each placeholder in the listener's mount-point."
+        }
+        RefusalCause::NoMountPoint => {
+            "Give every listener and SSE the same mount-point, on all nodes."
+        }
+        RefusalCause::MountPointFull => {
+            "Close other connections of this tenant, or raise the listener's max-connections-per-mount-point."
+        }
+        RefusalCause::MountPointsNeedUpgrade => "Upgrade the remaining nodes.",
+        RefusalCause::PrefixRequired => {
+            "Give the login a tenant and the listener a mount-point, or add the user to users-without-prefix."
+        }
+        RefusalCause::NodeFull => "Connect to another node, or raise restrictions/max-connections.",
+        RefusalCause::Redirected => {
+            "Connect to the server that the broker redirects its clients to."
+        }
+        RefusalCause::Unavailable => {
             "The broker could not serve the client then. Check the cluster's state, and let the client try again."
         }
-        _ => {
+        RefusalCause::Other => {
             "Correct the client's CONNECT or its credentials, or the broker's setting that the reason names."
         }
     }

@@ -52,7 +52,7 @@ export function evictedNote(clients) {
 }
 
 /** @param {Diagnosis} diagnosis */
-export function findingsCard({ findings, missingNodes, evictedClients }) {
+export function findingsCard({ findings, missingNodes, evictedClients, subscribed }) {
   const list = table(
     findings,
     (finding, index) => `${finding.kind} ${index}`,
@@ -68,9 +68,19 @@ export function findingsCard({ findings, missingNodes, evictedClients }) {
       ],
       ["Last", (finding) => time(finding.lastAt)],
     ],
-    "No problem is known since the nodes started. If messages are missing, check their topic below.",
+    `No ${subscribed === false ? "other " : ""}problem is known since the nodes started. If messages are missing, check their topic below.`,
   );
-  return [missing(missingNodes), card("Findings", [list, evictedNote(evictedClients)])];
+  const unsubscribed =
+    subscribed === false &&
+    h(
+      "p",
+      { class: "sentence" },
+      "The client has no subscription, so it receives no messages. If it should, make it subscribe after each connect that starts a new session.",
+    );
+  return [
+    missing(missingNodes),
+    card("Findings", [unsubscribed, list, evictedNote(evictedClients)]),
+  ];
 }
 
 /** @param {Diagnosis} diagnosis */

@@ -119,7 +119,7 @@
  * @typedef {{findings: Finding[],
  *   counters: {received: number, sent: number, inFlight: number, maxInFlight: number, lastPacketAt: string | null},
  *   permissions: {detail: string, rules: (Permission & {role: string})[]}, certificateSha256?: string, evictedClients: number,
- *   missingNodes?: string[]}} Diagnosis
+ *   missingNodes?: string[], subscribed?: boolean}} Diagnosis
  */
 /** @typedef {{kind: string, count: number, lastAt: string, detail: string, remedy: string}} Finding */
 /** @typedef {{clientId: string, connected: boolean, exactId: boolean, findings: Finding[]}} ClientFindings */

@@ -13,6 +13,9 @@ pub(crate) struct Diagnosis {
     /// Present conditions first, then past events, latest first. Empty for a healthy client.
     pub(crate) findings: Vec<ClientFinding>,
     pub(crate) connected: bool,
+    /// Whether the session has any subscription. It is missing without a session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) subscribed: Option<bool>,
     pub(crate) counters: ClientCounters,
     pub(crate) permissions: ClientPermissions,
     /// Of the certificate of the current connection.

@@ -2,8 +2,9 @@
 //! names.
 
 use super::{AuthService, Subject};
+use crate::actor::findings::RefusalCause;
 use crate::auth::Refusal;
-use crate::auth::built_in::{UserRecord, hashes};
+use crate::auth::built_in::{CERTIFICATE_REVOKED, UserRecord, hashes};
 use crate::session::authorization;
 
 /// The causes that name a user. The diagnosis of a client has a remedy for each.
@@ -26,6 +27,39 @@ pub const PREFIX_REQUIRED: &str =
     "the login gets no prefix, and its user is not in users-without-prefix";
 pub const MOUNT_POINTS_NEED_UPGRADE: &str =
     "mount points are not available until all nodes are upgraded";
+pub(crate) const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
+pub(crate) const FOREIGN_SESSION: &str = "the client id has a session of another user";
+
+/// The cause that a named reason stands for. An authenticator's `Refusal` has no field for a cause,
+/// and nodes up to release 0.3.0 send none. Only the whole reason is compared.
+pub fn cause_of(reason: &str) -> Option<RefusalCause> {
+    const BUSY: &str = Refusal::BUSY.reason;
+    const METHOD: &str = Refusal::METHOD.reason;
+    const TOO_MANY_FAILURES: &str = Refusal::TOO_MANY_FAILURES.reason;
+    const UNAVAILABLE: &str = Refusal::UNAVAILABLE.reason;
+    Some(match reason {
+        WRONG_PASSWORD => RefusalCause::WrongPassword,
+        UNKNOWN_USER => RefusalCause::UnknownUser,
+        DISABLED_USER => RefusalCause::DisabledUser,
+        WRONG_PASSWORD_OR_USER => RefusalCause::WrongPasswordOrUser,
+        NO_VERIFIER => RefusalCause::NoVerifier,
+        METHOD => RefusalCause::AuthenticationMethod,
+        UNAVAILABLE => RefusalCause::AuthenticationUnavailable,
+        TOO_MANY_FAILURES => RefusalCause::TooManyFailures,
+        CERTIFICATE_REVOKED => RefusalCause::RevokedCertificate,
+        FOREIGN_SESSION => RefusalCause::ForeignSession,
+        WILL_NOT_AUTHORIZED => RefusalCause::WillDenied,
+        WILL_DENIED_BY_SERVICE => RefusalCause::WillDeniedByService,
+        AUTHORIZATION_UNAVAILABLE => RefusalCause::AuthorizationUnavailable,
+        NO_MOUNT_POINT | NO_MOUNT_POINT_ON_NODE => RefusalCause::NoMountPoint,
+        MOUNT_POINT_FULL => RefusalCause::MountPointFull,
+        MOUNT_POINTS_NEED_UPGRADE => RefusalCause::MountPointsNeedUpgrade,
+        PREFIX_REQUIRED => RefusalCause::PrefixRequired,
+        AT_LIMIT => RefusalCause::NodeFull,
+        BUSY => RefusalCause::Unavailable,
+        _ => return None,
+    })
+}
 
 impl AuthService {
     pub(super) fn explain(&self, subject: &Subject, refusal: Refusal) -> &'static str {

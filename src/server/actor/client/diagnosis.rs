@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::actor::findings::{Incident, Kind};
+use crate::actor::auth::explain::cause_of;
+use crate::actor::findings::{Incident, Kind, RefusalCause};
 use crate::actor::worker::inspection::{ClientRequest, ClientView};
 use crate::mqtt::codec::{self, DecodeError};
 use crate::mqtt::{Packet, PublishRefusal, QoS};
@@ -39,18 +40,35 @@ const PACKET_TYPES: [&str; 16] = [
 
 impl Client {
     pub(super) fn note_finding(&self, client_id: &str, kind: Kind, cause: &str, subject: &str) {
+        self.note_incident(
+            client_id,
+            Incident::new(kind, cause, subject, self.now.wall_ms),
+        );
+    }
+
+    pub(super) fn note_refused(
+        &self,
+        client_id: &str,
+        cause: RefusalCause,
+        reason: &str,
+        user: &str,
+    ) {
+        self.note_incident(
+            client_id,
+            Incident::refused(cause, reason, user, self.now.wall_ms),
+        );
+    }
+
+    fn note_incident(&self, client_id: &str, incident: Incident<'_>) {
         // A refused client never learns its assigned id, and gets another one at each attempt.
         let is_refused =
-            matches!(kind, Kind::RefusedConnect | Kind::Banned) && self.identity.is_none();
+            matches!(incident.kind, Kind::RefusedConnect | Kind::Banned) && self.identity.is_none();
         let client_id = if is_refused && is_assigned(split_key(client_id).1, self.connection) {
             ""
         } else {
             client_id
         };
-        self.local.node().findings.record(
-            client_id,
-            Incident::new(kind, cause, subject, self.now.wall_ms),
-        );
+        self.local.node().findings.record(client_id, incident);
     }
 
     /// Records the refusal, if the machine has just closed a connection that was never accepted.
@@ -63,24 +81,25 @@ impl Client {
             .take_reports()
             .and_then(|reports| reports.fault)
         {
-            return self.note_finding(client_id, Kind::RefusedConnect, &fault.text, "");
+            return self.note_refused(client_id, RefusalCause::of_fault(&fault), &fault.text, "");
         }
-        let cause = self.effects.iter().find_map(|effect| match effect {
-            Effect::Send(Packet::Connack(connack)) => Some(
-                connack
+        let refusal = self.effects.iter().find_map(|effect| match effect {
+            Effect::Send(Packet::Connack(connack)) => {
+                let code = connack.reason_code;
+                let reason = connack
                     .properties
                     .reason_string
                     .as_deref()
-                    .unwrap_or(connack.reason_code.name()),
-            ),
+                    .unwrap_or(code.name());
+                Some((
+                    cause_of(reason).unwrap_or(RefusalCause::of_code(code)),
+                    reason,
+                ))
+            }
             _ => None,
         });
-        self.note_finding(
-            client_id,
-            Kind::RefusedConnect,
-            cause.unwrap_or("the CONNECT is invalid"),
-            "",
-        );
+        let (cause, reason) = refusal.unwrap_or((RefusalCause::Other, "the CONNECT is invalid"));
+        self.note_refused(client_id, cause, reason, "");
     }
 
     /// Records a finding of this connection. Before its login has ended, every finding is a refused
@@ -95,7 +114,7 @@ impl Client {
                 .filter(|_| kind == Kind::Revoked);
             self.note_finding(identity.client(), kind, cause, user.unwrap_or_default());
         } else if let Some(login) = self.connecting.login() {
-            self.note_finding(login.client_id(), Kind::RefusedConnect, cause, "");
+            self.note_refused(login.client_id(), before_login(kind), cause, "");
         }
     }
 
@@ -194,7 +213,11 @@ impl Client {
             self.note_own(kind, &format!("{}: {rule}", packet.unwrap_or(&"WebSocket")));
         } else {
             let client_id = codec::connect_client_id(bytes).unwrap_or_default();
-            self.note_finding(&client_id, Kind::RefusedConnect, &rule, "");
+            let cause = match error {
+                DecodeError::UnsupportedProtocolVersion { .. } => RefusalCause::ProtocolVersion,
+                _ => before_login(kind),
+            };
+            self.note_refused(&client_id, cause, &rule, "");
         }
     }
 
@@ -286,5 +309,15 @@ impl Client {
             });
             drop(reply.send(view));
         }
+    }
+}
+
+/// The cause of a refused connect that would be this kind of finding for an accepted client.
+fn before_login(kind: Kind) -> RefusalCause {
+    match kind {
+        Kind::ClosedForProtocolError | Kind::RefusedAsInvalid => RefusalCause::Protocol,
+        Kind::ClosedAtLimit | Kind::RefusedAtLimit => RefusalCause::Limit,
+        Kind::ClosedByNode => RefusalCause::Unavailable,
+        _ => RefusalCause::Other,
     }
 }

@@ -22,6 +22,10 @@ use super::Principal;
 use super::certificate::revocation_keys;
 use crate::config::rbac::Role;
 
+/// The reason for refusing or disconnecting a client with a revoked certificate.
+#[doc(hidden)]
+pub const CERTIFICATE_REVOKED: &str = "the client certificate is revoked";
+
 /// Its text is a [`UserRecord`].
 pub const USER: &str = "user/";
 /// Its text is that of [`encode_permissions`].
@@ -116,7 +120,7 @@ impl BuiltInUsers {
             .certificate()
             .is_some_and(|digests| self.is_certificate_revoked(digests))
         {
-            return Some("the client certificate is revoked");
+            return Some(CERTIFICATE_REVOKED);
         }
         let name = principal.user_name().filter(|_| principal.follows_user())?;
         let current = self.user(name);

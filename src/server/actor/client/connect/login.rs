@@ -6,7 +6,7 @@ use std::task::{Context as TaskContext, Poll};
 use actix::Context;
 use bytestring::ByteString;
 
-use crate::actor::auth::explain::WILL_NOT_AUTHORIZED;
+use crate::actor::auth::explain::{AT_LIMIT, FOREIGN_SESSION, WILL_NOT_AUTHORIZED};
 use crate::actor::auth::{Outcome, Reply, log_refusal};
 use crate::actor::client::Client;
 use crate::actor::client::assigned_id::is_assigned;
@@ -21,9 +21,6 @@ use crate::telemetry::native_metrics::LoginFailure;
 
 /// The principal of all clients on a node without authenticators.
 static UNRESTRICTED: LazyLock<Arc<Principal>> = LazyLock::new(Arc::default);
-
-pub(super) const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
-const FOREIGN_SESSION: &str = "the client id has a session of another user";
 
 pub(in crate::actor::client) fn unrestricted() -> Arc<Principal> {
     Arc::clone(&UNRESTRICTED)

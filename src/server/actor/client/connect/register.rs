@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use actix::Context;
 
+use crate::actor::auth::explain::{AT_LIMIT, cause_of};
 use crate::actor::client::{Client, reauthorize};
-use crate::actor::findings::Kind;
+use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::auth::Refusal;
@@ -20,7 +21,6 @@ use crate::signal::{ConnectionFacts, TlsNames};
 use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::LoginFailure;
 
-use super::login::AT_LIMIT;
 use super::registering::{Claim, NotRegistered, Registering};
 use super::{TOO_MANY_LEVELS, address_text, takeover};
 
@@ -89,7 +89,12 @@ impl Client {
         if let Some(code) = self.refuse_at_limit() {
             self.machine
                 .disconnect(code, AT_LIMIT, false, self.now, &mut self.effects);
-            self.note_if_refused(&registration.client_id);
+            self.note_refused(
+                &registration.client_id,
+                RefusalCause::NodeFull,
+                AT_LIMIT,
+                "",
+            );
             return true;
         }
         let refusal = self
@@ -123,9 +128,9 @@ impl Client {
                 self.now,
                 &mut self.effects,
             );
-            self.note_finding(
+            self.note_refused(
                 &registration.client_id,
-                Kind::RefusedConnect,
+                RefusalCause::WillTopic,
                 TOO_MANY_LEVELS,
                 "",
             );
@@ -192,9 +197,9 @@ impl Client {
             LoginFailure::Busy,
             reason,
         );
-        self.note_finding(
+        self.note_refused(
             key,
-            Kind::RefusedConnect,
+            cause_of(reason).unwrap_or(RefusalCause::of_code(code)),
             reason,
             user_name.unwrap_or_default(),
         );
@@ -311,9 +316,9 @@ impl Client {
             }
             Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
             Err(NotRegistered::Unknown) => {
-                self.note_finding(
+                self.note_refused(
                     identity.client(),
-                    Kind::RefusedConnect,
+                    RefusalCause::Unavailable,
                     "the session's shard was unavailable",
                     "",
                 );

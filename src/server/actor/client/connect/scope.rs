@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use crate::actor::auth::authorizer::Subject;
-use crate::actor::auth::explain::{MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE};
+use crate::actor::auth::explain::{MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE, cause_of};
 use crate::actor::client::Client;
 use crate::actor::context::tenant_connects::TenantConnect;
-use crate::actor::findings::Kind;
+use crate::actor::findings::RefusalCause;
 use crate::auth::{Principal, Refusal, Verdict};
 use crate::mqtt::ReasonCode;
 use crate::replica::since;
@@ -52,9 +52,9 @@ impl Client {
                     LoginFailure::of(code),
                     reason,
                 );
-                self.note_finding(
+                self.note_refused(
                     client_id,
-                    Kind::RefusedConnect,
+                    cause_of(reason).unwrap_or(RefusalCause::InvalidMountPoint),
                     reason,
                     user_name.as_deref().unwrap_or_default(),
                 );
