@@ -139,7 +139,7 @@ pub fn run(arguments: ClusterArgs) -> ExitCode {
     })
 }
 
-/// Names the data directories of `make cluster`, or those directly below the given one.
+/// Names the data directories of `troupemq local`, or those directly below the given one.
 fn with_hint(error: &CallError, data: &Path) -> String {
     if !matches!(
         error,
@@ -286,6 +286,11 @@ fn write_summary(out: &mut String, report: &StatusReport) {
             out,
             "quorum   {reachable} of {voters} voters reachable, margin {margin}"
         );
+        if report.members.len() == 2 {
+            out.push_str(
+                "warning  a cluster of two nodes tolerates no failure; add a third node\n",
+            );
+        }
     }
     report
         .warnings
@@ -535,6 +540,7 @@ mod tests {
             "cluster  none yet",
             "ready    no, for 61 s: waiting for a leader of group 0",
             "quorum   1 of 2 voters reachable, margin -1",
+            "warning  a cluster of two nodes tolerates no failure; add a third node",
             "warning  settings differ",
             "node1          node1:7000          alive  1.2.3    2..3      0",
             "a-longer-name  a-longer-name:7000  dead   -        -         0",
