@@ -271,6 +271,51 @@ fn the_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
 }
 
 #[test]
+fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
+    if interop_skipped("mosquitto_pub") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut first = Machine::init(&format!(
+        "troupemq init cluster --nodes {NODES} --secure --host mqtt.example"
+    ));
+    for file in [
+        "admin-password",
+        "ca.key",
+        "node-ca.key",
+        "node2/config.xml",
+        "node2/node.key",
+        "node2/server.key",
+    ] {
+        assert!(first.is_private(&format!("conf/{file}")), "{file}");
+    }
+    first.succeeds(
+        "openssl verify -CAfile conf/ca.crt -verify_hostname mqtt.example -verify_ip 127.0.0.3 conf/node3/server.crt",
+    );
+    let port = reserve();
+    let _node = first.start("conf/node1", port);
+    let _others = ["conf/node2", "conf/node3"].map(|folder| {
+        let mut machine = Machine::new();
+        let own = first.home.path().join(folder);
+        machine.succeeds(&format!("mkdir conf; cp -r '{}' conf", own.display()));
+        machine.commands.push(first.commands.remove(0));
+        (machine.start(folder, port), machine)
+    });
+    first.publish_as_device();
+    for topic in ["$client-events/#", "$cluster-events/#"] {
+        let check = format!(
+            "{}\ntroupemq client check c '{topic}'",
+            first.printed("export")
+        );
+        let answer = first.succeeds(&check).stdout;
+        assert!(
+            answer.contains("has no session"),
+            "{topic} is off: {answer}"
+        );
+    }
+}
+
+#[test]
 fn nothing_is_written_if_one_of_the_files_exists() {
     let machine = Machine::new();
     machine.succeeds("mkdir conf; echo mine >conf/server.key");
@@ -309,6 +354,11 @@ fn invalid_arguments_are_explained_and_write_nothing() {
             &format!("cluster --nodes {NODES} --address 127.0.0.4"),
             "127.0.0.4 is not in --nodes",
         ),
+        (
+            &format!("cluster --nodes {NODES} --secure --keep-certificate none"),
+            "cannot read none/ca.crt",
+        ),
+        (&format!("{second} --secure"), "cannot be used with"),
         (&second, "TROUPEMQ_CLUSTER_SECRET is not set"),
     ] {
         machine.fails(&format!("troupemq init {arguments}"), 2, message);

@@ -1,5 +1,4 @@
-//! Generates a CA and a server certificate. Devices trust the CA, so a renewal needs no change to
-//! them.
+//! Generates CAs and certificates. Devices trust a CA, so a renewal needs no change to them.
 
 use std::time::Duration;
 
@@ -8,7 +7,10 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-use super::files::{CA_CERTIFICATE, CA_KEY, NewFile, SERVER_CERTIFICATE, SERVER_KEY};
+use super::files::{
+    CA_CERTIFICATE, CA_KEY, NODE_CA_CERTIFICATE, NODE_CA_KEY, NODE_CERTIFICATE, NODE_KEY, NewFile,
+    SERVER_CERTIFICATE, SERVER_KEY,
+};
 use super::random_text;
 use crate::actor::mailbox::clock;
 
@@ -18,17 +20,9 @@ const SERVER_DAYS: u32 = 730;
 /// For the commands that run on the node's own machine.
 const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 
-pub(super) fn generate(hosts: &[String]) -> Result<[NewFile; 4], rcgen::Error> {
-    // The random part distinguishes the CAs of several brokers in one trust store.
-    let mut ca = parameters(
-        &format!("TroupeMQ CA {}", random_text(8)),
-        Vec::new(),
-        CA_DAYS,
-    )?;
-    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca_key = KeyPair::generate()?;
-
+/// The certificate and key of a new CA, and then those of the server that clients connect to.
+pub(super) fn for_clients(hosts: &[String]) -> Result<[NewFile; 4], rcgen::Error> {
+    let (issuer, [ca, ca_key]) = authority("TroupeMQ CA", [CA_CERTIFICATE, CA_KEY])?;
     let others = hosts
         .iter()
         .map(String::as_str)
@@ -38,21 +32,55 @@ pub(super) fn generate(hosts: &[String]) -> Result<[NewFile; 4], rcgen::Error> {
         others.chain(LOOPBACK).map(str::to_owned).collect(),
         SERVER_DAYS,
     )?;
-    server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    server.use_authority_key_identifier_extension = true;
-    let server_key = KeyPair::generate()?;
+    let [certificate, key] = issue(server, &issuer, [SERVER_CERTIFICATE, SERVER_KEY])?;
+    Ok([ca, ca_key, certificate, key])
+}
 
+/// The files for TLS between nodes, in a folder for each node. They have their own CA, so that no
+/// client's certificate can pass as a node's.
+pub(super) fn for_nodes(names: &[String]) -> Result<Vec<NewFile>, rcgen::Error> {
+    let (issuer, [ca, ca_key]) = authority("TroupeMQ node CA", [NODE_CA_CERTIFICATE, NODE_CA_KEY])?;
+    let mut files = vec![ca_key];
+    for name in names {
+        let mut node = parameters(name, vec![name.clone()], SERVER_DAYS)?;
+        node.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        let [certificate, key] = issue(node, &issuer, [NODE_CERTIFICATE, NODE_KEY])?;
+        files.extend([ca.clone(), certificate, key].map(|file| file.within(name)));
+    }
+    Ok(files)
+}
+
+fn authority(
+    name: &str,
+    [certificate_file, key_file]: [&'static str; 2],
+) -> Result<(Issuer<'static, KeyPair>, [NewFile; 2]), rcgen::Error> {
+    // The random part distinguishes the CAs of several brokers in one trust store.
+    let mut ca = parameters(&format!("{name} {}", random_text(8)), Vec::new(), CA_DAYS)?;
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let key = KeyPair::generate()?;
+    let files = [
+        NewFile::public(certificate_file, ca.self_signed(&key)?.pem()),
+        NewFile::private(key_file, key.serialize_pem()),
+    ];
+    Ok((Issuer::new(ca, key), files))
+}
+
+fn issue(
+    mut subject: CertificateParams,
+    issuer: &Issuer<'_, KeyPair>,
+    [certificate_file, key_file]: [&'static str; 2],
+) -> Result<[NewFile; 2], rcgen::Error> {
+    subject.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    subject.use_authority_key_identifier_extension = true;
+    let key = KeyPair::generate()?;
     Ok([
-        NewFile::public(CA_CERTIFICATE, ca.self_signed(&ca_key)?.pem()),
-        NewFile::private(CA_KEY, ca_key.serialize_pem()),
-        NewFile::public(
-            SERVER_CERTIFICATE,
-            server
-                .signed_by(&server_key, &Issuer::new(ca, ca_key))?
-                .pem(),
-        ),
-        NewFile::private(SERVER_KEY, server_key.serialize_pem()),
+        NewFile::public(certificate_file, subject.signed_by(&key, issuer)?.pem()),
+        NewFile::private(key_file, key.serialize_pem()),
     ])
 }
 

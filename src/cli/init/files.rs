@@ -13,9 +13,15 @@ pub(super) const CA_CERTIFICATE: &str = "ca.crt";
 pub(super) const CA_KEY: &str = "ca.key";
 pub(super) const SERVER_CERTIFICATE: &str = "server.crt";
 pub(super) const SERVER_KEY: &str = "server.key";
+pub(super) const NODE_CA_CERTIFICATE: &str = "node-ca.crt";
+pub(super) const NODE_CA_KEY: &str = "node-ca.key";
+pub(super) const NODE_CERTIFICATE: &str = "node.crt";
+pub(super) const NODE_KEY: &str = "node.key";
 
+#[derive(Clone)]
 pub(super) struct NewFile {
-    pub(super) name: &'static str,
+    /// The path below the output folder.
+    pub(super) name: String,
     content: String,
     mode: u32,
 }
@@ -23,7 +29,7 @@ pub(super) struct NewFile {
 impl NewFile {
     pub(super) fn public(name: &'static str, content: String) -> Self {
         Self {
-            name,
+            name: name.to_owned(),
             content,
             mode: 0o644,
         }
@@ -32,9 +38,16 @@ impl NewFile {
     /// A file that only its owner can read.
     pub(super) fn private(name: &'static str, content: String) -> Self {
         Self {
-            name,
+            name: name.to_owned(),
             content,
             mode: 0o600,
+        }
+    }
+
+    pub(super) fn within(self, folder: &str) -> Self {
+        Self {
+            name: format!("{folder}/{}", self.name),
+            ..self
         }
     }
 }
@@ -46,10 +59,12 @@ pub(super) fn write_all(folder: &Path, files: &[NewFile]) -> Result<(), Error> {
     })?;
     let mut created = Vec::new();
     for file in files {
-        let path = folder.join(file.name);
+        let path = folder.join(&file.name);
         if let Err(source) = write(&path, file, &mut created) {
             // A file that stayed would make the next attempt fail.
-            created.iter().for_each(|path| _ = fs::remove_file(path));
+            for path in created.iter().rev() {
+                _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
+            }
             let exists = source.kind() == io::ErrorKind::AlreadyExists;
             return Err(if exists {
                 Error::Exists(path)
@@ -62,6 +77,10 @@ pub(super) fn write_all(folder: &Path, files: &[NewFile]) -> Result<(), Error> {
 }
 
 fn write(path: &Path, file: &NewFile, created: &mut Vec<PathBuf>) -> io::Result<()> {
+    if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
+        fs::create_dir(folder)?;
+        created.push(folder.to_owned());
+    }
     let mut opened = OpenOptions::new()
         .write(true)
         .create_new(true)

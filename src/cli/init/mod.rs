@@ -20,6 +20,7 @@ use super::{EXIT_CONFIG, ITERATIONS, SALT_LEN, write_line};
 use crate::auth::password;
 use crate::config;
 use files::NewFile;
+pub(super) use steps::quoted;
 
 const SECRET_VARIABLE: &str = "TROUPEMQ_CLUSTER_SECRET";
 const SECRET_LEN: usize = 43;
@@ -49,10 +50,11 @@ enum Form {
         #[arg(long = "host", value_name = "NAME", required = true, value_parser = host)]
         hosts: Vec<String>,
     },
-    /// One node of a cluster, with logins
+    /// A cluster with logins, and optionally with TLS and a first operator
     ///
-    /// Run it on the first node first. That generates the cluster secret, and prints the command
-    /// for each other node, which takes the secret from TROUPEMQ_CLUSTER_SECRET.
+    /// With --secure, run it once, and copy a folder to each node. With --address, run it on the
+    /// first node first. That generates the cluster secret, and prints the command for each other
+    /// node, which takes the secret from TROUPEMQ_CLUSTER_SECRET.
     Cluster {
         /// DNS names or IP addresses of all nodes, at least three, separated by commas and in the
         /// same order on each node
@@ -64,9 +66,21 @@ enum Form {
             value_parser = node
         )]
         nodes: Vec<String>,
-        /// This node's entry in --nodes
-        #[arg(long, value_name = "ADDRESS", value_parser = node)]
-        address: String,
+        /// Write the file of this entry of --nodes, without TLS
+        #[arg(long, value_name = "ADDRESS", value_parser = node, required_unless_present = "secure")]
+        #[arg(conflicts_with_all = ["secure", "hosts", "keep_certificate"])]
+        address: Option<String>,
+        /// Write a folder for each node, with TLS for clients and nodes, an operator, and a console
+        /// that other machines reach
+        #[arg(long)]
+        secure: bool,
+        /// With --secure, a further name that clients connect to, such as a load balancer's; repeat
+        /// it for several
+        #[arg(long = "host", value_name = "NAME", value_parser = host)]
+        hosts: Vec<String>,
+        /// With --secure, a folder of `init secure` whose certificate the devices already trust
+        #[arg(long, value_name = "DIR", conflicts_with = "hosts")]
+        keep_certificate: Option<PathBuf>,
     },
 }
 
@@ -75,6 +89,7 @@ Examples:
   troupemq init
   troupemq init secure --host mqtt.example.com
   troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --address 10.0.0.1
+  troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --secure --host mqtt.example.com
 
 Exit status: 0 success, 1 a file exists or cannot be written, 2 usage error.";
 
@@ -120,10 +135,28 @@ fn init(InitArgs { output, form }: &InitArgs) -> Result<String, Error> {
             steps: steps::local(output),
         },
         Some(Form::Secure { hosts }) => secure(output, hosts)?,
-        Some(Form::Cluster { nodes, address }) => cluster(output, nodes, address)?,
+        Some(Form::Cluster {
+            nodes,
+            address,
+            hosts,
+            keep_certificate,
+            ..
+        }) => match address {
+            Some(address) => cluster(output, nodes, address)?,
+            None => secure_cluster(output, nodes, hosts, keep_certificate.as_deref())?,
+        },
     };
     files::write_all(output, &files)?;
-    let names: Vec<&str> = files.iter().map(|file| file.name).collect();
+    let mut names = Vec::new();
+    // A node's folder stands for its files.
+    for name in files
+        .iter()
+        .filter_map(|file| file.name.split_inclusive('/').next())
+    {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
     Ok(format!(
         "Wrote {} to {}.\n\n{steps}",
         names.join(", "),
@@ -131,15 +164,21 @@ fn init(InitArgs { output, form }: &InitArgs) -> Result<String, Error> {
     ))
 }
 
-fn secure(folder: &Path, hosts: &[String]) -> Result<Setup, Error> {
+/// The file with a new operator's password, and the password's hash.
+fn operator() -> (NewFile, String) {
     let password = random_text(PASSWORD_LEN);
     let iterations = NonZeroU32::new(ITERATIONS).unwrap_or(NonZeroU32::MIN);
     let hash = password::hash(password.as_bytes(), &random_text(SALT_LEN), iterations);
+    (NewFile::private(files::PASSWORD, password + "\n"), hash)
+}
+
+fn secure(folder: &Path, hosts: &[String]) -> Result<Setup, Error> {
+    let (password, hash) = operator();
     let mut files = vec![
         NewFile::private(files::CONFIG, xml::secure(&hash)),
-        NewFile::private(files::PASSWORD, password + "\n"),
+        password,
     ];
-    files.extend(certificates::generate(hosts)?);
+    files.extend(certificates::for_clients(hosts)?);
     Ok(Setup {
         files,
         steps: steps::secure(folder, hosts),
@@ -151,7 +190,7 @@ fn cluster(folder: &Path, nodes: &[String], address: &str) -> Result<Setup, Erro
     let secret = cluster_secret(index).map_err(Error::Usage)?;
     let config = NewFile::private(
         files::CONFIG,
-        xml::cluster(nodes, address, index + 1, &secret),
+        xml::cluster(nodes, address, index + 1, &secret, None),
     );
     let others = if index == 0 {
         steps::other_nodes(folder, nodes, &secret)
@@ -164,8 +203,58 @@ fn cluster(folder: &Path, nodes: &[String], address: &str) -> Result<Setup, Erro
     })
 }
 
-/// Checks the list of nodes, and returns this node's position in it.
-fn node_index(nodes: &[String], address: &str) -> Result<usize, String> {
+/// Writes for all nodes at once, so that the keys of the CAs need not be on any of them.
+fn secure_cluster(
+    folder: &Path,
+    nodes: &[String],
+    hosts: &[String],
+    kept: Option<&Path>,
+) -> Result<Setup, Error> {
+    check_nodes(nodes).map_err(Error::Usage)?;
+    let secret = cluster_secret(0).map_err(Error::Usage)?;
+    let (password, hash) = operator();
+    let mut files = vec![password];
+    let for_clients = if let Some(kept) = kept {
+        kept_certificate(kept)?
+    } else {
+        let [ca, ca_key, certificate, key] = certificates::for_clients(&[hosts, nodes].concat())?;
+        files.push(ca_key);
+        [ca, certificate, key]
+    };
+    files.push(for_clients[0].clone());
+    let names = Vec::from_iter((1..=nodes.len()).map(|number| format!("node{number}")));
+    files.extend(certificates::for_nodes(&names)?);
+    for (index, (name, address)) in names.iter().zip(nodes).enumerate() {
+        let config = xml::cluster(nodes, address, index + 1, &secret, Some(&hash));
+        files.push(NewFile::private(files::CONFIG, config).within(name));
+        files.extend(for_clients.clone().map(|file| file.within(name)));
+    }
+    let host = nodes.first().filter(|_| kept.is_none());
+    Ok(Setup {
+        files,
+        steps: steps::secure_cluster(folder, nodes, host.map(String::as_str)),
+    })
+}
+
+/// The CA's certificate, and the server's certificate and key.
+fn kept_certificate(folder: &Path) -> Result<[NewFile; 3], Error> {
+    let read = |name| {
+        let path = folder.join(name);
+        std::fs::read_to_string(&path).map_err(|error| {
+            Error::Usage(format!(
+                "cannot read {}: {error}; --keep-certificate needs a folder with ca.crt, server.crt and server.key as PEM",
+                path.display()
+            ))
+        })
+    };
+    Ok([
+        NewFile::public(files::CA_CERTIFICATE, read(files::CA_CERTIFICATE)?),
+        NewFile::public(files::SERVER_CERTIFICATE, read(files::SERVER_CERTIFICATE)?),
+        NewFile::private(files::SERVER_KEY, read(files::SERVER_KEY)?),
+    ])
+}
+
+fn check_nodes(nodes: &[String]) -> Result<(), String> {
     if nodes.len() < NODES_MIN {
         return Err(format!(
             "a cluster needs {NODES_MIN} nodes to tolerate a failure; list them all in --nodes"
@@ -186,6 +275,12 @@ fn node_index(nodes: &[String], address: &str) -> Result<usize, String> {
             ));
         }
     }
+    Ok(())
+}
+
+/// Checks the list of nodes, and returns this node's position in it.
+fn node_index(nodes: &[String], address: &str) -> Result<usize, String> {
+    check_nodes(nodes)?;
     nodes
         .iter()
         .position(|node| node == address)
@@ -243,7 +338,7 @@ mod tests {
             ],
             [Ok(1), Ok(2)]
         );
-        let file = xml::cluster(&nodes, "b.example", 2, "secret");
+        let file = xml::cluster(&nodes, "b.example", 2, "secret", None);
         assert!(
             file.contains(
                 "<tcp><bind-address>0.0.0.0</bind-address><external-address>b.example</external-address>",

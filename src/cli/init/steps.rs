@@ -27,12 +27,7 @@ pub(super) fn secure(folder: &Path, hosts: &[String]) -> String {
     let [config, password, ca, ca_key] =
         [CONFIG, PASSWORD, CA_CERTIFICATE, CA_KEY].map(|name| quoted(&folder.join(name)));
     let device = first_device(&format!("-h localhost -p 8883 --cafile {ca}"));
-    let host = hosts.first().map_or("localhost", String::as_str);
-    let host = if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.to_owned()
-    };
+    let host = in_url(hosts.first().map_or("localhost", String::as_str));
     format!(
         "\
 Start the node:
@@ -79,9 +74,56 @@ In another terminal on one node, check the cluster, add a device and publish wit
 {device}
 
 For later starts, set TROUPEMQ_BOOTSTRAP=manual, so that nodes that lost their data create no empty cluster.
-Neither the clients nor the nodes use TLS yet.
+Neither the clients nor the nodes use TLS. `troupemq init cluster --secure` writes files that do.
 {LOCAL_CONSOLE}"
     )
+}
+
+/// `host` is a name in the certificate for clients, if one is known.
+pub(super) fn secure_cluster(folder: &Path, nodes: &[String], host: Option<&str>) -> String {
+    let [password, ca] = [PASSWORD, CA_CERTIFICATE].map(|name| quoted(&folder.join(name)));
+    let starts: Vec<String> = (1..).zip(nodes).map(|(number, node): (usize, _)| {
+        let own = folder.join(format!("node{number}"));
+        let [own, config] = [quoted(&own), quoted(&own.join(CONFIG))];
+        format!("Copy {own} to {node}, and start the node there:\n  TROUPEMQ_BOOTSTRAP=all troupemq start --config {config}\n")
+    }).collect();
+    let starts = starts.concat();
+    let device = first_device(&format!(
+        "-h {} -p 8883 --cafile {ca}",
+        host.unwrap_or("localhost")
+    ));
+    let place = if host.is_some() {
+        ""
+    } else {
+        " on one of the nodes"
+    };
+    let host = in_url(host.unwrap_or("localhost"));
+    format!(
+        "\
+Open port 7000 between the nodes. They wait for each other.
+{starts}
+Set TROUPEMQ_BOOTSTRAP=manual instead if node1 keeps the data of a single node, and for all later starts.
+Nodes without data then create no empty cluster.
+
+Log in as the operator{place}:
+  export TROUPEMQ_URL=https://{host}:8443 TROUPEMQ_CA_FILE={ca}
+  export TROUPEMQ_USER=admin TROUPEMQ_PASSWORD=\"$(cat {password})\"
+
+Then add a device and publish with its login:
+{device}
+
+Devices connect to port 8883 of any node, and need a copy of {ca}.
+Each node has the web console, as at https://{host}:8443/console/. Log in as admin.
+A node needs only its own folder. Keep the other files in a safe place."
+    )
+}
+
+fn in_url(host: &str) -> String {
+    if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    }
 }
 
 /// The password is random, because a fixed example would become a known login on real brokers.
@@ -97,7 +139,7 @@ fn first_device(connection: &str) -> String {
 }
 
 /// Formats a path as one word of a shell command.
-fn quoted(path: &Path) -> String {
+pub(in crate::cli) fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
     let is_plain = text
         .chars()

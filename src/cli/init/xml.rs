@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use super::files::{SERVER_CERTIFICATE, SERVER_KEY};
+use super::files::{
+    NODE_CA_CERTIFICATE, NODE_CERTIFICATE, NODE_KEY, SERVER_CERTIFICATE, SERVER_KEY,
+};
 
 pub(super) fn local() -> String {
     let listeners = "
@@ -21,6 +23,19 @@ pub(super) fn local() -> String {
 }
 
 pub(super) fn secure(password_hash: &str) -> String {
+    let [listeners, api] = with_tls("0.0.0.0", password_hash);
+    document(&[
+        &listeners,
+        SECURITY,
+        &api,
+        &health("127.0.0.1"),
+        QUEUES,
+        ADD_ONS,
+    ])
+}
+
+/// The sections for MQTT and the REST API over TLS.
+fn with_tls(any: &str, password_hash: &str) -> [String; 2] {
     let tls = format!(
         "<tls><keystore><path>{SERVER_CERTIFICATE}</path><private-key-path>{SERVER_KEY}</private-key-path></keystore></tls>"
     );
@@ -30,7 +45,7 @@ pub(super) fn secure(password_hash: &str) -> String {
     <listeners>
         <tls-tcp-listener>
             <port>8883</port>
-            <bind-address>0.0.0.0</bind-address>
+            <bind-address>{any}</bind-address>
             {tls}
         </tls-tcp-listener>
     </listeners>"
@@ -43,7 +58,7 @@ pub(super) fn secure(password_hash: &str) -> String {
         <listeners>
             <https>
                 <port>8443</port>
-                <bind-address>0.0.0.0</bind-address>
+                <bind-address>{any}</bind-address>
                 {tls}
             </https>
         </listeners>
@@ -59,17 +74,17 @@ pub(super) fn secure(password_hash: &str) -> String {
         </auth>
     </rest-api>"
     );
-    document(&[
-        &listeners,
-        SECURITY,
-        &api,
-        &health("127.0.0.1"),
-        QUEUES,
-        ADD_ONS,
-    ])
+    [listeners, api]
 }
 
-pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &str) -> String {
+/// With the hash of an operator's password, the clients, the console and the nodes use TLS.
+pub(super) fn cluster(
+    nodes: &[String],
+    address: &str,
+    number: usize,
+    secret: &str,
+    password_hash: Option<&str>,
+) -> String {
     let ip = address.parse::<IpAddr>().ok();
     let any = if ip.is_some_and(|ip| ip.is_ipv6()) {
         "::"
@@ -83,13 +98,17 @@ pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &s
             "<bind-address>{any}</bind-address><external-address>{address}</external-address>"
         ),
     };
-    let listeners = format!(
+    let plain = format!(
         "
     <!-- Not encrypted. Add TLS before clients connect over a network that you do not trust. -->
     <listeners>
         <tcp-listener><port>1883</port><bind-address>{any}</bind-address></tcp-listener>
     </listeners>"
     );
+    let ([listeners, api], tls) = match password_hash {
+        Some(hash) => (with_tls(any, hash), node_tls()),
+        None => ([plain, LOCAL_API.to_owned()], String::new()),
+    };
     let nodes: Vec<String> = nodes
         .iter()
         .map(|node| format!("<node><host>{node}</host><port>7000</port></node>"))
@@ -104,7 +123,7 @@ pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &s
         <!-- The same on all nodes. Whoever knows it can join the cluster. -->
         <secret>{secret}</secret>
         <transport>
-            <tcp>{bind}<bind-port>7000</bind-port></tcp>
+            <tcp>{bind}<bind-port>7000</bind-port>{tls}</tcp>
         </transport>
         <discovery>
             <static>
@@ -117,11 +136,22 @@ pub(super) fn cluster(nodes: &[String], address: &str, number: usize, secret: &s
         &listeners,
         &cluster,
         SECURITY,
-        LOCAL_API,
+        &api,
         &health(any),
         QUEUES,
         ADD_ONS,
     ])
+}
+
+fn node_tls() -> String {
+    format!(
+        "
+                <tls>
+                    <keystore><path>{NODE_CERTIFICATE}</path><private-key-path>{NODE_KEY}</private-key-path></keystore>
+                    <truststore><path>{NODE_CA_CERTIFICATE}</path></truststore>
+                </tls>
+            "
+    )
 }
 
 /// Each section begins with a line break.
@@ -165,9 +195,10 @@ const QUEUES: &str = "
     </mqtt>";
 
 const ADD_ONS: &str = "
-    <!-- Topics that report the messages that a subscriber misses, and the clients that are online. -->
+    <!-- Topics that report missed messages, clients that come and go, and lost nodes. -->
     <mqtt-addons>
         <dropped-messages-topic><enabled>true</enabled></dropped-messages-topic>
         <expired-messages-topic><enabled>true</enabled></expired-messages-topic>
+        <client-lifecycle-topic><enabled>true</enabled></client-lifecycle-topic>
         <presence-topic><enabled>true</enabled></presence-topic>
     </mqtt-addons>";
