@@ -7,6 +7,7 @@ pub mod health;
 mod help;
 pub mod import;
 mod init;
+mod local;
 pub mod mongodb;
 pub mod node;
 pub mod program;
@@ -186,8 +187,10 @@ Examples:
       Start a single local node with its data in ./data
   troupemq init secure --host mqtt.example.com
       Write a configuration with TLS and logins
-  troupemq start --config config/cluster/node1.xml --data data-cluster/node1
-      Start the first of three nodes
+  troupemq local
+      Start three nodes on this machine
+  troupemq local drill
+      Kill a node under load, and report whether anything is missing
   troupemq config check config.xml
       Check a configuration file
   troupemq cluster status --data data-cluster/node1
@@ -204,10 +207,7 @@ Examples:
   troupemq start --log debug
   troupemq start --log warn,troupemq::cluster=debug
 
-Three nodes on this machine, each in its own terminal:
-  troupemq start --config config/cluster/node1.xml --data data-cluster/node1
-  troupemq start --config config/cluster/node2.xml --data data-cluster/node2
-  troupemq start --config config/cluster/node3.xml --data data-cluster/node3";
+`troupemq local` starts three nodes on this machine.";
 
 const CHECK_EXAMPLES: &str = "\
 Examples:

@@ -113,7 +113,7 @@ fn the_archive_has_a_stripped_binary_and_the_files_to_install_it() {
             "systemd/troupemq.service",
             "ExecStart=/usr/local/bin/troupemq start",
         ),
-        ("config/cluster/run.sh", "node1 node2 node3"),
+        ("config/cluster/run.sh", "local --config-dir"),
         ("src/kubemq/grpc/proto/kubemq.proto", "service kubemq"),
         ("completions/_troupemq", "#compdef troupemq"),
         ("completions/troupemq.fish", "complete -c troupemq"),

@@ -31,6 +31,20 @@ fn a_run_without_a_failure_says_so_and_cleans_up() {
             "{json}"
         );
     }
+    let json = fine(
+        node.mqtt(),
+        "fleet --devices 2 --command-rate 0 --dashboards 0 --duration 100ms",
+    );
+    assert_eq!(
+        ["commands", "states"].map(|key| figure(&json, key)),
+        [0.0; 2]
+    );
+    assert!(
+        json["notes"]
+            .to_string()
+            .contains("states were not checked"),
+        "{json}"
+    );
     // These readings are due faster than the device's window lets them out.
     let json = fine(
         node.mqtt(),

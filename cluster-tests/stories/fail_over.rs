@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc;
 
-use super::local_cluster::{Cluster, GROUPS, by_group, with_ports};
+use super::local_cluster::{Cluster, with_ports};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::interop_skipped;
-use crate::harness::{SOON, http, wait};
+use crate::harness::{SOON, wait};
 use crate::kubernetes::guide::blocks_of;
 
 const WALKTHROUGH: &str = "docs/failover.md";
@@ -128,10 +128,10 @@ fn the_failover_walkthrough_prints_the_documented_output() {
         .filter(|pair| pair[0].info == MARK && pair[1].info == "text")
         .map(|pair| pair[1].text.as_str())
         .collect();
-    let [watcher, pump, kill, publish, events, metrics] = &typed[..] else {
+    let [watcher, pump, kill, publish, events, top, restart] = &typed[..] else {
         panic!("{} blocks", typed.len())
     };
-    let [message, expected_events, expected_metrics] = printed[..] else {
+    let [failover, message, expected_events] = printed[..] else {
         panic!("{} outputs", printed.len())
     };
 
@@ -140,6 +140,7 @@ fn the_failover_walkthrough_prints_the_documented_output() {
     cluster.lead("node1");
     let mut terminal = Terminal::open(cluster.path());
     let mut run = |block: &str| terminal.run(&with_ports(block, &cluster.ports));
+    run("PATH=$PWD/target/fast:$PATH\n");
     assert!(run(watcher).is_empty());
     cluster.wait_subscriptions(1);
     assert!(run(pump).is_empty());
@@ -151,7 +152,7 @@ fn the_failover_walkthrough_prints_the_documented_output() {
         });
     };
     lines(1);
-    assert!(run(kill).is_empty());
+    assert_eq!(run(kill), ["Killed node1."]);
     // A reader who types the next block takes at least this long.
     cluster.wait_ready(&[1, 2]);
     assert_eq!(run(publish), message.lines().collect::<Vec<_>>());
@@ -186,41 +187,21 @@ fn the_failover_walkthrough_prints_the_documented_output() {
         }
     }
 
-    let counted = run(metrics);
-    let seen = http::samples(&counted.join("\n"));
-    let expected = http::samples(expected_metrics);
-    let unknown: Vec<&String> = expected
-        .keys()
-        .filter(|name| !seen.contains_key(*name))
-        .collect();
-    assert!(
-        unknown.is_empty() && expected.len() >= 6,
-        "documented metrics {unknown:?} are not in {counted:?}"
-    );
-    for same in [
-        "com_hivemq_cluster_nodes_count",
-        "troupemq_raft_failover_seconds_count",
-    ] {
-        assert_eq!(seen[same], expected[same], "{same}");
-    }
-    let leads = by_group(&seen, "is_leader");
-    assert_eq!(leads.len(), GROUPS, "{counted:?}");
-    let seconds = seen["troupemq_raft_failover_seconds_sum"];
-    assert!(seconds > 0.0, "the failover time is recorded");
-    let log = cluster.log();
-    let summary = format!(
+    wait::until(&format!("the cluster prints {failover}"), SOON, || {
+        cluster.log().contains(failover).then_some(())
+    });
+    wait::until("top shows the failover", SOON, || {
+        run(top)
+            .iter()
+            .any(|line| line.contains("1 of 1"))
+            .then_some(())
+    });
+    assert_eq!(run(restart), ["node1 is ready."]);
+    let console = format!(
         "\nWeb console: http://127.0.0.1:{}/console/\n",
         cluster.ports[&8888]
     );
-    assert!(
-        log.find(&summary) > log.rfind("started in"),
-        "the summary follows the nodes' banners: {log}"
-    );
-    let again = "target/fast/troupemq start --config";
-    assert!(
-        log.contains("node1 was killed (signal 9)") && log.contains(again),
-        "the restart command is printed: {log}"
-    );
+    assert!(cluster.log().contains(&console));
 }
 
 #[test]

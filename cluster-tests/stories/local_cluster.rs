@@ -27,7 +27,7 @@ pub const MQTT: [u16; 3] = PORTS[0];
 const HTTP: [u16; 3] = PORTS[2];
 const START: Duration = Duration::from_secs(60);
 /// The number of Raft groups: the shards and `meta`.
-pub const GROUPS: usize = SHARDS as usize + 1;
+const GROUPS: usize = SHARDS as usize + 1;
 
 /// `make cluster`, running in a temporary directory on free ports.
 pub struct Cluster {
@@ -107,6 +107,9 @@ impl Cluster {
     }
 
     pub fn wait_ready(&self, nodes: &[usize]) {
+        wait::until("the addresses are printed", START, || {
+            self.log().contains("Ctrl-C stops").then_some(())
+        });
         for index in nodes {
             wait::until("the node is ready and sees its peers", START, || {
                 let (status, _) = http::get(self.http(*index), "/api/v1/health/readiness")?;
@@ -194,7 +197,7 @@ pub fn with_ports(text: &str, ports: &HashMap<u16, u16>) -> String {
 }
 
 /// The values of one metric, for all Raft groups.
-pub fn by_group(samples: &HashMap<String, f64>, name: &str) -> Vec<f64> {
+fn by_group(samples: &HashMap<String, f64>, name: &str) -> Vec<f64> {
     let prefix = format!("troupemq_raft_{name}{{");
     samples
         .iter()

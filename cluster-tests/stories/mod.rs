@@ -4,7 +4,9 @@
 
 mod fail_over;
 mod fleet;
+mod grow;
 mod kit;
+mod local;
 pub mod local_cluster;
 mod machinery;
 mod reconnects;

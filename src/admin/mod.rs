@@ -23,7 +23,7 @@ pub(crate) mod listing;
 pub mod protocol;
 pub mod report;
 mod server;
-mod socket;
+pub(crate) mod socket;
 
 pub use client::{CallError, call};
 pub use handler::{Handler, Outcome, Progress};

@@ -22,6 +22,7 @@ use crate::load::{
     self, Common, ConnectSteps, Failure, Plan, RunResult, Scene, TargetPlan, TlsPlan,
 };
 use crate::mqtt::ProtocolVersion;
+pub(super) use fleet::FleetArgs;
 use output::{OutputArgs, Outputs, fail};
 pub use patterns::PatternCommand;
 pub(super) use scenes::FlowArgs;
@@ -29,7 +30,8 @@ use scenes::{
     ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs,
     SharedArgs,
 };
-use values::{Milliseconds, duration, version};
+pub(super) use values::duration;
+use values::{Milliseconds, version};
 
 /// Exit status if the scenario failed, or the broker lost, duplicated or reordered messages in
 /// violation of their QoS.

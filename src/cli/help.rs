@@ -6,7 +6,10 @@ use std::fmt::Write;
 use clap::Command;
 
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Set up and run a node", &["init", "config", "start"]),
+    (
+        "Set up and run a node",
+        &["init", "config", "start", "local"],
+    ),
     (
         "Clients and messages",
         &[

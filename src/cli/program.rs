@@ -12,6 +12,7 @@ use clap_complete::Shell;
 use super::bench::PatternCommand;
 use super::import::{self, ImportArgs};
 use super::init::{self, InitArgs};
+use super::local::{self, LocalArgs};
 use super::storage::{self, RecoverArgs};
 use super::{Cli, Command, write_line};
 
@@ -51,6 +52,8 @@ pub enum AddedCommand {
     RecoverAndDelete(RecoverArgs),
     /// Write a first configuration, and print the next commands
     Init(InitArgs),
+    /// Run three nodes on this machine, and try a failover
+    Local(LocalArgs),
 }
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -106,6 +109,7 @@ impl AddedCommand {
         match self {
             Self::Completions { shell } => print_completions(shell),
             Self::Init(arguments) => init::run(&arguments),
+            Self::Local(arguments) => local::run(&arguments),
             Self::Lab(args) => troupemq_lab::run(&args),
             Self::Mongodb(command) => command.run(),
             Self::ConfigImport(arguments) => import::run(&arguments),

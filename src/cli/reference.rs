@@ -58,7 +58,10 @@ fn option_groups() -> [Command; 3] {
 
 /// Writes a table for each command. `known` lists the options already shown for a parent.
 fn commands(text: &mut String, command: &Command, name: &str, known: &[&str], groups: &[Command]) {
-    let children: Vec<_> = command.get_subcommands().collect();
+    let children: Vec<_> = command
+        .get_subcommands()
+        .filter(|child| !child.is_hide_set())
+        .collect();
     let arguments: Vec<&Arg> = command.get_arguments().collect();
     let everywhere = |argument: &&&Arg| {
         children
@@ -271,6 +274,7 @@ mod tests {
             arguments.count()
                 + command
                     .get_subcommands()
+                    .filter(|child| !child.is_hide_set())
                     .map(|child| walk(child, text))
                     .sum::<usize>()
         }

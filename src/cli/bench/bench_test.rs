@@ -123,7 +123,7 @@ fn options_become_the_plan() {
 
 #[test]
 fn conflicting_options_are_refused_with_a_hint() {
-    let table: [(&[&str], &str); 17] = [
+    let table: [(&[&str], &str); 18] = [
         (&["connect", "--resume"], "--session-expiry"),
         (&["connect", "--topic", "a"], "--subscribe"),
         (
@@ -140,7 +140,8 @@ fn conflicting_options_are_refused_with_a_hint() {
         (&["pubsub", "--payload", "8"], "24 bytes or more"),
         (&["pubsub", "--qos", "3"], "0, 1 or 2"),
         (&["pubsub", "--mqtt", "4"], "5 or 3.1.1"),
-        (&["pubsub", "--rate", "0"], "more than 0"),
+        (&["pubsub", "--rate", "0"], "between 0.001 and"),
+        (&["pubsub", "--rate", "0.0001"], "between 0.001 and"),
         (&["pubsub", "--ca-file", "x"], "--tls"),
         (&["pubsub", "--tls", "--cert", "x"], "--key"),
         (

@@ -1,14 +1,15 @@
 //! The options of `troupemq bench fleet`.
 
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
 
-use super::values::{PerSecond, duration, qos};
+use super::values::{PerSecond, duration, qos, rate_or_zero};
 use super::{OutputArgs, Prepared, ServerArgs, credentials};
-use crate::load::{self, Failure, FleetPlan, NoObserver};
+use crate::load::{self, Failure, FleetPlan, Observer};
 use crate::mqtt::QoS;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -27,8 +28,8 @@ pub struct FleetArgs {
     #[arg(long, value_name = "PER-SECOND", default_value = "500")]
     rate: PerSecond,
 
-    /// Total commands per second of all backends
-    #[arg(long, value_name = "PER-SECOND", default_value = "50")]
+    /// Total commands per second of all backends, or 0 for none
+    #[arg(long, value_name = "PER-SECOND", default_value = "50", value_parser = rate_or_zero)]
     command_rate: PerSecond,
 
     /// Number of backends; without --shared, each receives every reading
@@ -80,14 +81,42 @@ pub struct FleetArgs {
 }
 
 impl FleetArgs {
+    /// Parses and checks the words after `bench fleet`, for a command that runs a fleet.
+    pub(in crate::cli) fn parse<'a>(
+        words: impl Iterator<Item = &'a OsString>,
+    ) -> Result<Self, String> {
+        let fleet = Self::augment_args(clap::Command::new("troupemq bench fleet"))
+            .no_binary_name(true)
+            .disable_help_flag(true)
+            .try_get_matches_from(words)
+            .and_then(|matches| Self::from_arg_matches(&matches))
+            .map_err(|error| {
+                error
+                    .to_string()
+                    .trim_start_matches("error: ")
+                    .trim_end()
+                    .to_owned()
+            })?;
+        fleet
+            .plan()
+            .and_then(|plan| plan.check())
+            .map_err(|failure| failure.to_string())?;
+        Ok(fleet)
+    }
+
     /// Returns the exit status.
-    pub(super) fn run(&self, out: &mut impl Write, err: &mut impl Write) -> u8 {
+    pub(in crate::cli) fn run(
+        &self,
+        observer: &mut dyn Observer,
+        out: &mut impl Write,
+        err: &mut impl Write,
+    ) -> u8 {
         let prepared = Prepared {
             server: &self.server,
             output: &self.output,
             plan: self.plan(),
         };
-        prepared.run(|plan| load::record_fleet(plan, &mut NoObserver), out, err)
+        prepared.run(|plan| load::record_fleet(plan, observer), out, err)
     }
 
     fn plan(&self) -> Result<FleetPlan, Failure> {

@@ -31,11 +31,17 @@ impl FromStr for PerSecond {
             .parse()
             .map_err(|_| "expected a rate per second, such as 5000 or 0.5".to_owned())?;
         if !(0.001..=1e9).contains(&rate) {
-            return Err(
-                "the rate must be more than 0 and at most 1000000000 per second".to_owned(),
-            );
+            return Err("the rate must be between 0.001 and 1000000000 per second".to_owned());
         }
         Ok(Self((rate * 1000.0).round() as u64))
+    }
+}
+
+pub(super) fn rate_or_zero(text: &str) -> Result<PerSecond, String> {
+    if text.parse() == Ok(0.0_f64) {
+        Ok(PerSecond(0))
+    } else {
+        text.parse()
     }
 }
 

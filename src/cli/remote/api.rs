@@ -131,6 +131,15 @@ impl Api {
         Ok(api)
     }
 
+    /// Ignores the environment, whose login is meant for another broker.
+    pub(super) fn anonymous(base: String) -> Result<Self, Error> {
+        Ok(Self {
+            client: client(&parse_url(&base)?, None)?,
+            base,
+            token: None,
+        })
+    }
+
     pub(super) fn base(&self) -> &str {
         &self.base
     }

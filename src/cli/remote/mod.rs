@@ -11,6 +11,7 @@ mod download;
 mod management;
 mod messages;
 mod output;
+mod payloads;
 mod period;
 mod queue;
 mod reauthorize;
@@ -28,6 +29,7 @@ use clap::Subcommand;
 
 use super::{EXIT_CONFIG, write_line};
 pub(super) use api::ApiArgs;
+pub(super) use payloads::Payloads;
 pub(super) use released::{add_url_options, ban_add, invocation};
 
 // No doc comment: clap would use it as the description of the program.

@@ -64,13 +64,19 @@ impl Default for FleetPlan {
 }
 
 impl FleetPlan {
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    /// # Errors
+    /// `Plan` if a value is out of its range.
+    pub fn check(&self) -> Result<(), Failure> {
         self.common.check()?;
         in_range("devices", self.devices, DEVICES_MAX)?;
         in_range("backends", self.backends, READERS_MAX.min(self.devices))?;
-        in_range("dashboards", self.dashboards, READERS_MAX)?;
+        if self.dashboards > READERS_MAX {
+            return invalid(&format!("--dashboards must be at most {READERS_MAX}"));
+        }
         is_rate(self.rate)?;
-        is_rate(self.command_rate)?;
+        if self.command_rate != 0.0 {
+            is_rate(self.command_rate)?;
+        }
         is_payload(self.payload_bytes)?;
         if self.qos == QoS::AtMostOnce {
             return invalid("QoS 0 messages may be lost in a failover; use --qos 1 or 2");

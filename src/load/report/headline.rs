@@ -27,7 +27,12 @@ fn success(run: &RunResult) -> Option<String> {
                 .into()
         }
         "fleet" => format!(
-            "Nothing is missing and no state is wrong after {} lost connections, and all clients were back within {} s.",
+            "Nothing is missing{} after {} lost connections, and all clients were back within {} s.",
+            if run.figure("states") == Some(0.0) {
+                ""
+            } else {
+                " and no state is wrong"
+            },
             shown("connections_lost")?,
             shown("all_back_s")?,
         ),

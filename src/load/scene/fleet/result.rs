@@ -94,6 +94,11 @@ pub(super) fn report(
     {
         outcome.notes.push(FULL_QUEUES.into());
     }
+    if fleet.plan.dashboards == 0 {
+        outcome
+            .notes
+            .push("states were not checked, because there was no dashboard".into());
+    }
     if !has_events {
         let reason = match &ledger.watcher_failure {
             Some(failure) => failure.to_string(),

@@ -210,7 +210,11 @@ impl Worker {
                 count: stream_of(share(plan.devices, plan.backends, number)),
             };
             let mut publisher = self.publisher("commands", numbering, COMMANDS_IN_FLIGHT);
-            publisher.schedule = Some(Schedule::new(plan.command_rate, plan.backends));
+            if plan.command_rate > 0.0 {
+                publisher.schedule = Some(Schedule::new(plan.command_rate, plan.backends));
+            } else {
+                publisher.limit = 0;
+            }
             let control = Arc::clone(&publisher.control);
             let (filter, verifier) = match group.clone() {
                 // A member that an aborted run has left behind must not take readings of this one.
