@@ -654,6 +654,29 @@ fn pods_are_not_taken_away_before_they_have_left() {
     }
 }
 
+#[test]
+fn the_fleet_gets_its_options_and_the_listener_and_login_of_the_release() {
+    let Some(tools) = tools("fleet") else {
+        return;
+    };
+    let _permit = acquire(Weight::Node);
+    let values = "tls: {enabled: true, secretName: x}\ntests: {fleet: [--devices, '30']}";
+    let pod = succeeded(
+        values,
+        tools.template(values, &["--show-only", "templates/tests/fleet.yaml"]),
+    );
+    for line in [
+        "- fleet",
+        ":8883",
+        "- --devices",
+        "- \"30\"",
+        "- --tls",
+        "- --user=$(MQTT_USER)",
+    ] {
+        assert!(pod.lines().any(|it| it.ends_with(line)), "{line}: {pod}");
+    }
+}
+
 /// Scaling does not restart pods, but a configuration change does.
 #[test]
 fn only_a_changed_configuration_changes_the_pods() {

@@ -31,8 +31,8 @@ blocks() {
 # Runs the commands of a section, with local paths, the addresses of `ip` in running.rs, and smaller loads.
 follow() {
   local script
-  script=$(blocks sh "$1" | sed -e '/pip install/d; /^sleep /d; s/--duration 30/--duration 1/' \
-    -e "s/localhost:18830/$first/; s/localhost:\(18831\|8883\)/$second/; s/troupemq:8883/$second/" \
+  script=$(blocks sh "$1" | sed -e '/pip install/d; /^sleep /d; s/--devices 300 --duration 60/--devices 9 --duration 1/; s|../../k8s/fleet.sh -n mqtt|fleet|' \
+    -e "s/localhost:18830/$first/; s/localhost:\(18831\|8883\)/$second/" \
     -e 's/DNS:localhost/IP:127.0.0.101,IP:127.0.0.102/; s|/etc/troupemq/tls/|broker/|; s/--clients 2000/--clients 200/')
   eval "$script"
 }
@@ -55,6 +55,11 @@ kubectl() {
     "create namespace mqtt" | "-n mqtt "@(rollout|port-forward|delete)" "* | *" -- troupemq cluster status") ;;
     *) echo "tutorial.sh does not know: kubectl $*" >&2 && return 1 ;;
   esac
+}
+
+# Stands in for k8s/fleet.sh, which needs Kubernetes.
+fleet() {
+  timeout "$limit" "$TROUPEMQ" bench fleet "$second" --tls --insecure --user operator --password "$PASSWORD" --quiet "$@"
 }
 
 python3() {

@@ -231,6 +231,8 @@ addons:
   dead: true
   # -- Publishes connects and disconnects under $client-events.
   clientEvents: true
+  # -- Publishes lost nodes and failovers under $cluster-events; see docs/cluster-events.md.
+  clusterEvents: false
   # -- Publishes each client's state under $presence; see docs/presence.md.
   presence: false
   # -- Retains Sparkplug births under $sparkplug/certificates; see docs/sparkplug.md.
@@ -446,6 +448,8 @@ tests:
   loginSecret: ""
   # -- A Secret with tls.crt and tls.key, if clients need a certificate.
   certificateSecret: ""
+  # -- Options of `troupemq bench fleet`, such as [--devices=300]. With any, the test also runs a fleet.
+  fleet: []
 
 http:
   # -- Port for metrics, the status page and health. It has no authentication; the NetworkPolicy

@@ -297,6 +297,11 @@ with your own users or authenticators, so those get the minimum.
         <client-lifecycle-topic>
             <enabled>{{ .Values.addons.clientEvents }}</enabled>
         </client-lifecycle-topic>
+        {{- if .Values.addons.clusterEvents }}
+        <cluster-events-topic>
+            <enabled>true</enabled>
+        </cluster-events-topic>
+        {{- end }}
         {{- if .Values.addons.presence }}
         <presence-topic>
             <enabled>true</enabled>

@@ -73,6 +73,7 @@ stringData:
                     </permission>
                     <!-- A first-level wildcard does not cover $ topics. -->
                     {{- $namespaces := list "$expired" "$dropped" "$dead" "$client-events" }}
+                    {{- if .Values.addons.clusterEvents }}{{ $namespaces = append $namespaces "$cluster-events" }}{{ end }}
                     {{- if .Values.addons.presence }}{{ $namespaces = concat $namespaces (list "$presence" "$presence-sync") }}{{ end }}
                     {{- if .Values.addons.sparkplug }}{{ $namespaces = append $namespaces "$sparkplug" }}{{ end }}
                     {{- range $namespaces }}
