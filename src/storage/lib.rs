@@ -42,6 +42,7 @@
 //! | A keyspace's `current` removed | silently deletes the keyspace | `Damaged`, with the file |
 //! | `version` removed | refuses to open, for another reason | `Damaged`, with the file |
 //! | Entry missing between purged and last | - | `Damaged`, with group and index |
+//! | A sector that cannot be read | reports an I/O error | like wrong bytes in that place (`error::is_damage`) |
 //! | `identity` damaged or removed | - | `Damaged` |
 //!
 //! These cases are **not** detected:
@@ -51,6 +52,8 @@
 //!   `flushed` can lag by that much (`flushed_mark`).
 //! - The loss of the oldest of several log journals after a crash, until one of its entries is
 //!   read.
+//! - The loss of the state's oldest journal, if the node stopped just after the engine had sealed it
+//!   (`file_state/reclaim.rs`).
 //!
 //! A member with peers does not refuse damaged data. It keeps it in quarantine until they can
 //! refill the node (`store/quarantine.rs`). `check` reads all data of a stopped node. `recover`

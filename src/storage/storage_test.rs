@@ -13,6 +13,7 @@ use crate::interface::log::Flushed;
 mod bit_flips;
 mod damage;
 mod engine_alone;
+mod file_check;
 mod large;
 mod log;
 mod lost_tail;

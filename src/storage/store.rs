@@ -1,8 +1,11 @@
 //! `Storage`, the handle to a whole data directory.
 
 mod data_version;
+mod file_check;
 pub(crate) mod log_repair;
 mod quarantine;
+mod salvage;
+pub(crate) mod scratch;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::directory::identity::{ClosedAt, Identity, IdentityFile, Repair, Stored};
 use crate::directory::{Directory, access, ballast};
-use crate::engine::{bit_flips, journal_reset};
+use crate::engine::{bit_flips, folder, journal_reset};
 use crate::file_log::flushed_mark::{self, FlushedMark};
 use crate::file_log::{self, FileLogs, Opening};
 use crate::file_state::{self, FileStates};
@@ -26,6 +29,9 @@ use crate::memory::Memory;
 use crate::telemetry::Histogram;
 use crate::wal::Wal;
 use quarantine::Quarantine;
+
+#[doc(hidden)]
+pub use file_check::{CheckedFiles, FileCheck};
 
 /// `persistence/mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +67,8 @@ pub struct Storage {
     may_refill: bool,
     quarantine: Option<Quarantine>,
     restart: OnceLock<String>,
+    /// The result of `examine_failure`.
+    has_corrected_failure: OnceLock<bool>,
     /// A copy of the stored count, because `identity` is locked while the disk is used.
     refills: AtomicU64,
 }
@@ -199,6 +207,7 @@ impl Storage {
             may_refill: false,
             quarantine: None,
             restart: OnceLock::new(),
+            has_corrected_failure: OnceLock::new(),
         }
     }
 
@@ -773,11 +782,11 @@ impl Files {
         };
         let groups = stored.identity.shards.saturating_add(1);
         let corrects_bits = purge_mark_of.is_some();
-        if corrects_bits {
-            // Opening reads all journals, but damage in a table would be met only later.
-            bit_flips::correct_tables(&directory.state());
-        }
-        let correct_journals = || corrects_bits && bit_flips::correct_journals(&directory.state());
+        let correct_bits = || {
+            let state = directory.state();
+            corrects_bits
+                && (bit_flips::correct_tables(&state) | bit_flips::correct_journals(&state))
+        };
         if initialised {
             Self::reset_full_journals(path, &directory, closed_at.is_some());
         }
@@ -790,7 +799,7 @@ impl Files {
         let state_closed_at = closed_at.map(|at| at.state);
         let rebuild = |error: &StorageError| {
             // A rebuild needs the states.
-            correct_journals();
+            correct_bits();
             purge_mark_of
                 .is_some_and(|it| log_repair::rebuild(path, error, opening, state_closed_at, it))
         };
@@ -811,9 +820,12 @@ impl Files {
             )
         };
         let states = match open_states() {
-            Err(StorageError::Damaged { .. }) if correct_journals() => open_states()?,
+            Err(StorageError::Damaged { .. }) if correct_bits() => open_states()?,
             opened => opened?,
         };
+        if corrects_bits {
+            states.allow_bit_correction();
+        }
         stored.note_start(Some(wal.last_batch()));
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         stored = Stored {
@@ -861,7 +873,7 @@ impl Files {
         match open(&mut Err) {
             Err(error @ StorageError::Damaged { .. }) => {
                 if rebuild(&error) {
-                    let damage = error.to_string().replace(DAMAGE_ADVICE, "");
+                    let damage = error.finding();
                     tracing::warn!(
                         damage,
                         "rebuilt the log without its damaged part, whose entries the state already holds"
@@ -913,6 +925,10 @@ impl Files {
                 stored
             }
         };
+        if stored.has_peers() {
+            folder::remove(&path.join(salvage::DIRECTORY))
+                .map_err(|error| StorageError::io(path, error))?;
+        }
         if on_lost_tail == OnLostTail::Refill
             && stored.has_peers()
             && let Some(damage) = stored

@@ -1,5 +1,5 @@
-//! Reads all stored records in the background, so that damage is found while the other copies are
-//! good.
+//! Reads all files and records in the background, so that damage is found while the other copies
+//! are good.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,17 +27,11 @@ pub async fn run(node: Arc<ClusterState>) {
         for _ in 0..std::mem::replace(&mut pause, PAUSE_STEPS) {
             sleep_aligned(STEP_INTERVAL).await;
         }
-        let mut damaged_states = 0;
+        // The files come first, because the records are read through the page cache.
+        let mut damaged_states = check_files(&node).await;
         for group in &node.groups {
-            match check(&node, group.applied_state().store()).await {
-                Ok(()) => {}
-                Err(error @ StorageError::Damaged { .. }) => {
-                    damaged_states += 1;
-                    on_damaged_state(&node, &error);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "the background check cannot read the stored data")
-                }
+            if let Err(error) = check(&node, group.applied_state().store()).await {
+                damaged_states += u64::from(report(&node, &error));
             }
         }
         node.damage
@@ -45,6 +39,31 @@ pub async fn run(node: Arc<ClusterState>) {
             .store(damaged_states, Ordering::Relaxed);
         node.damage.passes.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// One pass over the files that a start needs. Returns the number of those that stay damaged.
+async fn check_files(node: &ClusterState) -> u64 {
+    let mut damaged = 0;
+    let mut pending = node.storage.file_check();
+    while let Some(mut files) = pending {
+        let storage = Arc::clone(&node.storage);
+        let step = move || (files.step(&storage, STEP_BYTES), files);
+        let Ok((checked, files)) = blocking_read(step).await else {
+            break;
+        };
+        node.damage
+            .repaired
+            .fetch_add(checked.repaired, Ordering::Relaxed);
+        for error in &checked.errors {
+            damaged += u64::from(report(node, error));
+        }
+        node.damage
+            .damaged_states
+            .fetch_max(damaged, Ordering::Relaxed);
+        pause_after(node, checked.bytes).await;
+        pending = (!files.is_done()).then_some(files);
+    }
+    damaged
 }
 
 /// One pass over a group's state. Damaged messages are left to `repair`.
@@ -61,23 +80,32 @@ async fn check(node: &ClusterState, store: Arc<dyn StateStore>) -> Result<(), St
             break;
         };
         let checked = checked?;
-        node.damage
-            .checked_bytes
-            .fetch_add(checked.bytes, Ordering::Relaxed);
-        for _ in 0..checked.bytes.div_ceil(STEP_BYTES).saturating_sub(1).max(1) {
-            sleep_aligned(STEP_INTERVAL).await;
-        }
+        pause_after(node, checked.bytes).await;
         next = checked.next;
     }
     Ok(())
 }
 
-fn on_damaged_state(node: &ClusterState, error: &StorageError) {
+async fn pause_after(node: &ClusterState, bytes: u64) {
+    node.damage
+        .checked_bytes
+        .fetch_add(bytes, Ordering::Relaxed);
+    for _ in 0..bytes.div_ceil(STEP_BYTES).saturating_sub(1).max(1) {
+        sleep_aligned(STEP_INTERVAL).await;
+    }
+}
+
+/// Returns whether the error is damage.
+fn report(node: &ClusterState, error: &StorageError) -> bool {
+    if !matches!(error, StorageError::Damaged { .. }) {
+        tracing::warn!(%error, "the background check cannot read the stored data");
+        return false;
+    }
     if node.storage.is_alone() {
         // What is in memory is still right, and no peer could replace it.
         tracing::error!(
             %error,
-            "the background check found damage; this node serves on, but may not start again with this data"
+            "the background check found damage; this node serves on, but may not start again with this data, so take a backup now"
         );
     } else {
         tracing::warn!(
@@ -86,4 +114,5 @@ fn on_damaged_state(node: &ClusterState, error: &StorageError) {
         );
         node.storage.note_damage(error);
     }
+    true
 }

@@ -161,10 +161,10 @@ impl IdentityFile {
 
     /// `None` if there is no such file.
     pub(crate) fn read(&self) -> Result<Option<Stored>, StorageError> {
-        let text = match fs::read(&self.path) {
+        let text = match crate::engine::disk::read(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(StorageError::io(&self.path, error)),
+            Err(error) => return Err(StorageError::unreadable(&self.path, "byte 0", error)),
         };
         self.parse(&text).map(Some)
     }

@@ -1,4 +1,4 @@
-//! Corrects single flipped bits in the values of a closed database.
+//! Corrects single flipped bits in a database, after a read has failed.
 //!
 //! The engine refuses a whole batch or block for one wrong bit, and that unit can hold any kind of
 //! record. A bit is written only if the engine's own checksum of the unit, of 64 or 128 bits, then
@@ -103,40 +103,52 @@ impl Header {
     }
 }
 
-/// Corrects the manifests, tables and blob files of the database at `dir`.
-pub(crate) fn correct_tables(dir: &Path) {
+/// Corrects the manifests, tables and blob files of the database at `dir`. It may be open, because
+/// the engine never changes these files. Returns whether it changed one.
+pub(crate) fn correct_tables(dir: &Path) -> bool {
+    let mut has_changed = false;
     for keyspace in children(&dir.join(KEYSPACES)) {
-        correct_manifest(&keyspace);
-        for path in children(&keyspace.join("tables")) {
-            correct(&path, wrong_bits_of_file(&path, Header::of_block));
-        }
-        for path in children(&keyspace.join("blobs")) {
-            correct(&path, wrong_bits_of_file(&path, Header::of_blob));
+        has_changed |= correct_manifest(&keyspace);
+        for file in manifest::listed_files(&keyspace).unwrap_or_default() {
+            has_changed |= correct_file(&file.path);
         }
     }
+    has_changed
+}
+
+/// Corrects a table or blob file. Returns whether it changed it.
+pub(crate) fn correct_file(path: &Path) -> bool {
+    let bits = if path.parent().is_some_and(|it| it.ends_with("blobs")) {
+        wrong_bits_of_file(path, Header::of_blob)
+    } else {
+        wrong_bits_of_file(path, Header::of_block)
+    };
+    correct(path, bits)
 }
 
 /// Corrects a bit in a keyspace's manifest, or in the stored checksum of it.
-fn correct_manifest(keyspace: &Path) {
+pub(crate) fn correct_manifest(keyspace: &Path) -> bool {
     let Ok(Manifest {
         path,
         mut bytes,
         checksum,
     }) = Manifest::read(keyspace)
     else {
-        return;
+        return false;
     };
     let difference = xxh3_128(&bytes) ^ checksum;
     if difference.is_power_of_two() {
         let bit = manifest::CHECKSUM_AT * 8 + difference.trailing_zeros() as usize;
-        correct(&keyspace.join(manifest::CURRENT), Ok(vec![bit]));
+        correct(&keyspace.join(manifest::CURRENT), Ok(vec![bit]))
     } else if difference != 0 {
         let header = Header {
             checksum,
             body_len: bytes.len() as u64,
             key_len: None,
         };
-        correct(&path, Ok(Vec::from_iter(header.wrong_bit(&mut bytes))));
+        correct(&path, Ok(Vec::from_iter(header.wrong_bit(&mut bytes))))
+    } else {
+        false
     }
 }
 
@@ -158,7 +170,7 @@ pub(crate) fn list_damaged_blocks(dir: &Path, report: &mut dyn FnMut(StorageErro
                 true
             });
             if let Err(error) = listed {
-                report(StorageError::io(&path, error));
+                report(StorageError::unreadable(&path, "a sector", error));
             }
         }
     }
@@ -168,7 +180,7 @@ pub(crate) fn list_damaged_blocks(dir: &Path, report: &mut dyn FnMut(StorageErro
     }
 }
 
-/// Corrects the journals of the database at `dir`. Returns whether it changed one.
+/// Corrects the journals of the closed database at `dir`. Returns whether it changed one.
 pub(crate) fn correct_journals(dir: &Path) -> bool {
     let mut has_changed = false;
     for (_, path) in journals(dir).unwrap_or_default() {

@@ -55,25 +55,32 @@ pub(crate) enum Proof {
 /// Checks all journals of the database at `dir`, and truncates a torn tail. `closed` means that the
 /// database was closed cleanly. Returns the number of the last numbered batch.
 pub(crate) fn check(dir: &Path, proof: Proof, closed: bool) -> Result<Option<u64>, StorageError> {
-    let journals = journals(dir).map_err(|error| StorageError::io(dir, error))?;
-    let Some((active, sealed)) = journals.split_last() else {
+    let mut journals = consecutive_journals(dir)?.into_iter().peekable();
+    let mut last = Last::default();
+    while let Some(path) = journals.next() {
+        check_one(&path, proof, closed || journals.peek().is_some(), &mut last)?;
+    }
+    Ok(last.number)
+}
+
+/// The paths of the journals, oldest first. Fails if one is missing.
+pub(super) fn consecutive_journals(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    let journals =
+        journals(dir).map_err(|error| StorageError::unreadable(dir, "journal", error))?;
+    let Some((first, _)) = journals.first() else {
         return Err(StorageError::damaged(
             dir,
             "journal",
             "no journal file exists",
         ));
     };
-    let mut last_seqno = Last::default();
-    for (number, path) in sealed {
-        check_one(path, proof, true, &mut last_seqno)?;
-        // The engine removes the oldest journals first, so there can be no gap.
-        let next = dir.join(format!("{}.jnl", number + 1));
-        if !next.is_file() {
-            return Err(StorageError::damaged(&next, "byte 0", "it is missing"));
-        }
+    // The engine removes the oldest journals first, so there can be no gap.
+    let mut expected = journals.iter().zip(*first..);
+    if let Some((_, missing)) = expected.find(|((number, _), expected)| number != expected) {
+        let path = dir.join(format!("{missing}.jnl"));
+        return Err(StorageError::damaged(&path, "byte 0", "it is missing"));
     }
-    check_one(&active.1, proof, closed, &mut last_seqno)?;
-    Ok(last_seqno.number)
+    Ok(journals.into_iter().map(|(_, path)| path).collect())
 }
 
 /// Truncates the newest journal before the first batch that writes `key` with a number above
@@ -157,7 +164,7 @@ fn check_one(
     flushed: bool,
     last_seqno: &mut Last,
 ) -> Result<(), StorageError> {
-    let io = |error| StorageError::io(path, error);
+    let io = |error| StorageError::unreadable(path, "a sector", error);
     let file = File::open(path).map_err(io)?;
     let (at, mut reader, fault) = end_of_whole_batches(file, proof, last_seqno).map_err(io)?;
     if let Some(fault) = fault {
@@ -186,20 +193,23 @@ fn check_one(
         at,
         "truncating an incomplete, unacknowledged write at the end of the journal"
     );
-    let file = OpenOptions::new().write(true).open(path).map_err(io)?;
-    file.set_len(at).and_then(|()| file.sync_all()).map_err(io)
+    OpenOptions::new()
+        .write(true)
+        .open(path)
+        .and_then(|file| file.set_len(at).and_then(|()| file.sync_all()))
+        .map_err(|error| StorageError::io(path, error))
 }
 
 /// The numbers of the previous batch.
 #[derive(Debug, Default)]
-struct Last {
-    seqno: Option<u64>,
+pub(super) struct Last {
+    pub(super) seqno: Option<u64>,
     number: Option<u64>,
 }
 
 impl Last {
     /// Advances to `batch`, or returns why it cannot follow the previous one.
-    fn follow(&mut self, batch: &Batch) -> Option<&'static str> {
+    pub(super) fn follow(&mut self, batch: &Batch) -> Option<&'static str> {
         if Some(batch.seqno) <= self.seqno {
             return Some("the sequence number of this batch, or of the one before, is wrong");
         }
@@ -242,7 +252,7 @@ fn end_of_whole_batches(
     Ok((at, reader, None))
 }
 
-fn only_zeros(reader: &mut impl Read) -> io::Result<bool> {
+pub(super) fn only_zeros(reader: &mut impl Read) -> io::Result<bool> {
     static ZEROS: [u8; CHUNK] = [0; CHUNK];
     let mut chunk = vec![0; CHUNK];
     loop {
@@ -281,9 +291,9 @@ fn batch_within(rest: &[u8], key: Option<&[u8]>) -> Option<usize> {
     None
 }
 
-struct Batch {
+pub(super) struct Batch {
     seqno: u64,
-    len: u64,
+    pub(super) len: u64,
     has_key: bool,
     /// The last eight bytes of the requested key's value.
     number: Option<u64>,
@@ -295,7 +305,7 @@ pub(super) fn batch_len(mut bytes: &[u8]) -> Option<usize> {
 }
 
 /// `None` if what follows is not a whole, undamaged batch.
-fn read_batch(reader: &mut impl Read, key: Option<&[u8]>) -> io::Result<Option<Batch>> {
+pub(super) fn read_batch(reader: &mut impl Read, key: Option<&[u8]>) -> io::Result<Option<Batch>> {
     match try_read_batch(reader, key) {
         Err(error)
             if matches!(

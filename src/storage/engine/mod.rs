@@ -2,11 +2,14 @@
 //! the engine's panics into errors.
 
 pub(crate) mod bit_flips;
+pub(crate) mod disk;
+pub(crate) mod files;
 pub(crate) mod folder;
 pub(crate) mod idle;
 pub(crate) mod journal_check;
 pub(crate) mod journal_reset;
-mod manifest;
+pub(crate) mod live_journals;
+pub(crate) mod manifest;
 pub(crate) mod record;
 
 use std::fs;
@@ -22,9 +25,9 @@ use fjall::{
 
 use crate::interface::error::StorageError;
 use crate::interface::space::{Usage, fits, usable_bytes};
+use files::check_complete;
 use folder::BlobFolders;
 use journal_check::Proof;
-use manifest::Manifest;
 
 const MIB: u64 = 1024 * 1024;
 /// The folder of a database that holds one folder per keyspace.
@@ -121,7 +124,7 @@ pub(super) fn open(
         .worker_threads(1);
     // The engine panics on some kinds of damage.
     let db = match catch_unwind(AssertUnwindSafe(|| builder.open())) {
-        Ok(opened) => opened.map_err(|error| StorageError::engine(dir, "open", error))?,
+        Ok(opened) => opened.map_err(|error| StorageError::engine_read(dir, "open", error))?,
         Err(_) => {
             return Err(StorageError::damaged(
                 dir,
@@ -398,23 +401,4 @@ pub(super) fn poll() {
 /// happens in an idle database. `keyspace` must have been written to since they became obsolete.
 pub(super) fn release_obsolete(db: &Database, keyspace: &Keyspace) -> Result<(), fjall::Error> {
     flush(db, keyspace)
-}
-
-/// Checks for missing files and damaged manifests. The engine treats a directory without `version`
-/// as new, and deletes a keyspace without `current`.
-fn check_complete(dir: &Path) -> Result<(), StorageError> {
-    let io = |error| StorageError::io(dir, error);
-    let version = dir.join("version");
-    if !version.is_file() {
-        return Err(StorageError::damaged(&version, "byte 0", "it is missing"));
-    }
-    for keyspace in fs::read_dir(dir.join(KEYSPACES)).map_err(io)? {
-        let keyspace = keyspace.map_err(io)?.path();
-        let has_tables =
-            fs::read_dir(keyspace.join("tables")).is_ok_and(|mut tables| tables.next().is_some());
-        if has_tables || keyspace.join(manifest::CURRENT).is_file() {
-            Manifest::read(&keyspace)?.verify()?;
-        }
-    }
-    Ok(())
 }

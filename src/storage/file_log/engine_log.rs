@@ -122,7 +122,7 @@ fn load_purge_mark(
     batch.insert(&engine.keyspace, key.as_slice(), seal(&key, &copy));
     batch
         .commit()
-        .map_err(|error| StorageError::engine(dir, &place, error))?;
+        .map_err(|error| StorageError::engine_read(dir, &place, error))?;
     Ok(Some((through, marker)))
 }
 
@@ -158,7 +158,7 @@ pub(super) fn bounds(
         None => Ok(None),
         Some(guard) => {
             let key = guard.key().map_err(|error| {
-                StorageError::engine(dir, &format!("group {group} {what}"), error)
+                StorageError::engine_read(dir, &format!("group {group} {what}"), error)
             })?;
             index_of(dir, group, &key).map(Some)
         }
@@ -237,7 +237,7 @@ pub(super) fn read(
         let place = format!("group {group} index {index}");
         let (key, value) = entry
             .into_inner()
-            .map_err(|error| StorageError::engine(dir, &place, error))?;
+            .map_err(|error| StorageError::engine_read(dir, &place, error))?;
         if index_of(dir, group, &key)? != index {
             return Err(missing(dir, group, index));
         }
@@ -266,7 +266,7 @@ fn get(
 ) -> Result<Option<Bytes>, StorageError> {
     match keyspace
         .get(key)
-        .map_err(|error| StorageError::engine(dir, place, error))?
+        .map_err(|error| StorageError::engine_read(dir, place, error))?
     {
         None => Ok(None),
         Some(stored) => {

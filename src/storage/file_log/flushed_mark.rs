@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::engine::folder;
+use crate::engine::{disk, folder};
 use crate::interface::error::StorageError;
 
 pub(crate) const FILE_NAME: &str = "flushed";
@@ -38,12 +38,12 @@ impl FlushedMark {
     /// The stored number; `None` if there is no such file.
     pub(crate) fn read(dir: &Path) -> Result<Option<u64>, StorageError> {
         let path = dir.join(FILE_NAME);
-        match std::fs::read(&path) {
+        match disk::read(&path) {
             Ok(bytes) => parse(&bytes)
                 .map(Some)
                 .ok_or_else(|| StorageError::damaged(&path, "byte 0", "it does not hold a number")),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(StorageError::io(&path, error)),
+            Err(error) => Err(StorageError::unreadable(&path, "byte 0", error)),
         }
     }
 

@@ -73,7 +73,7 @@ impl Location {
             {
                 Err(damaged("the entry is missing"))
             }
-            Err(error) => Err(StorageError::io(&path, error)),
+            Err(error) => Err(StorageError::unreadable(&path, place, error)),
         }
     }
 }

@@ -221,6 +221,11 @@ impl FileLogs {
         let Some(any) = self.groups.first().filter(|_| shared.wal.is_active()) else {
             return Ok(());
         };
+        if garbage_bytes_max == Some(0)
+            && shared.wal.needs_retirement.swap(false, Ordering::Relaxed)
+        {
+            return wal_log::retire(shared, any, 0, true);
+        }
         let slack_bytes = garbage_bytes_max.map_or(usual_bytes, |bytes| {
             bytes.max(SLACK_BYTES_MIN).min(usual_bytes)
         });

@@ -187,8 +187,8 @@ pub(super) fn retire(
             let mut moved = Vec::new();
             let mut bytes = 0;
             while let Some((group, index)) = entries.next_if(|_| bytes < MOVED_BYTES_MAX) {
-                let read = match wal.entry(group, index).map_err(StorageError::repairable) {
-                    Err(error) if error.is_repairable() => {
+                let read = match wal.entry(group, index) {
+                    Err(error) if error.is_damage() => {
                         wal.needs_purge.store(true, Ordering::Relaxed);
                         None
                     }

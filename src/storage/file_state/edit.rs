@@ -157,7 +157,7 @@ impl<'a> Edit<'a> {
             };
             let read = record.into_inner_if(|key| is_sibling(key));
             let (key, stored) =
-                read.map_err(|error| shared.engine_error(&place(group, "write"), error))?;
+                read.map_err(|error| shared.read_error(&place(group, "write"), error))?;
             if let Some(stored) = stored {
                 let mut run = shared.run(group, &key, &stored)?;
                 let count = taken.len();

@@ -11,6 +11,7 @@
 
 mod check;
 mod edit;
+mod file_check;
 mod incoming;
 mod long_key;
 mod migrate;
@@ -41,7 +42,10 @@ use crate::interface::state::{Changes, Incoming, NewRecord, Reads, StateStore, S
 use crate::interface::stats::{self, Health};
 use crate::wal::Wal;
 
+pub(crate) use file_check::StateFile;
+
 use edit::Edit;
+use file_check::BitCorrection;
 use reclaim::{Garbage, Pressure};
 use references::{LOG_END_KEY, References, Versions, log_end};
 use run::Run;
@@ -97,6 +101,10 @@ struct Shared {
     maintenance: Mutex<()>,
     /// Read-locked during each scan of a whole keyspace.
     scans: RwLock<()>,
+    /// Held during a correction, so that no bit is flipped twice.
+    bit_correction: Mutex<BitCorrection>,
+    /// The newest sealed journal for which all memtables were flushed.
+    flushed_journal: Mutex<Option<u64>>,
 }
 
 struct Flushed {
@@ -250,6 +258,8 @@ impl FileStates {
             engine: RwLock::new(Some(engine)),
             maintenance: Mutex::default(),
             scans: RwLock::default(),
+            bit_correction: Mutex::new(BitCorrection::Forbidden),
+            flushed_journal: Mutex::default(),
             written: AtomicU64::new(0),
             flushed: RwLock::new(Flushed {
                 written: 0,
@@ -413,7 +423,7 @@ impl Drop for FileStates {
 pub(super) fn roll_back(dir: &Path, wal: &Wal) -> Result<(), StorageError> {
     let (segment, offset) = wal.end();
     if journal_check::roll_back(dir, LOG_END_KEY, log_end(segment, offset))
-        .map_err(|error| StorageError::io(dir, error))?
+        .map_err(|error| StorageError::unreadable(dir, "journal", error))?
     {
         tracing::warn!(
             dir = %dir.display(),
@@ -507,7 +517,7 @@ impl StateStore for FileState {
         let stored = generation
             .keyspace
             .get(APPLIED_KEY)
-            .map_err(|error| self.shared.engine_error(&place, error))?;
+            .map_err(|error| self.shared.read_error(&place, error))?;
         stored
             .map(|stored| self.unseal(APPLIED_KEY, &stored))
             .transpose()
@@ -625,6 +635,10 @@ impl Shared {
 
     fn engine_error(&self, place: &str, error: fjall::Error) -> StorageError {
         StorageError::engine(&self.dir, place, error)
+    }
+
+    fn read_error(&self, place: &str, error: fjall::Error) -> StorageError {
+        StorageError::engine_read(&self.dir, place, error)
     }
 
     /// An error poisons the storage, because the engine may or may not have kept the batch.
@@ -866,7 +880,7 @@ fn number(
 ) -> Result<Option<u64>, StorageError> {
     let Some(stored) = control
         .get(key)
-        .map_err(|error| StorageError::engine(dir, place, error))?
+        .map_err(|error| StorageError::engine_read(dir, place, error))?
     else {
         return Ok(None);
     };

@@ -48,7 +48,7 @@ impl FileStates {
         };
         (0..shared.groups()).try_for_each(|group| shared.compact(group, pressure))?;
         if engine::journal_reset::journal_bytes(&shared.dir) >= GARBAGE_BYTES_MAX {
-            shared.reset_journal()
+            shared.reset_journal().map(drop)
         } else {
             Ok(())
         }
@@ -206,7 +206,7 @@ impl Shared {
             let now = edit
                 .keyspace
                 .get(key)
-                .map_err(|error| self.engine_error("scan of runs", error))?;
+                .map_err(|error| self.read_error("scan of runs", error))?;
             stored.extend(now.map(|now| (key, now)));
         }
         let mut runs = stored

@@ -10,7 +10,7 @@ use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
 use super::{Engine, FileStates, Generation, Shared};
-use crate::engine::{self, BLOB_BYTES_MIN, journal_reset};
+use crate::engine::{self, BLOB_BYTES_MIN, journal_check, journal_reset};
 use crate::interface::error::{StorageError, closed};
 use crate::interface::space::Usage;
 
@@ -136,6 +136,7 @@ impl FileStates {
         if garbage_bytes_max.is_some_and(|max| journal_reset::journal_bytes(&shared.dir) >= max) {
             shared.reset_journal()?;
         }
+        shared.flush_sealed_journals()?;
         let pressure = garbage_bytes_max.map_or(Pressure::Busy, |garbage_bytes_max| {
             Pressure::Tight { garbage_bytes_max }
         });
@@ -149,14 +150,32 @@ impl Shared {
         u16::try_from(self.garbage.len()).unwrap_or(u16::MAX)
     }
 
-    pub(super) fn reset_journal(&self) -> Result<(), StorageError> {
+    /// Flushes all memtables when the engine has sealed a journal, so that it deletes that journal.
+    /// A start cannot tell if the oldest journal is missing, and would lack its records.
+    fn flush_sealed_journals(&self) -> Result<(), StorageError> {
+        let _maintenance = self.maintenance.lock();
+        let engine = self.engine()?;
+        if engine.db.journal_count() < 2 {
+            return Ok(());
+        }
+        let journals = journal_check::journals(&self.dir).unwrap_or_default();
+        let sealed = journals.iter().nth_back(1).map(|(number, _)| *number);
+        if std::mem::replace(&mut *self.flushed_journal.lock(), sealed) < sealed {
+            engine::flush_all(&engine.db, &self.dir)
+                .map_err(|error| self.engine_error("memtables", error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns false if the database is busy, or its memtables do not fit on the disk.
+    pub(super) fn reset_journal(&self) -> Result<bool, StorageError> {
         let _maintenance = self.maintenance.lock();
         self.health.check()?;
         if self.is_scanning() {
-            return Ok(());
+            return Ok(false);
         }
         let reopen = || Engine::open(&self.dir, self.sizes, self.groups(), true, true);
-        journal_reset::reset(&self.engine, &self.dir, &self.health, reopen).map(drop)
+        journal_reset::reset(&self.engine, &self.dir, &self.health, reopen)
     }
 
     /// Whether a snapshot is being read, which keeps all old versions alive.

@@ -62,7 +62,7 @@ impl References {
         for record in keyspace.range(RESERVED..) {
             let (key, stored) = record
                 .into_inner()
-                .map_err(|error| StorageError::engine(dir, place, error))?;
+                .map_err(|error| StorageError::engine_read(dir, place, error))?;
             let malformed = || damaged("a record of references is malformed".to_owned());
             if let Some(class) = key.strip_prefix(CLASS_PREFIX) {
                 loaded

@@ -37,7 +37,9 @@ impl Shared {
         }
         by_segment
             .iter()
-            .try_for_each(|(segment, parts)| self.wal.overwrite(*segment, parts))?;
+            .try_for_each(|(segment, parts)| self.wal.overwrite(*segment, parts))
+            // A refill puts the data in new files.
+            .inspect_err(|error| self.health.note_damage(error))?;
         Ok(matched)
     }
 

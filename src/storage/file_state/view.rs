@@ -1,10 +1,11 @@
 //! Reads a group's records as of one moment, wherever they are stored: alone, in a run, or in the
 //! log.
 
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fjall::{Iter, Keyspace, Readable, Snapshot};
+use fjall::{Iter, Keyspace, Readable, Snapshot, UserKey};
 
 use super::references::References;
 use super::run::{self, Item, Run};
@@ -93,7 +94,8 @@ impl<'a> View<'a> {
     /// Waits until the engine has written the group's full memtables, or has failed.
     pub(super) fn wait_for_memtables(&self) -> Result<(), StorageError> {
         while self.keyspace.sealed_memtable_count() > 1 {
-            engine::check_worker(&self.engine.db).map_err(|error| self.failed("flush", error))?;
+            engine::check_worker(&self.engine.db)
+                .map_err(|error| self.shared.engine_error("flush", error))?;
             engine::poll();
         }
         Ok(())
@@ -187,9 +189,19 @@ impl<'a> View<'a> {
         damaged: &mut dyn FnMut(StorageError) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let _scan = self.shared.scans.read();
-        let mut last_key = None;
-        for record in self.snapshot.iter(&self.keyspace) {
-            let (key, stored) = record.into_inner().map_err(|error| {
+        let mut last_key: Option<UserKey> = None;
+        let mut may_retry = true;
+        let mut records = self.snapshot.iter(&self.keyspace);
+        while let Some(record) = records.next() {
+            let record = record.into_inner();
+            if record.is_err() && std::mem::take(&mut may_retry) && self.shared.correct_all_bits() {
+                let start = last_key.clone().map_or(Bound::Unbounded, Bound::Excluded);
+                records = self
+                    .snapshot
+                    .range::<UserKey, _>(&self.keyspace, (start, Bound::Unbounded));
+                continue;
+            }
+            let (key, stored) = record.map_err(|error| {
                 let after = last_key.as_deref().map_or_else(
                     || "before the first record".to_owned(),
                     |key: &[u8]| {
@@ -345,7 +357,7 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn failed(&self, doing: &str, error: fjall::Error) -> StorageError {
-        self.shared.engine_error(&place(self.group, doing), error)
+        self.shared.read_error(&place(self.group, doing), error)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::error::{DAMAGE_ADVICE, StorageError};
+use super::error::StorageError;
 
 /// Damage that only a refill from the peers repairs.
 #[doc(hidden)]
@@ -30,7 +30,7 @@ impl Damage {
             .and_then(|rest| rest.split(' ').next()?.parse().ok());
         Some(Self {
             groups: group.map(|group| [group].into()),
-            reason: error.to_string().replace(DAMAGE_ADVICE, ""),
+            reason: error.finding(),
         })
     }
 

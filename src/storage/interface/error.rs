@@ -1,6 +1,9 @@
 //! Storage errors.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
 
 /// The advice appended to a report of damage, unless the node is known to have no peers.
 pub(crate) const DAMAGE_ADVICE: &str = " (run `troupemq storage check` to list all damage; if this node has peers, \
@@ -97,8 +100,30 @@ impl StorageError {
         }
     }
 
-    /// Marks the failed read of one record's bytes as repairable, if it shows damage. An unreadable
-    /// sector does.
+    /// The error for a failed read of stored data. See `is_damage`.
+    pub(crate) fn unreadable(
+        file: &Path,
+        offset: impl Into<String>,
+        error: std::io::Error,
+    ) -> Self {
+        match error.kind() {
+            _ if !is_damage(&error) => Self::io(file, error),
+            ErrorKind::NotFound => Self::damaged(file, offset, "it is missing"),
+            ErrorKind::UnexpectedEof => Self::damaged(file, offset, "the file ends early"),
+            _ => Self::damaged(file, offset, format!("it cannot be read: {error}")),
+        }
+    }
+
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. })
+    }
+
+    /// The message without the advice to run a command, for damage that the node handles itself.
+    pub(crate) fn finding(&self) -> String {
+        self.to_string().replace(DAMAGE_ADVICE, "")
+    }
+
+    /// Marks the failed read of one record's bytes as repairable, if it shows damage.
     #[doc(hidden)]
     #[must_use]
     pub fn repairable(self) -> Self {
@@ -108,11 +133,6 @@ impl StorageError {
                 offset,
                 what: what + REPAIRABLE,
             },
-            Self::Io { path, source }
-                if rustix::io::Errno::from_io_error(&source) == Some(rustix::io::Errno::IO) =>
-            {
-                Self::damaged(&path, "a sector", source.to_string()).repairable()
-            }
             other => other,
         }
     }
@@ -122,6 +142,14 @@ impl StorageError {
     #[doc(hidden)]
     pub fn is_repairable(&self) -> bool {
         matches!(self, Self::Damaged { what, .. } if what.ends_with(REPAIRABLE))
+    }
+
+    /// Like `engine`, for an operation that reads.
+    pub(crate) fn engine_read(dir: &Path, doing: &str, error: fjall::Error) -> Self {
+        match Self::engine(dir, doing, error) {
+            Self::Io { source, .. } => Self::unreadable(dir, doing, source),
+            other => other,
+        }
     }
 
     /// Converts an engine error from the database at `dir`. `doing` names the operation or
@@ -155,6 +183,31 @@ impl StorageError {
             other => Self::Engine(format!("{}: {doing}: {other:?}", dir.display())),
         }
     }
+}
+
+/// Whether a failed read shows damage. Whatever cannot be read back is damaged, unless the error
+/// concerns permissions or resources, for which a new copy of the data is no remedy.
+#[doc(hidden)]
+pub fn is_damage(error: &std::io::Error) -> bool {
+    let lacks_permission = matches!(
+        error.kind(),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+    );
+    let lacks_resource = matches!(
+        error.kind(),
+        ErrorKind::StorageFull
+            | ErrorKind::QuotaExceeded
+            | ErrorKind::FileTooLarge
+            | ErrorKind::OutOfMemory
+            | ErrorKind::ResourceBusy
+            | ErrorKind::WouldBlock
+            | ErrorKind::Interrupted
+            | ErrorKind::TimedOut
+    ) || matches!(
+        Errno::from_io_error(error),
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOLCK | Errno::NOBUFS)
+    );
+    !lacks_permission && !lacks_resource
 }
 
 fn io_advice(error: &std::io::Error) -> &'static str {

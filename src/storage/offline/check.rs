@@ -1,33 +1,24 @@
 //! Reads all data of a stopped node and reports damage, without modifying the data.
-//!
-//! The engine writes to any directory that it opens, so it opens a scratch copy. Tables, blob
-//! files and log segments are never modified by that, and are linked. All other files are copied.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::directory::identity::{FILE_NAME, Identity, IdentityFile};
-use crate::engine::{bit_flips, journal_check, journal_reset};
-use crate::file_log::{self, FileLogs, Opening, log_segments};
+use crate::engine::{bit_flips, files, journal_check};
+use crate::file_log::{FileLogs, Opening};
 use crate::file_state::FileStates;
 use crate::interface::error::{DAMAGE_ADVICE, StorageError};
 use crate::interface::repair::{PurgeMarkOf, Scanned};
-use crate::interface::space::fits;
 use crate::interface::stats::Health;
+use crate::store::scratch::ScratchCopy;
 use crate::store::{log_repair, read_mark};
-use crate::wal::{self, Wal};
+use crate::wal::Wal;
 
 /// Findings listed per log or state, other than damaged messages. Further ones are only counted.
 const FINDINGS_MAX: usize = 1000;
 /// Entries read at a time.
 const ENTRIES: u64 = 64;
-/// Space for the files of the scratch copy other than the journals.
-const SCRATCH_EXTRA_BYTES: u64 = 2 * 1024 * 1024;
-const COPY_BYTES: usize = 64 * 1024;
 
 /// The result of a check.
 #[derive(Debug, Clone, Default)]
@@ -125,9 +116,7 @@ pub fn run_with(
             return Ok(report);
         }
         Err(error @ StorageError::Damaged { .. }) => {
-            report
-                .damage
-                .push(error.to_string().replace(DAMAGE_ADVICE, ""));
+            report.damage.push(error.finding());
             visit(WITHOUT_IDENTITY);
             return Ok(report);
         }
@@ -140,7 +129,10 @@ pub fn run_with(
         // Nothing was ever written.
         return Ok(report);
     }
-    let copy = ScratchCopy::make(path, scratch)?;
+    let name = format!(".troupemq-check-{}", std::process::id());
+    let copy = ScratchCopy::make(path, scratch, &name)?;
+    // This comes first, because the engine may replace files of the copy.
+    let damaged_files = damaged_files(&copy);
     let groups = stored.identity.shards + 1;
     report.groups = vec![GroupReport::default(); usize::from(groups)];
     let mut found = Findings {
@@ -160,6 +152,7 @@ pub fn run_with(
     }
     let health = Arc::<Health>::default();
     let mut wal = Arc::new(Wal::new(&copy.path, groups));
+    wal.drop_cached_pages();
     let state_closed_at = stored.closed_at.map(|at| at.state);
     let opening = Opening {
         groups,
@@ -197,7 +190,20 @@ pub fn run_with(
         }
     }
     check_states(groups, state_closed_at, wal, &mut found, visit);
+    for error in &damaged_files {
+        found.add_unless_file_is_listed(error);
+    }
     Ok(report)
+}
+
+/// The damage in the engine's files, including the parts that no read of a record needs.
+fn damaged_files(copy: &ScratchCopy) -> Vec<StorageError> {
+    let sectors = copy.unreadable.iter().map(|(file, at)| {
+        StorageError::damaged(file, format!("byte {at}"), "a sector cannot be read")
+    });
+    sectors
+        .chain(files::verify_all(&copy.path.join("state")))
+        .collect()
 }
 
 fn check_states(
@@ -380,6 +386,17 @@ impl Findings<'_> {
         self.report.damage.push(self.text(error));
     }
 
+    fn add_unless_file_is_listed(&mut self, error: &StorageError) {
+        let text = self.text(error);
+        let start = text
+            .split_inclusive(" is damaged at ")
+            .next()
+            .unwrap_or(&text);
+        if !self.report.damage.iter().any(|it| it.starts_with(start)) {
+            self.report.damage.push(text);
+        }
+    }
+
     fn add_all(&mut self, what: &str, faults: Faults) {
         faults.first.iter().for_each(|error| self.add(error));
         if faults.more > 0 {
@@ -387,112 +404,6 @@ impl Findings<'_> {
                 .damage
                 .push(format!("{what}: {} more errors", faults.more));
         }
-    }
-}
-
-/// The scratch copy, which is removed on drop.
-struct ScratchCopy {
-    path: PathBuf,
-}
-
-impl ScratchCopy {
-    fn make(of: &Path, candidates: &[PathBuf]) -> Result<Self, StorageError> {
-        let name = format!(".troupemq-check-{}", std::process::id());
-        let mut parts = vec![file_log::DIRECTORY, wal::DIRECTORY];
-        parts.retain(|part| of.join(part).exists());
-        parts.push("state");
-        let journal_bytes: u64 = parts
-            .iter()
-            .map(|part| journal_reset::journal_bytes(&of.join(part)))
-            .sum();
-        let needed_bytes = journal_bytes + SCRATCH_EXTRA_BYTES;
-        let original = std::path::absolute(of).map_err(|error| StorageError::io(of, error))?;
-        let copy_to = |place: &Path| {
-            if !fits(place, needed_bytes) {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            DirBuilder::new().mode(0o700).create(place.join(&name))?;
-            let copy = Self {
-                path: place.join(&name),
-            };
-            parts.iter().try_for_each(|part| {
-                copy_folder(&original.join(part), &copy.path.join(part), true)
-            })?;
-            // A missing summary only makes damage in the log more serious.
-            let _ = fs::copy(
-                original.join(wal::SUMMARY_FILE),
-                copy.path.join(wal::SUMMARY_FILE),
-            );
-            Ok::<_, io::Error>(copy)
-        };
-        let mut failures = String::new();
-        for place in candidates {
-            match copy_to(place) {
-                Ok(copy) => return Ok(copy),
-                Err(error) => failures.push_str(&format!("{}: {error}; ", place.display())),
-            }
-        }
-        let needed_mib = needed_bytes.div_ceil(1024 * 1024) + 1;
-        Err(StorageError::Engine(format!(
-            "cannot make a scratch copy of the journals: {failures}set TMPDIR to a directory with {needed_mib} MiB free"
-        )))
-    }
-}
-
-impl Drop for ScratchCopy {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.path) {
-            tracing::warn!(
-                path = %self.path.display(),
-                %error,
-                "cannot remove the scratch copy of the data directory"
-            );
-        }
-    }
-}
-
-/// Copies a folder, and links its immutable files if `may_link`. A missing source is left for the
-/// check to report.
-fn copy_folder(from: &Path, to: &Path, may_link: bool) -> io::Result<()> {
-    fs::create_dir(to)?;
-    let entries = match fs::read_dir(from) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-    };
-    let links = may_link
-        && ["tables", "blobs", log_segments::DIRECTORY, wal::DIRECTORY]
-            .iter()
-            .any(|name| from.ends_with(name));
-    for entry in entries {
-        let entry = entry?;
-        let from = entry.path();
-        let to = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_folder(&from, &to, may_link)?;
-        } else if !links || symlink(&from, &to).is_err() {
-            copy_sparse(&from, &to)?;
-        }
-    }
-    Ok(())
-}
-
-/// Copies a file without writing runs of zeros, which make up most of a preallocated journal.
-fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
-    static ZEROS: [u8; COPY_BYTES] = [0; COPY_BYTES];
-    let mut from = File::open(from)?;
-    let to = File::create_new(to)?;
-    let mut chunk = vec![0; COPY_BYTES];
-    let mut offset = 0;
-    loop {
-        let len = from.read(&mut chunk)?;
-        if len == 0 {
-            return to.set_len(offset);
-        }
-        if chunk[..len] != ZEROS[..len] {
-            to.write_all_at(&chunk[..len], offset)?;
-        }
-        offset += len as u64;
     }
 }
 

@@ -1,9 +1,12 @@
 //! Tests of the offline check on intact and damaged directories.
 
+use std::fs;
+
 use bytes::Bytes;
 
 use super::*;
-use crate::{Mode, Storage};
+use crate::store::scratch::copy_folder;
+use crate::{Mode, Storage, file_log};
 
 /// Writes 60 entries to group 1 and 60 records to group 2. They are in tables after a clean close,
 /// or in journals as after a crash.

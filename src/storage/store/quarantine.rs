@@ -7,9 +7,12 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use super::salvage::Salvage;
 use super::{Backend, Storage, next_incarnation};
 use crate::directory::Directory;
 use crate::directory::identity::{IdentityFile, Stored};
@@ -31,6 +34,9 @@ pub(super) struct Quarantine {
 
 pub(super) struct Unopened {
     pub(super) identity: IdentityFile,
+    pub(super) path: PathBuf,
+    /// Opened when a peer first asks for a copy.
+    pub(super) salvage: Mutex<Option<Salvage>>,
     _directory: Directory,
 }
 
@@ -85,6 +91,8 @@ impl Storage {
         let groups = stored.identity.shards + 1;
         let unopened = Some(Unopened {
             identity,
+            path: path.to_owned(),
+            salvage: Mutex::default(),
             _directory: directory,
         });
         let quarantine = Quarantine {
@@ -127,10 +135,19 @@ impl Storage {
     }
 
     /// Has the next start put `found_damage` in quarantine, and asks for that restart. Does nothing
-    /// if there is none, or if the node has no peers. An unreadable log entry only needs the
-    /// restart. Blocks on the disk.
+    /// if there is none, or if the node has no peers. An unreadable log entry or a flipped bit only
+    /// needs the restart. Blocks on the disk.
     #[doc(hidden)]
     pub fn quarantine_found_damage(&self) -> Result<(), StorageError> {
+        if *self
+            .has_corrected_failure
+            .get_or_init(|| self.examine_failure())
+        {
+            self.restart.get_or_init(|| {
+                "a flipped bit was corrected; the node must restart to read its data again"
+                    .to_owned()
+            });
+        }
         self.found_damage()
             .map_or(Ok(()), |damage| self.quarantine_at_restart(damage))?;
         if let Some(reason) = self.health.unreadable_log() {

@@ -1,8 +1,9 @@
 //! The segment files: their names, creation, reuse, deletion and open handles.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,8 +11,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::page_cache;
+use crate::engine::disk::{self, DiskReader, SECTOR_BYTES};
 use crate::engine::folder;
-use crate::interface::error::StorageError;
+use crate::interface::error::{StorageError, is_damage};
 
 const SUFFIX: &str = ".seg";
 /// The name of a new file until its header is durable.
@@ -96,19 +98,45 @@ impl Files {
     }
 
     /// Durably writes bytes at their offsets, and returns the size of the file.
-    pub(super) fn overwrite(&self, segment: u64, parts: &[(u64, &[u8])]) -> io::Result<u64> {
+    pub(super) fn overwrite(
+        &self,
+        segment: u64,
+        parts: &[(u64, &[u8])],
+    ) -> Result<u64, StorageError> {
+        let path = self.path(segment);
+        let written = self.rewrite_sectors(&path, parts);
+        // A handle may be that of a deleted file.
+        self.close_handles();
+        written.map_err(|error| {
+            if !is_damage(&error) {
+                return StorageError::io(&path, error);
+            }
+            let offset = parts.first().map_or(0, |(offset, _)| *offset);
+            self.damaged(segment, offset, &format!("its repair failed: {error}"))
+        })
+    }
+
+    /// Writes whole sectors, which makes a disk replace a bad one. To change a part of a sector, the
+    /// kernel would have to read it.
+    fn rewrite_sectors(&self, path: &Path, parts: &[(u64, &[u8])]) -> io::Result<u64> {
         let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
-            .open(self.path(segment))?;
-        parts
-            .iter()
-            .try_for_each(|(offset, bytes)| file.write_all_at(bytes, *offset))?;
+            .open(path)?;
+        let sectors = patched_sectors(path, parts)?;
+        for (offset, sector) in &sectors {
+            file.write_all_at(sector, *offset)?;
+        }
         self.sync(&file)?;
         folder::flush(&self.dir)?;
-        // A handle may be that of a deleted file.
-        self.close_handles();
+        let mut stored = [0; SECTOR_BYTES];
+        for (offset, sector) in &sectors {
+            DiskReader::open(path, *offset)?.read_exact(&mut stored)?;
+            if *sector != stored {
+                return Err(io::Error::other("the disk returns other bytes"));
+            }
+        }
         Ok(file.metadata()?.len())
     }
 
@@ -128,6 +156,8 @@ impl Files {
         let read = |file: Arc<File>| page_cache::read(&file, offset, into, before_waiting);
         self.handle(segment)
             .and_then(read)
+            // The cache fails a whole page for one bad sector, and a page can have many.
+            .or_else(|_| DiskReader::open(&self.path(segment), offset)?.read_exact(into))
             .map_err(|error| self.error(segment, offset, error))
     }
 
@@ -139,11 +169,12 @@ impl Files {
     }
 
     pub(super) fn error(&self, segment: u64, offset: u64, error: io::Error) -> StorageError {
-        match error.kind() {
-            ErrorKind::NotFound => self.damaged(segment, 0, "it is missing"),
-            ErrorKind::UnexpectedEof => self.damaged(segment, offset, "the file ends early"),
-            _ => StorageError::io(&self.path(segment), error),
-        }
+        let offset = if error.kind() == ErrorKind::NotFound {
+            0
+        } else {
+            offset
+        };
+        StorageError::unreadable(&self.path(segment), format!("byte {offset}"), error)
     }
 
     pub(super) fn damaged(&self, segment: u64, offset: u64, what: &str) -> StorageError {
@@ -211,6 +242,31 @@ impl Files {
         self.spares.lock().clear();
         folder::remove(&self.dir)
     }
+}
+
+/// The sectors that `parts` touch, by offset, with what is left of their other bytes.
+fn patched_sectors(path: &Path, parts: &[(u64, &[u8])]) -> io::Result<BTreeMap<u64, Vec<u8>>> {
+    let mut sectors = BTreeMap::new();
+    for (mut offset, mut bytes) in parts.iter().copied() {
+        while !bytes.is_empty() {
+            let within = usize::try_from(offset % SECTOR_BYTES as u64).unwrap_or(0);
+            let len = bytes.len().min(SECTOR_BYTES - within);
+            let sector = match sectors.entry(offset - within as u64) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let mut sector = vec![0; SECTOR_BYTES];
+                    if len < SECTOR_BYTES {
+                        disk::salvage(path, *new.key(), &mut sector)?;
+                    }
+                    new.insert(sector)
+                }
+            };
+            sector[within..within + len].copy_from_slice(&bytes[..len]);
+            bytes = &bytes[len..];
+            offset += len as u64;
+        }
+    }
+    Ok(sectors)
 }
 
 fn delete(path: &Path) {

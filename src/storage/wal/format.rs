@@ -161,6 +161,12 @@ impl<'a> Body<'a> {
         Some(u64::from_be_bytes(*bytes.get(8..)?.first_chunk()?))
     }
 
+    /// The size that a frame at the start of `bytes` would have in its file.
+    pub(super) fn claimed_bytes(bytes: &[u8]) -> Option<usize> {
+        let len = u32::try_from(u64::from_be_bytes(*bytes.get(16..)?.first_chunk()?)).ok()?;
+        Some((FRAME_HEAD_BYTES + len as usize).next_multiple_of(BLOCK_BYTES))
+    }
+
     /// The size of the frame in its file.
     pub(super) fn frame_bytes(&self) -> usize {
         (self.at + self.bytes.len()).next_multiple_of(BLOCK_BYTES)

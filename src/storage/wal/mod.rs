@@ -8,6 +8,7 @@
 //! queue reads from the disk.
 
 mod bit_flips;
+mod check;
 mod files;
 mod format;
 mod index;
@@ -32,6 +33,7 @@ use crate::interface::space::Volume;
 use files::Files;
 use index::{Index, Segment};
 
+pub(crate) use check::SegmentCheck;
 pub(crate) use format::{CLEAR, Kind};
 pub(crate) use index::{GroupLog, Position};
 pub(crate) use messages::MessageWriter;
@@ -64,6 +66,10 @@ pub(crate) struct Wal {
     summarized: Mutex<Option<u64>>,
     /// Set when a damaged entry keeps its segment from being retired. A purge ends that.
     pub(crate) needs_purge: AtomicBool,
+    /// Set when a segment that a start would replay is damaged, so that even a small log is retired.
+    pub(crate) needs_retirement: AtomicBool,
+    /// Held while sectors of a segment are rewritten, and while segments are released.
+    rewriting: Mutex<()>,
 }
 
 /// Disk space of the segments.
@@ -88,6 +94,8 @@ impl Wal {
             message_writer: Mutex::default(),
             summarized: Mutex::default(),
             needs_purge: false.into(),
+            needs_retirement: false.into(),
+            rewriting: Mutex::default(),
         }
     }
 
@@ -211,14 +219,14 @@ impl Wal {
     }
 
     /// Writes verified bytes over damaged ones, each at its offset. A missing segment is created.
+    /// `Damaged` means that the disk does not keep them.
     pub(crate) fn overwrite(
         &self,
         segment: u64,
         parts: &[(u64, &[u8])],
     ) -> Result<(), StorageError> {
-        let written = self.files.overwrite(segment, parts);
-        let file_bytes =
-            written.map_err(|error| StorageError::io(&self.files.path(segment), error))?;
+        let _rewriting = self.rewriting.lock();
+        let file_bytes = self.files.overwrite(segment, parts)?;
         let mut index = self.index.write();
         if segment < index.replay_start {
             index.segments.insert(
@@ -297,6 +305,7 @@ impl Wal {
     /// Reuses or deletes retired segments. Neither a reader nor the flushed state may refer to
     /// them.
     pub(crate) fn release(&self, segments: &[u64], spare_bytes_max: u64) {
+        let _rewriting = self.rewriting.lock();
         let mut index = self.index.write();
         assert!(
             segments.iter().all(|number| *number < index.replay_start),

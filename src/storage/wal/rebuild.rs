@@ -11,10 +11,12 @@ use std::hash::{BuildHasher, RandomState};
 use bytes::Bytes;
 
 use super::Wal;
+use super::files::Files;
 use super::format::{Body, Frame, Header, Kind, Record};
 use super::index::{GroupLog, Index};
-use super::replay::{header_of, later_batch, read};
+use super::replay::{header_of, later_batch};
 use super::summary::{GroupSummary, Summary};
+use crate::engine::disk;
 use crate::interface::error::StorageError;
 
 /// The last entry that a group's state holds, and the marker of a purge up to it.
@@ -37,7 +39,7 @@ impl Wal {
             .collect();
         let newest_header = numbers.iter().rev().find_map(|number| {
             Some(
-                header_of(files, *number, &read(files, *number).ok()?)
+                header_of(files, *number, &salvage(files, *number).ok()?)
                     .ok()?
                     .0,
             )
@@ -49,8 +51,8 @@ impl Wal {
         };
         for number in numbers.iter().copied().filter(|number| *number >= first) {
             // The batches of an unreadable segment are missed when the next one is loaded.
-            let bytes = match read(files, number).map_err(StorageError::repairable) {
-                Err(error) if error.is_repairable() => continue,
+            let bytes = match salvage(files, number) {
+                Err(error) if error.is_damage() => continue,
                 bytes => bytes?,
             };
             if let Ok((header, body)) = header_of(files, number, &bytes) {
@@ -137,6 +139,17 @@ impl Wal {
             .map_err(|error| StorageError::io(self.dir(), error))?;
         Ok(true)
     }
+}
+
+/// Reads a segment, with zeros in place of its unreadable sectors.
+fn salvage(files: &Files, number: u64) -> Result<Vec<u8>, StorageError> {
+    let path = files.path(number);
+    let read = || {
+        let len = usize::try_from(path.metadata()?.len()).map_err(std::io::Error::other)?;
+        let mut bytes = vec![0; len];
+        disk::salvage(&path, 0, &mut bytes).map(|_| bytes)
+    };
+    read().map_err(|error| files.error(number, 0, error))
 }
 
 /// Whether the loaded part of a log has every entry from `first` on that the whole log had.

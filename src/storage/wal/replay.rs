@@ -16,7 +16,7 @@ impl Wal {
         let mut index = self.index.write();
         let sizes = files
             .list()
-            .map_err(|error| StorageError::io(&files.dir, error))?;
+            .map_err(|error| StorageError::unreadable(&files.dir, "its list of files", error))?;
         let unread = |(number, bytes)| {
             (
                 number,
@@ -34,9 +34,10 @@ impl Wal {
         let last = index.last_segment();
         // A killed process may have left its last batch or file name unflushed, and the node now
         // relies on them. After a failed flush, the cache can hold a batch that the disk lacks.
-        let flushed = File::open(files.path(last))
-            .and_then(|file| files.sync(&file).map(|()| page_cache::drop_from(&file, 0)));
-        flushed
+        let file = File::open(files.path(last)).map_err(|error| files.error(last, 0, error))?;
+        files
+            .sync(&file)
+            .map(|()| page_cache::drop_from(&file, 0))
             .and_then(|()| folder::flush(&files.dir))
             .map_err(|error| StorageError::io(&files.dir, error))?;
         let newest = read(files, last)?;

@@ -18,7 +18,9 @@ use bytes::{Buf, Bytes};
 
 use super::Wal;
 use super::index::{GroupLog, Index};
+use crate::engine::disk;
 use crate::engine::record::{seal, unseal};
+use crate::interface::error::StorageError;
 
 pub(crate) const FILE_NAME: &str = "log-summary";
 
@@ -89,6 +91,23 @@ impl Wal {
             Ok(()) => *summarized = Some(summary.batch),
             Err(error) => tracing::debug!(%error, "cannot write the summary of the log"),
         }
+    }
+
+    /// Replaces the summary if it is damaged on the disk, and returns that damage.
+    pub(crate) fn repair_summary(&self) -> Option<StorageError> {
+        let mut summarized = self.summarized.lock();
+        let path = self.summary_path();
+        let error = match disk::read(&path) {
+            Ok(stored) if Summary::decode(&stored).is_some() => return None,
+            Ok(_) => StorageError::damaged(&path, "byte 0", "the checksum does not match"),
+            Err(error) => StorageError::unreadable(&path, "byte 0", error),
+        };
+        // A write in place fails on a bad sector.
+        let _ = fs::remove_file(&path);
+        let was_written = summarized.take().is_some();
+        drop(summarized);
+        self.write_summary();
+        (was_written && error.is_damage()).then_some(error)
     }
 
     fn store_summary(&self, bytes: &[u8]) -> io::Result<()> {
