@@ -128,8 +128,10 @@ impl Group {
         {
             self.divergence.get_or_init(|| {
                 format!(
-                    "this node has applied entries of group {} that the cluster gave up when a loss of data was accepted; run \
-                     `troupemq storage recover --yes` here and start the node again, and its peers refill it",
+                    "this node holds acknowledged data of group {} that the cluster lacks: the other nodes went on without it, \
+                     after one of them returned with older data or an operator accepted a loss; this data directory may be the \
+                     only copy; to rejoin without that data, run `troupemq storage recover --yes` here, which sets it aside, \
+                     and start the node again",
                     self.name()
                 )
             });
