@@ -38,6 +38,7 @@ pub mod addresses;
 pub mod bootstrap;
 pub mod dead_voters;
 pub mod failure_detector;
+mod last_copy;
 pub mod leave;
 pub mod liveness;
 pub mod node_info;
@@ -258,6 +259,7 @@ fn ask_to_join(node: &ClusterState) {
         .iter()
         .any(|group| !group.may_vote() || misses(node, group))
     {
+        last_copy::announce_quarantine(node, transport);
         transport.broadcast(|version| Some(join(node, version)));
     }
 }
@@ -493,7 +495,9 @@ pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Opti
         let is_empty = empty
             .as_ref()
             .is_some_and(|empty| empty.groups.contains(&group.index));
-        if let Some(empty) = empty.as_ref().filter(|_| is_empty) {
+        if let Some(empty) = empty.as_ref().filter(|_| is_empty)
+            && last_copy::can_do_without(node, group, from, empty.process)
+        {
             send_counted(node, group, from, empty.process);
         }
         let Some(change) = group.begin_change() else {

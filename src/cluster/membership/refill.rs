@@ -3,8 +3,9 @@
 //! A damaged replica is in quarantine: its files are kept, and an empty replica that refuses every
 //! call stands in for it. That replica asks to join like any empty one, so the leader makes it a
 //! learner and sends `Control::Counted`. The leader has then committed an entry without this node,
-//! so a majority of the other voters holds everything that this node helped to commit. Only then is
-//! the data given up. The node restarts, and is refilled as an empty replica.
+//! so a majority of the other voters holds everything that this node helped to commit. It has also
+//! read its own copy (`last_copy`). Only then is the data given up. The node restarts, and is
+//! refilled as an empty replica.
 //!
 //! A node whose damage does not stop it keeps serving and voting, and enters quarantine only while
 //! all other voters are there. Nodes take turns in each group (`state::refills`). Safety does not
@@ -111,8 +112,8 @@ fn obstacle(node: &ClusterState, group: &Group) -> Option<String> {
     let now_ms = monotonic_ms();
     if group.is_quarantined && !node.refills.lock().is_released(group.index, now_ms) {
         return Some(format!(
-            "a majority of the voters of group {name} to work without this node; start the other nodes or, if their data \
-             is permanently lost or damaged too, run `troupemq cluster accept-loss`"
+            "a majority of the voters of group {name} to work without this node, and their leader to verify its copy; start \
+             the other nodes or, if their data is permanently lost or damaged too, run `troupemq cluster accept-loss`"
         ));
     }
     let ahead = node.refills.lock().peer_ahead(node.id, group.index, now_ms);

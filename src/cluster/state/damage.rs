@@ -14,11 +14,15 @@ use crate::group::Group;
 use crate::raft::Payload;
 use crate::raft::rpc::{CopyRequest, CopySource, MessageCopy, Response};
 use crate::replica::repair::{CopyRead, LogSearch, Wanted};
+use crate::replica::{ReadError, ShardId, State, StoredRecords};
 use crate::shard::Shard;
 use crate::status::DamageStatus;
+use crate::storage::{StateStore, Storage, StorageError};
 
 /// How long a repair waits for a busy replica to pause.
 pub(crate) const PAUSE_WAIT: Duration = Duration::from_secs(1);
+/// The position with which a replica in quarantine answers. It will never have more than it has now.
+pub(crate) const APPLIED_IN_QUARANTINE: u64 = u64::MAX;
 /// An answer ends with the copy that exceeds this. Heartbeats queue behind it, as behind a chunk of
 /// a snapshot.
 const ANSWER_BYTES: usize = 256 * 1024;
@@ -75,12 +79,20 @@ impl ClusterState {
             return Response::Refused("no such shard here".to_owned());
         };
         let applied = || {
+            if group.is_quarantined {
+                return APPLIED_IN_QUARANTINE;
+            }
             group
                 .applied_state()
                 .last_applied()
                 .map_or(0, |id| id.index)
         };
         let copies = match from {
+            _ if group.is_quarantined => {
+                let storage = Arc::clone(&self.storage);
+                let group = group.index;
+                blocking(move || salvage(&storage, group, shard.id, wanted)).await
+            }
             CopySource::State => {
                 let applied = applied();
                 blocking_read(move || {
@@ -103,6 +115,46 @@ impl ClusterState {
             },
             Err(error) => Response::Refused(format!("this replica cannot be read: {error}")),
         }
+    }
+}
+
+/// Looks for messages in the damaged data of a replica in quarantine.
+fn salvage(
+    storage: &Storage,
+    group: u16,
+    shard: ShardId,
+    wanted: Vec<Wanted>,
+) -> io::Result<Vec<MessageCopy>> {
+    let store = storage.salvaged_state(group).map_err(io::Error::other)?;
+    let state = store.map(|store| State::with_disk(shard, Arc::new(Salvaged(store)), 0));
+    let read = |wanted| Some(state.as_ref()?.read_stored_copy(wanted));
+    run_reads(wanted.into_iter().map(read).collect())
+}
+
+/// Records in quarantine. Any damage in them costs only the message that is being read.
+struct Salvaged(Arc<dyn StateStore>);
+
+impl Salvaged {
+    fn error(error: StorageError) -> ReadError {
+        match error {
+            StorageError::Damaged { .. } => ReadError::damaged(&error),
+            other => ReadError(other.to_string()),
+        }
+    }
+}
+
+impl StoredRecords for Salvaged {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
+        self.0.get(key).map_err(Self::error)
+    }
+
+    fn range(
+        &self,
+        first: &[u8],
+        last: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), ReadError> {
+        self.0.range(first, last, visit).map_err(Self::error)
     }
 }
 

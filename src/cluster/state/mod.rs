@@ -8,7 +8,7 @@ pub mod majority;
 pub mod operator;
 pub mod peers;
 pub mod queries;
-mod refills;
+pub mod refills;
 mod serving;
 
 use std::collections::BTreeMap;

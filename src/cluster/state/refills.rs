@@ -14,8 +14,18 @@ const EMPTY_CLAIM_MS: u64 = 15_000;
 /// The groups that a peer named last, and the monotonic time of that.
 type Claims = BTreeMap<NodeId, (Vec<u16>, u64)>;
 
+/// A leader's read of its whole copy of a group, before a damaged peer may give up its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyCheck {
+    Running,
+    Passed,
+    Failed { retry_at_ms: u64 },
+}
+
 #[derive(Debug, Default)]
 pub struct Refills {
+    /// By peer and group, with the peer's process.
+    copy_checks: BTreeMap<(NodeId, u16), (u64, CopyCheck)>,
     /// Replicas without a vote, which include those in quarantine.
     empty: Claims,
     damaged: Claims,
@@ -36,6 +46,20 @@ impl Refills {
         self.damaged
             .retain(|_, (_, at_ms)| now_ms < *at_ms + CLAIM_MS);
         self.damaged.insert(peer, (groups, now_ms));
+    }
+
+    pub fn is_damaged(&self, peer: NodeId, group: u16, now_ms: u64) -> bool {
+        claimants(&self.damaged, group, now_ms, CLAIM_MS).any(|claimant| claimant == peer)
+    }
+
+    /// The check for this process of a peer. A new one is due at once.
+    pub fn copy_check(&mut self, peer: NodeId, process: u64, group: u16) -> &mut CopyCheck {
+        let due = (process, CopyCheck::Failed { retry_at_ms: 0 });
+        let known = self.copy_checks.entry((peer, group)).or_insert(due);
+        if known.0 != process {
+            *known = due;
+        }
+        &mut known.1
     }
 
     pub fn record_release(&mut self, group: u16, now_ms: u64) {

@@ -24,7 +24,7 @@ use crate::replica::repair::{Source, Wanted, channel_placeholder};
 use crate::replica::{Command, NodeId, since};
 use crate::shard::Shard;
 use crate::state::ClusterState;
-use crate::state::damage::PAUSE_WAIT;
+use crate::state::damage::{APPLIED_IN_QUARANTINE, PAUSE_WAIT};
 use crate::storage::StateStore;
 use crate::telemetry::rate_limited::RateLimited;
 use crate::warn_limited;
@@ -150,7 +150,8 @@ impl Miss {
     fn is_lost(&self, found_at: u64) -> bool {
         let is_placeholder = self.reason == Reason::Different
             && matches!(self.question.1, Wanted::ChannelMessage { .. });
-        self.applied >= found_at && (self.reason == Reason::Damaged || is_placeholder)
+        self.applied == APPLIED_IN_QUARANTINE
+            || (self.applied >= found_at && (self.reason == Reason::Damaged || is_placeholder))
     }
 }
 
@@ -581,6 +582,13 @@ mod tests {
                 expected,
                 "{case}"
             );
+        }
+    }
+
+    #[test]
+    fn no_message_waits_for_a_peer_in_quarantine_that_has_answered() {
+        for reason in [Reason::Absent, Reason::Damaged, Reason::Different] {
+            assert!(miss(reason, APPLIED_IN_QUARANTINE).is_lost(FOUND_AT));
         }
     }
 
