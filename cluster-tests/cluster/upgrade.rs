@@ -432,7 +432,7 @@ pub fn unpack(name: &str, node: &Node) {
 }
 
 /// `troupemq storage ..` for a node that is stopped.
-pub(super) fn storage(arguments: &[&str], node: &Node) -> Finished {
+pub fn storage(arguments: &[&str], node: &Node) -> Finished {
     script::run(
         Command::new(program())
             .arg("storage")

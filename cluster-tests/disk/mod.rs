@@ -1,7 +1,10 @@
 //! The disk reserve, and recovery of storage.
 
 mod catch_up;
+mod every_file;
+mod faults;
 mod headroom;
+mod last_copy;
 mod lost_tail;
 mod process;
 mod refill;

@@ -19,10 +19,10 @@ use crate::harness::node::Node;
 use crate::harness::trio::{Trio, wait_balanced};
 use crate::harness::{SOON, wait};
 
-const REFILLS: &str = "troupemq_storage_refills_total";
+pub(super) const REFILLS: &str = "troupemq_storage_refills_total";
 const STALE: &str = "started with older data than it had acknowledged";
 
-fn wait_for_log(node: &Node, text: &str) {
+pub(super) fn wait_for_log(node: &Node, text: &str) {
     wait::until(&format!("{} logs `{text}`", node.name), 3 * SOON, || {
         node.stderr().contains(text).then_some(())
     });
@@ -40,7 +40,7 @@ fn identity(data: &Path) -> serde_json::Value {
 }
 
 /// A trio in which each node has stored the names of its peers.
-async fn trio() -> Trio {
+pub(super) async fn trio() -> Trio {
     let trio = trio_with_a_queue().await;
     for node in &trio.nodes {
         wait::until("the node knows its peers", SOON, || {
@@ -183,7 +183,7 @@ async fn damaged_state_in_different_shards_of_two_nodes_is_refilled() {
 }
 
 /// Copies the files of a node that is stopped or paused, like a volume snapshot.
-fn snapshot(node: &Node) -> PathBuf {
+pub(super) fn snapshot(node: &Node) -> PathBuf {
     let data = node.data();
     let copy = node.data().with_extension("copy");
     for path in tree(&data) {
@@ -197,14 +197,14 @@ fn snapshot(node: &Node) -> PathBuf {
     copy
 }
 
-fn snapshot_while_running(node: &mut Node) -> PathBuf {
+pub(super) fn snapshot_while_running(node: &mut Node) -> PathBuf {
     node.signal(Signal::STOP);
     let copy = snapshot(node);
     node.signal(Signal::CONT);
     copy
 }
 
-fn restore(node: &Node, copy: &Path) {
+pub(super) fn restore(node: &Node, copy: &Path) {
     fs::remove_dir_all(node.data()).unwrap();
     fs::rename(copy, node.data()).unwrap();
 }

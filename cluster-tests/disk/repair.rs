@@ -54,7 +54,7 @@ async fn retain_in_each_shard(publisher: &mut Client, payload: &[u8]) {
     }
 }
 
-async fn stop_when_all_have_applied(trio: &mut Trio) {
+pub(super) async fn stop_when_all_have_applied(trio: &mut Trio) {
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("filler")).await;
     retain_in_each_shard(&mut publisher, b"applied").await;
     publisher.disconnect().await;
@@ -162,16 +162,17 @@ fn flip_every_copy(node: &Node, wanted: &[u8]) {
     }
 }
 
-fn storage_check(node: &Node) -> script::Finished {
+pub(super) fn storage_check(node: &Node) -> script::Finished {
     script::run(
         Command::new(program())
+            .envs(node.env.iter().cloned())
             .args(["storage", "check", "--data"])
             .arg(node.data()),
         SOON,
     )
 }
 
-fn wait_for_metric(node: &Node, name: &str, least: f64) {
+pub(super) fn wait_for_metric(node: &Node, name: &str, least: f64) {
     wait::until(name, 3 * SOON, || {
         (node.metric(name) >= least).then_some(())
     });

@@ -11,7 +11,7 @@ mod cases;
 mod clients;
 mod clocks;
 mod degradation;
-mod disks;
+pub mod disks;
 mod exactly_once;
 mod expiry;
 mod failover;

@@ -2,7 +2,7 @@
 //! and `fdatasync` on request. Reads and writes are not delayed.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,6 +14,20 @@ use crate::harness::{SOON, repository};
 
 /// Longer than any test.
 const STALL: Duration = Duration::from_secs(24 * 3600);
+
+/// Compiles a C file below `cluster-tests/` to a library for `LD_PRELOAD` in `folder`.
+pub fn compile_library(source: &str, folder: &Path) -> PathBuf {
+    let library = folder.join("preload.so");
+    let compiled = run(
+        Command::new("cc")
+            .args(["-shared", "-fPIC", "-Wall", "-o"])
+            .arg(&library)
+            .arg(repository().join("cluster-tests").join(source)),
+        3 * SOON,
+    );
+    assert_eq!(compiled.code, Some(0), "{compiled:?}");
+    library
+}
 
 /// The disks of a cluster's nodes. The directory holds the library and its control files.
 pub struct Disks(TempDir);
@@ -27,16 +41,7 @@ impl Disks {
                 .tempdir()
                 .expect("a temporary directory"),
         );
-        let library = disks.0.path().join("delay_flush.so");
-        let source = repository().join("cluster-tests/faults/disks/delay_flush.c");
-        let compiled = run(
-            Command::new("cc")
-                .args(["-shared", "-fPIC", "-Wall", "-o"])
-                .arg(&library)
-                .arg(source),
-            3 * SOON,
-        );
-        assert_eq!(compiled.code, Some(0), "{compiled:?}");
+        let library = compile_library("faults/disks/delay_flush.c", disks.0.path());
         for (index, node) in trio.nodes.iter_mut().enumerate() {
             let variables = [
                 ("LD_PRELOAD", library.clone()),

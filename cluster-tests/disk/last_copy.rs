@@ -1,0 +1,151 @@
+//! Tests of faults on several nodes, which leave one good copy of some data.
+
+use rustix::process::Signal;
+use troupemq_mqtt::QoS;
+
+use super::faults::{Fault, allow_bad_sectors, find_bytes};
+use super::refill::{REFILLS, restore, snapshot_while_running, trio, wait_for_log};
+use super::repair::{stop_when_all_have_applied, wait_for_metric};
+use super::{drain, payload};
+use crate::harness::client::{Client, Options};
+use crate::harness::config::SHARDS;
+use crate::harness::node::Node;
+use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
+
+/// Messages of this size are only in segments.
+const MESSAGE_BYTES: usize = 10_000;
+const IN_JOURNAL: &[u8] = b"the middle of a retained message";
+
+/// Stores `IN_JOURNAL` in a sector of its own in each node's journal, and then queues ten messages.
+async fn filled_trio() -> Trio {
+    let trio = trio().await;
+    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    let retained = [&[7; 5_000], IN_JOURNAL, &[7; 5_000]].concat();
+    publisher
+        .publish_retained("kept", &retained, QoS::AtLeastOnce)
+        .await;
+    for node in &trio.nodes {
+        wait::until("the node has written its state", SOON, || {
+            find_bytes(&node.data().join("state"), IN_JOURNAL).pop()
+        });
+    }
+    for number in 0..10 {
+        publisher
+            .publish("queue", &payload(number, MESSAGE_BYTES), QoS::AtLeastOnce)
+            .await;
+    }
+    publisher.disconnect().await;
+    trio
+}
+
+/// Damages a sector that holds no other message.
+fn damage_message(node: &Node, number: usize, fault: Fault) {
+    let places = find_bytes(&node.data().join("wal"), &payload(number, MESSAGE_BYTES));
+    assert!(!places.is_empty());
+    for (path, at) in places {
+        fault.apply(&path, at + MESSAGE_BYTES as u64 / 2);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_needs_a_refill_first_gives_its_peers_the_last_good_copy() {
+    let mut trio = filled_trio().await;
+    stop_when_all_have_applied(&mut trio).await;
+    trio.nodes.iter_mut().for_each(allow_bad_sectors);
+    for node in &trio.nodes[..2] {
+        damage_message(node, 3, Fault::BadSector);
+    }
+    Fault::BadSector.apply_to_bytes(&trio.nodes[2].data().join("state"), IN_JOURNAL);
+    trio.start_all();
+    wait_for_metric(&trio.nodes[2], REFILLS, 1.0);
+    drain(trio.mqtt(2), "queue", 0..10, MESSAGE_BYTES).await;
+}
+
+/// The peers keep running. If one of them needed a snapshot, there would be no majority to give up
+/// the message, which `docs/internals/storage-faults.md` lists as a limit.
+#[tokio::test]
+async fn a_refill_does_not_wait_for_a_message_without_a_good_copy() {
+    let mut trio = filled_trio().await;
+    // After a restart, no node has a good copy in memory.
+    stop_when_all_have_applied(&mut trio).await;
+    trio.start_all();
+    assert!(trio.nodes[2].stop().success());
+    // A background check must not repair one copy before the other is damaged.
+    trio.nodes[..2]
+        .iter_mut()
+        .for_each(|node| node.signal(Signal::STOP));
+    trio.nodes
+        .iter()
+        .for_each(|node| damage_message(node, 7, Fault::ZeroedSector));
+    trio.nodes[..2]
+        .iter_mut()
+        .for_each(|node| node.signal(Signal::CONT));
+    Fault::ZeroedSector.apply_to_bytes(&trio.nodes[2].data().join("state"), IN_JOURNAL);
+    trio.nodes[2].launch();
+    trio.wait_ready();
+    drain(
+        trio.mqtt(2),
+        "queue",
+        (0..10).filter(|number| *number != 7),
+        MESSAGE_BYTES,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn two_running_nodes_replace_their_damaged_journals_before_a_start_needs_them() {
+    let mut trio = filled_trio().await;
+    for node in &mut trio.nodes[1..] {
+        // The first pass of the background check comes soon after a start.
+        assert!(node.stop().success());
+        node.start();
+        Fault::ZeroedSector.apply_to_bytes(&node.data().join("state"), IN_JOURNAL);
+    }
+    for node in &trio.nodes[1..] {
+        wait::until("the journal is replaced", 5 * SOON, || {
+            (node.metric("troupemq_storage_repaired_total") >= 1.0).then_some(())
+        });
+    }
+    trio.nodes.iter_mut().for_each(Node::kill);
+    trio.start_all();
+    assert!(trio.nodes.iter().all(|node| node.metric(REFILLS) == 0.0));
+    drain(trio.mqtt(2), "queue", 0..10, MESSAGE_BYTES).await;
+}
+
+#[tokio::test]
+async fn a_node_says_that_it_holds_acknowledged_data_that_the_cluster_lacks() {
+    let mut trio = trio().await;
+    // The history with the later term becomes the cluster's. So the first node leads until it
+    // crashes, and the others then elect a new leader.
+    for group in (0..SHARDS)
+        .map(|shard| shard.to_string())
+        .chain(["meta".to_owned()])
+    {
+        let moved =
+            trio.nodes[0].admin(&["transfer-leadership", "--to", "node1", "--group", &group]);
+        assert_eq!(moved.code, Some(0), "{moved:?}");
+    }
+    trio.nodes[2].kill();
+    let copy = snapshot_while_running(&mut trio.nodes[1]);
+    wait::until("two nodes serve", SOON, || {
+        trio.nodes[..2].iter().all(Node::is_up).then_some(())
+    });
+    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    publisher
+        .publish_retained("kept", IN_JOURNAL, QoS::AtLeastOnce)
+        .await;
+    let state = trio.nodes[0].data().join("state");
+    wait::until("the node has written its state", SOON, || {
+        find_bytes(&state, IN_JOURNAL).pop()
+    });
+    trio.nodes[..2].iter_mut().for_each(Node::kill);
+    restore(&trio.nodes[1], &copy);
+    trio.nodes[1..].iter_mut().for_each(Node::launch);
+    trio.nodes[1..].iter_mut().for_each(Node::wait_ready);
+    let holder = &mut trio.nodes[0];
+    holder.launch();
+    wait_for_log(holder, "this node holds acknowledged data of group");
+    assert!(!holder.wait_ended().success());
+    assert!(!find_bytes(&state, IN_JOURNAL).is_empty());
+}
