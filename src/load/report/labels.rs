@@ -1,4 +1,6 @@
 //! The labels, units and order of figures. A result file has only their keys.
+//!
+//! Scripts read the printed rows, so a label never changes.
 
 use serde_json::{Map, Value};
 
@@ -140,4 +142,22 @@ pub(super) fn setting(key: &str) -> (String, &str) {
             unit
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printed_rows_keep_their_wording() {
+        let figures = FIGURES
+            .iter()
+            .map(|(key, label, unit)| format!("{key}|{label}|{unit}\n"));
+        let times = TIMES.iter().map(|(key, label)| format!("{key}|{label}\n"));
+        assert_eq!(
+            String::from_iter(figures.chain(times)),
+            include_str!("rows.txt"),
+            "add a new row to rows.txt, and change no existing one"
+        );
+    }
 }
