@@ -85,8 +85,8 @@ pub struct StartArgs {
     ///
     /// Without it, a single node starts on the loopback interface: MQTT on 127.0.0.1:1883,
     /// WebSocket on 127.0.0.1:8000/mqtt, metrics and health on 127.0.0.1:8080, and the web console
-    /// and REST API on 127.0.0.1:8888, or on a free port if that is taken. All add-on topics are
-    /// enabled.
+    /// and REST API on 127.0.0.1:8888, or on a free port if that is taken. All add-on topics
+    /// except $cluster-events are enabled.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 

@@ -160,7 +160,7 @@ fn shipped_cluster(weight: Weight) -> Trio {
     trio
 }
 
-/// Starts the release without the setting that it does not know. Also returns the whole files.
+/// Starts the release without the settings that it does not know. Also returns the whole files.
 fn old_cluster() -> (Trio, Vec<Files>) {
     let mut trio = shipped_cluster(Weight::Cluster);
     let mut whole = Vec::new();
@@ -171,6 +171,7 @@ fn old_cluster() -> (Trio, Vec<Files>) {
         let lines = files.config.split_inclusive('\n');
         files.config = lines
             .filter(|line| !line.contains("</grace-period>"))
+            .filter(|line| !line.contains("</cluster-events-topic>"))
             .collect();
     }
     trio.start_all();

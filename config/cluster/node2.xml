@@ -86,5 +86,6 @@
         <presence-topic>
             <enabled>true</enabled>
         </presence-topic>
+        <cluster-events-topic><enabled>true</enabled></cluster-events-topic>
     </mqtt-addons>
 </hivemq>

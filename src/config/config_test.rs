@@ -99,7 +99,11 @@ fn the_three_cluster_files_fit_together() {
     let nodes: Vec<_> = SHIPPED[1..]
         .iter()
         .map(|(name, text)| {
-            let Loaded { settings, warnings } = read(without_presence(text)).unwrap();
+            // Another crate defines this section too.
+            let events = "<cluster-events-topic><enabled>true</enabled></cluster-events-topic>";
+            assert!(text.contains(events), "{name}");
+            let Loaded { settings, warnings } =
+                read(without_presence(text).replace(events, "")).unwrap();
             assert!(warnings.is_empty(), "{name}: {warnings:?}");
             settings
         })

@@ -200,5 +200,6 @@ const ADD_ONS: &str = "
         <dropped-messages-topic><enabled>true</enabled></dropped-messages-topic>
         <expired-messages-topic><enabled>true</enabled></expired-messages-topic>
         <client-lifecycle-topic><enabled>true</enabled></client-lifecycle-topic>
+        <cluster-events-topic><enabled>true</enabled></cluster-events-topic>
         <presence-topic><enabled>true</enabled></presence-topic>
     </mqtt-addons>";
