@@ -58,6 +58,8 @@ pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 #[doc(hidden)]
 pub use records::{NewRecord, PayloadSpan, QueueOwner};
 pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
+#[doc(hidden)]
+pub use sessions::CutOff;
 pub use state::State;
 #[doc(hidden)]
 pub use state::received::MessageLayout;

@@ -158,6 +158,54 @@ impl Lifecycle {
         self.rendered.version = version;
         self
     }
+
+    /// `None` for a connect, and before cluster version 9.
+    #[doc(hidden)]
+    pub fn ended_on(&self) -> Option<EndedOn> {
+        self.rendered.ended_on
+    }
+
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_ended_on(mut self, ended_on: Option<EndedOn>) -> Self {
+        self.rendered.ended_on = ended_on;
+        self
+    }
+}
+
+/// The node on which a connection ended. The order of the fields is part of the data format.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EndedOn {
+    pub node: u64,
+    pub fault: Option<NodeFault>,
+}
+
+impl EndedOn {
+    pub fn new(node: u64, fault: Option<NodeFault>) -> Self {
+        Self { node, fault }
+    }
+}
+
+/// How a node caused the end of a connection. The order of the variants is part of the data format.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum NodeFault {
+    Lost,
+    /// The node stopped, was drained or gave up clients in a rebalance.
+    Maintenance,
+}
+
+impl NodeFault {
+    /// The value of `troupemq-cause`. It must not change.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Lost => "NODE_LOST",
+            Self::Maintenance => "NODE_MAINTENANCE",
+        }
+    }
 }
 
 /// Caches an event's add-on message, so that a node renders it only once.
@@ -171,6 +219,8 @@ pub struct RenderedOnce {
     /// See [`Lifecycle::version`]. It is here because that type is released, and cannot gain a
     /// field.
     version: u64,
+    /// See [`Lifecycle::ended_on`].
+    ended_on: Option<EndedOn>,
 }
 
 impl RenderedOnce {
@@ -210,6 +260,7 @@ impl Clone for RenderedOnce {
     fn clone(&self) -> Self {
         Self {
             version: self.version,
+            ended_on: self.ended_on,
             ..Self::default()
         }
     }

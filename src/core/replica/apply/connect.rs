@@ -67,6 +67,9 @@ impl State {
 
         self.sessions
             .count_connection(command.connection, mount_point);
+        self.sessions
+            .cut_offs
+            .connected(client, command.connection, scope.now_ms, &mut self.dirty);
         let version = self.change_presence(scope, client, Status::Connected, None);
         scope.emit(Event::Connected {
             client: client.clone(),
@@ -80,7 +83,7 @@ impl State {
             let event = LifecycleEvent::Connected {
                 user_properties: command.own_user_properties(),
             };
-            self.raise_lifecycle(scope, event, command.facts.clone(), version);
+            self.raise_lifecycle(scope, event, command.facts.clone(), version, None);
         }
         Outcome::Connected(Box::new(ConnectOutcome {
             session_present,

@@ -13,11 +13,11 @@ use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence::Status;
 use crate::replica::records::QueueOwner;
-use crate::replica::sessions::{Ending, WillAction, WillRecord};
+use crate::replica::sessions::{Ending, WillAction, WillRecord, is_internal};
 use crate::replica::since;
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
-use crate::signal::{Initiator, LifecycleEvent};
+use crate::signal::{EndedOn, Initiator, LifecycleEvent};
 
 /// Whether a connection that the broker ends with this code starts a wait in the log entries of
 /// cluster version 8.
@@ -155,12 +155,25 @@ impl State {
             status,
             Some((ending.initiator, ending.reason_code)),
         );
+        let ended_on = self
+            .rules
+            .has(since::CLUSTER_EVENTS)
+            .then(|| EndedOn::new(ended.connection.node, ending.node_fault()));
+        if ended_on.is_some_and(|on| on.fault.is_some()) && !is_internal(client) {
+            self.sessions.cut_offs.add(
+                client,
+                ended.connection,
+                ended.session_ends,
+                scope.now_ms,
+                &mut self.dirty,
+            );
+        }
         if let Some(facts) = ended.lifecycle {
             let event = LifecycleEvent::Disconnected {
                 initiator: ending.initiator,
                 reason_code: ending.reason_code,
             };
-            self.raise_lifecycle(scope, event, facts, version);
+            self.raise_lifecycle(scope, event, facts, version, ended_on);
         }
         if ended.session_ends {
             self.discard_session(

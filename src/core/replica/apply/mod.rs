@@ -5,6 +5,7 @@ mod connect;
 mod ending;
 mod enqueue;
 mod expiry;
+mod failover;
 mod group;
 mod identity;
 mod outbox;
@@ -27,6 +28,8 @@ mod connect_test;
 mod consumer_test;
 #[cfg(test)]
 mod deadlines_test;
+#[cfg(test)]
+mod failover_test;
 #[cfg(test)]
 mod held_test;
 #[cfg(test)]
@@ -326,6 +329,11 @@ impl State {
             Extension::SetMemberWait { seconds } => {
                 self.waits.set_seconds(*seconds, &mut self.dirty)
             }
+            Extension::Announce {
+                expected,
+                texts,
+                messages,
+            } => return self.announce(scope, expected, texts, messages),
             Extension::RestartDeadlines => self.restart_deadlines(scope.now_ms),
             Extension::AwaitMember { client } => self.await_member(scope, client),
             Extension::ExemptHeld { group, held } => {

@@ -21,7 +21,7 @@ use crate::replica::sessions::reported;
 use crate::replica::state::State;
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{
-    ConnectionFacts, DropReason, Dropped, Expired, Lifecycle, LifecycleEvent, Receiver,
+    ConnectionFacts, DropReason, Dropped, EndedOn, Expired, Lifecycle, LifecycleEvent, Receiver,
     RenderedOnce, withheld,
 };
 
@@ -55,6 +55,7 @@ impl State {
         event: LifecycleEvent,
         facts: Arc<ConnectionFacts>,
         version: u64,
+        ended_on: Option<EndedOn>,
     ) {
         let lifecycle = Lifecycle {
             event,
@@ -62,7 +63,8 @@ impl State {
             facts,
             rendered: RenderedOnce::default(),
         }
-        .with_version(version);
+        .with_version(version)
+        .with_ended_on(ended_on);
         if scope.bypass_outbox {
             let (node, incarnation, _) = scope.origin;
             scope.emit(Event::Unheard {

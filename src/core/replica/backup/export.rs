@@ -212,6 +212,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Declared(_)
             | RecordKey::MemberWait
             | RecordKey::Waiting(_)
+            | RecordKey::CutOff(_)
             | RecordKey::Outbox(_) => {}
         }
         Ok(())

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Identity};
-use crate::mqtt::GroupId;
+use crate::mqtt::{GroupId, Message};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
 use crate::replica::records::QueueOwner;
@@ -109,6 +109,13 @@ pub enum Extension {
         connection: ConnectionRef,
         values: Vec<UnconfirmedValue>,
     },
+    /// Saves checkpoints and publishes small messages of the broker in one step. Outcome: `Stale`,
+    /// without any effect, unless the checkpoints in `expected` have these revisions.
+    Announce {
+        expected: Vec<(ByteString, u64)>,
+        texts: Vec<(ByteString, ByteString)>,
+        messages: Vec<Message>,
+    },
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -142,6 +149,7 @@ impl Extension {
                 .iter()
                 .map(CommandOption::since)
                 .fold(since::IDENTITIES.max(command.since()), u16::max),
+            Self::Announce { .. } => since::CLUSTER_EVENTS,
             Self::RestartDeadlines => since::RESTARTED_DEADLINES,
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
         }

@@ -47,8 +47,8 @@ const FORMAT_INLINE: u8 = 4;
 /// The format of a head, an inline session or a lifecycle event whose fields follow a version of
 /// presence (see `presence`); since cluster version 7.
 const FORMAT_VERSIONED: u8 = 5;
-/// The format of a session that has a `Lifetime`, which precedes its record in another format;
-/// since cluster version 9.
+/// The format of a session that has a `Lifetime`, or a lifecycle event that has an `EndedOn`. That
+/// precedes the record in another format; since cluster version 9.
 const FORMAT_PREFIXED: u8 = 6;
 
 /// A record's reference to the payload store.
@@ -158,7 +158,7 @@ pub(crate) fn encode_versioned<V: Serialize, T: Serialize>(version: V, value: &T
     encode_as(FORMAT_VERSIONED, &(version, value))
 }
 
-/// Puts a prefix before the value of a session's record.
+/// Puts a prefix before the value of a record.
 pub(crate) fn with_prefix<P: Serialize>(prefix: &P, mut value: Vec<u8>) -> Vec<u8> {
     let length = value.len();
     value.push(FORMAT_PREFIXED);

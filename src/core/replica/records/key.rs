@@ -81,6 +81,8 @@ pub(crate) enum RecordKey {
     Ended(u64),
     /// The retained values that a session's next connection must check; since cluster version 9.
     Unconfirmed(ByteString),
+    /// Since cluster version 9.
+    CutOff(CutOffRecord),
     /// A session whose connection ended with its node; since cluster version 9.
     Interrupted(ByteString),
     Group(GroupId),
@@ -107,6 +109,15 @@ pub(crate) enum RecordKey {
     Access(AccessRecord),
 }
 
+/// The records of the clients that were cut off with their node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum CutOffRecord {
+    /// A cut-off, by its number.
+    Counts(u64),
+    /// A client that has not returned.
+    Missing(ByteString),
+}
+
 const HEAD: u8 = 0x01;
 const PAYLOAD_PART: u8 = 0x02;
 const CLOCK_SKEW: u8 = 0x03;
@@ -126,6 +137,8 @@ const CHECKPOINT: u8 = 0x19;
 const ENDED: u8 = 0x1A;
 const SESSION_OVERFLOW: u8 = 0x1B;
 const UNCONFIRMED: u8 = 0x1C;
+const CUT_OFF: u8 = 0x1D;
+const MISSING: u8 = 0x1E;
 const INTERRUPTED: u8 = 0x1F;
 const GROUP: u8 = 0x20;
 const GROUP_ENTRY: u8 = 0x21;
@@ -224,6 +237,8 @@ impl RecordKey {
             }
             Self::Entry(owner, seq) => owner.entry_key(*seq),
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
+            Self::CutOff(CutOffRecord::Counts(number)) => joined(CUT_OFF, &[&number.to_be_bytes()]),
+            Self::CutOff(CutOffRecord::Missing(client)) => joined(MISSING, &[client.as_ref()]),
             Self::Interrupted(client) => joined(INTERRUPTED, &[client.as_ref()]),
             Self::Unconfirmed(client) => joined(UNCONFIRMED, &[client.as_ref()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
@@ -321,6 +336,11 @@ impl RecordKey {
                 let (client, seq) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::Assigned(name(client)?, u64::from_be_bytes(*seq))
             }
+            CUT_OFF => Self::CutOff(CutOffRecord::Counts(u64::from_be_bytes(
+                rest.try_into()
+                    .map_err(|_| "the number has the wrong size")?,
+            ))),
+            MISSING => Self::CutOff(CutOffRecord::Missing(name(rest)?)),
             INTERRUPTED => Self::Interrupted(name(rest)?),
             UNCONFIRMED => Self::Unconfirmed(name(rest)?),
             WINDOW => Self::Window(name(rest)?),

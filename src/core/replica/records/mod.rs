@@ -20,7 +20,7 @@ pub(super) use codec::{
     with_prefix,
 };
 pub(super) use dirty::DirtyRecords;
-pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, RecordKey};
+pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, CutOffRecord, RecordKey};
 pub(super) use new::SUMMARY;
 pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};
 pub(super) use stored::missing;

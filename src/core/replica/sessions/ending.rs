@@ -11,7 +11,7 @@ use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::records::{DirtyRecords, QueueOwner};
 use crate::signal::removal::RemovalReason;
-use crate::signal::{ConnectionFacts, Initiator};
+use crate::signal::{ConnectionFacts, Initiator, NodeFault};
 
 /// The Session Expiry Interval that means "never expires" [MQTT 5 section 3.1.2.11.2].
 const NEVER_EXPIRES_S: u32 = u32::MAX;
@@ -32,6 +32,18 @@ pub(crate) struct Ending {
     pub waits_in_version_8: bool,
     /// Also remove the session for this reason, even if it is persistent.
     pub remove: Option<RemovalReason>,
+}
+
+impl Ending {
+    /// How the connection's node caused the end, if it did.
+    pub(crate) fn node_fault(&self) -> Option<NodeFault> {
+        // A node that ends a connection itself reports what it has sent.
+        if self.initiator == Initiator::Unspecified && self.sent_seq.is_none() {
+            Some(NodeFault::Lost)
+        } else {
+            self.is_interrupted.then_some(NodeFault::Maintenance)
+        }
+    }
 }
 
 /// What to do with the Will when the connection ends.

@@ -4,6 +4,7 @@
 mod assigned;
 mod checkpoint;
 mod consumer;
+mod cut_off;
 mod ending;
 mod interrupted;
 mod keep_expired;
@@ -21,6 +22,7 @@ pub use consumer::{
     ConsumerAction, ConsumerCommand, ConsumerState, Declaration, client_id, internal_facts,
     is_internal, live_client_id, name_of, reported,
 };
+pub use cut_off::CutOff;
 pub use session::{Session, SubscriptionRecord, WillRecord};
 
 pub(super) use ending::{Ending, WillAction};

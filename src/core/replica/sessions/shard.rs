@@ -6,6 +6,7 @@ use bytestring::ByteString;
 
 use super::checkpoint::Checkpoint;
 use super::consumer::{is_internal, name_of};
+use super::cut_off::CutOffs;
 use super::keep_expired::reservation;
 use super::layout::Layout;
 use super::lifetime::Lifetime;
@@ -28,10 +29,11 @@ pub(crate) struct Sessions {
     pub assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,
     /// The byte limits of the sessions that are durable consumers.
     pub consumers: BTreeMap<ByteString, u64>,
-    /// The checkpoints of connectors, by name.
+    /// The checkpoints of connectors and of cluster events, by name.
     pub checkpoints: BTreeMap<ByteString, Checkpoint>,
     /// The offline sessions whose deadlines restart after an outage.
     pub interrupted: BTreeSet<ByteString>,
+    pub cut_offs: CutOffs,
 
     // Derived from the above; rebuilt by `finish_load`.
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,

@@ -543,7 +543,8 @@ impl State {
         }
     }
 
-    pub(super) fn local_skew_ms(&self) -> i64 {
+    #[doc(hidden)]
+    pub fn local_skew_ms(&self) -> i64 {
         self.local_skew_ms.load(Ordering::Relaxed)
     }
 

@@ -19,7 +19,7 @@ use crate::replica::queues::{
 use crate::replica::records::{
     ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, SUMMARY,
     damaged, decode, decode_part, decode_versioned, decode_with_reference, encode, encode_part,
-    encode_referring, encode_versioned,
+    encode_referring, encode_versioned, split_prefix, with_prefix,
 };
 use crate::replica::sessions::{
     Layout, Lifetime, Session, SessionFormat, Stored, SubscriptionRecord, decode_session,
@@ -160,6 +160,7 @@ impl State {
             .chain(cursors)
             .chain(consumers)
             .chain(self.retained.unconfirmed.records())
+            .chain(self.sessions.cut_offs.records())
             .chain(self.sessions.interrupted_records())
     }
 
@@ -301,6 +302,7 @@ impl State {
                 self.owner(key, &client)?;
                 self.sessions.consumers.insert(client, decode(key, value)?);
             }
+            RecordKey::CutOff(record) => self.sessions.cut_offs.load(record, key, value)?,
             RecordKey::Interrupted(client) => {
                 decode::<()>(key, value)?;
                 self.owner(key, &client)?;
@@ -388,9 +390,12 @@ impl State {
                 {
                     return Err(damaged(key, "it is out of order"));
                 }
+                let (ended_on, value) = split_prefix(key, value)?;
                 let decoded = match decode_versioned::<u64, Lifecycle>(key, value)? {
                     Some((version, lifecycle)) => Some((
-                        OutboxEvent::Lifecycle(lifecycle.with_version(version)),
+                        OutboxEvent::Lifecycle(
+                            lifecycle.with_version(version).with_ended_on(ended_on),
+                        ),
                         None,
                     )),
                     None => self.decode_with_payload(key, value, message_of_event_mut)?,
@@ -539,6 +544,7 @@ impl State {
             RecordKey::Assigned(client, seq) => {
                 self.sessions.assigned.get(client)?.get(seq).map(encode)
             }
+            RecordKey::CutOff(record) => self.sessions.cut_offs.value(record),
             RecordKey::Interrupted(client) => self
                 .sessions
                 .interrupted
@@ -581,7 +587,11 @@ impl State {
                 if let (OutboxEvent::Lifecycle(lifecycle), SessionFormat::Inline) =
                     (event, self.session_format)
                 {
-                    return Some(encode_versioned(lifecycle.version(), lifecycle));
+                    let value = encode_versioned(lifecycle.version(), lifecycle);
+                    return Some(match lifecycle.ended_on() {
+                        None => value,
+                        ended_on => with_prefix(&ended_on, value),
+                    });
                 }
                 Some(event_value(event, self.reference_of(key)))
             }

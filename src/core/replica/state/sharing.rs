@@ -164,6 +164,7 @@ impl State {
                 | RecordKey::Received(..)
                 | RecordKey::Assigned(..)
                 | RecordKey::Window(_)
+                | RecordKey::CutOff(_)
                 | RecordKey::Interrupted(_)
                 | RecordKey::Held(_)
                 | RecordKey::GroupEpoch(_)

@@ -1,0 +1,132 @@
+//! Cut-offs, the origin of a disconnect, and `Extension::Announce`.
+
+use crate::mqtt::{Message, ReasonCode};
+use crate::replica::command::{Command, ConnectCommand, Extension};
+use crate::replica::event::{OutboxEvent, Outcome, Position};
+use crate::replica::records::{CutOffRecord, RecordKey, encode};
+use crate::replica::testing::{Bench, Disk, connect, disconnect, message, on};
+use crate::signal::{EndedOn, Initiator, NodeFault};
+
+const NODE_DOWN: Command = Command::NodeDown {
+    node: 1,
+    incarnation: 1,
+};
+
+fn with_clients(version: u16, clients: &[&str]) -> Bench {
+    let mut bench = Bench::new();
+    let grace_s = 300;
+    bench.run(Extension::Configure { version, grace_s }.into());
+    for client in clients {
+        bench.connect(ConnectCommand {
+            lifecycle: true,
+            ..connect(client, on(1, 1, 1))
+        });
+    }
+    bench
+}
+
+/// The clients, the reconnected ones and the missing ones of each cut-off.
+fn counts(bench: &Bench) -> Vec<(u64, u64, usize)> {
+    assert_eq!(
+        bench.reloaded().sessions.cut_offs,
+        bench.state.sessions.cut_offs
+    );
+    let all = bench.state.cut_offs();
+    all.map(|(_, it, missing)| (it.clients, it.returns.values().sum(), missing))
+        .collect()
+}
+
+#[test]
+fn the_clients_of_a_lost_node_are_missing_until_they_return_or_a_day_has_passed() {
+    let mut bench = with_clients(9, &["gone", "late", "left", "soon"]);
+    bench.run(disconnect("left", on(1, 1, 1), false));
+    bench.run(NODE_DOWN);
+    let disk = Disk::default();
+    disk.write(&mut bench.state);
+    bench.state = disk.load_whole();
+    assert_eq!(bench.state.missing_clients(0, "gone", 9), ["late", "soon"]);
+    for (after_ms, client, expected) in [
+        (5_000, "soon", vec![(3, 1, 2)]),
+        (600_000, "late", vec![(3, 1, 1)]),
+        (86_400_000, "other", vec![]),
+    ] {
+        bench.now_ms += after_ms;
+        bench.connect(connect(client, on(2, 1, 1)));
+        assert_eq!(counts(&bench), expected, "{client}");
+        disk.write(&mut bench.state);
+        assert_eq!(
+            disk.load_whole().sessions.cut_offs,
+            bench.state.sessions.cut_offs
+        );
+    }
+}
+
+#[test]
+fn each_drain_of_an_incarnation_is_counted_apart() {
+    let mut bench = with_clients(9, &[]);
+    for _ in 0..2 {
+        bench.connect(connect("c", on(1, 1, 1)));
+        let code = Some(ReasonCode::ServerShuttingDown);
+        bench.run(super::removal_test::ended(Initiator::Unspecified, code));
+    }
+    assert_eq!(counts(&bench), [(1, 1, 0), (1, 0, 1)]);
+}
+
+#[test]
+fn a_disconnect_names_its_node_from_cluster_version_9() {
+    let lost = EndedOn::new(1, Some(NodeFault::Lost));
+    for (version, expected) in [(8, None), (9, Some(lost))] {
+        let mut bench = with_clients(version, &["c"]);
+        bench.state.allow_inline_sessions();
+        bench.run(NODE_DOWN);
+        assert_eq!(counts(&bench).len(), usize::from(version == 9));
+        let disk = Disk::default();
+        disk.write(&mut bench.state);
+        let events = disk.load_whole().outbox_after(Position::default(), 9);
+        let last = &*events.last().unwrap().1;
+        assert!(matches!(last, OutboxEvent::Lifecycle(it) if it.ended_on() == expected));
+    }
+}
+
+#[test]
+fn an_announcement_that_two_nodes_submit_is_published_once() {
+    let mut bench = with_clients(9, &[]);
+    let announce = Extension::Announce {
+        expected: vec![("n".into(), 0)],
+        texts: vec![("n".into(), "t".into())],
+        messages: vec![Message::clone(&message("e"))],
+    };
+    assert_eq!(bench.run(announce.clone().into()).0, Outcome::Done);
+    assert_eq!(bench.run(announce.into()).0, Outcome::Stale);
+    assert_eq!(bench.state.outbox_len_after(Position::default()), 1);
+    assert_eq!(bench.state.checkpoint("n").text, "t");
+}
+
+#[test]
+fn the_encodings_do_not_change() {
+    let announce = Extension::Announce {
+        expected: vec![("n".into(), 7)],
+        texts: vec![("n".into(), "t".into())],
+        messages: Vec::new(),
+    };
+    assert_eq!(encode(&announce), *b"\x01\x13\x01\x01n\x07\x01\x01n\x01t\0");
+    assert_eq!(Command::from(announce).since(), 9);
+    let drained = EndedOn::new(5, Some(NodeFault::Maintenance));
+    assert_eq!(encode(&drained), [1, 5, 1, 1]);
+
+    let mut state = Bench::new().state;
+    let (all, dirty) = (&mut state.sessions.cut_offs, &mut state.dirty);
+    all.add(&"a".into(), on(3, 4, 1), true, 10, dirty);
+    all.add(&"b".into(), on(3, 4, 2), false, 11, dirty);
+    all.connected(&"a".into(), on(5, 1, 1), 111, dirty);
+    let counts = vec![1, 3, 4, 10, 11, 2, 1, 0, 1, 5, 1, 1, 100, 1, 101, 1];
+    let missing = RecordKey::CutOff(CutOffRecord::Missing("b".into()));
+    assert_eq!(missing.encode(), b"\x1Eb");
+    assert_eq!(
+        all.records().collect::<Vec<_>>(),
+        [
+            (vec![0x1D, 0, 0, 0, 0, 0, 0, 0, 0], counts),
+            (missing.encode(), vec![1, 0])
+        ]
+    );
+}
