@@ -73,6 +73,7 @@ impl NodeAdmin {
 
     /// Disconnects clients as for a restart. Any that remain after `DRAIN` are closed at shutdown.
     async fn close_clients(&self) {
+        crate::addon::cluster_events::announce_stop(&self.cluster);
         self.health.set_draining();
         self.health.stop_listeners();
         let until = Instant::now() + DRAIN;

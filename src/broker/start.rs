@@ -27,9 +27,9 @@ use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
 use crate::actor::publish::outbox_consumer::OutboxConsumer;
 use crate::actor::shared::declared;
 use crate::actor::worker::hub::{Hub, Local};
-use crate::addon::sections::{PresenceSettings, SparkplugSettings};
+use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
 use crate::addon::supervisor::{AddonRenderer, Supervisor};
-use crate::addon::{AddonSettings, supervisor::SupervisorMailbox};
+use crate::addon::{AddonSettings, cluster_events, supervisor::SupervisorMailbox};
 use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, Hooks};
 use crate::config::settings::{HttpListenerKind, PersistenceMode, SHARDS};
@@ -143,6 +143,7 @@ impl<'a> Startup<'a> {
         };
         self.start_services(&mut broker, &client, &authentication.remotes, &parts)
             .await?;
+        self.start_cluster_events(client, &broker.runtime);
         self.open_listeners(&mut broker, &handles, &parts).await?;
         Ok(broker)
     }
@@ -266,6 +267,16 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
+    /// The task ends with the runtime.
+    fn start_cluster_events(&self, client: InternalClient, runtime: &ClusterRuntime) {
+        let is_published = self
+            .config
+            .and_then(|config| config.section())
+            .is_some_and(|it: &ClusterEventsSettings| it.enabled);
+        let expiry_s = self.settings.mqtt.message_expiry_max_s;
+        drop(runtime.spawn(cluster_events::run(client, is_published, expiry_s)));
+    }
+
     /// Opens the HTTP listeners that no service has opened, the MQTT listeners and the admin
     /// socket.
     async fn open_listeners(
@@ -343,6 +354,7 @@ async fn start_actors(
     node.connect_hubs(start_hubs(node, arbiters).await?);
     node.connect_outbox_consumers(start_outbox_consumers(node, arbiters, shards).await?);
     let client = InternalClient::new(Arc::clone(node));
+    renderer.connect(&client);
     let for_addons = client.clone();
     let supervisor = on_arbiter(arbiters, 0, move || {
         Supervisor::start_for(for_addons, renderer)

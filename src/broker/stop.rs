@@ -85,6 +85,7 @@ impl Broker {
         };
         let reserve = RESERVE.min(self.shutdown.timeout / 3);
         self.health.set_draining();
+        crate::addon::cluster_events::announce_stop(&self.cluster);
         self.cluster.begin_stop();
         sleep_unless_fast(self.shutdown.delay).await;
         for listener in &self.listeners {

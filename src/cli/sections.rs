@@ -3,7 +3,7 @@
 use crate::actor::auth::built_in::BuiltInSettings;
 use crate::actor::context::client_rules::{ClientLimits, SessionOwnership};
 use crate::actor::flow::rate_limit::RateLimitSettings;
-use crate::addon::sections::{PresenceSettings, SparkplugSettings};
+use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
 use crate::config::mosquitto::MosquittoAccess;
 use crate::config::settings::SharedSubscriptionSettings;
 use crate::config::{ResourceSettings, Schema};
@@ -35,6 +35,7 @@ pub fn schema() -> Schema {
         .with::<SharedSubscriptionSettings>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
+        .with::<ClusterEventsSettings>()
         .with::<PresenceSettings>()
         .with::<SparkplugSettings>()
         .with::<MongoSettings>()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::actor::context::ServerContext;
 use crate::actor::publish::{self, Published, Stored};
+use crate::addon::cluster_events::ClusterEvents;
 use crate::consumer::Registry;
 use crate::mqtt::Message;
 use crate::signal::Signal;
@@ -15,6 +16,7 @@ use crate::signal::Signal;
 pub struct InternalClient {
     node: Arc<ServerContext>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) cluster_events: Arc<ClusterEvents>,
 }
 
 impl InternalClient {
@@ -22,11 +24,17 @@ impl InternalClient {
         Self {
             node,
             registry: Arc::default(),
+            cluster_events: Arc::default(),
         }
     }
 
     pub fn node(&self) -> &Arc<ServerContext> {
         &self.node
+    }
+
+    #[doc(hidden)]
+    pub fn cluster_events(&self) -> &ClusterEvents {
+        &self.cluster_events
     }
 
     /// Publishes to the whole cluster. If a future is returned, it resolves when the message is

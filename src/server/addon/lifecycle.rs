@@ -9,6 +9,7 @@ use super::settings::AddonSettings;
 use crate::config::settings::LifecycleSettings;
 use crate::mqtt::topic_name::encode_level;
 use crate::mqtt::{Message, Origin, QoS, UserProperties, topic_name};
+use crate::replica::NodeId;
 use crate::signal::namespace::TOPIC_BYTES_MAX;
 use crate::signal::{ConnectionFacts, Initiator, Lifecycle, LifecycleEvent};
 use crate::telemetry::AddonCounter;
@@ -30,11 +31,11 @@ pub(super) fn render(event: &Lifecycle, settings: &AddonSettings, now_ms: u64) -
         return skipped;
     };
     Rendered {
-        message: Some(message(
+        message: Some(event_message(
             topic,
             payload.into(),
             user_properties(event),
-            settings,
+            settings.message_expiry_max_s,
             now_ms,
         )),
         counts: vec![Count::one(AddonCounter::LifecyclePublished)],
@@ -128,11 +129,34 @@ fn user_properties(event: &Lifecycle) -> UserProperties {
         .collect()
 }
 
-fn message(
+/// The user properties that say why and where a connection ended. An event from before cluster
+/// version 9 has none.
+pub(super) fn origin_properties(
+    event: &Lifecycle,
+    name_of: impl FnOnce(NodeId) -> Option<ByteString>,
+) -> UserProperties {
+    let (LifecycleEvent::Disconnected { initiator, .. }, Some(on)) =
+        (&event.event, event.ended_on())
+    else {
+        return Vec::new();
+    };
+    let cause = match (on.fault, initiator) {
+        (Some(fault), _) => fault.text(),
+        (None, Initiator::Unspecified) => "CONNECTION_LOST",
+        (None, _) => initiator.text(),
+    };
+    let text = ByteString::from_static;
+    let mut properties = vec![(text("troupemq-cause"), text(cause))];
+    properties.extend(name_of(on.node).map(|name| (text("troupemq-node"), name)));
+    properties
+}
+
+/// A message of the broker with QoS 1.
+pub(super) fn event_message(
     topic: ByteString,
     payload: Bytes,
     user_properties: UserProperties,
-    settings: &AddonSettings,
+    expiry_s: Option<u32>,
     now_ms: u64,
 ) -> Message {
     Message {
@@ -145,7 +169,7 @@ fn message(
         response_topic: None,
         correlation_data: None,
         user_properties,
-        message_expiry_interval: settings.message_expiry_max_s,
+        message_expiry_interval: expiry_s,
         received_at_ms: now_ms,
         origin: Origin::Broker,
     }

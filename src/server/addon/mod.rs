@@ -9,6 +9,8 @@
 //!
 //! A namespace occurs at most once in a topic, which prevents loops.
 
+#[doc(hidden)]
+pub mod cluster_events;
 mod counters;
 mod dead;
 mod dropped;

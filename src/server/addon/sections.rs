@@ -2,6 +2,35 @@
 
 use crate::config::{CustomSection, Rule, Section, View};
 
+/// `<mqtt-addons><cluster-events-topic>`.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct ClusterEventsSettings {
+    pub enabled: bool,
+}
+
+impl CustomSection for ClusterEventsSettings {
+    fn section() -> Section {
+        let intro = "The loss and the return of nodes as messages. Give all nodes the same setting. See [cluster-events.md](cluster-events.md).";
+        Section::new("mqtt-addons/cluster-events-topic", "Cluster events", intro)
+            .rules([Rule::flag(
+                "enabled",
+                false,
+                "Publishes changes of the nodes, and a summary of each failover, on `$cluster-events/...`.",
+            )])
+            .examples(
+                "<mqtt-addons>\n  <cluster-events-topic><enabled>true</enabled></cluster-events-topic>\n</mqtt-addons>",
+                &[],
+            )
+    }
+
+    fn read(topic: &View<'_>) -> Self {
+        Self {
+            enabled: topic.flag("enabled"),
+        }
+    }
+}
+
 /// `<mqtt-addons><presence-topic>`.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]

@@ -6,17 +6,19 @@
 //! replicated queue serves, and the shards' outbox consumers serve the replicated queues. So every
 //! receiver gets each event once.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use actix::{Actor, Context};
 use bytestring::ByteString;
 
+use super::cluster_events::ClusterEvents;
 use super::dead::{fits, is_broker_event, record_without_subscribers};
 use super::render::record_unpublished;
 use super::settings::AddonSettings;
 use super::{AddonCounter, lifecycle, on_enqueued, record, record_rendered, render};
+use crate::actor::context::ServerContext;
 use crate::actor::context::render::Renderer;
 use crate::actor::context::signal_bus::{BusItem, BusListener, PENDING_MAX};
 use crate::actor::mailbox::critical::Critical;
@@ -24,7 +26,7 @@ use crate::actor::mailbox::inbox::{Inbox, InboxHandler, InboxPressure, Mailbox, 
 use crate::actor::publish::Stored;
 use crate::internal_client::InternalClient;
 use crate::mqtt::{GroupId, Message};
-use crate::replica::OutboxEvent;
+use crate::replica::{NodeId, OutboxEvent};
 use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::event_log::Event;
@@ -44,6 +46,8 @@ pub struct AddonRenderer {
     metrics: Arc<Metrics>,
     events: EventLog,
     warnings: RateLimited,
+    /// Knows the names of the nodes. The context owns this renderer.
+    names: OnceLock<(Weak<ServerContext>, Arc<ClusterEvents>)>,
 }
 
 impl AddonRenderer {
@@ -53,6 +57,7 @@ impl AddonRenderer {
             metrics,
             events: EventLog::default(),
             warnings: RateLimited::new(WARNING_PERIOD),
+            names: OnceLock::new(),
         }
     }
 
@@ -61,6 +66,22 @@ impl AddonRenderer {
     pub fn with_events(mut self, events: EventLog) -> Self {
         self.events = events;
         self
+    }
+
+    /// Lets DISCONNECTED events name their node.
+    #[doc(hidden)]
+    pub fn connect(&self, client: &InternalClient) {
+        self.names.get_or_init(|| {
+            (
+                Arc::downgrade(client.node()),
+                Arc::clone(&client.cluster_events),
+            )
+        });
+    }
+
+    fn name_of(&self, node: NodeId) -> Option<ByteString> {
+        let (context, events) = self.names.get()?;
+        events.name_of(context.upgrade()?.cluster()?, node)
     }
 
     fn write(&self, signal: &Signal) {
@@ -108,7 +129,11 @@ impl AddonRenderer {
 
 impl Renderer for AddonRenderer {
     fn render(&self, signal: &Signal, now_ms: u64, count: bool) -> Option<Arc<Message>> {
-        let rendered = render(signal, &self.settings, now_ms);
+        let mut rendered = render(signal, &self.settings, now_ms);
+        if let (Signal::Lifecycle(event), Some(message)) = (signal, &mut rendered.message) {
+            let origin = lifecycle::origin_properties(event, |node| self.name_of(node));
+            message.user_properties.splice(..0, origin);
+        }
         if count {
             record(&self.metrics, signal, &rendered);
             self.write(signal);

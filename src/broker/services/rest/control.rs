@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::actor::ServerContext;
-use crate::addon::sections::{PresenceSettings, SparkplugSettings};
+use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
 use crate::admin::report::StatusReport;
 use crate::admin::{Answer, Command, Handler, handler};
 use crate::broker::admin::NodeAdmin;
@@ -64,6 +64,9 @@ impl NodeControl for Control {
                 .section()
                 .is_some_and(|sparkplug: &SparkplugSettings| sparkplug.enabled),
             "$client-events" => addons.lifecycle.enabled,
+            "$cluster-events" => config
+                .section()
+                .is_some_and(|events: &ClusterEventsSettings| events.enabled),
             "$dropped" => addons.dropped,
             "$expired" => addons.expired,
             "$dead" => addons.dead,

@@ -5,13 +5,14 @@ use parking_lot::RwLock;
 use crate::mqtt::{Packet, topic_filter, topic_name};
 
 /// The first levels of the topics that the broker uses itself.
-const OWN_LEVELS: [&str; 8] = [
+const OWN_LEVELS: [&str; 9] = [
     "$SYS",
     "$share",
     "$dead",
     "$dropped",
     "$expired",
     "$client-events",
+    "$cluster-events",
     "$kubemq",
     "$reply",
 ];
