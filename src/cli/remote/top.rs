@@ -20,13 +20,23 @@ use crate::edge::rest::model::{Timestamp, escape_json};
 const RESOLUTION_MS: u64 = 50;
 const UNKNOWN: &str = "unknown";
 
+/// A failover. Older releases do not report its outcome.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Entry {
+    #[serde(flatten)]
+    failover: Failover,
+    clients_missing: Option<u64>,
+    messages_dropped: Option<u64>,
+}
+
 /// One update. Older releases send neither `attention` nor `missingNodes`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct State {
     #[serde(flatten)]
     overview: Overview,
-    failovers: Vec<Failover>,
+    failovers: Vec<Entry>,
     #[serde(default)]
     attention: Vec<Attention>,
     #[serde(default)]
@@ -185,6 +195,8 @@ fn frame(url: &str, state: &State) -> String {
         ">LEADERS",
         ">CLIENTS BACK",
         ">NODE BACK",
+        ">MISSING",
+        ">DROPPED",
     ];
     format!(
         "{head}\n\n{nodes}\n\n{}\n",
@@ -306,7 +318,8 @@ fn node_row(node: &OverviewNode) -> [String; 9] {
     ]
 }
 
-fn failover_row(failover: &Failover) -> [String; 6] {
+fn failover_row(entry: &Entry) -> [String; 8] {
+    let failover = &entry.failover;
     let after = |at: Option<Timestamp>| {
         let ms = at?.0.saturating_sub(failover.started_at.0);
         Some(if ms < RESOLUTION_MS {
@@ -331,7 +344,7 @@ fn failover_row(failover: &Failover) -> [String; 6] {
         failover.node.clone(),
         cause.to_owned(),
         or_dash(after(elected.and_then(|times| times.into_iter().max()))),
-        if failover.observer == failover.node {
+        if clients.incomplete && clients.disconnected == 0 {
             UNKNOWN.to_owned()
         } else {
             format!("{} of {}{last}", clients.reconnected, clients.disconnected)
@@ -344,6 +357,8 @@ fn failover_row(failover: &Failover) -> [String; 6] {
             }
             .to_owned()
         }),
+        or_dash(entry.clients_missing.map(|count| count.to_string())),
+        or_dash(entry.messages_dropped.map(|count| count.to_string())),
     ]
 }
 

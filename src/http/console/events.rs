@@ -66,17 +66,15 @@ pub(super) async fn list_client_events(
         .cluster()
         .map(Cluster::members)
         .unwrap_or_default();
-    let timeline = recorder.timeline.lock();
+    let timeline = recorder.possible_failovers();
     let events = connections.iter().flat_map(|record| {
         let member = members
             .iter()
             .find(|member| member.id == record.connection.node);
         let node = member.map_or("a former node", |member| member.name.as_str());
-        let mut failovers = timeline
-            .failovers()
-            .filter(|failover| failover.node == node);
+        let mut failovers = timeline.iter().filter(|failover| failover.node == node);
         let failover = record.ended_ms.and_then(|at_ms| {
-            failovers.rfind(|it| it.ended_connection(record.connection.incarnation, at_ms))
+            failovers.find(|it| it.ended_connection(record.connection.incarnation, at_ms))
         });
         events_of(record, node, failover.map(|failover| failover.cause))
     });

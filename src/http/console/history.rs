@@ -5,18 +5,20 @@
     reason = "utoipa expands `params(..)` to qualified paths"
 )]
 
-use actix_web::get;
-use actix_web::web::{Data, Json};
-use serde::Deserialize;
+use actix_web::web::{Data, Json, Path};
+use actix_web::{HttpRequest, get};
+use serde::{Deserialize, Serialize};
 use troupemq_cluster::Cluster;
 use troupemq_server::actor::mailbox::clock;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
 use super::record::Recorder;
 use super::record::samples::{SECONDS_MAX, Series};
-use super::record::timeline::{FAILOVERS_MAX, Failover};
+use super::record::timeline::{FAILOVERS_MAX, TimelineEntry};
 use super::record::undelivered::UndeliveredReason;
+use crate::admin::{Cursor, Listing};
 use crate::rest::model::Page;
+use crate::rest::paging::{After, LIMIT_MAX, Limit, page};
 use crate::rest::{ApiError, Params};
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -32,6 +34,12 @@ pub(super) struct SampleQuery {
 pub(super) struct FailoverQuery {
     #[param(minimum = 1, maximum = 100, default = 100)]
     limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct MissingClient {
+    /// The client id. That of a tenant's client includes its mount point.
+    id: String,
 }
 
 /// Get the recent history of traffic, connections and queues
@@ -67,14 +75,14 @@ pub(super) async fn list_samples(
 
 /// List the failovers
 ///
-/// A failover is a period in which a node was lost, stopped or drained. The last 100 are kept,
-/// also across a stop of all nodes.
-#[utoipa::path(tag = "Monitoring", params(FailoverQuery), responses((status = 200, description = "Newest first", body = Page<Failover>)))]
+/// A failover is a period in which a node was lost, stopped or drained. The last 100 are kept
+/// in replicated state.
+#[utoipa::path(tag = "Monitoring", params(FailoverQuery), responses((status = 200, description = "Newest first", body = Page<TimelineEntry>)))]
 #[get("/api/v1/management/failovers")]
 pub(super) async fn list_failovers(
     recorder: Data<Recorder>,
     query: Params<FailoverQuery>,
-) -> Result<Json<Page<Failover>>, ApiError> {
+) -> Result<Json<Page<TimelineEntry>>, ApiError> {
     let limit = query.limit.unwrap_or(FAILOVERS_MAX);
     if !(1..=FAILOVERS_MAX).contains(&limit) {
         return Err(ApiError::invalid_query(
@@ -82,12 +90,42 @@ pub(super) async fn list_failovers(
             format_args!("it must be from 1 to {FAILOVERS_MAX}"),
         ));
     }
-    let (mut failovers, missing_nodes) = recorder.failovers().await;
-    failovers.truncate(limit);
-    Ok(Json(Page {
-        missing_nodes,
-        ..Page::of(failovers)
-    }))
+    let mut entries = recorder.timeline();
+    entries.truncate(limit);
+    Ok(Json(Page::of(entries)))
+}
+
+/// List the clients that have not connected since a failover
+///
+/// They are known for a day, even if their sessions have ended.
+#[utoipa::path(
+    tag = "Monitoring",
+    params(("id" = String, Path, description = "The `id` of the failover"), Limit, After),
+    responses((status = 200, description = "Ordered by client id", body = Page<MissingClient>))
+)]
+#[get("/api/v1/management/failovers/{id}/missing-clients")]
+pub(super) async fn list_missing_clients(
+    recorder: Data<Recorder>,
+    request: HttpRequest,
+    id: Path<String>,
+    limit: Params<Limit>,
+    after: Params<After>,
+) -> Result<Json<Page<MissingClient>>, ApiError> {
+    let (limit, after) = (limit.get()?, after.get()?);
+    let events = recorder.context.client().cluster_events();
+    let (cluster, id) = (recorder.context.node().cluster())
+        .zip(id.parse::<u64>().ok())
+        .filter(|(cluster, id)| events.record(cluster).failovers.contains_key(id))
+        .ok_or_else(|| ApiError::not_found(&*id))?;
+    let candidates = |start: &str| events.missing_clients(cluster, id, start, LIMIT_MAX);
+    let after = after.map(|it| it.key(candidates)).transpose()?;
+    let clients = events.missing_clients(cluster, id, &after.unwrap_or_default(), limit + 1);
+    let next = (clients.len() > limit).then(|| Cursor::after(&clients[limit - 1]));
+    let shown = clients.iter().take(limit);
+    let items = shown
+        .map(|id| MissingClient { id: id.to_string() })
+        .collect();
+    Ok(page(&request, limit, Listing { items, next }))
 }
 
 /// List dropped, expired and dead messages by reason

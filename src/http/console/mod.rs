@@ -40,6 +40,7 @@ pub mod model {
     overview::get_overview,
     history::list_samples,
     history::list_failovers,
+    history::list_missing_clients,
     history::list_undelivered,
     live::get_busiest,
     live::get_node,
@@ -82,6 +83,7 @@ pub fn start_with(context: &ServiceContext, is_listening: bool, sources: Sources
             .service(overview::get_overview)
             .service(history::list_samples)
             .service(history::list_failovers)
+            .service(history::list_missing_clients)
             .service(history::list_undelivered)
             .service(live::get_busiest)
             .service(live::get_node)

@@ -190,7 +190,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let lost_counts = |it: &Failover| {
         it.cause != FailoverCause::Drained && it.started_at.0 + attention::RECENT_MS > now_ms
     };
-    let has_lost_counts = recorder.timeline.lock().failovers().any(lost_counts);
+    let has_lost_counts = recorder.possible_failovers().iter().any(lost_counts);
     let samples = recorder.samples.lock();
     let (per_second, queued_in_memory) = samples.sums(now_ms);
     totals.queued += queued_in_memory;

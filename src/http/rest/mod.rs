@@ -25,6 +25,7 @@ pub use access::{IdentityProvider, StartProvider};
 pub use error::ApiError;
 pub use extract::{BODY_BYTES_MAX, Body, Params};
 pub use routes::channels::{ChannelAdmin, Pending, routes as channel_routes};
+pub(crate) use routes::paging;
 pub use server::{ApiServer, Endpoint, Listener, Monitoring};
 
 /// Routes, and their part of the OpenAPI document.

@@ -40,7 +40,8 @@
  *   returnedAt?: string, removedAt?: string, leadership: LeaderChange[], leadershipRegained: LeaderChange[], observer: string,
  *   majorityLost: boolean, clients: {disconnected: number, reconnected: number, reconnectedTo: Record<string, number>,
  *   firstDisconnectedAt?: string, firstReconnectedAt?: string, medianReconnectedAt?: string, lastReconnectedAt?: string,
- *   incomplete: boolean}}} Failover
+ *   incomplete: boolean}, id?: number, endedAt?: string, messagesDropped?: number, sessionsEnded?: number,
+ *   clientsMissing?: number}} Failover
  */
 /**
  * @typedef {{id: string, connected: boolean, node?: string, username?: string, sourceIp?: string, mqttVersion?: string,

@@ -1,4 +1,4 @@
-//! The file that keeps the timeline and the loss counts across a stop of all nodes.
+//! The file that keeps a node's own timeline entries and loss counts across a stop of all nodes.
 //!
 //! Its first line has a magic word, the format version and the CRC-32 of the rest, which is JSON.
 //! Its modification time says when the node last ran. The file is only informative, so no error

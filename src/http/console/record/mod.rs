@@ -1,8 +1,8 @@
-//! Records what only the console needs: failovers, chart samples, connections and lost messages.
+//! Records what only the console needs: chart samples, connections and lost messages.
 //!
 //! The records are bounded. A node starts to record when it has an API listener, or hears from a
-//! node that has one. A node that starts loads its timeline, loss counts and charts from files, and
-//! copies the timeline and the samples of its peers.
+//! node that has one. A node that starts loads its loss counts and charts from files, and copies the
+//! samples of its peers.
 
 pub mod attention;
 pub mod busiest;
@@ -19,8 +19,7 @@ pub mod undelivered;
 mod watch;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,6 +32,7 @@ use troupemq_mqtt::ReasonCode;
 use troupemq_server::actor::context::observers::{Observer, Seen};
 use troupemq_server::actor::findings::{Incident, Kind};
 use troupemq_server::actor::mailbox::clock;
+use troupemq_server::addon::cluster_events::PreviousRun;
 use troupemq_server::service::ServiceContext;
 
 use super::Sources;
@@ -43,17 +43,15 @@ use charts_file::ChartsFile;
 use connections::{Connections, End};
 use history_file::HistoryFile;
 use samples::Samples;
-use timeline::{ClientChange, PreviousRun, Timeline};
+use timeline::Failover;
 use undelivered::{Loss, Undelivered};
 pub use watch::connections_by_node;
-
-/// The most connects and disconnects that wait for the timeline, at 40 bytes each.
-const CHANGES_MAX: usize = 256 * 1024;
 
 pub struct Recorder {
     pub context: ServiceContext,
     pub samples: Mutex<Samples>,
-    pub timeline: Mutex<Timeline>,
+    /// The failovers that this node saw before cluster version 9, oldest first.
+    own_failovers: Mutex<Vec<Failover>>,
     /// The last report of each node, including this one.
     pub conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     pub full_stored_queues: Mutex<Names>,
@@ -64,8 +62,6 @@ pub struct Recorder {
     charts_file: Option<ChartsFile>,
     connections: Mutex<Connections>,
     losses: Mutex<Losses>,
-    changes: Mutex<Changes>,
-    hasher: RandomState,
     is_listening: bool,
     is_recording: AtomicBool,
     is_persisting: AtomicBool,
@@ -81,13 +77,6 @@ struct Losses {
     totals: [u64; 3],
 }
 
-/// The connects and disconnects that the timeline has not seen yet, oldest first.
-#[derive(Default)]
-struct Changes {
-    waiting: VecDeque<ClientChange>,
-    overflowed: bool,
-}
-
 impl Recorder {
     pub fn start(context: &ServiceContext, is_listening: bool, sources: Sources) -> Arc<Self> {
         let now = clock::now();
@@ -95,7 +84,7 @@ impl Recorder {
         let recorder = Arc::new(Self {
             context: context.clone(),
             samples: Mutex::default(),
-            timeline: Mutex::default(),
+            own_failovers: Mutex::default(),
             conditions: Mutex::default(),
             full_stored_queues: Mutex::default(),
             sources,
@@ -104,8 +93,6 @@ impl Recorder {
             file: is_persistent.then(|| HistoryFile::new(context.data())),
             connections: Mutex::default(),
             losses: Mutex::default(),
-            changes: Mutex::default(),
-            hasher: RandomState::new(),
             is_listening,
             is_recording: AtomicBool::new(false),
             is_persisting: AtomicBool::new(false),
@@ -118,6 +105,7 @@ impl Recorder {
         // Even a node that does not record keeps its file current, or this run would later look
         // like an outage.
         if let Some(previous) = recorder.restore() {
+            context.client().cluster_events().set_previous_run(previous);
             recorder.persist(Some(previous));
         }
         peers::serve(&recorder);
@@ -135,6 +123,7 @@ impl Recorder {
                 .node()
                 .observers
                 .add_recorder(Arc::<Self>::clone(self));
+            self.context.client().cluster_events().watch_closely();
             self.context.spawn(watch::run(Arc::clone(self)));
             self.context
                 .spawn(persistence::keep_charts(Arc::clone(self)));
@@ -160,24 +149,6 @@ impl Recorder {
             .node()
             .cluster()
             .is_some_and(troupemq_cluster::Cluster::has_been_ready)
-    }
-
-    fn queue_change(&self, client: &str, connection: ConnectionRef, connected: bool) {
-        let node = connection.node;
-        let incarnation = connection.incarnation;
-        let client = self.hasher.hash_one(client);
-        let mut changes = self.changes.lock();
-        if changes.waiting.len() < CHANGES_MAX {
-            changes.waiting.push_back(ClientChange {
-                client,
-                node,
-                incarnation,
-                connected,
-                at_ms: clock::wall_ms(),
-            });
-        } else {
-            changes.overflowed = true;
-        }
     }
 }
 
@@ -274,7 +245,6 @@ impl Observer for Recorder {
     ) {
         if !consumer::is_internal(&facts.client_id) && self.is_current() {
             self.connections.lock().connected(connection, facts, at_ms);
-            self.queue_change(&facts.client_id, connection, true);
         }
     }
 
@@ -283,7 +253,6 @@ impl Observer for Recorder {
             self.connections
                 .lock()
                 .ended(client, connection, None, clock::wall_ms());
-            self.queue_change(client, connection, false);
         }
     }
 

@@ -16,7 +16,7 @@ use super::busiest::{self, Busiest};
 use super::connections::{self, Connection};
 use super::node::NodeDetails;
 use super::samples::{Reading, Sample, Step};
-use super::timeline::{self, Failover};
+use super::timeline::Failover;
 use super::undelivered::{self, UndeliveredReason};
 
 const READINGS: &str = "console.reading";
@@ -28,9 +28,12 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// that it does not know with an error, and then counts as missing.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
+    /// Only nodes of older releases ask for these.
     Failovers,
     Samples,
-    Connections { client: String },
+    Connections {
+        client: String,
+    },
     Undelivered,
     Week,
     Busiest,
@@ -102,15 +105,6 @@ pub(super) fn serve(recorder: &Arc<Recorder>) {
 }
 
 impl Recorder {
-    /// All failovers, newest first.
-    pub async fn failovers(&self) -> Gathered<Failover> {
-        let (all, missing) = self.gather(&Request::Failovers).await;
-        (
-            timeline::merge(all.into_iter().map(|records| records.failovers).collect()),
-            missing,
-        )
-    }
-
     /// A client's recent connections, newest first.
     pub async fn connections(&self, client: &str) -> Gathered<Connection> {
         let (all, missing) = self
@@ -174,10 +168,8 @@ impl Recorder {
             .for_each(|records| self.samples.lock().adopt_week(records.week));
     }
 
-    /// Copies the history from before this node started, so that it survives a rolling restart.
-    pub(super) async fn adopt_history(&self) {
-        let (failovers, _) = self.failovers().await;
-        self.timeline.lock().adopt(failovers);
+    /// Copies the samples from before this node started, so that they survive a rolling restart.
+    pub(super) async fn adopt_samples(&self) {
         for peer in self
             .context
             .node()
@@ -261,9 +253,7 @@ impl Recorder {
             ..Records::default()
         };
         match request {
-            Request::Failovers => {
-                records.failovers = self.timeline.lock().failovers().cloned().collect()
-            }
+            Request::Failovers => records.failovers = self.own_failovers.lock().clone(),
             Request::Samples => {
                 records.samples = self.samples.lock().history().iter().cloned().collect()
             }

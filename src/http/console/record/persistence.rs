@@ -1,16 +1,16 @@
-//! Restores the timeline and the loss counts when a node starts, and saves them and the charts
-//! while it runs.
+//! Restores a node's own timeline entries and loss counts when it starts, and saves them and the
+//! charts while it runs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use troupemq_cluster::Cluster;
 use troupemq_server::actor::mailbox::clock;
+use troupemq_server::addon::cluster_events::PreviousRun;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::Recorder;
 use super::history_file::{History, HistoryFile};
-use super::timeline::PreviousRun;
 use super::undelivered::Undelivered;
 
 const READY_POLL: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ impl Recorder {
             .as_ref()?
             .load()
             .filter(|(history, _)| history.node == self.context.node().id())?;
-        self.timeline.lock().restore(history.failovers);
+        *self.own_failovers.lock() = history.failovers;
         let mut losses = self.losses.lock();
         losses.local.restore(history.local_losses);
         losses.replicated.restore(history.replicated_losses);
@@ -47,7 +47,7 @@ impl Recorder {
             .members()
             .into_iter()
             .find(|member| member.id == cluster.node());
-        let failovers = self.timeline.lock().failovers().cloned().collect();
+        let failovers = self.own_failovers.lock().clone();
         let losses = self.losses.lock();
         let [local_losses, replicated_losses] =
             [&losses.local, &losses.replicated].map(Undelivered::counts);
@@ -73,15 +73,10 @@ pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) 
     };
     let completing = async {
         ready(cluster).await;
-        let ready_ms = clock::wall_ms();
-        recorder.adopt_history().await;
         if let Some(previous) = previous {
-            recorder.timeline.lock().add_own_outage(
-                &cluster.status().node_name,
-                previous,
-                ready_ms,
-            );
+            recorder.add_own_outage(cluster, previous);
         }
+        recorder.adopt_samples().await;
     };
     // Until the node is ready, its outage goes on, and the file must keep the time when that began.
     let (Some(()), Some(file)) = (

@@ -191,10 +191,6 @@ impl Samples {
         self.readings.insert(node, (reading, now_ms));
     }
 
-    pub fn heard_ms(&self, node: NodeId) -> Option<u64> {
-        self.readings.get(&node).map(|(_, at_ms)| *at_ms)
-    }
-
     pub fn reading(&self, node: NodeId, now_ms: u64) -> Option<&Reading> {
         self.readings
             .get(&node)

@@ -1,4 +1,4 @@
-//! The recorder's task. It watches the cluster for the timeline, and takes the chart samples.
+//! The recorder's task, which takes the chart samples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,8 @@ use troupemq_server::actor::mailbox::clock;
 use super::Recorder;
 use super::checks::QuickChecks;
 use super::samples::{Counters, Rates, Reading};
-use super::timeline::{EARLY_MS, MemberView, View};
 use crate::telemetry::{IncomingPacket, OutgoingPacket};
 
-/// The resolution of the timeline.
-const WATCH_EVERY: Duration = Duration::from_millis(50);
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(recorder: Arc<Recorder>) {
@@ -24,25 +21,9 @@ pub(super) async fn run(recorder: Arc<Recorder>) {
         return;
     };
     let stopping = recorder.context.stopping();
-    let tasks = async { tokio::join!(watch(&recorder, cluster), sample(&recorder, cluster)) };
-    stopping.run_until_cancelled(tasks).await;
-}
-
-async fn watch(recorder: &Recorder, cluster: &Cluster) {
-    while !cluster.has_been_ready() {
-        tokio::time::sleep(WATCH_EVERY).await;
-    }
-    loop {
-        let view = recorder.view(cluster);
-        let now_ms = clock::wall_ms();
-        recorder.advance_timeline(&view, now_ms);
-        tokio::time::sleep(if view.members.len() > 1 {
-            WATCH_EVERY
-        } else {
-            SAMPLE_EVERY
-        })
+    stopping
+        .run_until_cancelled(sample(&recorder, cluster))
         .await;
-    }
 }
 
 async fn sample(recorder: &Recorder, cluster: &Cluster) {
@@ -52,6 +33,9 @@ async fn sample(recorder: &Recorder, cluster: &Cluster) {
     let mut checks = QuickChecks::default();
     loop {
         ticks.tick().await;
+        if cluster.has_been_ready() {
+            recorder.update_own_failovers(cluster);
+        }
         checks.run(recorder, cluster);
         let counters = recorder.counters();
         let now = clock::now();
@@ -102,61 +86,6 @@ pub fn connections_by_node(
 }
 
 impl Recorder {
-    fn view(&self, cluster: &Cluster) -> View {
-        let members = cluster.members();
-        let groups = cluster.status().groups;
-        let samples = self.samples.lock();
-        let member = |MemberStatus {
-                          id,
-                          name,
-                          incarnation,
-                          alive,
-                          connected,
-                          draining,
-                          ..
-                      }| MemberView {
-            id,
-            name,
-            incarnation,
-            alive,
-            connected,
-            draining,
-            heard_ms: samples.heard_ms(id),
-        };
-        View {
-            own: cluster.node(),
-            members: members.into_iter().map(member).collect(),
-            leaders: groups
-                .into_iter()
-                .map(|group| (group.name, group.leader))
-                .collect(),
-        }
-    }
-
-    fn advance_timeline(&self, view: &View, now_ms: u64) {
-        let (due, overflowed) = {
-            let mut changes = self.changes.lock();
-            // A change from the future means that the clock was set back.
-            let due = changes
-                .waiting
-                .iter()
-                .take_while(|change| now_ms.abs_diff(change.at_ms) >= EARLY_MS)
-                .count();
-            let due: Vec<_> = changes.waiting.drain(..due).collect();
-            if changes.waiting.is_empty() {
-                changes.waiting.shrink_to(1024);
-            }
-            (due, std::mem::take(&mut changes.overflowed))
-        };
-        let mut timeline = self.timeline.lock();
-        timeline.observe(view, now_ms);
-        due.into_iter()
-            .for_each(|change| timeline.client_changed(change));
-        if overflowed {
-            timeline.changes_missed();
-        }
-    }
-
     fn counters(&self) -> Counters {
         let metrics = &self.context.node().metrics;
         let (read, written) = metrics.transferred_bytes();

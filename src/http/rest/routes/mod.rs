@@ -15,7 +15,7 @@ mod cluster;
 mod connectors;
 mod management;
 mod oidc;
-mod paging;
+pub(crate) mod paging;
 mod queues;
 mod retained;
 mod traces;

@@ -3,15 +3,18 @@
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
+import { table } from "../table.js";
 import {
   badge,
   card,
+  clientLink,
   dim,
   empty,
   heading,
+  href,
   live,
-  missing,
   notice,
+  pager,
   tiles,
   time,
 } from "../widgets.js";
@@ -26,10 +29,11 @@ const RESOLUTION_MS = 50;
 
 /** @param {import("../widgets.js").Context} context */
 export default function failovers(context) {
+  const id = context.query.get("missing");
+  if (id) return missingClients(context, id);
   const none =
-    "No node has left so far. When one is killed, stopped or drained, its failover appears here within a second.";
-  const render = (/** @type {List<Failover>} */ { items, missingNodes }) => [
-    missing(missingNodes),
+    "No node has left so far. When one is killed, stopped or drained, its failover appears here within seconds.";
+  const render = (/** @type {List<Failover>} */ { items }) => [
     items.length > 0 ? items.map(failover) : card("No failovers", empty(none)),
   ];
   return [
@@ -39,6 +43,60 @@ export default function failovers(context) {
     ),
     live(context, () => api.get("management/failovers"), render, 1000).element,
   ];
+}
+
+/**
+ * @param {import("../widgets.js").Context} context
+ * @param {string} id
+ */
+function missingClients(context, id) {
+  const path = `management/failovers/${encodeURIComponent(id)}/missing-clients`;
+  const load = () => api.get(path, { cursor: context.query.get("cursor") });
+  const render = (/** @type {{items: {id: string}[], _links?: {next?: string}}} */ page) =>
+    card("Clients", [
+      table(
+        page.items,
+        (client) => client.id,
+        [["Client id", (client) => clientLink(client.id)]],
+        "No client is known to be missing.",
+        { name: "missing-clients", path },
+      ),
+      pager("failovers", context.query, api.nextCursor(page)),
+    ]);
+  return [
+    heading(
+      "Missing clients",
+      "These clients were cut off by the failover, and have not connected since. They are listed for a day.",
+      h("a", { class: "button", href: href("failovers") }, "Back to the timeline"),
+    ),
+    live(context, load, render).element,
+  ];
+}
+
+/**
+ * Says whether anything was lost, and who is still missing.
+ * @param {Failover} failover
+ */
+function outcome({ id, endedAt, messagesDropped, sessionsEnded, clientsMissing }) {
+  if (id === undefined) return null;
+  /** @type {(number: number, noun: string, target: string) => Element} */
+  const link = (number, noun, target) => h("a", { href: target }, format.count(number, noun));
+  const dropped = messagesDropped
+    ? link(messagesDropped, "message", href("undelivered"))
+    : "no message";
+  const missing = clientsMissing
+    ? [
+        link(clientsMissing, "client", href("failovers", { missing: String(id) })),
+        ` ${clientsMissing === 1 ? "is" : "are"} still missing. `,
+      ]
+    : clientsMissing === 0 && "No client is missing. ";
+  const ended = sessionsEnded
+    ? `${format.count(sessionsEnded, "client")} had no persistent session, so nothing was queued in the meantime.`
+    : null;
+  return notice(
+    messagesDropped || clientsMissing ? "warn" : endedAt && !ended ? "good" : "plain",
+    h("span", {}, "The cluster dropped ", dropped, endedAt ? ". " : " so far. ", missing, ended),
+  );
 }
 
 /** @param {Failover} failover */
@@ -52,7 +110,8 @@ function failover(failover) {
       : format.duration(Date.parse(at) - Date.parse(startedAt));
   const offset = (/** @type {string} */ at) =>
     isSoon(at) ? `< ${RESOLUTION_MS} ms` : `+${after(at)}`;
-  const isOwnRecord = failover.observer === node;
+  const isOwnRecord = failover.id === undefined && failover.observer === node;
+  const isUncounted = clients.incomplete && clients.disconnected === 0;
   const ended = returnedAt ?? removedAt;
   const elected = leadership
     .map((change) => change.at)
@@ -65,7 +124,7 @@ function failover(failover) {
     h(
       "li",
       { class: tone },
-      h("span", { title: at }, index === 0 ? time(at) : at ? offset(at) : ended ? "" : "now"),
+      h("span", { title: at }, index === 0 ? "start" : at ? offset(at) : ended ? "" : "now"),
       h("i"),
       h("span", {}, text),
     );
@@ -82,7 +141,7 @@ function failover(failover) {
           ? "Removed"
           : returnedAt
             ? "Back in service"
-            : cause === "DRAINED"
+            : cause === "DRAINED" && !failover.declaredDeadAt
               ? "Draining"
               : "Still down",
       ),
@@ -90,23 +149,26 @@ function failover(failover) {
     h(
       "div",
       { class: "stack" },
+      outcome(failover),
       failover.majorityLost &&
         !isOwnRecord &&
         notice(
           "bad",
-          `${failover.observer} could not reach a majority of the nodes during this failover.`,
+          failover.id === undefined
+            ? `${failover.observer} could not reach a majority of the nodes during this failover.`
+            : "The cluster had no majority during this failover.",
         ),
-      isOwnRecord
+      isUncounted
         ? tiles([
             ["Clients cut off", "unknown"],
-            ["Out of service for", ended && after(ended)],
+            ["Out of service for", ended ? after(ended) : "–"],
           ])
         : tiles([
             [
               "New leaders in",
               electing === 0 && elected.length > 0 ? after(elected[elected.length - 1]) : "–",
               leadership.length === 0
-                ? "It led no group"
+                ? !failover.majorityLost && "It led no group"
                 : `${elected.length} of ${format.count(leadership.length, "group")}`,
             ],
             [
@@ -135,7 +197,7 @@ function failover(failover) {
         dim(
           isOwnRecord
             ? `No other node recorded this. The start is when ${node} was last known to run.`
-            : `As seen by ${failover.observer}.`,
+            : `${failover.id === undefined ? "As seen" : "Recorded"} by ${failover.observer}.`,
         ),
       ),
     ),
@@ -157,6 +219,7 @@ function steps({
   leadership,
   leadershipRegained,
   clients,
+  clientsMissing,
 }) {
   const groups = (/** @type {LeaderChange[]} */ changes) =>
     changes.map((change) => format.group(change.group)).join(", ");
@@ -170,7 +233,7 @@ function steps({
     [
       declaredDeadAt,
       "warn",
-      cause === "LOST" ? `The cluster declared ${node} dead.` : `${node} shut down.`,
+      cause !== "STOPPED" ? `The cluster declared ${node} dead.` : `${node} shut down.`,
     ],
     [
       clients.firstDisconnectedAt,
@@ -206,7 +269,7 @@ function steps({
   );
   if (pending.length > 0 && !returnedAt && !removedAt)
     all.push([undefined, "bad", `No new leader yet for ${groups(pending)}.`]);
-  if (away > 0 && !clients.incomplete)
+  if (away > 0 && !clients.incomplete && clientsMissing === undefined)
     all.push([
       undefined,
       "warn",

@@ -48,7 +48,7 @@ const ADVICE = {
   "Queue Purged": "An operator purged the queue. The audit log shows who did it.",
   "Message Damaged": "Every stored copy was damaged. Check the disks of the nodes.",
   "Internal Error":
-    "The receiver's node failed, or a connector rejected the message. Check the failover timeline and the connector's last error.",
+    "The receiver had a clean session on a node that was lost, or a connector rejected the message. Check the failover timeline and the connector's last error.",
   "No Matching Subscription":
     "No client subscribed to the topic. Check it for typing errors. A message with the Retain flag was still retained.",
   [UNHEARD]: "No client subscribed to this add-on topic. No client's message was lost.",
