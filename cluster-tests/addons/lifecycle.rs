@@ -103,8 +103,10 @@ async fn an_event_has_every_field_that_is_known_and_no_other() {
                 );
                 let sent: &[(&str, &str)] = if connected && version == ProtocolVersion::V5 {
                     &[("site", "1"), ("site", "2")]
-                } else {
+                } else if connected {
                     &[]
+                } else {
+                    &[("troupemq-cause", "CLIENT"), ("troupemq-node", "node1")]
                 };
                 assert_eq!(properties, sent);
             }

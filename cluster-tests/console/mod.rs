@@ -2,6 +2,7 @@
 
 mod attention;
 pub mod browser;
+mod cluster_events;
 mod commands;
 mod live;
 mod quick_start;

@@ -176,10 +176,11 @@ async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() 
             .then_some(())
     });
 
-    wait_until_saved(
-        &trio.nodes[0],
-        &["\"node\":\"node2\"", "\"node\":\"node3\""],
-    );
+    for node in ["node2", "node3"] {
+        failover(api, node, "the survivor lists the node", |it| {
+            it["majorityLost"] == true
+        });
+    }
     trio.nodes[0].kill();
     trio.start_all();
     wait::until(
@@ -191,7 +192,7 @@ async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() 
                 json!([
                     it["node"],
                     it["cause"],
-                    it["observer"],
+                    it["majorityLost"],
                     it["returnedAt"].is_string()
                 ])
                 .to_string()
@@ -200,7 +201,7 @@ async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() 
             found.sort_unstable();
             (found
                 == ["node1", "node2", "node3"]
-                    .map(|node| json!([node, "LOST", "node1", true]).to_string()))
+                    .map(|node| json!([node, "LOST", true, true]).to_string()))
             .then_some(())
         },
     );
@@ -355,7 +356,7 @@ async fn the_timeline_distinguishes_a_frozen_node_from_a_stopped_one_and_outlive
             .contains(&json!(1.0))
             .then_some(())
     });
-    // A node's loss is recorded only if the recorder has seen that node serve.
+    // Without a majority, a node lists only the peers that it has seen serve.
     let _clients = (
         Client::connect(trio.mqtt(1), &Options::v5("a")).await,
         Client::connect(trio.mqtt(1), &Options::v5("b")).await,

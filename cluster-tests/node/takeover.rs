@@ -92,7 +92,8 @@ async fn lifecycle_events_have_the_fields_of_their_connection() {
     let message = watcher.message().await;
     let (properties, version) = split_version(&message);
     assert!(
-        properties.is_empty() && version > connected_version,
+        properties == [("troupemq-cause", "CLIENT"), ("troupemq-node", "node1")]
+            && version > connected_version,
         "{message:?}"
     );
     let event = Event::of(&message);

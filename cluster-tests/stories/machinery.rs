@@ -74,10 +74,13 @@ impl Analysis {
         } else {
             gateway.ends.push(event.short());
             gateway.connected_ms.push(elapsed.expect("how long"));
-            assert_eq!(
-                crate::presence::split_version(message).0,
-                [],
-                "a disconnect has only the version"
+            let (properties, _) = crate::presence::split_version(message);
+            assert!(
+                matches!(
+                    properties[..],
+                    [("troupemq-cause", _), ("troupemq-node", _)]
+                ),
+                "a disconnect has only the broker's properties: {properties:?}"
             );
         }
         gateway.listener_ports.push(port);

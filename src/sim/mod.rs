@@ -160,6 +160,8 @@ fn settings() -> Settings {
 }
 
 #[cfg(test)]
+mod cluster_events_test;
+#[cfg(test)]
 mod counts;
 #[cfg(test)]
 mod move_test;

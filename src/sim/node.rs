@@ -20,6 +20,7 @@ use crate::actor::mailbox::transport::{Accepted, ListenerName};
 use crate::actor::publish::outbox_consumer::OutboxConsumer;
 use crate::actor::worker::hub::{Hub, Local};
 use crate::addon::AddonSettings;
+use crate::addon::cluster_events;
 use crate::addon::supervisor::{AddonRenderer, Supervisor, SupervisorMailbox};
 use crate::broker::disk::DiskMonitor;
 use crate::broker::settings as broker_settings;
@@ -485,6 +486,17 @@ impl SimNode {
         .flatten()
     }
 
+    /// The record of cluster events in its replica.
+    pub fn event_record(&self) -> Option<Arc<cluster_events::Record>> {
+        self.query(|cluster| cluster_events::ClusterEvents::default().record(cluster))
+    }
+
+    /// The other nodes that are alive in its replica of `meta`.
+    #[cfg(test)]
+    pub fn peers(&self) -> Vec<NodeId> {
+        self.query(Cluster::peers).unwrap_or_default()
+    }
+
     pub fn leads(&self, shard: ShardId) -> bool {
         self.query(|cluster| cluster.leads(shard)).unwrap_or(false)
     }
@@ -596,6 +608,7 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<ServerContext>) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+    cluster_events::announce_stop(&cluster);
     cluster.begin_stop();
     let _ = tokio::time::timeout(STAGE_MAX, cluster.hand_over()).await;
     let by = Instant::now() + STAGE_MAX;
@@ -651,7 +664,9 @@ async fn assemble(
         .map(|shard| OutboxConsumer::start_for(Arc::clone(&node), ShardId(shard), SHARDS))
         .collect();
     node.connect_outbox_consumers(takers);
-    let supervisor = Supervisor::start_for(InternalClient::new(Arc::clone(&node)), renderer);
+    let client = InternalClient::new(Arc::clone(&node));
+    renderer.connect(&client);
+    let supervisor = Supervisor::start_for(client.clone(), renderer);
     node.signals
         .connect(Box::<SupervisorMailbox>::new(supervisor));
     let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
@@ -666,6 +681,7 @@ async fn assemble(
     }
     disk.sample().await;
     tokio::spawn(disk.run());
+    tokio::spawn(cluster_events::run(client, true, None));
     tokio::spawn(troupemq_server::presence::feed_queues(Arc::clone(&node)));
     Ok((local, cluster, node))
 }

@@ -89,6 +89,17 @@ impl World {
         }
     }
 
+    /// Checks that the watcher gets all recorded events, and that they end with all nodes back.
+    pub(super) fn check_cluster_events(&mut self) {
+        self.until("the recorded cluster events", EQUAL_MS_MAX, |world| {
+            let record = world.nodes[0].event_record().unwrap_or_default();
+            world.oracle.cluster_events.has_all(record.last_event())
+        });
+        if let Err(what) = self.oracle.cluster_events.at_rest() {
+            self.oracle.fail(what);
+        }
+    }
+
     fn digests(&self, shard: ShardId) -> Vec<u64> {
         self.nodes
             .iter()
@@ -102,7 +113,18 @@ impl World {
             let differ = |digests: &[u64]| digests.windows(2).any(|pair| pair[0] != pair[1]);
             let by_ms = self.now_ms + EQUAL_MS_MAX;
             let has_commands = |world: &Self| world.nodes.iter().any(|node| node.pending() > 0);
-            while (differ(&self.digests(shard)) || has_commands(self)) && self.now_ms < by_ms {
+            // The end of a failover is published up to a minute after its last client.
+            let has_event = |world: &Self| {
+                let is_queued = |state: &State| {
+                    state
+                        .session("events")
+                        .is_some_and(|it| !it.queue.entries.is_empty())
+                };
+                world.nodes[0].read(shard, is_queued) == Some(true)
+            };
+            while (differ(&self.digests(shard)) || has_commands(self) || has_event(self))
+                && self.now_ms < by_ms
+            {
                 self.step();
             }
             let digests = self.digests(shard);

@@ -123,8 +123,13 @@ const WILL_DELAYS_S: &[u32] = &[0, 0, 2, 5];
 /// The clients of a scenario. The first two watch events and wills, and must subscribe before the
 /// others connect.
 pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
-    let events =
-        ["$client-events/#", "$expired/t/#", "$dropped/t/#"].map(|filter| (filter, AtLeastOnce));
+    let events = [
+        "$client-events/#",
+        "$cluster-events/#",
+        "$expired/t/#",
+        "$dropped/t/#",
+    ]
+    .map(|filter| (filter, AtLeastOnce));
     let sleep_ms = if matches!(scenario, Scenario::Snapshots | Scenario::Refills) {
         60_000..=90_000
     } else {

@@ -326,6 +326,7 @@ impl World {
             .external
             .iter()
             .for_each(|external| external.check_at_rest(&mut self.oracle));
+        self.check_cluster_events();
         self.check_channels_at_rest();
         self.check_idle_replicas();
     }

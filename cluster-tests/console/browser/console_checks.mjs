@@ -237,6 +237,7 @@ async function failover() {
   await open("Failover timeline");
   await ask("start node3");
   await sees("node3 is back in service.", entry);
+  await sees("No client is missing.", entry);
   await sees("3 of 3 nodes up", page.getByRole("banner"));
   assert.equal(await entry.count(), 1);
   await inspect("failovers");

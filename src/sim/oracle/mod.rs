@@ -1,12 +1,13 @@
 //! The oracle records what clients send and receive, and fails on the first inconsistency.
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
-//! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`
-//! and `responsiveness`. Checks that need an idle system, such as that no acknowledged message is
-//! missing, are in the `at_rest` functions.
+//! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`,
+//! `cluster_events` and `responsiveness`. Checks that need an idle system, such as that no
+//! acknowledged message is missing, are in the `at_rest` functions.
 
 mod accounts;
 mod availability;
+mod cluster_events;
 mod delivery;
 mod expired;
 mod last_value;
@@ -32,6 +33,7 @@ use super::{Scenario, payload};
 
 use accounts::Accounts;
 use availability::Availability;
+use cluster_events::ClusterEvents;
 use delivery::Deliveries;
 use expired::Expiries;
 use last_value::LastValues;
@@ -83,6 +85,7 @@ pub struct Oracle {
     pub messages: Vec<Published>,
     /// The number of probe topics for which the collector has a SUBACK.
     pub probe_topics: usize,
+    pub cluster_events: ClusterEvents,
     scenario: Scenario,
     /// Messages that were sent once and refused with 0x97. They must reach nobody.
     refused: BTreeSet<usize>,
@@ -112,6 +115,7 @@ impl Oracle {
             failure: None,
             messages: Vec::new(),
             probe_topics: 0,
+            cluster_events: ClusterEvents::default(),
             scenario,
             refused: BTreeSet::new(),
             arrived: BTreeSet::new(),
@@ -401,6 +405,10 @@ impl Oracle {
                 self.coverage.hit("presence messages");
                 self.presences
                     .delivered(client, &self.profiles[client], &publish.payload)
+            }
+            Some(("{", _)) if publish.topic.starts_with("$cluster-events/") => {
+                self.coverage.hit("cluster events");
+                self.cluster_events.delivered(&publish.payload, packet_id)
             }
             Some(("{", _)) => self.event_delivered(publish, &label, packet_id),
             _ => Err(format!("{label} on {} was never published", publish.topic)),
