@@ -85,7 +85,7 @@ PAGES = (
     Page(
         "topics",
         "Add-on and $SYS topics",
-        ("Add-on topics", "Presence", "Sparkplug", "$SYS topics"),
+        ("Add-on topics", "Cluster events", "Presence", "Sparkplug", "$SYS topics"),
         "Turn on the topics on which the broker publishes events and statistics.",
     ),
     Page("backups", "Scheduled backups"),
