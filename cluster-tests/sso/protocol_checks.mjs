@@ -92,6 +92,26 @@ async function theIssuerMustMatchExactly() {
   assert.match((await fetch(`${setup.issuer}/jwks`)).headers.get("content-type"), /^application\/jwk-set\+json/);
 }
 
+async function rolesMayComeFromUserInfo() {
+  const withoutGroups = async () => {
+    const attempt = await begin("olga");
+    provider.faults["/token"] = (context) => (context.body.id_token = provider.token({ nonce: attempt.nonce, groups: undefined }));
+    return finish(attempt);
+  };
+  assert.equal(await caller({ cookie: cookiesOf(await withoutGroups()) }), "olga operator");
+  provider.faults["/me"] = (context) => (context.body.sub = "id-vera");
+  await refused(withoutGroups(), 403, /no claim 'groups'/);
+  provider.faults = {};
+}
+
+async function aRefusedSecretIsSentAgainInTheBody() {
+  const { handle } = provider;
+  provider.handle = (request, response) =>
+    request.url === "/token" && request.headers.authorization ? response.writeHead(400).end('{"error":"invalid_client"}') : handle(request, response);
+  assert.equal(await caller(await logIn("olga")), "olga operator");
+  provider.handle = handle;
+}
+
 async function scriptsAndProxiesSendTokens() {
   const body = new URLSearchParams({ grant_type: "client_credentials", resource: "urn:troupemq" });
   const issued = await fetch(`${setup.issuer}/token`, { method: "POST", body, headers: { authorization: `Basic ${btoa("script:secret")}` } });
@@ -224,6 +244,8 @@ async function aReloadRemovesTheProvider() {
 await run(
   theIssuerMustMatchExactly,
   scriptsAndProxiesSendTokens,
+  rolesMayComeFromUserInfo,
+  aRefusedSecretIsSentAgainInTheBody,
   invalidTokensAreRefused,
   aCodeWorksOnceAndOnlyInItsBrowser,
   badAnswersOfTheProviderAreExplained,

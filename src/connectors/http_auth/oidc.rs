@@ -1,5 +1,5 @@
-//! The requests to an OpenID Connect provider: discovery, its keys, and redeeming an authorization
-//! code. After a failure, the previous endpoints and keys stay in use.
+//! The requests to an OpenID Connect provider: discovery, its keys, redeeming an authorization
+//! code, and UserInfo. After a failure, the previous endpoints and keys stay in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +63,8 @@ struct Discovery {
     token_endpoint: Option<Url>,
     /// The provider supports `client_secret_post`, and not the default `client_secret_basic`.
     needs_secret_in_body: bool,
+    accepts_secret_in_body: bool,
+    userinfo_endpoint: Option<Url>,
 }
 
 impl OidcClient {
@@ -115,7 +117,7 @@ impl OidcClient {
     }
 
     /// Sends `grant` to the token endpoint, with the client's credentials. Returns the ID token,
-    /// unverified.
+    /// unverified, and the access token.
     ///
     /// # Errors
     /// The provider refuses the request, or gives no usable answer.
@@ -123,7 +125,7 @@ impl OidcClient {
         &self,
         settings: &OidcSettings,
         grant: &[(&str, &str)],
-    ) -> Result<String, RedeemError> {
+    ) -> Result<(String, Option<String>), RedeemError> {
         let unavailable = |cause: String| RedeemError {
             cause,
             is_refusal: false,
@@ -131,23 +133,54 @@ impl OidcClient {
         if self.inner.fetched().is_none() {
             self.refresh().await;
         }
-        let request = self
-            .inner
-            .fetched()
-            .and_then(|fetched| fetched.token_request(settings, grant));
-        let request =
-            request.ok_or_else(|| unavailable("its token endpoint is unknown".to_owned()))?;
-        let response = request
-            .send()
-            .await
-            .map_err(http_client::describe)
-            .map_err(unavailable)?;
-        let status = response.status().as_u16();
-        id_token(
-            status,
-            &endpoint::body(response).await.map_err(unavailable)?,
-        )
+        let unknown = || unavailable("its token endpoint is unknown".to_owned());
+        let fetched = self.inner.fetched().ok_or_else(unknown)?;
+        let mut is_in_body = fetched.discovery.needs_secret_in_body;
+        loop {
+            let request = fetched
+                .token_request(settings, grant, is_in_body)
+                .ok_or_else(unknown)?;
+            let (status, body) = send(request).await.map_err(unavailable)?;
+            let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+            // Some providers do not decode the secret in the header. Others offer both methods but
+            // hold a client to one, so the default comes first.
+            let may_try_body = !is_in_body
+                && fetched.discovery.accepts_secret_in_body
+                && settings.client_secret.is_some();
+            if !may_try_body || answer["error"] != "invalid_client" {
+                return Ok((
+                    id_token(status, &body)?,
+                    answer["access_token"].as_str().map(str::to_owned),
+                ));
+            }
+            is_in_body = true;
+        }
     }
+
+    /// The claims at the UserInfo endpoint (OpenID Connect Core, section 5.3), if it has any in JSON.
+    pub async fn user_info(&self, access_token: &str) -> Option<Value> {
+        let fetched = self.inner.fetched()?;
+        let request = fetched
+            .client
+            .get(fetched.discovery.userinfo_endpoint.clone()?);
+        let claims = match send(request.bearer_auth(access_token).header(ACCEPT, JSON)).await {
+            Ok((200, body)) => {
+                serde_json::from_slice(&body).map_err(|_| "it is not JSON".to_owned())
+            }
+            Ok((status, _)) => Err(format!("HTTP status {status}")),
+            Err(error) => Err(error),
+        };
+        claims
+            .inspect_err(
+                |error| tracing::warn!(%error, "cannot use the answer of the UserInfo endpoint"),
+            )
+            .ok()
+    }
+}
+
+async fn send(request: RequestBuilder) -> Result<(u16, Vec<u8>), String> {
+    let response = request.send().await.map_err(http_client::describe)?;
+    Ok((response.status().as_u16(), endpoint::body(response).await?))
 }
 
 impl Inner {
@@ -235,13 +268,14 @@ impl Fetched {
         &self,
         settings: &OidcSettings,
         grant: &[(&str, &str)],
+        is_secret_in_body: bool,
     ) -> Option<RequestBuilder> {
         let mut request = self.client.post(self.discovery.token_endpoint.clone()?);
         let mut form = grant.to_vec();
         let id = settings.client_id.as_str();
         match &settings.client_secret {
             None => form.push(("client_id", id)),
-            Some(secret) if self.discovery.needs_secret_in_body => {
+            Some(secret) if is_secret_in_body => {
                 form.extend([("client_id", id), ("client_secret", secret.expose())])
             }
             Some(secret) => {
@@ -294,6 +328,8 @@ impl Discovery {
             // Bearer tokens work without it, so an unusable value only disables the login button.
             authorization_endpoint: url("authorization_endpoint").ok().flatten(),
             token_endpoint: url("token_endpoint")?,
+            userinfo_endpoint: url("userinfo_endpoint").ok().flatten(),
+            accepts_secret_in_body: supports("client_secret_post"),
             needs_secret_in_body: supports("client_secret_post")
                 && !supports("client_secret_basic"),
         })

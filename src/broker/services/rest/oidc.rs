@@ -35,8 +35,15 @@ impl IdentityProvider for Provider {
         &'a self,
         settings: &'a OidcSettings,
         grant: &'a [(&str, &str)],
-    ) -> LocalBoxFuture<'a, Result<String, ApiError>> {
+    ) -> LocalBoxFuture<'a, Result<(String, Option<String>), ApiError>> {
         Box::pin(async move { self.0.redeem(settings, grant).await.map_err(api_error) })
+    }
+
+    fn user_info<'a>(
+        &'a self,
+        access_token: &'a str,
+    ) -> LocalBoxFuture<'a, Option<serde_json::Value>> {
+        Box::pin(self.0.user_info(access_token))
     }
 }
 

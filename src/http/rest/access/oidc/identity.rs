@@ -77,6 +77,23 @@ impl Identity {
     }
 }
 
+/// Adds the claims from the UserInfo endpoint, unless they are about another user (OpenID Connect
+/// Core, section 5.3.2).
+pub(super) fn add_user_info(claims: &mut Value, info: Value) {
+    if let (Value::Object(claims), Value::Object(info)) = (claims, info)
+        && claims.get("sub") == info.get("sub")
+    {
+        // The token has not verified another address.
+        if info
+            .get("email")
+            .is_some_and(|it| claims.get("email") != Some(it))
+        {
+            claims.remove("email_verified");
+        }
+        claims.extend(info);
+    }
+}
+
 /// The error says why there is no role.
 fn role(claims: &Value, settings: &OidcSettings) -> Result<Role, String> {
     let claim = &settings.roles_claim;
@@ -139,7 +156,7 @@ fn is_email_verified(claims: &Value) -> Option<bool> {
 
 /// Follows a path of names that are joined by dots, or a JSON pointer as in `<jwt>`. A name may
 /// contain dots itself, as a URL does.
-fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
+pub(super) fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     if path.starts_with('/') {
         return value.pointer(path);
     }

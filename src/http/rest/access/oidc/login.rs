@@ -145,12 +145,12 @@ impl<'a> LoginFlow<'a> {
         attempt: &Attempt,
     ) -> Result<Identity, Failure> {
         let settings = &self.oidc.settings;
-        let token = self
+        let (token, access_token) = self
             .redeem(request, answer.code(&settings.issuer)?, attempt)
             .await?;
         // This token comes from the provider, so a wrong signature suggests a new key with the old
         // id.
-        let claims = self
+        let mut claims = self
             .oidc
             .verify(&token, vec![settings.client_id.clone()], |_| true)
             .await?
@@ -168,6 +168,12 @@ impl<'a> LoginFlow<'a> {
         } else if !claims["sub"].is_string() {
             "The ID token has no 'sub'".to_owned()
         } else {
+            if super::identity::find(&claims, &settings.roles_claim).is_none()
+                && let Some(access_token) = access_token
+                && let Some(info) = self.oidc.provider.user_info(&access_token).await
+            {
+                super::identity::add_user_info(&mut claims, info);
+            }
             return Identity::from_claims(&claims, settings);
         };
         Err(ApiError::unauthorized(why).into())
@@ -180,7 +186,7 @@ impl<'a> LoginFlow<'a> {
         request: &HttpRequest,
         code: &str,
         attempt: &Attempt,
-    ) -> Result<String, ApiError> {
+    ) -> Result<(String, Option<String>), ApiError> {
         let throttle = &self.access.throttle;
         let address = client_ip(request);
         if let Some(seconds) = throttle.lock().codes_blocked_s(address, Instant::now()) {

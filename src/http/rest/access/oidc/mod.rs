@@ -39,12 +39,18 @@ pub trait IdentityProvider: Send + Sync {
     /// Fetches the endpoints and keys again, at a limited rate. Returns whether that succeeded.
     fn refresh(&self) -> LocalBoxFuture<'_, bool>;
 
-    /// Sends `grant` to the token endpoint. Returns the ID token, unverified.
+    /// Sends `grant` to the token endpoint. Returns the ID token, unverified, and the access token.
     fn redeem<'a>(
         &'a self,
         settings: &'a OidcSettings,
         grant: &'a [(&str, &str)],
-    ) -> LocalBoxFuture<'a, Result<String, ApiError>>;
+    ) -> LocalBoxFuture<'a, Result<(String, Option<String>), ApiError>>;
+
+    /// The claims at the UserInfo endpoint.
+    fn user_info<'a>(
+        &'a self,
+        access_token: &'a str,
+    ) -> LocalBoxFuture<'a, Option<serde_json::Value>>;
 }
 
 /// Creates the provider for the `issuer` and `tls` of the settings, without waiting for it.
