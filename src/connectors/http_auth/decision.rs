@@ -2,6 +2,7 @@
 //! authenticator, and the permissions are those of a JWT.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +12,7 @@ use troupemq_config::attributes::{AttributeNames, Attributes};
 use troupemq_config::rbac::{Role, claim};
 use troupemq_mqtt::codec::has_discouraged;
 use troupemq_session::auth::Request;
+use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::settings::HttpAuthSettings;
 use crate::remote_login::Grant;
@@ -19,6 +21,8 @@ use crate::remote_login::Grant;
 const ROLES_MAX: usize = 100;
 /// Seconds since the epoch from which a date must be in the wrong unit.
 const EXPIRY_MAX_S: u64 = 100_000_000_000;
+
+static FOREIGN_MEMBER: RateLimited = RateLimited::new(Duration::from_secs(600));
 
 const DEFAULT_MEMBERS: [&str; 7] = [
     "clientid",
@@ -30,7 +34,7 @@ const DEFAULT_MEMBERS: [&str; 7] = [
     "cert_common_name",
 ];
 
-/// The body for a login.
+/// The body for a login. As in EMQX, a missing user name or password is empty.
 pub(super) fn request_body(
     settings: &HttpAuthSettings,
     request: &Request,
@@ -48,7 +52,8 @@ pub(super) fn request_body(
         .map(|bytes| STANDARD.encode(bytes));
     let value = |name: &str| match name {
         "clientid" => Some(&*request.client_id),
-        "username" => request.user_name.as_deref(),
+        "username" => request.user_name.as_deref().or(Some("")),
+        "password" if request.password.is_none() => Some(""),
         "password" => password,
         "password_base64" => password_base64.as_deref(),
         "peerhost" => address,
@@ -78,7 +83,24 @@ fn flag(value: &Value) -> Option<bool> {
     }
 }
 
-/// Reads an optional member. `null` counts as absent, and any other wrong type is an error.
+/// Whether a member has a form that cannot be meant for this broker. EMQX does not know these three,
+/// so a backend may use their names for something else.
+fn is_foreign(name: &str, value: &Value) -> bool {
+    let lacks = |is_own: fn(&Value) -> bool| {
+        value
+            .as_array()
+            .is_none_or(|items| !items.is_empty() && !items.iter().any(is_own))
+    };
+    match name {
+        "username" => value.as_str().is_none_or(str::is_empty),
+        "roles" => lacks(Value::is_string),
+        "permissions" => lacks(Value::is_object) && value.get("topic").is_none(),
+        _ => false,
+    }
+}
+
+/// Reads an optional member. `null` counts as absent. A foreign form counts as empty, so that a mistake
+/// cannot give a client the default permissions. Any other wrong value is an error.
 fn member<T>(
     answer: &Map<String, Value>,
     name: &str,
@@ -86,6 +108,13 @@ fn member<T>(
     read: impl FnOnce(&Value) -> Option<T>,
 ) -> Result<Option<T>, String> {
     let value = answer.get(name).filter(|value| !value.is_null());
+    if value.is_some_and(|value| is_foreign(name, value)) {
+        warn_limited!(
+            FOREIGN_MEMBER,
+            "\"{name}\" in the HTTP service's answer to a login counts as empty, because it is not {allowed}"
+        );
+        return Ok(read(&Value::Array(Vec::new())));
+    }
     value
         .map(|value| {
             read(value).ok_or_else(|| format!("\"{name}\" in the answer must be {allowed}"))
@@ -105,7 +134,7 @@ impl Grant {
         let name = |value: &Value| {
             value
                 .as_str()
-                .filter(|name| !name.is_empty() && !has_discouraged(name))
+                .filter(|name| !has_discouraged(name))
                 .map(ByteString::from)
         };
         let names = |value: &Value| -> Option<Vec<String>> {
@@ -116,7 +145,7 @@ impl Grant {
                 .map(|name| name.as_str().map(str::to_owned))
                 .collect()
         };
-        let permissions = member(answer, "permissions", "an array", |value| {
+        let permissions = member(answer, "permissions", "an array of objects", |value| {
             value.is_array().then(|| claim::permissions(value))
         })?;
         let permissions = permissions
@@ -245,10 +274,20 @@ mod tests {
     }
 
     #[test]
+    fn a_member_in_a_foreign_form_gives_no_permission() {
+        for body in [r#"{"roles":"admin"}"#, r#"{"permissions":["read"]}"#] {
+            assert_eq!(access(body, true), Some([false, false]), "{body}");
+        }
+        assert_eq!(access(r#"{"username":""}"#, true), Some([true, true]));
+    }
+
+    #[test]
     fn an_ambiguous_member_is_an_error() {
         for member in [
             r#""is_superuser":"no""#,
             r#""acl":[]"#,
+            r#""permissions":{"topic":"a"}"#,
+            r#""roles":["a",1]"#,
             r#""permissions":[{"topik":"a"}]"#,
             r#""expire_at":1893456000000"#,
         ] {

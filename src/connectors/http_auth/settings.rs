@@ -139,6 +139,10 @@ impl CustomSection for HttpAuthSettings {
         let risk = "passwords cross the network unencrypted";
         let login = is_enabled
             .then(|| {
+                // Earlier releases accept this, so it must not stop a node.
+                if has_placeholder(&http.at("url")) {
+                    http.at("url").warning(PLACEHOLDER_IN_URL);
+                }
                 target(
                     &http.at("url"),
                     &http.at("tls"),
@@ -245,10 +249,8 @@ impl AuthorizeSettings {
             authorize.error(
                 "the element <url> is missing; add <url>https://..</url> with the address that decides on topics",
             );
-        } else if url.content().is_some_and(|text| text.contains("${{")) {
-            url.error(
-                "the URL is the same for all clients and cannot have a placeholder; send the value in a <field>",
-            );
+        } else if has_placeholder(&url) {
+            url.error(PLACEHOLDER_IN_URL);
         }
         let format = RequestFormat::read(&authorize, headers, TOPIC_PLACEHOLDERS);
         let timeout_ms = authorize
@@ -324,6 +326,12 @@ impl CustomSection for JwksSettings {
             refresh_interval: Duration::from_secs(jwt.get("jwks-refresh-interval")),
         }
     }
+}
+
+const PLACEHOLDER_IN_URL: &str = "the URL is the same for all clients and cannot have a placeholder; send the value in a <field>";
+
+fn has_placeholder(url: &View<'_>) -> bool {
+    url.content().is_some_and(|text| text.contains("${{"))
 }
 
 /// Reads a URL and its `<tls>` block.

@@ -55,14 +55,17 @@ fn a_field_adds_or_replaces_a_member_of_the_login() {
     };
     assert_eq!(
         body("").unwrap(),
-        r#"{"clientid":"a\"&b","clientId":"a\"&b","listener":"mqtt"}"#
+        r#"{"clientid":"a\"&b","username":"","password":"","clientId":"a\"&b","listener":"mqtt"}"#
     );
     let form = pair(
         "header",
         "Content-Type",
         "application/x-www-form-urlencoded",
     ) + "<send-client-id>false</send-client-id>";
-    assert_eq!(body(&form).unwrap(), "clientId=a%22%26b&listener=mqtt");
+    assert_eq!(
+        body(&form).unwrap(),
+        "username=&password=&clientId=a%22%26b&listener=mqtt"
+    );
 }
 
 #[test]
