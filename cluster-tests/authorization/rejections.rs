@@ -21,10 +21,10 @@ fn reject_secret(backend: &Backend) {
     });
 }
 
-/// Resumes a session whose queue has one message for `filter`, one for an allowed filter, and then
-/// the rest of `count` messages for `filter`, which the service now rejects.
+/// Resumes a session whose queue has `count` messages for `filter`, which the service now rejects,
+/// and then one for an allowed filter.
 async fn resume_rejected(backend: &Backend, node: &Node, filter: &str, count: usize) -> Client {
-    let options = user("ann").persistent();
+    let options = user("ann").persistent().receive_maximum(5);
     let mut ann = Client::subscribed(node.mqtt(), &options, &["allow/kept"]).await;
     assert!(!ann.subscribe(filter, ExactlyOnce).await.is_error());
     ann.disconnect().await;
@@ -37,10 +37,8 @@ async fn resume_rejected(backend: &Backend, node: &Node, filter: &str, count: us
     for number in 0..count {
         root.publish("allow/secret", number.to_string().as_bytes(), qos)
             .await;
-        if number == 0 {
-            root.publish("allow/kept", b"m", AtLeastOnce).await;
-        }
     }
+    root.publish("allow/kept", b"m", AtLeastOnce).await;
     reject_secret(backend);
     let mut ann = Client::connect(node.mqtt(), &options).await;
     assert_eq!(ann.line().await, "allow/kept m");

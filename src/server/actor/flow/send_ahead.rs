@@ -42,6 +42,11 @@ impl SendAhead {
         self.sent = self.sent.saturating_add(1);
     }
 
+    /// Lets the next `widen` succeed for a slow client, whose window holds entries that stay unsent.
+    pub(crate) fn waive_speed(&mut self) {
+        self.sent = self.sent.max(FAST_ENTRIES);
+    }
+
     /// Call this when only the stored window holds an entry back. Half of the queue stays
     /// unprotected, so that `discard-oldest` finds entries to discard.
     pub(crate) fn widen(&mut self, own: u16, queue_limit: u32) -> Option<u16> {

@@ -88,6 +88,8 @@ pub(crate) struct QueueMailbox {
     pub(crate) fast_path: FastPath,
     /// The client actor holds deliveries that it cannot send yet.
     pub(super) is_delaying: Cell<bool>,
+    /// The deliveries of suspended subscriptions that take no place in the window.
+    suspended: Cell<u16>,
     /// The client actor waits for the first window of the replicated queue.
     pub(crate) owes_first_window: Cell<bool>,
     /// The retained messages left to send. The client actor adds subscriptions to it.
@@ -101,6 +103,11 @@ impl QueueMailbox {
     pub(crate) fn post(&self, item: QueueItem) {
         self.fast_path.close();
         self.mailbox.post(item);
+    }
+
+    pub(crate) fn set_suspended(&self, count: u16) {
+        self.suspended.set(count);
+        self.post(QueueItem::Queued);
     }
 
     /// Changes the connection's presence subscriptions.
@@ -136,7 +143,7 @@ struct Entries {
     read: QueueRead,
     /// The most entries that the read could return. It may be less than requested.
     allowed: usize,
-    /// Only the stored window holds a QoS 1 entry back.
+    /// Only the stored window holds back a QoS 1 entry, or any entry behind suspended ones.
     is_window_short: bool,
 }
 
@@ -202,6 +209,7 @@ impl Queue {
             mailbox: Mailbox::new(Arc::clone(&inbox)),
             fast_path: FastPath::default(),
             is_delaying: Cell::new(false),
+            suspended: Cell::new(0),
             owes_first_window: Cell::new(false),
             retained: RefCell::default(),
             presence: RefCell::default(),
@@ -293,11 +301,12 @@ impl Queue {
     /// actor, so a large window applies only while it sends them at once.
     fn window(&self) -> usize {
         let window = self.grant.as_ref().map_or(0, |grant| grant.window.into());
-        if self.own.is_delaying.get() {
+        let window = if self.own.is_delaying.get() {
             window.min(IN_FLIGHT_MAX)
         } else {
             window
-        }
+        };
+        window + usize::from(self.own.suspended.get())
     }
 
     fn push(&mut self, delivery: Box<Delivery>, retained: bool) {
@@ -520,6 +529,9 @@ impl Queue {
             is_window_short,
         } = self.entries_after(&grant, cursor, want);
         if is_window_short {
+            if self.own.suspended.get() > 0 {
+                self.ahead.waive_speed();
+            }
             self.widen_stored_window(ctx);
         }
         // If the queue is a full window ahead of the applied acknowledgements, the next of those
@@ -661,7 +673,9 @@ impl Queue {
             Entries {
                 read: state.read_queue(grant.client(), after, allowed),
                 allowed,
-                is_window_short: next.is_some_and(|slot| slot.qos() == QoS::AtLeastOnce),
+                is_window_short: next.is_some_and(|slot| {
+                    slot.qos() == QoS::AtLeastOnce || self.own.suspended.get() > 0
+                }),
             }
         };
         self.local

@@ -1,7 +1,8 @@
 //! Suspends the stored subscriptions that the service has rejected without an explicit denial.
 //!
-//! Their messages are neither sent nor removed. They keep their place in the send window, like
-//! unacknowledged ones, so the client's other messages pass them until that window is full.
+//! Their messages are neither sent nor removed. They are set aside, and the queue actor widens its
+//! window by their number, so that the client's other messages pass them. Beyond a limit in bytes,
+//! they count as in flight.
 
 use ahash::AHashSet;
 use bytestring::ByteString;
@@ -16,14 +17,20 @@ use super::grants::Grants;
 /// Entries of a stored queue that are this far apart have the same Packet Identifier.
 const PACKET_ID_PERIOD: u64 = 32_767;
 
+/// The limits on the deliveries that do not count as in flight.
+const UNCOUNTED_MAX: u16 = 1000;
+const UNCOUNTED_BYTES_MAX: usize = 1024 * 1024;
+
 #[derive(Default)]
 pub(super) struct Suspension(Option<Box<Suspended>>);
 
 #[derive(Default)]
 struct Suspended {
     filters: Grants,
-    /// At most `IN_FLIGHT_MAX` deliveries, oldest first.
+    /// Oldest first. At most `IN_FLIGHT_MAX` of them count as in flight.
     set_aside: Vec<Delivery>,
+    bytes: usize,
+    uncounted: u16,
 }
 
 impl Suspension {
@@ -97,9 +104,15 @@ impl Client {
         if !self.may_be_assigned(&delivery)
             && let Some(suspended) = self
                 .suspended_mut()
-                .filter(|it| it.set_aside.len() < IN_FLIGHT_MAX)
+                .filter(|it| it.set_aside.len() < usize::from(it.uncounted) + IN_FLIGHT_MAX)
         {
+            suspended.bytes += delivery.message.size_bytes();
             suspended.set_aside.push(delivery);
+            if suspended.bytes <= UNCOUNTED_BYTES_MAX && suspended.uncounted < UNCOUNTED_MAX {
+                suspended.uncounted += 1;
+                let count = suspended.uncounted;
+                self.report_uncounted(count);
+            }
             return None;
         }
         self.delay_deliveries();
@@ -125,9 +138,19 @@ impl Client {
     }
 
     pub(super) fn take_set_aside(&mut self) -> Vec<Delivery> {
-        self.suspended_mut()
-            .map(|it| std::mem::take(&mut it.set_aside))
-            .unwrap_or_default()
+        let Some(suspended) = self.suspended_mut() else {
+            return Vec::new();
+        };
+        (suspended.bytes, suspended.uncounted) = (0, 0);
+        let set_aside = std::mem::take(&mut suspended.set_aside);
+        self.report_uncounted(0);
+        set_aside
+    }
+
+    fn report_uncounted(&self, count: u16) {
+        if let Some(queue) = self.local.queue(self.connection.connection) {
+            queue.set_suspended(count);
+        }
     }
 
     #[inline]
