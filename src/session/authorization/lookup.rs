@@ -1,6 +1,6 @@
 //! Collects the answers that a connection's next packet needs, from the cache or from the service.
 //!
-//! The packet waits for one request at a time. Renewals of cached answers run beside it.
+//! The packet waits for one request at a time. Renewals and prefetches run beside it.
 
 use super::cache::{Cache, ENTRIES_MAX};
 use super::{Key, Question, ServiceAnswer};
@@ -75,6 +75,13 @@ impl Lookup {
             self.answers.push(ServiceAnswer::Unavailable);
         } else {
             self.awaited = Some(self.request(key, now_ms));
+        }
+    }
+
+    /// Requests an answer for the cache, which a later packet will need.
+    pub(crate) fn prefetch(&mut self, key: Key<'_>, now_ms: u64) {
+        if self.requests.len() < ENTRIES_MAX && self.cache.get(key, now_ms).is_none() {
+            self.request(key, now_ms);
         }
     }
 

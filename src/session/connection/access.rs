@@ -129,6 +129,18 @@ impl Connected {
         }
     }
 
+    pub(crate) fn prefetch_answer(&mut self, publish: &Publish, now: Now) {
+        let topic = &publish.topic;
+        if self.principal.answer_ttl_ms().is_some_and(|ms| ms > 0)
+            && !topic.is_empty()
+            && !topic_name::is_reserved(topic)
+            && check_topic(topic, &self.settings).is_ok()
+        {
+            let key = Key::publish(topic, publish.qos, publish.retain);
+            self.access.get_mut().lookup.prefetch(key, now.mono_ms);
+        }
+    }
+
     fn look_up_publish(&mut self, publish: &Publish, is_bridged: bool, now: Now) {
         let lookup = &mut self.access.get_mut().lookup;
         // A repeated QoS 2 message is not routed again, and gets the verdict of the first.

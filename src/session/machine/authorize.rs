@@ -13,6 +13,8 @@ use crate::mqtt::{Packet, PublishRefusal};
 
 /// Reading stops when this much input waits for the service.
 const READ_AHEAD_BYTES_MAX: usize = 1024 * 1024;
+/// Half of the cache, so that a prefetched answer stays there until its packet has its turn.
+const PREFETCHED_MAX: usize = 16;
 /// The tickets of all later questions are higher.
 const WILL_TICKET: Ticket = Ticket(0);
 
@@ -104,6 +106,18 @@ impl Machine {
     pub fn stop_asking(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.switches.set(Switch::EndWithoutAnswers, true);
         self.end_without_answers(now, out);
+    }
+
+    /// Asks about the next waiting messages together, because the connection is about to end.
+    pub fn prefetch_answers(&mut self, now: Now) {
+        let State::Connected(connected) = &mut self.state else {
+            return;
+        };
+        for input in self.backlog.iter().take(PREFETCHED_MAX) {
+            if let Input::Packet(Packet::Publish(publish), _) = input {
+                connected.prefetch_answer(publish, now);
+            }
+        }
     }
 
     /// Undoes `stop_asking`.

@@ -86,6 +86,10 @@ impl Backlog {
         self.0.get().is_some_and(|queue| queue.has_end)
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Input> {
+        self.0.get().into_iter().flat_map(|queue| &queue.inputs)
+    }
+
     pub(super) fn front(&self) -> Option<&Input> {
         self.0.get()?.inputs.front()
     }

@@ -24,8 +24,8 @@ use crate::session::Ticket;
 use crate::telemetry::native_metrics::LoginFailure;
 
 /// After this time of a takeover flush or a drain, a DISCONNECT passes the packets that wait. Both
-/// are well within the limits of those operations.
-const FLUSH_WAIT_MAX: Duration = Duration::from_millis(250);
+/// are within the limits of those operations.
+const FLUSH_WAIT_MAX: Duration = Duration::from_millis(750);
 const DRAIN_WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -33,6 +33,8 @@ pub(super) struct Questions {
     asked: FuturesUnordered<LocalBoxFuture<'static, (Ticket, Question, ServiceAnswer)>>,
     flush: Deadline,
     has_drain_timer: bool,
+    /// The last question got no answer, so a prefetch would only repeat it.
+    has_failed: bool,
     /// The waiting packets and the cached answers, in the node's memory budget.
     backlog_charge: Option<Charge>,
     cache_charge: Option<Charge>,
@@ -55,6 +57,11 @@ impl Client {
         cx: &mut TaskContext<'_>,
     ) -> bool {
         self.limit_wait(ctx);
+        if (self.has_takeover_flush() || !self.lifecycle.is_open())
+            && self.questions().is_some_and(|it| !it.has_failed)
+        {
+            self.machine.prefetch_answers(self.now);
+        }
         while let Some((ticket, question)) = self.machine.take_question() {
             self.ask(ticket, question);
         }
@@ -75,6 +82,7 @@ impl Client {
         else {
             return false;
         };
+        questions.has_failed = answer == ServiceAnswer::Unavailable;
         self.answered(ticket, &question, answer);
         true
     }
