@@ -3,10 +3,13 @@
 mod cache;
 mod decisions;
 mod front_ends;
+mod logins;
 mod outages;
 mod rejections;
 mod reports;
 mod requests;
+mod sequences;
+mod wills;
 mod withdrawal;
 
 use serde_json::{Value, json};
@@ -114,6 +117,22 @@ fn by_first_level(request: &Value) -> (u16, String) {
         (_, Ok(status)) => (status, json!({"result": "allow"}).to_string()),
         (body, Err(_)) => (200, body.to_owned()),
     }
+}
+
+pub async fn wait_until_offline(api: &api::Api, key: &str) {
+    let path = format!("mqtt/clients/{}", api::encoded(key));
+    let is_offline = async || (api.json(&path).await["client"]["connected"] == false).then_some(());
+    wait::until_async("the client is offline", SOON, is_offline).await;
+}
+
+/// Deletes a session, which makes its Will due.
+async fn end_session(api: &api::Api, key: &str) {
+    assert_eq!(
+        api.delete(&format!("mqtt/clients/{}", api::encoded(key)))
+            .await
+            .0,
+        204
+    );
 }
 
 fn user(name: &str) -> Options {

@@ -433,3 +433,48 @@ async fn a_grpc_stream_ends_with_its_user_and_dead_letters_go_back() {
     put_role(&api, "all", &["#"]).await;
     crate::kubemq::passes("operator_test", &[node], &[("KUBEMQ_API", api.base)]);
 }
+
+#[tokio::test]
+async fn a_change_of_one_user_or_role_checks_only_its_offline_sessions() {
+    let _permit = acquire(Weight::Node);
+    let mut config = Config::default();
+    enable_with(&mut config, "");
+    let mut node = Node::new(config);
+    node.log = Some("info,troupemq_http::admin=debug");
+    node.start();
+    let api = Api::of(&node);
+    for (name, sessions) in [("ann", 1), ("bob", 2), ("eve", 4)] {
+        put_role(&api, name, &["t"]).await;
+        put_user(&api, name, name).await;
+        for number in 0..sessions {
+            let id = format!("{name}{number}");
+            Client::subscribed(node.mqtt(), &login(name).named(&id).persistent(), &["t"])
+                .await
+                .disconnect()
+                .await;
+            crate::authorization::wait_until_offline(&api, &id).await;
+        }
+    }
+    api.put("access/users/ann", &json!({"roles": []})).await;
+    put_role(&api, "bob", &["other"]).await;
+    for (id, left) in [("ann0", 0), ("bob0", 0), ("bob1", 0), ("eve0", 1)] {
+        assert_eq!(
+            api.all(&format!("mqtt/clients/{id}/subscriptions"))
+                .await
+                .len(),
+            left,
+            "{id}"
+        );
+    }
+    let checked = wait::until("both passes are logged", SOON, || {
+        let log = node.stderr();
+        let counts = log.lines().filter_map(|line| {
+            line.split_once("checking offline sessions sessions=")?
+                .1
+                .parse()
+                .ok()
+        });
+        Some(counts.collect::<Vec<usize>>()).filter(|counts| counts.len() >= 2)
+    });
+    assert_eq!(checked, [1, 2]);
+}

@@ -1,4 +1,4 @@
-//! A reload of a credential file cancels the delayed Wills that it no longer allows.
+//! A delayed Will is not published if the reloaded credential files no longer allow it.
 
 use std::fs;
 
@@ -82,7 +82,7 @@ async fn only_the_allowed_will_is_published(access: &str, change_files: impl FnO
         more,
         ..Config::default()
     });
-    node.log = Some("info,troupemq_http::admin=debug");
+    node.log = Some("info");
     node.start();
     let api = Api::of(&node);
     for name in USERS {
@@ -100,9 +100,7 @@ async fn only_the_allowed_will_is_published(access: &str, change_files: impl FnO
     }
     change_files();
     wait::until("the change is applied", SOON, || {
-        node.stderr()
-            .contains("checked the offline sessions")
-            .then_some(())
+        node.stderr().contains("reloaded ").then_some(())
     });
     let mut watcher = Client::connect(node.mqtt(), &login("kept").named("watcher")).await;
     watcher.subscribe("will", AtLeastOnce).await;

@@ -5,7 +5,7 @@ mod client_ids;
 mod diagnosis;
 mod file_wills;
 mod import;
-mod read_check;
+pub mod read_check;
 mod stored;
 mod stored_tenants;
 
@@ -43,7 +43,7 @@ fn node(shape: impl FnOnce(&mut Config)) -> (Node, Api) {
     (node, api)
 }
 
-async fn put_role(api: &Api, id: &str, topics: &[&str]) {
+pub async fn put_role(api: &Api, id: &str, topics: &[&str]) {
     let permissions: Value = topics
         .iter()
         .map(|topic| json!({ "topic": topic }))

@@ -222,6 +222,7 @@ pub(super) fn build(
         .with_tokens(keys.is_some());
     let gate = Arc::new(
         gate.with_session_acls(acls)
+            .with_policies(policies.all())
             .with_password_files(policies.has_password_files()),
     );
     policies.watch(Arc::downgrade(&gate))?;

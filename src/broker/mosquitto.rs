@@ -51,6 +51,13 @@ impl Policies {
         move |listener| policies.iter().any(|policy| policy.covers(listener))
     }
 
+    pub(super) fn all(&self) -> Vec<MosquittoPolicy> {
+        self.0
+            .iter()
+            .map(|watched| watched.policy.clone())
+            .collect()
+    }
+
     pub(super) fn authenticators(&self) -> impl Iterator<Item = Box<dyn Authenticator>> {
         self.0
             .iter()
@@ -142,10 +149,9 @@ impl Watched {
                 warnings
                     .iter()
                     .for_each(|warning| tracing::warn!("{warning}"));
-                let deleted = self.policy.users_missing_from(&files);
                 if self.policy.replace(files) {
                     if let Some(service) = service.upgrade() {
-                        service.file_reloaded(deleted);
+                        service.notify_watchers();
                     }
                     tracing::info!("reloaded the password and ACL files");
                 }

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::actor::auth::authorizer::Subject;
+use crate::actor::auth::remote_logins::{HeldLogin, RemoteLogin};
 use crate::actor::auth::{AuthService, log_refusal};
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
@@ -162,6 +163,7 @@ pub struct Callers {
 
 struct Remembered {
     principal: Arc<Principal>,
+    remote: Option<Arc<RemoteLogin>>,
     reloads: u64,
     until_mono_ms: u64,
 }
@@ -205,8 +207,8 @@ impl Callers {
             },
             ip.as_deref(),
         )?;
-        let caller = self.log_in(credentials.clone()).await?;
-        let caller = if self.mount_point.is_none() && self.node.topic_access.is_plain() {
+        let (caller, remote) = self.log_in(credentials.clone()).await?;
+        let mut caller = if self.mount_point.is_none() && self.node.topic_access.is_plain() {
             caller
         } else {
             self.scope(caller, &credentials, ip.as_deref())?
@@ -223,6 +225,14 @@ impl Callers {
             .inspect_err(|refusal| {
                 self.record_refusal(refusal, &credentials, user_name, ip.as_deref())
             })?;
+        let remote = caller.service.as_ref().zip(remote);
+        caller.admission = Some(Arc::new(Admission {
+            login: remote
+                .map(|(service, login)| service.hold(login, Arc::clone(&caller.principal), None)),
+            node: Arc::clone(&self.node),
+            key: caller.principal.session_key(&credentials.client_id),
+            ip,
+        }));
         Ok(caller)
     }
 
@@ -293,13 +303,17 @@ impl Callers {
             principal: Arc::new(principal),
             service: caller.service,
             authorization,
+            admission: None,
         })
     }
 
-    async fn log_in(&self, credentials: Credentials) -> Result<Caller, Refusal> {
+    async fn log_in(
+        &self,
+        credentials: Credentials,
+    ) -> Result<(Caller, Option<Arc<RemoteLogin>>), Refusal> {
         let address = credentials.address;
         let Some(service) = self.node.auth_service() else {
-            return Ok(Caller::unrestricted());
+            return Ok((Caller::unrestricted(), None));
         };
         if !credentials.is_well_formed() {
             self.node
@@ -316,6 +330,10 @@ impl Callers {
         let is_current = |known: &&Remembered| {
             known.reloads == reloads
                 && !is_stale
+                && known
+                    .remote
+                    .as_ref()
+                    .is_none_or(|login| service.is_current(login))
                 && now.mono_ms < known.until_mono_ms
                 && !has_expired(&known.principal, now.wall_ms)
         };
@@ -324,31 +342,34 @@ impl Callers {
             .lock()
             .get(&key)
             .filter(is_current)
-            .map(|known| Arc::clone(&known.principal));
-        let principal = match known {
-            Some(principal) => principal,
+            .map(|known| (Arc::clone(&known.principal), known.remote.clone()));
+        let (principal, remote) = match known {
+            Some(known) => known,
             None => {
                 let certificate = credentials.certificate.as_deref().map(certificate::digests);
                 let request =
                     credentials.into_request(service, Arc::clone(&self.listener), now.wall_ms);
-                let principal = service.verify(request, address, certificate).await?;
+                let (principal, remote) = service.verify(request, address, certificate).await?;
                 let until_mono_ms = now.mono_ms + REMEMBERED_MS;
                 self.remember(
                     key,
                     Remembered {
                         principal: Arc::clone(&principal),
+                        remote: remote.clone(),
                         reloads,
                         until_mono_ms,
                     },
                 );
-                principal
+                (principal, remote)
             }
         };
-        Ok(Caller {
+        let caller = Caller {
             principal,
             service: Some(Arc::clone(service)),
             authorization: None,
-        })
+            admission: None,
+        };
+        Ok((caller, remote))
     }
 
     fn remember(&self, key: [u64; 2], entry: Remembered) {
@@ -385,6 +406,24 @@ pub struct Caller {
     service: Option<Arc<AuthService>>,
     /// Set if the authorization service decides about the caller.
     authorization: Option<Authorization>,
+    admission: Option<Arc<Admission>>,
+}
+
+/// What a withdrawal or a ban can end.
+struct Admission {
+    login: Option<HeldLogin>,
+    node: Arc<ServerContext>,
+    key: ByteString,
+    ip: Option<String>,
+}
+
+impl Admission {
+    fn has_ended(&self) -> bool {
+        self.login.as_ref().is_some_and(HeldLogin::is_withdrawn)
+            || self
+                .node
+                .is_banned_by_operator(&self.key, self.ip.as_deref())
+    }
 }
 
 impl Caller {
@@ -393,6 +432,7 @@ impl Caller {
         Self {
             principal: Arc::default(),
             service: None,
+            admission: None,
             authorization: None,
         }
     }
@@ -434,6 +474,9 @@ impl Caller {
             && has_expired(&self.principal, clock::wall_ms())
         {
             return Err(Revocation::Expired);
+        }
+        if self.admission.as_ref().is_some_and(|it| it.has_ended()) {
+            return Err(Revocation::UserRemoved);
         }
         match self
             .service

@@ -44,8 +44,8 @@ enum ClientCommand {
     Why(Why),
     /// Show whether a client would receive a message on a topic, or may publish one
     Check(Check),
-    /// Discard the cached answers of the authorization service, and remove the subscriptions that
-    /// it now denies
+    /// Ask the HTTP service or the database again, and end the logins and subscriptions that it no
+    /// longer allows
     Reauthorize(Reauthorize),
     /// Add a subscription to a client's session
     Subscribe {

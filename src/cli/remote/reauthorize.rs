@@ -19,7 +19,7 @@ pub(super) struct Reauthorize {
     /// The clients with this topic prefix
     #[arg(long, value_name = "PREFIX")]
     mount_point: Option<String>,
-    /// Every client; the service gets a request for each subscription
+    /// Every client; the service gets a request for each login and subscription
     #[arg(long, conflicts_with_all = ["id", "username", "mount_point"])]
     all: bool,
 }
@@ -37,9 +37,14 @@ impl Reauthorize {
                 .timeout(LONG),
         )?;
         output::print(json, &answer, || {
+            let logins = answer["withdrawnLogins"]
+                .as_u64()
+                .map(|count| format!("; withdrawn logins: {count}"));
             Ok(format!(
-                "checked connections: {}; withdrawn subscriptions: {}",
-                answer["connections"], answer["withdrawnSubscriptions"]
+                "checked connections: {}; withdrawn subscriptions: {}{}",
+                answer["connections"],
+                answer["withdrawnSubscriptions"],
+                logins.unwrap_or_default()
             ))
         })
     }

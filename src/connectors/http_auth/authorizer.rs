@@ -112,6 +112,10 @@ impl RemoteAuthorizer for HttpAuthorizer {
         })
     }
 
+    fn is_started(&self) -> bool {
+        self.0.key(&[]).is_some()
+    }
+
     fn cache_ttl(&self) -> Duration {
         self.0.system.settings.cache_ttl
     }

@@ -54,6 +54,10 @@ impl JwksFetcher {
 }
 
 impl RemoteAuthenticator for JwksFetcher {
+    fn accepts_logins(&self) -> bool {
+        false
+    }
+
     fn begin(&self, request: &Request, _: Option<&str>) -> RemoteAnswer {
         if !self.0.jwt.lacks_key_for(request) {
             return RemoteAnswer::Now(None);

@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, Opts};
 use troupemq_config::{Rule, View};
 use troupemq_core::bounded_cache::BoundedCache;
-use troupemq_server::actor::auth::authorizer::Authorizer;
 use troupemq_server::actor::auth::remote::RemoteAnswer;
+use troupemq_server::actor::auth::remote_logins::Generations;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_session::auth::{FileRbac, Refusal, Request, Verdict};
@@ -116,8 +116,8 @@ pub(crate) struct RemoteLogins<B: Backend> {
     rbac: Option<FileRbac>,
     is_local: IsLocal,
     cache_hits: IntCounter,
-    /// Set at the start, if there is an authorization service.
-    authorizer: OnceLock<Arc<Authorizer>>,
+    /// Set at the start.
+    generations: OnceLock<Arc<Generations>>,
 }
 
 /// A backend, and the logins that it has accepted.
@@ -156,7 +156,7 @@ impl<B: Backend> RemoteLogins<B> {
             rbac,
             is_local,
             cache_hits,
-            authorizer: OnceLock::new(),
+            generations: OnceLock::new(),
         }))
     }
 
@@ -166,8 +166,12 @@ impl<B: Backend> RemoteLogins<B> {
 
     /// Allows requests. Until then, clients are refused. Fails if it was started before.
     pub(crate) fn start(&self, context: &ServiceContext) -> Result<(), StartError> {
-        if let Some(authorizer) = context.node().authorizer() {
-            self.authorizer.get_or_init(|| Arc::clone(authorizer));
+        if let Some(generations) = context
+            .node()
+            .auth_service()
+            .and_then(|it| it.login_generations())
+        {
+            self.generations.get_or_init(|| Arc::clone(generations));
         }
         self.requests.start(context);
         let logins = self.requests.system.logins.clone();
@@ -193,10 +197,7 @@ impl<B: Backend> RemoteLogins<B> {
         };
         // A withdrawal makes the cached logins unreachable, because they may name a former
         // superuser or tenant.
-        let generation = self
-            .authorizer
-            .get()
-            .map_or(0, |authorizer| authorizer.generation());
+        let generation = self.generations.get().map_or(0, |it| it.of(request));
         let Some(key) = self.requests.key(&[&generation.to_be_bytes(), &body]) else {
             return RemoteAnswer::Now(Some(Verdict::Refuse(Refusal::UNAVAILABLE)));
         };

@@ -159,4 +159,6 @@ pub enum QueueEvent {
     /// A shared subscription has begun or ceased to wait for members whose sessions belong to this
     /// shard.
     Waiting { group: GroupId, is_waiting: bool },
+    /// A Will waits for its check.
+    WillDue,
 }

@@ -116,6 +116,8 @@ pub mod session {
     #[doc(hidden)]
     pub use super::queues::Held;
     pub use super::queues::{Group, Queue, QueueEntry, QueueHead};
+    #[doc(hidden)]
+    pub use super::sessions::DueWill;
     pub use super::sessions::Session;
 }
 

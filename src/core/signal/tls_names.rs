@@ -1,9 +1,9 @@
-//! The parts of `ConnectionFacts` that most connections lack: the names in the certificate, and the
-//! mount point.
+//! The parts of `ConnectionFacts` that most connections lack: the names in the certificate, the
+//! mount point, and the login that a Will is checked against.
 //!
 //! The fields and the encoding of `ConnectionFacts` are released. The mount point is therefore kept
 //! here, and is encoded as a further alternative name. Every command, record and backup that has
-//! the facts then has the mount point too.
+//! the facts then has the mount point too. The login follows it in the same name.
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,9 @@ use super::ConnectionFacts;
 
 /// Begins the encoded name that holds the mount point. It is part of the data format.
 const MOUNT_POINT: &str = "\0mount-point/";
+/// Separates the login from the mount point, which cannot contain it. It also follows the login if
+/// the certificate has an empty list of names.
+const SEPARATOR: char = '\0';
 
 /// The names in the client's certificate. They are boxed because most connections have none, and
 /// are encoded as two plain fields.
@@ -24,6 +27,7 @@ struct Parts {
     names: Names,
     /// Empty if the client has none.
     mount_point: Box<str>,
+    login: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,11 +70,35 @@ impl TlsNames {
         Self(Some(Box::new(Parts {
             names,
             mount_point: mount_point.into(),
+            login: None,
         })))
     }
 }
 
 impl ConnectionFacts {
+    /// What the server has recorded of the client's login. A Will that has one is checked when it is
+    /// due.
+    #[doc(hidden)]
+    #[inline]
+    pub fn login(&self) -> Option<&str> {
+        self.tls.0.as_ref()?.login.as_deref()
+    }
+
+    /// It needs `since::WITHDRAWALS`. The text must not contain U+0000. Set the mount point first.
+    #[doc(hidden)]
+    pub fn set_login(&mut self, login: &str) {
+        self.tls.0.get_or_insert_default().login = Some(login.into());
+    }
+
+    /// The facts as a backup has them, whose format has no login.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_login(&self) -> Self {
+        let mut facts = self.clone();
+        facts.set_mount_point(self.mount_point().unwrap_or_default());
+        facts
+    }
+
     /// The prefix of the client's topics.
     #[doc(hidden)]
     #[inline]
@@ -98,12 +126,24 @@ impl From<Names> for TlsNames {
             .subject_alternative_names
             .as_mut()
             .and_then(|names| names.pop_if(|it| it.starts_with(MOUNT_POINT)));
-        Self::of(
+        let Some(text) = last
+            .as_ref()
+            .and_then(|name| name.strip_prefix(MOUNT_POINT))
+        else {
+            return Self::of(names, "");
+        };
+        let Some((mount_point, login)) = text.split_once(SEPARATOR) else {
+            return Self::of(names, text);
+        };
+        let with_empty_list = login.strip_suffix(SEPARATOR);
+        names
+            .subject_alternative_names
+            .take_if(|names| names.is_empty() && with_empty_list.is_none());
+        Self(Some(Box::new(Parts {
             names,
-            last.as_ref()
-                .and_then(|name| name.strip_prefix(MOUNT_POINT))
-                .unwrap_or_default(),
-        )
+            mount_point: mount_point.into(),
+            login: Some(with_empty_list.unwrap_or(login).into()),
+        })))
     }
 }
 
@@ -115,7 +155,19 @@ impl From<TlsNames> for Names {
         let Parts {
             mut names,
             mount_point,
+            login,
         } = *parts;
+        if let Some(login) = login {
+            let list = &mut names.subject_alternative_names;
+            let mut name = format!("{MOUNT_POINT}{mount_point}{SEPARATOR}{login}");
+            name.extend(
+                list.as_ref()
+                    .is_some_and(Vec::is_empty)
+                    .then_some(SEPARATOR),
+            );
+            list.get_or_insert_default().push(name.into());
+            return names;
+        }
         // An empty mount point keeps a name of the certificate from being decoded as one.
         let last = names
             .subject_alternative_names
@@ -134,6 +186,27 @@ impl From<TlsNames> for Names {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_follows_the_mount_point_and_keeps_an_empty_list_of_names() {
+        for (list, mount_point, encoded) in [
+            (None, "", "\0mount-point/\0{}"),
+            (None, "acme/", "\0mount-point/acme/\0{}"),
+            (Some(Vec::new()), "", "\0mount-point/\0{}\0"),
+        ] {
+            let tls = TlsNames(Some(Box::new(Parts {
+                names: Names {
+                    common_name: None,
+                    subject_alternative_names: list,
+                },
+                mount_point: mount_point.into(),
+                login: Some("{}".into()),
+            })));
+            let names = Names::from(tls.clone());
+            assert_eq!(names.subject_alternative_names, Some(vec![encoded.into()]));
+            assert_eq!(TlsNames::from(names), tls);
+        }
+    }
 
     #[test]
     fn the_encoding_keeps_the_mount_point_apart_from_the_names_of_a_certificate() {

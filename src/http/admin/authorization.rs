@@ -1,9 +1,11 @@
-//! Withdraws the cached answers of the authorization service on all nodes.
+//! Withdraws logins and the answers of the authorization service on all nodes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use troupemq_server::actor::auth::authorizer::{Authorizer, Selector, Withdrawal};
+use troupemq_core::replica::since;
+use troupemq_core::signal::ConnectionFacts;
+use troupemq_server::actor::auth::authorizer::{Selector, Withdrawal};
+use troupemq_session::mount::own_client_id;
 
 use super::Admin;
 use super::peers::{self, Request};
@@ -18,37 +20,29 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 impl Admin {
     /// Succeeds only if no selected connection can still use a withdrawn permission.
     pub(crate) async fn reauthorize(&self, selector: Selector) -> Result<Reauthorized, ApiError> {
-        self.authorizer()?;
+        if !self.node.can_withdraw() {
+            return Err(ApiError::conflict(
+                "No HTTP service or database decides about clients; changes of other users take effect without this request",
+            ));
+        }
         self.check_current()?;
-        let mut all = self
+        let all = self
             .ask_all_within::<Withdrawal>(&Request::Reauthorize(selector), TIMEOUT)
             .await;
-        // A node is declared dead only after its lease has ended, and its connections end with its
-        // incarnation.
-        let members = self.cluster.members();
-        all.missing.retain(|name| {
-            members
-                .iter()
-                .any(|member| member.name == *name && member.alive)
-        });
-        if !all.missing.is_empty() {
-            return Err(ApiError::unavailable(format_args!(
-                "No answer from {}, whose clients may keep their permissions",
-                all.missing.join(", ")
-            )));
-        }
+        self.require_answers(all.missing)?;
         let mut total = Withdrawal::default();
         for (_, _, node) in all.answers {
             total += node;
         }
         if total.unavailable > 0 {
             return Err(ApiError::unavailable(
-                "The cache is emptied, but the authorization service did not answer about all subscriptions",
+                "The cache is emptied, but the service did not answer about all logins and subscriptions",
             ));
         }
         Ok(Reauthorized {
             connections: total.connections,
             withdrawn_subscriptions: total.subscriptions,
+            withdrawn_logins: (total.logins > 0).then_some(total.logins),
         })
     }
 
@@ -56,7 +50,61 @@ impl Admin {
         &self,
         selector: &Selector,
     ) -> Result<Withdrawal, ApiError> {
-        Ok(self.authorizer()?.withdraw(selector).await)
+        Ok(self.node.withdraw(selector).await)
+    }
+
+    /// Makes all nodes ask about the client's next login. The client may return with another id, so
+    /// this covers its user name too.
+    pub(super) async fn forget_login(&self, facts: &ConnectionFacts) -> Result<(), ApiError> {
+        if self
+            .node
+            .auth_service()
+            .is_none_or(|it| it.login_generations().is_none())
+        {
+            return Ok(());
+        }
+        let id = own_client_id(&facts.client_id, facts.mount_point());
+        let names = facts
+            .username
+            .as_deref()
+            .into_iter()
+            .chain([id])
+            .map(str::to_owned)
+            .collect();
+        let all = self.ask_all::<()>(&Request::ForgetLogins(names)).await;
+        // An older node does not know the request.
+        if self.cluster.cluster_version() < since::WITHDRAWALS {
+            return Ok(());
+        }
+        self.require_answers(all.missing)
+    }
+
+    pub(super) fn forget_logins_locally(&self, names: &[String]) {
+        if let Some(generations) = self
+            .node
+            .auth_service()
+            .and_then(|it| it.login_generations())
+        {
+            names.iter().for_each(|name| generations.forget(name));
+        }
+    }
+
+    /// A node is declared dead only after its lease has ended, and its connections end with its
+    /// incarnation.
+    fn require_answers(&self, mut missing: Vec<String>) -> Result<(), ApiError> {
+        let members = self.cluster.members();
+        missing.retain(|name| {
+            members
+                .iter()
+                .any(|member| member.name == *name && member.alive)
+        });
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(ApiError::unavailable(format_args!(
+            "No answer from {}, whose clients may keep their permissions",
+            missing.join(", ")
+        )))
     }
 
     /// How long a node may take to check one permission.
@@ -66,13 +114,5 @@ impl Admin {
         } else {
             peers::TIMEOUT
         }
-    }
-
-    fn authorizer(&self) -> Result<&Arc<Authorizer>, ApiError> {
-        self.node.authorizer().ok_or_else(|| {
-            ApiError::conflict(
-                "No authorization service is configured; see <security><authentication><http><authorize>",
-            )
-        })
     }
 }

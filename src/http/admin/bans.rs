@@ -164,6 +164,9 @@ impl Admin {
     }
 
     async fn disconnect_banned(&self, targets: &[BanTarget]) -> Result<usize, ApiError> {
+        if !targets.is_empty() {
+            self.node.check_all_wills().await?;
+        }
         let mut count = 0;
         let mut networks = Vec::new();
         let mut in_any_tenant = HashSet::new();
@@ -176,7 +179,7 @@ impl Admin {
                     in_any_tenant.insert(id.as_str());
                 }
                 BanTarget::ClientId(id) if self.is_connected(id).await == Ok(true) => {
-                    self.kick(id.as_str().into(), true).await?;
+                    self.kick(id.as_str().into(), false).await?;
                     count += 1;
                 }
                 BanTarget::ClientId(_) => {}
@@ -198,7 +201,7 @@ impl Admin {
             count += try_join_all(
                 found
                     .into_iter()
-                    .map(|(client, ())| self.kick(client, true)),
+                    .map(|(client, ())| self.kick(client, false)),
             )
             .await?
             .len();

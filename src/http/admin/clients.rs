@@ -488,13 +488,15 @@ impl Admin {
         })
     }
 
-    /// Ends the client's connection, if it has one, and keeps its session.
+    /// Ends the client's connection, if it has one, and forgets its cached login. The session stays.
     pub async fn disconnect(&self, id: &str, send_will: bool) -> Result<(), ApiError> {
         let session = self.session(id).await?;
+        // This comes first, because the client may reconnect at once.
+        let forgotten = self.forget_login(&session.facts).await;
         if session.connection.is_some() {
             self.kick(session.client, send_will).await?;
         }
-        Ok(())
+        forgotten
     }
 
     pub(super) async fn kick(&self, client: ByteString, will: bool) -> Result<(), ApiError> {
@@ -516,14 +518,16 @@ impl Admin {
 
     /// Ends the client's connection and its session.
     pub async fn delete_client(&self, id: &str, will: bool) -> Result<(), ApiError> {
+        let session = self.session(id).await?;
         let command = Command::RemoveSession {
-            client: self.session(id).await?.client,
+            client: session.client,
             reason_code: ReasonCode::AdministrativeAction as u8,
             will,
         };
         let command = self.guard(&self.session_identity(id)?, command);
+        let forgotten = self.forget_login(&session.facts).await;
         self.cluster.submit(self.node.shard_of(id), command).await?;
-        Ok(())
+        forgotten
     }
 
     /// The session that the local replica has for a client id.

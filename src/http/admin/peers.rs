@@ -70,6 +70,8 @@ pub(super) enum Request {
     /// With the connected clients that have the fullest stored queues.
     Conditions(Vec<String>),
     Reauthorize(Selector),
+    /// Client ids and user names.
+    ForgetLogins(Vec<String>),
 }
 
 /// Sends a request to this node's service, for a caller that does not have it.
@@ -170,6 +172,10 @@ impl Admin {
             Request::Findings(search) => json(&Ok(self.local_findings(&search))),
             Request::FindingKinds(ids) => json(&Ok(self.local_finding_kinds(&ids))),
             Request::Conditions(ids) => json(&Ok(self.local_conditions(ids).await)),
+            Request::ForgetLogins(names) => {
+                self.forget_logins_locally(&names);
+                json(&Ok(()))
+            }
             Request::Reauthorize(selector) => json(&self.reauthorize_locally(&selector).await),
             Request::CheckPermission(connection, request) => {
                 json(&self.check_local_permission(connection, &request).await)

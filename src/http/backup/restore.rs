@@ -627,12 +627,7 @@ impl<S: Source> Restorer<'_, S> {
             .is_some_and(|service| service.built_in().is_some());
         let facts = self.facts.get(&client).filter(|_| has_users);
         let is_allowed = facts.is_none_or(|facts| {
-            node.allows_delayed_will(
-                facts,
-                facts.mount_point(),
-                &will.message,
-                &self.access.left_out_users,
-            )
+            node.allows_restored_will(facts, &will.message, &self.access.left_out_users)
         });
         let is_published = self.is_repeated && !self.created.contains(&client);
         Ok(

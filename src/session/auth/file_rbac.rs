@@ -115,18 +115,6 @@ impl FileRbac {
         principal.refresh(|user| self.roles_of(user), |id| self.role(id))
     }
 
-    /// The users of the file that `next` lacks.
-    #[doc(hidden)]
-    pub fn users_missing_from(&self, next: &Credentials) -> Vec<String> {
-        self.users()
-            .credentials
-            .users
-            .keys()
-            .filter(|name| !next.users.contains_key(*name))
-            .map(ToString::to_string)
-            .collect()
-    }
-
     /// Replaces the users. Call `refresh` for the connected clients afterwards.
     pub fn replace(&self, credentials: Credentials) {
         *self.0.users.write() = Arc::new(Users::new(credentials));

@@ -207,6 +207,9 @@ impl State {
             self.sessions
                 .take_will(client, &mut self.due, &mut self.dirty);
         }
+        self.sessions
+            .table
+            .index_user(client, command.facts.username.as_ref());
         let Some(stored) = self.sessions.table.stored_mut(client) else {
             return Vec::new();
         };

@@ -192,7 +192,7 @@ impl State {
             });
         }
         if let Some(will) = ended.will {
-            self.publish_will(scope, &will);
+            self.will_is_due(scope, &will, ended.will_to_check);
         }
     }
 
@@ -245,7 +245,11 @@ impl State {
             .as_ref()
             .filter(|_| session.will_due_ms.is_some())
         {
-            self.publish_will(scope, will);
+            self.will_is_due(
+                scope,
+                will,
+                self.sessions.due_wills.to_check(&session.facts),
+            );
         }
     }
 
@@ -278,7 +282,9 @@ impl State {
             .sessions
             .take_will(client, &mut self.due, &mut self.dirty)
         {
-            self.publish_will(scope, &will);
+            let session = self.sessions.get(client);
+            let to_check = session.and_then(|it| self.sessions.due_wills.to_check(&it.facts));
+            self.will_is_due(scope, &will, to_check);
         }
     }
 

@@ -17,6 +17,7 @@ mod retain;
 mod scope;
 mod session;
 mod upload;
+mod will_check;
 
 #[cfg(test)]
 mod apply_test;
@@ -369,6 +370,16 @@ impl State {
                     state.acknowledge_shared(scope, group, steps)
                 });
             }
+            Extension::CheckAllWills(checks_all) => self
+                .sessions
+                .due_wills
+                .set_checks_all(*checks_all, &mut self.dirty),
+            Extension::DecideWills(decisions) => self.decide_wills(scope, decisions),
+            Extension::RecordLogin {
+                client,
+                connection,
+                login,
+            } => self.record_login(client, *connection, login),
             Extension::CancelWill {
                 client,
                 connected_at_ms,

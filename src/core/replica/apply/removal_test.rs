@@ -31,7 +31,7 @@ fn removals(bench: &mut Bench) -> Vec<(Receiver, RemovalReason, u64)> {
         QueueEvent::Removed { removal, .. } => {
             Some((removal.receiver, removal.reason, removal.messages))
         }
-        QueueEvent::Retained { .. } | QueueEvent::Waiting { .. } => None,
+        QueueEvent::Retained { .. } | QueueEvent::Waiting { .. } | QueueEvent::WillDue => None,
     };
     bench
         .state

@@ -19,7 +19,7 @@ use crate::replica::records::{
     AccessRecord, PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode,
     decode_part, decode_with_reference,
 };
-use crate::replica::sessions::{Lifetime, Session, decode_session, is_internal};
+use crate::replica::sessions::{DueWill, Lifetime, Session, decode_session, is_internal};
 
 /// The state of an export. It holds a few numbers per session and shared payload of one shard, the
 /// messages that were between shards, and one payload.
@@ -55,6 +55,7 @@ struct ShardExport {
 #[derive(Debug, Clone, Copy)]
 struct Exported {
     is_connected: bool,
+    has_will: bool,
     sent_seq: u64,
 }
 
@@ -164,6 +165,7 @@ impl<'a> Exporter<'a> {
                     out.push(Item::AwaitsRetained { client, filter });
                 }
             }
+            RecordKey::DueWill(_) => self.due_will(decode(key, value)?, out),
             RecordKey::Entry(owner, _) => self.entry(owner, key, value, out)?,
             RecordKey::Retained(topic) => {
                 if !self.to_retain.contains_key(&topic) && !is_statistic(&topic) {
@@ -195,6 +197,7 @@ impl<'a> Exporter<'a> {
             RecordKey::Head
             | RecordKey::ClockSkew(_)
             | RecordKey::Rules
+            | RecordKey::ChecksAllWills
             | RecordKey::ExcessMax
             | RecordKey::Overflow(_)
             | RecordKey::Limits
@@ -302,13 +305,14 @@ impl<'a> Exporter<'a> {
                 session.client.clone(),
                 Exported {
                     is_connected: session.connection.is_some(),
+                    has_will: session.will.is_some(),
                     sent_seq: 0,
                 },
             );
         }
         if session.is_persistent() && !is_internal(&session.client) {
             out.push(Item::Session(SessionItem {
-                facts: session.facts,
+                facts: Arc::new(session.facts.without_login()),
                 session_expiry_interval_s: session.session_expiry_interval_s,
                 expires_at_ms: session.expires_at_ms.map(|at_ms| shift(at_ms, by_ms)),
             }));
@@ -324,6 +328,19 @@ impl<'a> Exporter<'a> {
                 client: session.client,
                 will,
                 due_at_ms,
+            }));
+        }
+    }
+
+    /// A restored session has room for one Will, so its own replaces one that awaits its check.
+    fn due_will(&mut self, due: DueWill, out: &mut Vec<Item>) {
+        let client = due.facts.client_id.clone();
+        let session = self.shard.sessions.get_mut(&client);
+        if session.is_none_or(|it| !std::mem::replace(&mut it.has_will, true)) {
+            out.push(Item::Will(WillItem {
+                client,
+                will: due.will,
+                due_at_ms: Some(shift(due.due_ms, self.shard.to_wall_ms)),
             }));
         }
     }

@@ -9,7 +9,7 @@ use super::{Command, Identity};
 use crate::mqtt::{GroupId, Message};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::Held;
-use crate::replica::records::QueueOwner;
+use crate::replica::records::{Position, QueueOwner};
 use crate::replica::retained::UnconfirmedValue;
 use crate::replica::since;
 use crate::signal::namespace::Annotation;
@@ -116,6 +116,16 @@ pub enum Extension {
         texts: Vec<(ByteString, ByteString)>,
         messages: Vec<Message>,
     },
+    /// Sets whether a due Will waits for `DecideWills` even if its connection has no recorded login.
+    CheckAllWills(bool),
+    /// Publishes (true) or discards due Wills. Only the first decision about a Will counts.
+    DecideWills(Vec<(Position, bool)>),
+    /// Replaces `ConnectionFacts::login`, if this is the session's connection.
+    RecordLogin {
+        client: ByteString,
+        connection: ConnectionRef,
+        login: ByteString,
+    },
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -150,6 +160,9 @@ impl Extension {
                 .map(CommandOption::since)
                 .fold(since::IDENTITIES.max(command.since()), u16::max),
             Self::Announce { .. } => since::CLUSTER_EVENTS,
+            Self::CheckAllWills(_) | Self::DecideWills(_) | Self::RecordLogin { .. } => {
+                since::WITHDRAWALS
+            }
             Self::RestartDeadlines => since::RESTARTED_DEADLINES,
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
         }

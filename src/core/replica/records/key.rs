@@ -105,6 +105,10 @@ pub(crate) enum RecordKey {
     /// version 8.
     Claim(ByteString),
     Outbox(Position),
+    /// A Will that waits for its check. This and the next exist since cluster version 9.
+    DueWill(Position),
+    /// See `Extension::CheckAllWills`.
+    ChecksAllWills,
     Channel(ChannelRecord),
     Access(AccessRecord),
 }
@@ -152,6 +156,8 @@ const GROUP_OVERFLOW: u8 = 0x2B;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
 const OUTBOX: u8 = 0x40;
+const DUE_WILL: u8 = 0x41;
+const CHECKS_ALL_WILLS: u8 = 0x42;
 const CHANNEL: u8 = 0x50;
 const ACCESS: u8 = 0x60;
 
@@ -279,6 +285,10 @@ impl RecordKey {
             ),
             Self::Claim(client) => joined(CLAIM, &[client.as_ref()]),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
+            Self::ChecksAllWills => vec![CHECKS_ALL_WILLS],
+            Self::DueWill(Position { index, ordinal }) => {
+                joined(DUE_WILL, &[&index.to_be_bytes(), &ordinal.to_be_bytes()])
+            }
             Self::Outbox(Position { index, ordinal }) => {
                 joined(OUTBOX, &[&index.to_be_bytes(), &ordinal.to_be_bytes()])
             }
@@ -295,7 +305,9 @@ impl RecordKey {
             FIRST_GROUP_SEQ if rest.is_empty() => Self::FirstGroupSeq,
             RULES if rest.is_empty() => Self::Rules,
             EXCESS_MAX if rest.is_empty() => Self::ExcessMax,
-            HEAD | LIMITS | RULES | EXCESS_MAX | MEMBER_WAIT | FIRST_GROUP_SEQ => {
+            CHECKS_ALL_WILLS if rest.is_empty() => Self::ChecksAllWills,
+            HEAD | LIMITS | CHECKS_ALL_WILLS | RULES | EXCESS_MAX | MEMBER_WAIT
+            | FIRST_GROUP_SEQ => {
                 return Err("the key is too long");
             }
             PAYLOAD_PART => {
@@ -376,12 +388,17 @@ impl RecordKey {
             GROUP_EPOCH => Self::GroupEpoch(group(rest)?),
             CLAIM => Self::Claim(name(rest)?),
             RETAINED => Self::Retained(name(rest)?),
-            OUTBOX => {
+            OUTBOX | DUE_WILL => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;
                 let ordinal = ordinal
                     .try_into()
                     .map_err(|_| "the position has the wrong size")?;
-                Self::Outbox(Position {
+                let key = if *kind == OUTBOX {
+                    Self::Outbox
+                } else {
+                    Self::DueWill
+                };
+                key(Position {
                     index: u64::from_be_bytes(*index),
                     ordinal: u32::from_be_bytes(ordinal),
                 })

@@ -75,6 +75,8 @@ pub(crate) struct Ended {
     pub has_entries: bool,
     /// The Will, if it is to be published now.
     pub will: Option<WillRecord>,
+    /// See `DueWills::to_check`.
+    pub will_to_check: Option<Arc<ConnectionFacts>>,
     /// The facts for the lifecycle event, if one is wanted.
     pub lifecycle: Option<Arc<ConnectionFacts>>,
 }
@@ -140,6 +142,9 @@ impl Sessions {
             });
             dirty.session(client);
         }
+        let will_to_check = will
+            .as_ref()
+            .and_then(|_| self.due_wills.to_check(&session.facts));
         let has_entries = !session.queue.entries.is_empty();
         let lifecycle = session.lifecycle.then(|| session.facts.clone());
         if let Some(prefix) = session.mount_point()
@@ -156,6 +161,7 @@ impl Sessions {
             session_ends,
             has_entries,
             will,
+            will_to_check,
             lifecycle,
         })
     }

@@ -5,6 +5,7 @@ mod assigned;
 mod checkpoint;
 mod consumer;
 mod cut_off;
+mod due_wills;
 mod ending;
 mod interrupted;
 mod keep_expired;
@@ -23,6 +24,7 @@ pub use consumer::{
     is_internal, live_client_id, name_of, reported,
 };
 pub use cut_off::CutOff;
+pub use due_wills::DueWill;
 pub use session::{Session, SubscriptionRecord, WillRecord};
 
 pub(super) use ending::{Ending, WillAction};

@@ -7,6 +7,7 @@ use bytestring::ByteString;
 use super::checkpoint::Checkpoint;
 use super::consumer::{is_internal, name_of};
 use super::cut_off::CutOffs;
+use super::due_wills::DueWills;
 use super::keep_expired::reservation;
 use super::layout::Layout;
 use super::lifetime::Lifetime;
@@ -24,6 +25,7 @@ use crate::replica::records::{ConsumerRecord, DirtyRecords, QueueOwner, RecordKe
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Sessions {
     pub table: SessionTable,
+    pub due_wills: DueWills,
     /// Entries of sessions' queues that came from shared subscriptions and were not received yet,
     /// by client and `seq`.
     pub assigned: BTreeMap<ByteString, BTreeMap<u64, GroupId>>,

@@ -37,6 +37,15 @@ pub(crate) struct SessionTable {
     len: usize,
     /// The ids in order, for paging. It costs nothing until it is first used.
     ordered: OnceLock<BTreeSet<ByteString>>,
+    /// Like `ordered`, for the sessions that have a user name.
+    by_user: OnceLock<BTreeSet<UserKey>>,
+}
+
+/// A user name and a client id.
+type UserKey = (Arc<str>, ByteString);
+
+fn user_key(session: &Session) -> Option<UserKey> {
+    Some((session.facts.username.clone()?, session.client.clone()))
 }
 
 /// A session, the records that it has on disk, and its last change of presence.
@@ -73,6 +82,7 @@ impl Default for SessionTable {
             identity: Arc::default(),
             len: 0,
             ordered: OnceLock::new(),
+            by_user: OnceLock::new(),
         }
     }
 }
@@ -145,6 +155,7 @@ impl SessionTable {
 
     /// Inserts a session, replacing any with the same client id.
     pub(super) fn insert(&mut self, session: Session, layout: Layout, stamp: Stamp) {
+        self.index_user(&session.client, session.facts.username.as_ref());
         let hash = self.hasher.hash_one(&*session.client);
         let part = &mut self.parts[part_of(hash)];
         let place = part.entry(
@@ -191,7 +202,59 @@ impl SessionTable {
             ordered.remove(client);
         }
         self.len -= 1;
-        self.slots.remove(known.remove().0)
+        let slot = known.remove().0;
+        if let Some(index) = self.by_user.get_mut()
+            && let Some(key) = self.slots.get(slot).and_then(|it| user_key(&it.session))
+        {
+            index.remove(&key);
+        }
+        self.slots.remove(slot)
+    }
+
+    /// Call it before a session gets facts with this user name.
+    #[inline]
+    pub(crate) fn index_user(&mut self, client: &ByteString, user: Option<&Arc<str>>) {
+        if self.by_user.get().is_none() {
+            return;
+        }
+        let former = self.get(client).and_then(user_key);
+        if let Some(index) = self.by_user.get_mut() {
+            if let Some(former) = former {
+                index.remove(&former);
+            }
+            index.extend(user.map(|user| (Arc::clone(user), client.clone())));
+        }
+    }
+
+    fn by_user(&self) -> &BTreeSet<UserKey> {
+        self.by_user
+            .get_or_init(|| self.unordered().filter_map(user_key).collect())
+    }
+
+    pub(crate) fn of_user<'a>(
+        &'a self,
+        user: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = &'a Session> + use<'a> {
+        let user: Arc<str> = user.into();
+        // No session has an empty client id.
+        let start = (
+            Arc::clone(&user),
+            ByteString::from(after.unwrap_or_default()),
+        );
+        self.by_user()
+            .range((Bound::Excluded(start), Bound::Unbounded))
+            .take_while(move |(name, _)| *name == user)
+            .filter_map(|(_, client)| self.get(client))
+    }
+
+    pub(crate) fn next_user(&self, after: Option<&str>) -> Option<Arc<str>> {
+        let successor = after.map(|name| format!("{name}\0")).unwrap_or_default();
+        let start: UserKey = (successor.into(), ByteString::new());
+        self.by_user()
+            .range(start..)
+            .next()
+            .map(|(name, _)| Arc::clone(name))
     }
 
     pub(crate) fn len(&self) -> usize {

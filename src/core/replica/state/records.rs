@@ -77,6 +77,7 @@ impl State {
                 .chain(retained)
                 .chain(claims)
                 .chain(outbox)
+                .chain(self.sessions.due_wills.records())
                 .chain(self.channels.records(|key| self.stored_value(key)))
                 .chain(self.access.records()),
         )
@@ -240,6 +241,11 @@ impl State {
             }
             RecordKey::Access(record) => self.access.load(&record, key, value)?,
             RecordKey::Limits => self.queues.limits = Some(decode(key, value)?),
+            RecordKey::DueWill(id) => self.sessions.due_wills.load(id, decode(key, value)?),
+            RecordKey::ChecksAllWills => {
+                decode::<()>(key, value)?;
+                self.sessions.due_wills.checks_all = true;
+            }
             RecordKey::Rules => self.rules = decode(key, value)?,
             RecordKey::ExcessMax => self.overflows.max = Some(decode(key, value)?),
             RecordKey::Overflow(owner) => self.overflows.load(owner, decode(key, value)?),
@@ -519,6 +525,8 @@ impl State {
             RecordKey::Channel(record) => self.channels.changed_value(record),
             RecordKey::Access(record) => self.access.value(record),
             RecordKey::Limits => self.queues.limits.as_ref().map(encode),
+            RecordKey::DueWill(id) => self.sessions.due_wills.get(*id).map(encode),
+            RecordKey::ChecksAllWills => self.sessions.due_wills.checks_all.then(|| encode(&())),
             RecordKey::Rules => self.rules.stored().map(encode),
             RecordKey::ExcessMax => self.overflows.max.as_ref().map(encode),
             RecordKey::Overflow(owner) => self.overflows.get(owner).as_ref().map(encode),

@@ -152,6 +152,8 @@ impl State {
                 | RecordKey::PayloadPart(..)
                 | RecordKey::ClockSkew(_)
                 | RecordKey::Rules
+                | RecordKey::DueWill(_)
+                | RecordKey::ChecksAllWills
                 | RecordKey::ExcessMax
                 | RecordKey::Overflow(_)
                 | RecordKey::Limits

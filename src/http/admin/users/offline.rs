@@ -1,26 +1,25 @@
 //! Removes the subscriptions of offline sessions that their users' roles no longer allow. They
-//! would otherwise fill a queue, and keep permitted messages out of it. It also cancels the delayed
-//! Wills that their users may no longer publish, which includes the users of credential files.
+//! would otherwise fill a queue, and keep permitted messages out of it.
 //!
 //! A connected client does this itself, and so does one that resumes its session. That also covers
 //! a pass that fails.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytestring::ByteString;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use troupemq_core::replica::session::Session;
-use troupemq_core::replica::{Command, ConnectionRef, Extension, Outcome, State, Subject, since};
+use troupemq_core::replica::{Command, ConnectionRef, Outcome, ShardId, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_server::actor::context::withdrawn;
+use troupemq_session::auth::built_in::UserRecord;
 use troupemq_session::kubemq;
 
 use crate::admin::Admin;
-use crate::admin::clients::sessions;
-use crate::admin::scan::Scan;
+use crate::admin::scan::CHUNK_MAX;
 use crate::rest::ApiError;
 
 /// A change returns after this time even if its pass over the sessions has not ended.
@@ -32,14 +31,35 @@ const CONCURRENT_MAX: usize = 64;
 pub(in crate::admin) struct Passes {
     wanted: watch::Sender<u64>,
     done: watch::Sender<u64>,
-    /// The users that were deleted since the last pass began. Other unknown names may belong to
-    /// another authenticator.
-    deleted: Mutex<HashSet<String>>,
+    changed: Mutex<Changed>,
+}
+
+/// What has changed since the last pass began.
+#[derive(Default)]
+struct Changed {
+    users: BTreeSet<String>,
+    roles: BTreeSet<String>,
+    is_everything: bool,
 }
 
 impl Admin {
-    /// Call it after a change that may have narrowed permissions.
+    /// Call it after a change that may have narrowed the permissions of any user.
     pub(super) async fn check_offline_sessions(&self) {
+        self.passes.changed.lock().is_everything = true;
+        self.await_pass().await;
+    }
+
+    pub(super) async fn check_sessions_of_user(&self, name: &str) {
+        self.passes.changed.lock().users.insert(name.to_owned());
+        self.await_pass().await;
+    }
+
+    pub(super) async fn check_sessions_with_role(&self, id: &str) {
+        self.passes.changed.lock().roles.insert(id.to_owned());
+        self.await_pass().await;
+    }
+
+    async fn await_pass(&self) {
         let mut change = 0;
         self.passes.wanted.send_modify(|wanted| {
             *wanted += 1;
@@ -55,99 +75,101 @@ impl Admin {
         .await;
     }
 
-    pub(super) async fn check_sessions_of_deleted(&self, user: &str) {
-        self.passes.deleted.lock().insert(user.to_owned());
-        self.check_offline_sessions().await;
-    }
-
     /// Never returns.
     pub(in crate::admin) async fn run_offline_checks(&self) {
-        tokio::join!(self.follow_file_reloads(), self.run_passes());
-    }
-
-    async fn follow_file_reloads(&self) {
-        let Some(service) = self.node.auth_service() else {
-            return;
-        };
-        loop {
-            let deleted = service.next_file_reload().await;
-            self.passes.deleted.lock().extend(deleted);
-            self.check_offline_sessions().await;
-        }
-    }
-
-    async fn run_passes(&self) {
         let mut wanted = self.passes.wanted.subscribe();
         while let Ok(change) = wanted
             .wait_for(|wanted| *wanted > *self.passes.done.borrow())
             .await
             .map(|wanted| *wanted)
         {
-            if let Err(error) = self.withdraw_all().await {
+            if let Err(error) = self.run_pass().await {
                 tracing::warn!(
                     %error,
-                    "offline sessions keep forbidden subscriptions and Wills until they resume"
+                    "offline sessions keep forbidden subscriptions until they resume"
                 );
             }
             self.passes.done.send_replace(change);
         }
     }
 
-    async fn withdraw_all(&self) -> Result<(), ApiError> {
-        let deleted = std::mem::take(&mut *self.passes.deleted.lock());
-        let deleted = &deleted;
-        if self.built_in().is_ok() {
-            self.catch_up_access().await?;
-        }
+    async fn run_pass(&self) -> Result<(), ApiError> {
+        let changed = std::mem::take(&mut *self.passes.changed.lock());
+        let users = self.built_in()?;
+        self.catch_up_access().await?;
         self.catch_up(self.shards()).await?;
-        let mut scan = Scan::new(
-            self,
-            str::cmp,
-            None,
-            |state: &State, after: Option<&str>| sessions(state, after, select),
-        );
-        while let Some(found) = scan.next().await? {
-            let withdraw = |(_, facts): (_, Arc<ConnectionFacts>)| async move {
-                self.cancel_forbidden_will(&facts, deleted).await?;
-                self.withdraw(facts).await
+        let is_concerned = |name: &str| {
+            let has_role = |text: Arc<str>| {
+                UserRecord::decode(&text)
+                    .roles
+                    .iter()
+                    .any(|id| changed.roles.contains(*id))
             };
-            stream::iter(found)
-                .map(Ok)
-                .try_for_each_concurrent(CONCURRENT_MAX, withdraw)
-                .await?;
+            changed.is_everything || users.user(name).is_some_and(has_role)
+        };
+        let mut found = Vec::new();
+        for shard in self.shards() {
+            for user in &changed.users {
+                self.visit_user(shard, user, &mut found).await?;
+            }
+            let mut last: Option<Arc<str>> = None;
+            while (changed.is_everything || !changed.roles.is_empty())
+                && let Some(user) =
+                    self.read(shard, |state| state.next_session_user(last.as_deref()))?
+            {
+                if is_concerned(&user) {
+                    self.visit_user(shard, &user, &mut found).await?;
+                }
+                last = Some(user);
+                tokio::task::consume_budget().await;
+            }
         }
-        tracing::debug!("checked the offline sessions");
-        Ok(())
+        self.withdraw_each(found).await
     }
 
-    async fn cancel_forbidden_will(
+    /// Adds a user's offline sessions to `found`, and checks those whenever they fill a chunk.
+    async fn visit_user(
         &self,
-        facts: &ConnectionFacts,
-        deleted: &HashSet<String>,
+        shard: ShardId,
+        user: &str,
+        found: &mut Vec<Arc<ConnectionFacts>>,
     ) -> Result<(), ApiError> {
-        let client = &facts.client_id;
-        let shard = self.node.shard_of(client);
-        let will = self.read(shard, |state| {
-            let session = state.session(client).filter(|it| *it.facts == *facts)?;
-            let will = Arc::clone(&session.will.as_ref()?.message);
-            Some((will, state.identity(Subject::Connection(client.clone()))?))
-        })?;
-        let Some((will, connection)) = will else {
-            return Ok(());
-        };
-        let is_allowed = self
-            .node
-            .allows_delayed_will(facts, facts.mount_point(), &will, deleted);
-        if !is_allowed && self.cluster.cluster_version() >= since::EXTENSIONS {
-            let cancel = Extension::CancelWill {
-                client: client.clone(),
-                connected_at_ms: facts.connected_at_ms,
-            };
-            self.cluster
-                .submit(shard, self.guard(&connection, cancel))
-                .await?;
+        let mut after: Option<ByteString> = None;
+        loop {
+            let mut count = 0;
+            after = self.read(shard, |state: &State| {
+                let mut last = None;
+                for session in state
+                    .sessions_of_user(user, after.as_deref())
+                    .take(CHUNK_MAX)
+                {
+                    found.extend(
+                        session
+                            .connection
+                            .is_none()
+                            .then(|| Arc::clone(&session.facts)),
+                    );
+                    last = Some(&session.client);
+                    count += 1;
+                }
+                last.cloned()
+            })?;
+            if found.len() >= CHUNK_MAX {
+                self.withdraw_each(std::mem::take(found)).await?;
+            }
+            if count < CHUNK_MAX {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
         }
-        Ok(())
+    }
+
+    async fn withdraw_each(&self, sessions: Vec<Arc<ConnectionFacts>>) -> Result<(), ApiError> {
+        tracing::debug!(sessions = sessions.len(), "checking offline sessions");
+        stream::iter(sessions)
+            .map(Ok)
+            .try_for_each_concurrent(CONCURRENT_MAX, |facts| self.withdraw(facts))
+            .await
     }
 
     async fn withdraw(&self, facts: Arc<ConnectionFacts>) -> Result<(), ApiError> {
@@ -197,9 +219,4 @@ impl Admin {
         }
         Ok(())
     }
-}
-
-fn select(session: &Session) -> Option<Arc<ConnectionFacts>> {
-    let is_wanted = session.connection.is_none() && session.facts.username.is_some();
-    is_wanted.then(|| Arc::clone(&session.facts))
 }

@@ -82,7 +82,7 @@ impl Admin {
         self.change_access_record(ROLE, id, |_| Ok(Some(text.clone())))
             .await?;
         if is_replaced {
-            self.check_offline_sessions().await;
+            self.check_sessions_with_role(id).await;
         }
         Ok(UserRole {
             warnings,
@@ -92,7 +92,7 @@ impl Admin {
 
     pub(crate) async fn delete_role(&self, id: &str) -> Result<(), ApiError> {
         self.remove_access_record(ROLE, id).await?;
-        self.check_offline_sessions().await;
+        self.check_sessions_with_role(id).await;
         Ok(())
     }
 }

@@ -376,7 +376,7 @@ impl Admin {
             .await?
             .unwrap_or_default();
         if may_narrow {
-            self.check_offline_sessions().await;
+            self.check_sessions_of_user(name).await;
         }
         Ok(User {
             warnings: warning.into_iter().collect(),
@@ -386,7 +386,6 @@ impl Admin {
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<(), ApiError> {
         self.remove_access_record(USER, name).await?;
-        self.check_sessions_of_deleted(name).await;
         Ok(())
     }
 

@@ -200,6 +200,9 @@ pub(crate) struct Reauthorized {
     /// The connections and SSE streams that were selected.
     pub(crate) connections: u64,
     pub(crate) withdrawn_subscriptions: u64,
+    /// Those that were closed, because their login was refused or has changed. Absent if none was.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) withdrawn_logins: Option<u64>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

@@ -377,16 +377,17 @@ async fn check_permission(
     admin.check_permission(&request).await.map(Json)
 }
 
-/// Discard the cached answers of the authorization service
+/// Check the logins and subscriptions of clients again
 ///
-/// All nodes ask the service about the subscriptions of the selected connections again, and remove the denied ones. Without a
-/// parameter, every connection is selected. The subscriptions of an offline session are checked when it resumes.
+/// All nodes discard their cached answers, and ask the HTTP service or the database about the selected clients again. They close a
+/// connection whose login is refused or has changed, and remove denied subscriptions. Without a parameter, every client is selected.
+/// The subscriptions of an offline session are checked when it resumes.
 #[utoipa::path(
     tag = "Clients",
     params(CacheQuery),
     responses(
         (status = 200, description = "It is done on all serving nodes.", body = Reauthorized),
-        (status = 409, description = "No authorization service is configured."),
+        (status = 409, description = "No HTTP service or database decides about clients."),
         (status = 503, description = "A node or the service did not answer. Repeat the request.")
     )
 )]

@@ -37,6 +37,11 @@ pub trait RemoteAuthorizer: Send + Sync {
 
     /// How long a connection may use an answer.
     fn cache_ttl(&self) -> Duration;
+
+    /// False while the node starts, when every question would go unanswered.
+    fn is_started(&self) -> bool {
+        true
+    }
 }
 
 /// The client that a question is about.
@@ -65,11 +70,22 @@ pub struct Selector {
 
 impl Selector {
     fn matches(&self, subject: &Subject) -> bool {
-        let prefix = subject.mount_point.as_deref();
-        let own_id = &*subject.client_id;
+        self.selects(
+            subject.user_name.as_deref(),
+            subject.mount_point.as_deref(),
+            &subject.client_id,
+        )
+    }
+
+    pub(crate) fn selects(
+        &self,
+        user_name: Option<&str>,
+        prefix: Option<&str>,
+        own_id: &str,
+    ) -> bool {
         self.user_name
             .as_deref()
-            .is_none_or(|name| subject.user_name.as_deref() == Some(name))
+            .is_none_or(|name| user_name == Some(name))
             && self.mount_point.as_deref().is_none_or(|wanted| {
                 matches!(
                     prefix.unwrap_or_default().strip_prefix(wanted),
@@ -90,9 +106,11 @@ pub struct Withdrawal {
     pub connections: u64,
     /// The subscriptions that were removed.
     pub subscriptions: u64,
-    /// The connections whose subscriptions could not all be checked. They keep those, and try
-    /// again.
+    /// The clients whose login or subscriptions could not all be checked. They keep those.
     pub unavailable: u64,
+    /// The connections that were closed, because their login has changed.
+    #[serde(default)]
+    pub logins: u64,
 }
 
 impl AddAssign for Withdrawal {
@@ -100,6 +118,7 @@ impl AddAssign for Withdrawal {
         self.connections += other.connections;
         self.subscriptions += other.subscriptions;
         self.unavailable += other.unavailable;
+        self.logins += other.logins;
     }
 }
 
@@ -160,6 +179,10 @@ impl Authorizer {
             total += reply.await.unwrap_or_default();
         }
         total
+    }
+
+    pub(crate) fn is_started(&self) -> bool {
+        self.remote.is_started()
     }
 
     /// The number of withdrawals on this node so far.
@@ -248,6 +271,7 @@ impl Replies {
             connections: 1,
             subscriptions: subscriptions as u64,
             unavailable: u64::from(!is_complete),
+            logins: 0,
         };
         self.0.into_iter().for_each(|reply| _ = reply.send(result));
     }
@@ -311,7 +335,8 @@ mod tests {
             Poll::Ready(Withdrawal {
                 connections: 1,
                 subscriptions: 2,
-                unavailable: 1
+                unavailable: 1,
+                logins: 0
             })
         );
         assert_eq!(

@@ -85,6 +85,10 @@ impl AccessRecords for AccessReplica {
 }
 
 impl RemoteAuthenticator for AccessReplica {
+    fn accepts_logins(&self) -> bool {
+        false
+    }
+
     fn begin(&self, _: &Request, _: Option<&str>) -> RemoteAnswer {
         const UNAVAILABLE: Option<Verdict> = Some(Verdict::Refuse(Refusal::UNAVAILABLE));
         let is_current = |cluster: &Cluster| cluster.has_been_ready() && !cluster.is_stale();

@@ -103,10 +103,9 @@ impl CredentialsReloader {
 
     fn take(&mut self, credentials: Credentials, raw: Vec<u8>) {
         let users = credentials.users.len();
-        let deleted = self.rbac.users_missing_from(&credentials);
         self.rbac.replace(credentials);
         if let Some(service) = &self.service {
-            service.file_reloaded(deleted);
+            service.notify_watchers();
         }
         tracing::info!(users, "reloaded credentials");
         let replaced = self.in_force.replace(raw);

@@ -12,18 +12,20 @@ pub mod decoy_key;
 #[doc(hidden)]
 pub mod explain;
 pub mod jwt_reload;
-mod offline;
 mod pool;
 #[doc(hidden)]
 pub mod queue;
 pub mod remote;
+#[doc(hidden)]
+pub mod remote_logins;
 mod watchers;
+pub(crate) mod will_login;
 
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ahash::RandomState;
@@ -37,10 +39,10 @@ use tokio::sync::watch;
 use crate::actor::findings::{Findings, Incident, Kind};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
-use crate::auth::built_in::BuiltInUsers;
+use crate::auth::built_in::{BuiltInUsers, UserRecord};
 use crate::auth::failures::Failures;
 use crate::auth::jwt::is_token;
-use crate::auth::mosquitto::SessionAcls;
+use crate::auth::mosquitto::{MosquittoPolicy, SessionAcls};
 use crate::auth::principal::Refreshed;
 use crate::auth::scram::Mechanism;
 use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
@@ -53,10 +55,10 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use built_in::AccessReplica;
-use offline::FileReloads;
 use pool::Pool;
 use queue::network;
 use remote::{RemoteAnswer, RemoteAuthenticator};
+use remote_logins::{RemoteLogin, RemoteLogins};
 use watchers::Watchers;
 
 /// Concurrent authentications. Further ones are refused with 0x89.
@@ -130,6 +132,8 @@ struct Subject {
     mechanism: Option<Mechanism>,
     /// The `certificate::digests` of the certificate.
     certificate: Option<Arc<str>>,
+    /// Receives the login that a remote authenticator accepts, if the node has one.
+    remote_login: Option<Arc<OnceLock<Arc<RemoteLogin>>>>,
 }
 
 /// Authenticates clients. A node has one if it has authenticators.
@@ -148,7 +152,8 @@ pub struct AuthService {
     session_acls: Option<SessionAcls>,
     has_password_files: bool,
     has_tokens: bool,
-    file_reloads: FileReloads,
+    policies: Vec<MosquittoPolicy>,
+    remote_logins: RemoteLogins,
     /// The connections to notify after a reload of `rbac` or of a password file.
     watchers: Mutex<Watchers>,
     pub(crate) access_replica: Option<Arc<AccessReplica>>,
@@ -173,7 +178,8 @@ impl AuthService {
             session_acls: None,
             has_password_files: false,
             has_tokens: false,
-            file_reloads: FileReloads::default(),
+            policies: Vec::new(),
+            remote_logins: RemoteLogins::default(),
             watchers: Mutex::default(),
             access_replica: None,
             findings: Arc::default(),
@@ -186,6 +192,14 @@ impl AuthService {
     #[doc(hidden)]
     pub fn with_password_files(mut self, has_password_files: bool) -> Self {
         self.has_password_files = has_password_files;
+        self
+    }
+
+    /// Sets the Mosquitto policies that Wills are checked against.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_policies(mut self, policies: Vec<MosquittoPolicy>) -> Self {
+        self.policies = policies;
         self
     }
 
@@ -276,7 +290,7 @@ impl AuthService {
         request: Request,
         address: Option<IpAddr>,
         certificate: Option<Arc<str>>,
-    ) -> Result<Arc<Principal>, Refusal> {
+    ) -> Result<(Arc<Principal>, Option<Arc<RemoteLogin>>), Refusal> {
         let mut login = self
             .open(&request, address)
             .ok_or(Refusal::BUSY)?
@@ -287,7 +301,7 @@ impl AuthService {
             login.subject.user_key = None;
         }
         match login.first_step(request).outcome().await.verdict {
-            Verdict::Accept { principal, .. } => Ok(principal),
+            Verdict::Accept { principal, .. } => Ok((principal, login.remote())),
             Verdict::Refuse(refusal) => Err(refusal),
             Verdict::Continue { .. } => Err(Refusal::METHOD),
         }
@@ -317,12 +331,26 @@ impl AuthService {
         ))
     }
 
-    /// Notifies a connection after each reload of the credentials, until `unwatch`.
+    /// Notifies a connection after each reload of the credentials, until `unwatch`. Call it again
+    /// when its roles may have changed.
     pub(crate) fn watch(&self, connection: u64, mailbox: ClientMailbox, principal: &Principal) {
         if self.rbac.is_some() || self.has_password_files {
-            self.watchers
-                .lock()
-                .insert(connection, mailbox, self.built_in().and(Some(principal)));
+            // A user may name a role that does not exist yet.
+            let user = principal.user_name().filter(|_| principal.has_user_roles());
+            let record = self
+                .built_in()
+                .zip(user)
+                .and_then(|(users, name)| users.user(name));
+            let roles = record
+                .as_deref()
+                .map(|it| UserRecord::decode(it).roles)
+                .unwrap_or_default();
+            self.watchers.lock().insert(
+                connection,
+                mailbox,
+                self.built_in().and(Some(principal)),
+                &roles,
+            );
         }
     }
 
@@ -431,10 +459,7 @@ impl AuthService {
             client_id: request.client_id.clone(),
             is_id_assigned: false,
             user_name: user_name.cloned(),
-            credential_bytes: request.client_id.len()
-                + request.user_name.as_ref().map_or(0, |name| name.len())
-                + request.password.as_ref().map_or(0, Bytes::len)
-                + request.data.as_ref().map_or(0, Bytes::len),
+            credential_bytes: credential_bytes(request),
             address_key: self.keys.hash_one(network),
             user_key,
             has_token: request
@@ -444,6 +469,7 @@ impl AuthService {
                 .is_some_and(looks_like_token),
             mechanism: None,
             certificate: None,
+            remote_login: self.login_generations().map(|_| Arc::default()),
         };
         Some(Login {
             service: Arc::clone(self),
@@ -520,6 +546,11 @@ impl Login {
     pub(crate) fn with_certificate(mut self, sha256: Option<Arc<str>>) -> Self {
         self.subject.certificate = sha256;
         self
+    }
+
+    /// The login, if a remote authenticator has accepted it.
+    pub(crate) fn remote(&self) -> Option<Arc<RemoteLogin>> {
+        self.subject.remote_login.as_ref()?.get().cloned()
     }
 
     /// Lists a refusal under no client id, because each attempt of this client gets another one.
@@ -611,21 +642,62 @@ impl Login {
     }
 }
 
+impl Subject {
+    fn note_remote(
+        &self,
+        remote: &Arc<dyn RemoteAuthenticator>,
+        request: &Request,
+        verdict: &Verdict,
+        generation: u64,
+    ) {
+        if let (Some(login), Verdict::Accept { principal, .. }) = (&self.remote_login, verdict) {
+            let address = self.address.clone();
+            login.get_or_init(|| {
+                Arc::new(RemoteLogin::new(
+                    remote, request, address, principal, generation,
+                ))
+            });
+        }
+    }
+}
+
+fn credential_bytes(request: &Request) -> usize {
+    request.client_id.len()
+        + request.user_name.as_ref().map_or(0, |name| name.len())
+        + request.password.as_ref().map_or(0, Bytes::len)
+        + request.data.as_ref().map_or(0, Bytes::len)
+}
+
 /// Asks the remote authenticators from index `from` on, and then the chain.
 fn ask(service: &Arc<AuthService>, subject: &Subject, request: &Arc<Request>, from: usize) -> Step {
+    let generation = service.login_generations().map_or(0, |it| it.of(request));
     for (index, remote) in service.remotes.iter().enumerate().skip(from) {
         match remote.begin(request, subject.address.as_deref()) {
             RemoteAnswer::Now(None) => {}
             RemoteAnswer::Now(Some(verdict)) => {
+                subject.note_remote(remote, request, &verdict, generation);
                 return step(service, subject, Answer::Decided(verdict));
             }
             RemoteAnswer::Later(verdict) => {
                 let service = Arc::clone(service);
                 let subject = subject.clone();
                 let request = Arc::clone(request);
+                let remote = Arc::clone(remote);
                 return Step::Later(Box::pin(async move {
-                    let next = match verdict.await {
-                        Some(verdict) => step(&service, &subject, Answer::Decided(verdict)),
+                    let mut verdict = verdict.await;
+                    let latest = service.remote_logins.generations.of(&request);
+                    // The answer may be older than a withdrawal.
+                    if latest != generation && matches!(verdict, Some(Verdict::Accept { .. })) {
+                        verdict = remote
+                            .begin(&request, subject.address.as_deref())
+                            .verdict()
+                            .await;
+                    }
+                    let next = match verdict {
+                        Some(verdict) => {
+                            subject.note_remote(&remote, &request, &verdict, latest);
+                            step(&service, &subject, Answer::Decided(verdict))
+                        }
                         None => ask(&service, &subject, &request, index + 1),
                     };
                     next.outcome().await

@@ -10,6 +10,12 @@ pub trait RemoteAuthenticator: Send + Sync {
     /// Starts an authentication. It runs on an arbiter, so it must not block. `address` is the
     /// client's IP address.
     fn begin(&self, request: &Request, address: Option<&str>) -> RemoteAnswer;
+
+    /// False if it only delays or refuses logins, so that it has none to withdraw.
+    #[doc(hidden)]
+    fn accepts_logins(&self) -> bool {
+        true
+    }
 }
 
 /// A verdict, or `None` to let the next authenticator decide.

@@ -109,6 +109,7 @@ struct ClientExtras {
     read: read::Extras,
     write: write::Extras,
     authorization: authorization::Extras,
+    login: Option<crate::actor::auth::remote_logins::HeldLogin>,
     inbound: inbound::Extras,
     outbound: outbound::Extras,
     subscribe: subscribe::Extras,

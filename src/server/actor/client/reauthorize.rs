@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::actor::auth::remote_logins::HeldLogin;
 use crate::actor::context::{ServerContext, withdrawn};
 use crate::actor::findings::Kind;
 use crate::actor::mailbox::inbox::Mailbox;
@@ -15,7 +16,6 @@ use crate::auth::principal::Refreshed;
 use crate::cluster::SubmitError;
 use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::{Command, ConnectionRef, State};
-use crate::session::kubemq;
 
 use super::Client;
 
@@ -62,61 +62,54 @@ pub(super) async fn withdraw(
 }
 
 impl Client {
-    /// Subscribes an accepted client to reloads of the credentials, and applies any that happened
-    /// during its login.
-    pub(super) fn follow_credentials(&mut self) {
-        if let Some(service) = self
-            .local
-            .node()
-            .auth_service()
-            .filter(|_| self.acceptance.is_accepted())
-        {
-            service.watch(
-                self.connection.connection,
-                Mailbox::new(Arc::clone(&self.inbox)),
-                &self.principal,
-            );
-            self.refresh_permissions();
-        }
+    /// The client's login, if a remote authenticator has accepted it.
+    pub(super) fn held_login(&self) -> Option<&HeldLogin> {
+        self.extras.get()?.login.as_ref()
     }
 
-    /// Gives the client the permissions that it has under the current credentials. It is
-    /// disconnected if its user is gone or its Will is forbidden, because only the end of a
-    /// connection can discard a Will.
+    /// Gives an accepted client the permissions that it has under the current credentials, and
+    /// subscribes it to their changes. It is disconnected without its Will if its login has ended.
     pub(super) fn refresh_permissions(&mut self) {
         let Some(service) = self.local.node().auth_service() else {
             return;
         };
-        if !self.acceptance.is_accepted() || self.has_ended() {
+        if !self.acceptance.is_accepted() {
             return;
         }
-        let reason = match service.refresh(&self.principal) {
-            Refreshed::Unchanged => return,
-            Refreshed::Changed(principal) if self.is_will_allowed(&principal) => {
+        if self.held_login().is_some_and(HeldLogin::is_withdrawn) {
+            if !self.has_ended() {
+                self.end_login("the login was withdrawn");
+            }
+            // The withdrawal waits for this.
+            self.extras.get_mut().login = None;
+            return;
+        }
+        if self.has_ended() {
+            return;
+        }
+        // This comes first, so that no change falls between the two steps.
+        service.watch(
+            self.connection.connection,
+            Mailbox::new(Arc::clone(&self.inbox)),
+            &self.principal,
+        );
+        match service.refresh(&self.principal) {
+            Refreshed::Unchanged => {}
+            Refreshed::Changed(principal) => {
                 self.principal = Arc::new(principal);
                 self.reauthorize();
-                return self.machine.set_principal(Arc::clone(&self.principal));
+                self.machine.set_principal(Arc::clone(&self.principal));
             }
-            Refreshed::Changed(_) => "the will may not be published any more",
-            Refreshed::UserRemoved => service.revocation(&self.principal),
-        };
-        self.lifecycle.revoke_will();
-        self.disconnect(Kind::Revoked, ReasonCode::NotAuthorized, reason);
+            Refreshed::UserRemoved => {
+                let reason = service.revocation(&self.principal);
+                self.end_login(reason);
+            }
+        }
     }
 
-    fn is_will_allowed(&self, principal: &Principal) -> bool {
-        let (Some(cluster), Some(identity)) = (self.local.node().cluster(), &self.identity) else {
-            return true;
-        };
-        let will = |state: &State| {
-            Some(Arc::clone(
-                &state.session(identity.client())?.will.as_ref()?.message,
-            ))
-        };
-        let will = cluster.read(identity.shard, will).flatten();
-        will.is_none_or(|will| {
-            principal.may_keep_will(kubemq::will_topic(&will.topic), will.qos, will.retain)
-        })
+    fn end_login(&mut self, reason: &'static str) {
+        self.lifecycle.revoke_will();
+        self.disconnect(Kind::Revoked, ReasonCode::NotAuthorized, reason);
     }
 
     /// Checks the session's subscriptions against the current permissions. That follows the pending

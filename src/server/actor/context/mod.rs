@@ -27,6 +27,8 @@ pub(crate) mod tenant_connects;
 pub(crate) mod tenant_shares;
 pub(crate) mod topic_access;
 pub(crate) mod unconsumed_retained;
+mod will_check;
+mod withdrawal;
 #[doc(hidden)]
 pub mod withdrawn;
 

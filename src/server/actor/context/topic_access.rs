@@ -1,7 +1,7 @@
 //! The part of `ServerContext` that says which topics a client reaches: mount points, the
 //! authorization service, and the settings of shared subscriptions.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,9 +15,8 @@ use crate::config::mount_point::{COMPARED_AS, MountPoint as Template};
 use crate::config::settings::{
     ListenerOptions, OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings,
 };
-use crate::mqtt::{Message, ReasonCode};
+use crate::mqtt::ReasonCode;
 use crate::session::mount::MountPoint;
-use crate::signal::ConnectionFacts;
 
 #[derive(Default)]
 pub(crate) struct TopicAccess {
@@ -190,19 +189,6 @@ impl ServerContext {
     /// its user.
     pub fn stored_principal(&self, principal: Principal, prefix: Option<&str>) -> Principal {
         self.scoped(principal, prefix.and_then(MountPoint::new))
-    }
-
-    /// Whether an offline session with this prefix may keep its Will.
-    pub fn allows_delayed_will(
-        &self,
-        facts: &ConnectionFacts,
-        prefix: Option<&str>,
-        will: &Message,
-        deleted_users: &HashSet<String>,
-    ) -> bool {
-        let scope = |principal| self.stored_principal(principal, prefix);
-        self.auth_service()
-            .is_none_or(|service| service.allows_will_within(scope, facts, will, deleted_users))
     }
 
     /// Adds a mount point and the authorization service to what an authenticator has granted.

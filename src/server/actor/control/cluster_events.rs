@@ -155,6 +155,10 @@ impl Hooks for NodeHooks {
                         is_counted_here,
                     },
                 );
+            } else if matches!(event, QueueEvent::WillDue) {
+                if let Some(consumer) = self.0.outbox_consumers().get(usize::from(shard.0)) {
+                    consumer.post(ConsumerItem::Look);
+                }
             } else if let QueueEvent::Waiting { group, is_waiting } = event {
                 self.0.routing.set_waiting(group, shard.0, *is_waiting);
                 self.0.groups.notify(std::slice::from_ref(group));
@@ -433,6 +437,10 @@ impl Hooks for NodeHooks {
     }
 
     fn incarnation_lost(&self) {
+        // Withdrawals do not wait for a node that was declared dead.
+        if let Some(generations) = self.0.auth_service().and_then(|it| it.login_generations()) {
+            generations.forget_all();
+        }
         self.0.live.interrupt(None);
         for hub in self.0.hubs() {
             hub.post(HubItem::CloseAll {

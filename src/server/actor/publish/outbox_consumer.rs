@@ -8,6 +8,8 @@
 //! For its own shard's outbox, the consumer also reports messages without subscribers, in the same
 //! command.
 
+mod due_wills;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +75,7 @@ pub struct OutboxConsumer {
     to_count: bool,
     /// The next source in round-robin order.
     next: usize,
+    wills: due_wills::WillChecks,
 }
 
 /// The outbox range after `from`, up to and including `to`. `from` is the stored position at the
@@ -184,6 +187,7 @@ impl OutboxConsumer {
             uncounted: Vec::new(),
             to_count: false,
             next: 0,
+            wills: due_wills::WillChecks::default(),
         };
         consumer.start();
         Mailbox::new(inbox)
@@ -823,7 +827,11 @@ impl Actor for OutboxConsumer {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         watch_inbox(ctx);
-        ctx.run_interval(POSITION_INTERVAL, |consumer, ctx| consumer.scan(ctx));
+        ctx.run_interval(POSITION_INTERVAL, |consumer, ctx| {
+            consumer.update_will_rule();
+            consumer.check_wills(ctx);
+            consumer.scan(ctx);
+        });
     }
 }
 
@@ -844,6 +852,13 @@ impl InboxHandler for OutboxConsumer {
             }
         }
         self.batch = batch;
+        if self.leads
+            && (self.node.guard.may_have_bans()
+                || self.node.records_logins()
+                || self.wills.is_ending())
+        {
+            self.check_wills(ctx);
+        }
         self.scan(ctx);
     }
 }

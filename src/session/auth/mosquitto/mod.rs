@@ -40,20 +40,6 @@ impl MosquittoPolicy {
         &self.0.policy
     }
 
-    /// The users of the password file that `next` lacks.
-    #[doc(hidden)]
-    pub fn users_missing_from(&self, next: &PolicyFiles) -> Vec<String> {
-        let files = self.0.files.read();
-        let (Some(current), Some(next)) = (&files.passwords, &next.passwords) else {
-            return Vec::new();
-        };
-        current
-            .keys()
-            .filter(|name| !next.contains_key(*name))
-            .cloned()
-            .collect()
-    }
-
     /// Replaces the files, and returns whether they differ. The new ACL applies to connected
     /// clients at once.
     pub fn replace(&self, files: PolicyFiles) -> bool {

@@ -1,9 +1,30 @@
 //! Applies a Mosquitto ACL to a stored session, whose client may be offline or on another node.
 
-use super::MosquittoPolicy;
 use super::grant::Subject;
+use super::{AclGrant, MosquittoPolicy};
 use crate::mount::own_client_id;
 use crate::signal::ConnectionFacts;
+
+#[doc(hidden)]
+impl MosquittoPolicy {
+    /// Whether the policy has a password file, and that lacks the user.
+    pub fn lacks_user(&self, user_name: &str) -> bool {
+        let files = self.0.files.read();
+        files
+            .passwords
+            .as_ref()
+            .is_some_and(|passwords| !passwords.contains_key(user_name))
+    }
+
+    /// `None` if the policy has no ACL.
+    pub fn may_write(&self, user_name: Option<&str>, client_id: &str, topic: &str) -> Option<bool> {
+        self.policy().acl_file.as_ref()?;
+        Some(
+            AclGrant::new(self.clone(), user_name.map(Into::into), client_id.into())
+                .may_write(topic),
+        )
+    }
+}
 
 /// The policies that can apply to a session, by the port of its last connection.
 pub struct SessionAcls(Vec<(u16, Option<MosquittoPolicy>)>);

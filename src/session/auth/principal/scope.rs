@@ -4,7 +4,7 @@
 //! Permissions and the service see a topic as the client writes it. Stored topics and filters have
 //! the prefix, so their checks strip it first.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use bytestring::ByteString;
 
@@ -12,6 +12,7 @@ use super::Principal;
 use crate::auth::Attributes;
 use crate::authorization::{Action, Decision, Question, ServiceAnswer};
 use crate::config::attributes::AttributeNames;
+use crate::config::rbac::Role;
 use crate::mount::{MountPoint, session_key};
 use crate::mqtt::{Message, QoS, SubscriptionFilter};
 
@@ -113,6 +114,31 @@ impl Principal {
             is_superuser,
             ..self
         }
+    }
+
+    /// `None` if no roles restrict the client.
+    pub fn roles(&self) -> Option<&[Arc<Role>]> {
+        self.roles.as_deref()
+    }
+
+    /// Whether the roles are those of a built-in user, or of a user of File RBAC.
+    pub fn has_user_roles(&self) -> bool {
+        self.follows_user
+    }
+
+    /// Whether the attributes are those of a built-in user.
+    pub fn has_user_attributes(&self) -> bool {
+        self.has_user_attributes
+    }
+
+    /// The record of the built-in user whose password the client has proved.
+    pub fn proved_user_record(&self) -> Option<&str> {
+        self.user_record.as_deref()
+    }
+
+    /// Whether the client has proved a password of a Mosquitto password file.
+    pub fn is_in_password_file(&self) -> bool {
+        self.login.is_some()
     }
 
     pub fn is_superuser(&self) -> bool {

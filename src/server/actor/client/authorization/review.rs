@@ -1,5 +1,4 @@
-//! Asks the service about a session's stored subscriptions and its Will, and removes what is
-//! denied.
+//! Asks the service about a session's stored subscriptions, and removes the denied ones.
 //!
 //! A review runs before a session is resumed, after a withdrawal or a change of the client's own
 //! permissions, and before the first delivery for a subscription that the client did not make
@@ -21,9 +20,8 @@ use futures_util::{FutureExt, StreamExt, stream};
 use crate::actor::auth::authorizer::{
     Authorizer, Question, RETRY_INTERVAL, Replies, ServiceAnswer, Subject,
 };
-use crate::actor::auth::explain::{AUTHORIZATION_UNAVAILABLE, WILL_DENIED_BY_SERVICE};
+use crate::actor::auth::explain::AUTHORIZATION_UNAVAILABLE;
 use crate::actor::client::{Client, reauthorize};
-use crate::actor::findings::Kind;
 use crate::auth::{Principal, Refusal};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
 use crate::replica::session::Session;
@@ -87,7 +85,6 @@ struct Reviewed {
     /// The review was of single topics, and not of the session.
     is_of_topics: bool,
     unanswered: AHashSet<ByteString>,
-    will: Option<Decision>,
 }
 
 struct Reviewer {
@@ -373,23 +370,11 @@ impl Client {
         reviewer.is_withdrawal = self
             .reviews()
             .is_some_and(|reviews| std::mem::take(&mut reviews.is_withdrawal_wanted));
-        let stored = |session: &Session| {
-            (
-                subscriptions_of(session),
-                session.will.as_ref().map(|it| Arc::clone(&it.message)),
-            )
-        };
-        let (subscriptions, will) = self.read_session(stored).unwrap_or_default();
+        let subscriptions = self.read_session(subscriptions_of).unwrap_or_default();
         let node = Arc::clone(self.local.node());
         let connection = self.connection;
         let review = async move {
-            let mut reviewed = reviewer.review(&subscriptions).await;
-            if let Some(will) = will {
-                let (decision, answer) = reviewer
-                    .ask(reviewer.principal.question_about_will(&will))
-                    .await;
-                reviewed.will = (answer != ServiceAnswer::Rejected).then_some(decision);
-            }
+            let reviewed = reviewer.review(&subscriptions).await;
             if !reviewed.denied.is_empty() {
                 reauthorize::withdraw(node, identity, connection, reviewed.denied.clone())
                     .await
@@ -472,8 +457,7 @@ impl Client {
         if !authorization.suspension.is_active() && set_aside.is_empty() {
             authorization.reviews.backoff = 0;
         }
-        let is_complete =
-            reviewed.unanswered.is_empty() && reviewed.will != Some(Decision::Unavailable);
+        let is_complete = reviewed.unanswered.is_empty();
         if !is_complete {
             self.schedule_review(RETRY_INTERVAL, ctx);
         }
@@ -485,15 +469,6 @@ impl Client {
             self.release_deliveries();
         }
         self.deliver_again(set_aside);
-        if reviewed.will == Some(Decision::Denied) {
-            // Only the end of a connection can discard a Will.
-            self.lifecycle.revoke_will();
-            self.disconnect(
-                Kind::Revoked,
-                ReasonCode::NotAuthorized,
-                WILL_DENIED_BY_SERVICE,
-            );
-        }
         if !reviewed.denied.is_empty() {
             self.release_shared();
         }
@@ -515,7 +490,10 @@ impl Client {
     }
 
     /// Reads the client's session in the local replica.
-    pub(super) fn read_session<T>(&self, read: impl FnOnce(&Session) -> T) -> Option<T> {
+    pub(in crate::actor::client) fn read_session<T>(
+        &self,
+        read: impl FnOnce(&Session) -> T,
+    ) -> Option<T> {
         let node = self.local.node();
         let key = self
             .identity

@@ -11,7 +11,8 @@ use crate::actor::auth::{Outcome, Reply, log_refusal};
 use crate::actor::client::Client;
 use crate::actor::client::assigned_id::is_assigned;
 use crate::actor::findings::Kind;
-use crate::actor::mailbox::messages::Identity;
+use crate::actor::mailbox::inbox::Mailbox;
+use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Identity};
 use crate::actor::mailbox::transport::PeerCertificate;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, Verdict};
 use crate::mqtt::{Packet, ReasonCode, topic_name};
@@ -230,6 +231,13 @@ impl Client {
         {
             self.scope(&mut outcome.verdict, login.client_id(), None);
         }
+        if let Some(remote) = login.as_ref().and_then(|login| login.remote())
+            && let Verdict::Accept { principal, .. } = &outcome.verdict
+            && let Some(service) = self.local.node().auth_service()
+        {
+            let held = service.hold(remote, Arc::clone(principal), Some(self.own_mailbox()));
+            self.extras.get_mut().login = Some(held);
+        }
         let accepted = matches!(outcome.verdict, Verdict::Accept { .. });
         self.apply_verdict(outcome.verdict);
         // The authenticators accepted the client, but the machine refused it.
@@ -380,6 +388,10 @@ impl Client {
         log_refusal(ip, client_id, user_name, reason);
     }
 
+    fn own_mailbox(&self) -> ClientMailbox {
+        Mailbox::new(Arc::clone(&self.inbox))
+    }
+
     fn apply_verdict(&mut self, verdict: Verdict) {
         if let Verdict::Accept { principal, .. } = &verdict {
             if self.has_ended()
@@ -392,6 +404,11 @@ impl Client {
             if self.may_become(principal) {
                 self.principal = Arc::clone(principal);
                 self.reauthorize();
+                if self.identity.is_some() {
+                    self.record_login();
+                    // The new login may name other roles, whose changes the client must follow.
+                    self.own_mailbox().post(ClientItem::RECHECK);
+                }
             }
         }
         self.machine

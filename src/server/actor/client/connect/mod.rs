@@ -17,6 +17,7 @@ pub(super) mod registering;
 mod scope;
 mod startup;
 pub mod takeover;
+mod will_login;
 
 use crate::actor::auth::Login;
 

@@ -49,6 +49,10 @@ impl Client {
         let window = registration.send_window;
         let clean_start = registration.clean_start;
         let expiry_s = registration.session_expiry_interval_s;
+        let will_delay_s = registration
+            .will
+            .as_ref()
+            .map(|will| will.delay_interval_s.min(expiry_s));
         let mut command = self.connect_command(registration, &identity);
         if checks_owner && let Some(cluster) = node.cluster() {
             // Until all nodes can apply that check, the local replica decides.
@@ -75,7 +79,10 @@ impl Client {
                     client.record_end();
                 }
             }
-            client.follow_credentials();
+            if let Some(delay_s) = will_delay_s {
+                client.follow_will(delay_s, ctx);
+            }
+            client.refresh_permissions();
             client.run_effects(ctx);
         });
     }
@@ -223,6 +230,11 @@ impl Client {
         };
         if let Some(mount_point) = self.principal.mount_point() {
             facts.set_mount_point(mount_point.prefix());
+        }
+        if let Some(will) = &registration.will
+            && let Some(login) = self.will_login(&facts, &will.message)
+        {
+            facts.set_login(&login);
         }
         Identity {
             shard: self.local.node().shard_of(&registration.client_id),

@@ -13,6 +13,8 @@
 //! crashed node's clients do not wait for its lease. It is kept if another node has a subscriber
 //! without a replicated queue. CONNACK never waits for any of this.
 //!
+//! A Will that awaits the check of its permission is not in the outbox yet, so that check comes first.
+//!
 //! A retained QoS 2 message of a persistent session travels through that outbox too, so the first
 //! condition also applies to it.
 
@@ -96,6 +98,16 @@ pub(super) struct EarlierWills {
     shards: Vec<(ShardId, Position)>,
     /// Whether another node may have yet to deliver one of the Wills to its own connections.
     awaits_peers: bool,
+    /// The conditions above are not complete until a Will has been checked.
+    awaits_check: bool,
+}
+
+/// Whether `node.wills` has all checked Wills of a client. It takes the result of
+/// `State::checked_wills_through`, which is ahead of the handling of the replica's events.
+fn has_checked_wills(node: &ServerContext, shard: ShardId, through: Option<Position>) -> bool {
+    through.is_some_and(|it| {
+        it == Position::default() || node.outbox_handled.lock().get(&shard) >= Some(&it)
+    })
 }
 
 impl EarlierWills {
@@ -103,12 +115,18 @@ impl EarlierWills {
     pub(super) fn pending(node: &ServerContext, client: &ByteString) -> Option<Self> {
         forget_old(node);
         let cluster = node.cluster()?;
-        let wills = node.wills.of(client);
         let source = node.shard_of(client);
-        let retained = cluster
-            .read(source, |state| state.to_retain_of(client))
+        let (retained, checked) = cluster
+            .read(source, |state| {
+                (
+                    state.to_retain_of(client),
+                    state.checked_wills_through(client),
+                )
+            })
             .unwrap_or_default();
-        if wills.is_empty() && retained.is_empty() {
+        let awaits_check = !has_checked_wills(node, source, checked);
+        let wills = node.wills.of(client);
+        if wills.is_empty() && retained.is_empty() && !awaits_check {
             return None;
         }
         let shards = retained
@@ -122,13 +140,14 @@ impl EarlierWills {
             wills: Vec::new(),
             shards,
             awaits_peers,
+            awaits_check,
         };
         wills.into_iter().for_each(|will| earlier.add(node, will));
         earlier.awaits_peers &= !earlier
             .wills
             .iter()
             .all(|will| cluster.is_applied_everywhere(source, will.position.index));
-        (!earlier.are_consumed(cluster) || earlier.awaits_peers).then_some(earlier)
+        (!earlier.are_consumed(cluster) || earlier.awaits_peers || awaits_check).then_some(earlier)
     }
 
     /// Adds the receivers of a Will. Other shards are left out, because a shard that matches
@@ -177,6 +196,15 @@ impl EarlierWills {
             return false;
         };
         let waited = async {
+            let mut interval = POLL_INTERVAL_MIN;
+            while self.awaits_check {
+                sleep(interval).await;
+                interval = (interval * 2).min(POLL_INTERVAL_MAX);
+                match Self::pending(node, &self.client) {
+                    Some(earlier) => self = earlier,
+                    None => return true,
+                }
+            }
             if self.awaits_peers {
                 // It follows the Wills in the log.
                 if cluster
@@ -187,7 +215,7 @@ impl EarlierWills {
                     return false;
                 }
             }
-            let mut interval = POLL_INTERVAL_MIN;
+            interval = POLL_INTERVAL_MIN;
             while !self.are_consumed(cluster) {
                 sleep(interval).await;
                 interval = (interval * 2).min(POLL_INTERVAL_MAX);

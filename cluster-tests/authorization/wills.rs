@@ -1,0 +1,133 @@
+//! A Will is checked when it is due.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use troupemq_mqtt::QoS::AtLeastOnce;
+
+use super::{Backend, LONG_TIMEOUT, end_session, user, wait_until_offline, watcher};
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
+use crate::rest::api::{self, Api};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_service_is_asked_once_more_and_its_outage_loses_no_will() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let node = backend.node("");
+    let mut watcher = watcher(&node).await;
+    let mut clients = Vec::new();
+    for status in ["403", "404", "429", "500", "204"] {
+        let options = user(status).will(&format!("allow/{status}"), status, 0);
+        clients.push(Client::connect(node.mqtt(), &options).await);
+    }
+    backend.topics.respond(|request| {
+        (
+            request["username"].as_str().unwrap().parse().unwrap(),
+            String::new(),
+        )
+    });
+    drop(clients);
+    let mut published = [
+        watcher.text().await,
+        watcher.text().await,
+        watcher.text().await,
+    ];
+    published.sort();
+    assert_eq!(published, ["204", "429", "500"]);
+    watcher.nothing().await;
+    let requests = backend.topics.requests();
+    let asked: Vec<_> = requests
+        .iter()
+        .map(|(_, body)| body)
+        .filter(|body| body["username"] == "204")
+        .collect();
+    assert!(asked.len() == 2 && asked[0] == asked[1], "{asked:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_will_that_awaits_its_check_delays_only_the_messages_of_its_client() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let node = backend.node(LONG_TIMEOUT);
+    let mut watcher = watcher(&node).await;
+    let _first = Client::connect(node.mqtt(), &user("ann").will("allow/state", "offline", 0)).await;
+    backend.topics.hold(true);
+    let mut second = Client::connect(node.mqtt(), &user("root").named("ann")).await;
+    second
+        .start_publish(publish("allow/state", b"online", AtLeastOnce))
+        .await
+        .unwrap();
+    backend.wait_for_held(1).await;
+    Client::connect(
+        node.mqtt(),
+        &user("root").named("other").will("deny", "other", 0),
+    )
+    .await
+    .reset();
+    assert_eq!(watcher.text().await, "other");
+    backend.topics.hold(false);
+    assert_eq!(
+        [watcher.text().await, watcher.text().await],
+        ["offline", "online"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wills_are_checked_and_published_once_when_a_node_fails_during_their_checks() {
+    let backend = Backend::start().await;
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.more = backend.sections("", LONG_TIMEOUT)
+    });
+    let mut watcher = Client::subscribed(trio.mqtt(1), &user("root").persistent(), &["#"]).await;
+    let mut clients = Vec::new();
+    for number in 0..24 {
+        let name = number.to_string();
+        let options = user(&name).will(["allow/kept", "allow/secret"][number % 2], &name, 0);
+        clients.push(Client::connect(trio.mqtt(0), &options).await);
+    }
+    backend.deny(&["allow/secret"]);
+    backend.topics.hold(true);
+    clients.truncate(12);
+    backend.wait_for_held(1).await;
+    trio.nodes[0].kill();
+    backend.topics.hold(false);
+    let mut owed: BTreeSet<_> = (0..24).step_by(2).map(|it| it.to_string()).collect();
+    while !owed.is_empty() {
+        let name = watcher.text().await;
+        assert!(owed.remove(&name), "{name}");
+    }
+    watcher.nothing().await;
+}
+
+#[tokio::test]
+async fn a_ban_ends_the_wills_of_anonymous_clients_while_it_lasts() {
+    let _permit = acquire(Weight::Node);
+    let node = api::node("");
+    let api = Api::of(&node);
+    let mut watcher = Client::subscribed(node.mqtt(), &Options::v5("watcher"), &["will"]).await;
+    let _connected = Client::connect(
+        node.mqtt(),
+        &Options::v3("connected").will("will", "connected", 0),
+    )
+    .await;
+    for id in ["offline", "unbanned"] {
+        Client::connect(
+            node.mqtt(),
+            &Options::v5(id).persistent().will("will", id, 250),
+        )
+        .await
+        .reset();
+        wait_until_offline(&api, id).await;
+    }
+    for id in ["connected", "offline", "unbanned"] {
+        assert!(api.post("mqtt/bans", &json!({"clientId": id})).await.0 < 300);
+    }
+    api.command(&["ban", "remove", "--client-id", "unbanned"]);
+    for id in ["offline", "unbanned"] {
+        end_session(&api, id).await;
+    }
+    assert_eq!(watcher.text().await, "unbanned");
+    watcher.nothing().await;
+}
