@@ -129,7 +129,9 @@ async fn a_connected_client_loses_revoked_rights_at_the_reload() {
         &[("all", &["#"]), ("some", &["kept", "granted"])],
     );
     assert_eq!(removed.closed().await, Some(ReasonCode::NotAuthorized));
-    assert_eq!(with_will.closed().await, Some(ReasonCode::NotAuthorized));
+    with_will.ping().await;
+    with_will.reset();
+    admin.nothing().await;
     let withdrawn = || (node.metric("troupemq_subscriptions_withdrawn_total") == 2.0).then_some(());
     wait::until(
         "the idle clients have lost their subscriptions",

@@ -135,10 +135,9 @@ fn limits_and_permissions_apply_to_the_topic_as_written() {
         };
         let checks = [
             user.may_receive(full),
-            user.may_keep_will(full, Q0, false),
             user.may_keep_subscription(&filter, Q0),
         ];
-        assert_eq!(checks, [expected; 3], "{full}");
+        assert_eq!(checks, [expected; 2], "{full}");
     }
     let mut rig = Rig::new(SessionSettings {
         max_topic_length: 1,

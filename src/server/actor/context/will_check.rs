@@ -1,9 +1,11 @@
 //! Decides whether a due Will is published: by the bans, the users and the authorization service.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::ServerContext;
@@ -18,6 +20,9 @@ use crate::signal::ConnectionFacts;
 use crate::telemetry::RateLimited;
 
 const NOT_PERMITTED: &str = "no permission allows its topic";
+/// A client that has returned cannot publish before its Will is decided. So its Will waits only this
+/// long, which is half of the time that a PUBLISH may wait.
+const RETURNED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 static DISCARDED: RateLimited = RateLimited::new(Duration::from_secs(5));
 
@@ -62,6 +67,7 @@ impl ServerContext {
         &self,
         facts: &ConnectionFacts,
         will: &Message,
+        turns: &Semaphore,
         deadline: Instant,
     ) -> Result<(), &'static str> {
         if self.is_banned_by_operator(&facts.client_id, facts.client_ip.as_deref()) {
@@ -80,13 +86,32 @@ impl ServerContext {
             return Ok(());
         };
         let question = Question::publish(own_topic(facts, will), will.qos, will.retain);
-        match timeout_at(deadline, authorizer.ask(&subject, &question)).await {
-            Ok(ServiceAnswer::Allow | ServiceAnswer::Unavailable) | Err(_) => Ok(()),
-            Ok(ServiceAnswer::Ignore) => (own == Some(true)).then_some(()).ok_or(NOT_PERMITTED),
-            Ok(ServiceAnswer::Deny | ServiceAnswer::Rejected) => {
+        let mut asked = pin!(async {
+            let _turn = turns.acquire().await;
+            authorizer.ask(&subject, &question).await
+        });
+        let answer = loop {
+            match timeout_at(deadline.min(Instant::now() + RETURNED_WAIT_MAX), &mut asked).await {
+                Ok(answer) => break answer,
+                Err(_) if Instant::now() >= deadline || self.has_returned(facts) => return Ok(()),
+                Err(_) => {}
+            }
+        };
+        match answer {
+            ServiceAnswer::Allow | ServiceAnswer::Unavailable => Ok(()),
+            ServiceAnswer::Ignore => (own == Some(true)).then_some(()).ok_or(NOT_PERMITTED),
+            ServiceAnswer::Deny | ServiceAnswer::Rejected => {
                 Err("the authorization service denies its topic")
             }
         }
+    }
+
+    fn has_returned(&self, facts: &ConnectionFacts) -> bool {
+        let client = &facts.client_id;
+        let connection = |state: &State| state.session(client)?.connection;
+        self.cluster()
+            .and_then(|it| it.read(self.shard_of(client), connection)?)
+            .is_some()
     }
 
     pub(crate) fn is_banned_by_operator(&self, key: &str, address: Option<&str>) -> bool {

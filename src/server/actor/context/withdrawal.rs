@@ -15,6 +15,7 @@ use crate::actor::auth::will_login::{WillLogin, own_id};
 use crate::mqtt::Message;
 use crate::replica::session::Session;
 use crate::replica::{Extension, Identity, ShardId, State, Subject};
+use crate::session::mount::split_key;
 use crate::signal::ConnectionFacts;
 
 const CONCURRENT_MAX: usize = 64;
@@ -51,8 +52,10 @@ impl ServerContext {
         if let Some(authorizer) = self.authorizer() {
             total += authorizer.withdraw(selector).await;
         }
-        if let Some(service) = service.filter(|_| generations.is_some()) {
+        if let Some((service, generations)) = service.zip(generations) {
             total += self.withdraw_logins(service, selector).await;
+            // Those requests have filled the cache again.
+            generations.forget_all();
         }
         total
     }
@@ -111,6 +114,11 @@ impl ServerContext {
                     connection: state.identity(Subject::Connection(session.client.clone()))?,
                 })
             };
+            // With tenants, a plain client id can stand for many sessions.
+            let is_key = |id: &&str| !self.has_tenants() || split_key(id).0.is_some();
+            if let Some(key) = selector.client_id.as_deref().filter(is_key) {
+                return state.session(key).and_then(select).into_iter().collect();
+            }
             match &selector.user_name {
                 Some(user) => state
                     .sessions_of_user(user, None)

@@ -14,7 +14,7 @@ use crate::authorization::{Action, Decision, Question, ServiceAnswer};
 use crate::config::attributes::AttributeNames;
 use crate::config::rbac::Role;
 use crate::mount::{MountPoint, session_key};
-use crate::mqtt::{Message, QoS, SubscriptionFilter};
+use crate::mqtt::{QoS, SubscriptionFilter};
 
 static NO_ATTRIBUTES: LazyLock<Attributes> = LazyLock::new(Attributes::default);
 
@@ -212,25 +212,10 @@ impl Principal {
         Some(Question::subscribe(&self.own_filter(stored)?, qos))
     }
 
-    /// `None` if the stored Will is outside the mount point.
-    pub fn question_about_will(&self, stored: &Message) -> Option<Question> {
-        Some(Question::publish(
-            self.own_will_topic(&stored.topic)?,
-            stored.qos,
-            stored.retain,
-        ))
-    }
-
     /// Checks a stored subscription. If the service decides, this checks only the mount point.
     pub fn may_keep_subscription(&self, stored: &SubscriptionFilter, qos: QoS) -> bool {
         self.own_filter(stored)
             .is_some_and(|own| self.asks_service() || self.may_subscribe_filtered(&own, qos))
-    }
-
-    /// Checks a stored Will. If the service decides, this checks only the mount point.
-    pub fn may_keep_will(&self, topic: &str, qos: QoS, retain: bool) -> bool {
-        self.own_will_topic(topic)
-            .is_some_and(|own| self.asks_service() || self.permits_publish(own, qos, retain))
     }
 
     /// Whether the mount point keeps a full topic from the client, whatever its permissions are.
@@ -258,10 +243,5 @@ impl Principal {
             || Some(stored.clone()),
             |mount_point| mount_point.strip_filter(stored),
         )
-    }
-
-    /// The result may start with `$`, because the Will of a Mosquitto bridge does.
-    fn own_will_topic<'a>(&self, topic: &'a str) -> Option<&'a str> {
-        topic.strip_prefix(self.mount_point().map_or("", MountPoint::prefix))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The Wills are replicated until they are decided, so a new leader checks the rest.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +10,17 @@ use actix::fut::{ActorFutureExt, ActorStreamExt, WrapStream};
 use actix::{AsyncContext, Context, WrapFuture};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::{OutboxConsumer, RETRY};
 use crate::replica::session::DueWill;
 use crate::replica::{Extension, Position, State, since};
 
-/// The Wills of one shard that are being checked, or whose decisions are being stored.
-const RUNNING_MAX: usize = 1024;
+/// The Wills that are read in one turn, and decided by one command.
+const BATCH_MAX: usize = 1024;
+/// The open questions about one tenant's Wills in a shard. Its further Wills wait, and no others.
+const QUESTIONS_MAX: usize = 256;
 /// A Will waits at most this long for the authorization service, however many are before it.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// A new ban may take a moment to reach this node, so the checks end only after this many ticks.
@@ -28,9 +32,8 @@ type Decided = (Position, DueWill, Result<(), &'static str>);
 pub(super) struct WillChecks {
     /// The last Will whose check has begun.
     through: Position,
-    running: usize,
-    /// A decision was not stored, so the checks start again when the running ones have ended.
-    has_failed: bool,
+    /// The turns at the authorization service, by mount point.
+    turns: HashMap<String, Arc<Semaphore>>,
     /// Since when this node has been able to check as the leader.
     able_since: Option<Instant>,
     needless_ticks: u32,
@@ -46,6 +49,9 @@ impl WillChecks {
 impl OutboxConsumer {
     /// Call it once a second. Sets whether the shard holds the Wills that have no recorded login.
     pub(super) fn update_will_rule(&mut self) {
+        self.wills
+            .turns
+            .retain(|_, turns| Arc::strong_count(turns) > 1);
         let Some(cluster) = self.node.cluster().filter(|it| {
             self.leads
                 && self.node.knows_subscriptions()
@@ -73,17 +79,10 @@ impl OutboxConsumer {
             checks.able_since = None;
             return;
         };
-        if checks.running == 0 {
-            (checks.through, checks.has_failed) = Default::default();
-        } else if checks.has_failed {
-            return;
-        }
         let now = Instant::now();
         let able_for = now - *checks.able_since.get_or_insert(now);
         let read = |state: &State| -> Vec<_> {
-            let due = state
-                .wills_to_check(checks.through)
-                .take(RUNNING_MAX - checks.running);
+            let due = state.wills_to_check(checks.through).take(BATCH_MAX);
             due.map(|(id, will)| {
                 (
                     id,
@@ -98,14 +97,23 @@ impl OutboxConsumer {
             return;
         };
         checks.through = *last;
-        checks.running += due.len();
+        if due.len() == BATCH_MAX {
+            ctx.run_later(Duration::from_millis(1), Self::check_wills);
+        }
         let check = |(id, due, waited_ms): (Position, DueWill, u64)| {
             let node = Arc::clone(node);
+            let tenant = due.facts.mount_point().unwrap_or_default().to_owned();
+            let turns = Arc::clone(
+                checks
+                    .turns
+                    .entry(tenant)
+                    .or_insert_with(|| Arc::new(Semaphore::new(QUESTIONS_MAX))),
+            );
             let deadline =
                 now + WAIT_MAX.saturating_sub(able_for.min(Duration::from_millis(waited_ms)));
             async move {
                 let result = node
-                    .check_will(&due.facts, &due.will.message, deadline)
+                    .check_will(&due.facts, &due.will.message, &turns, deadline)
                     .await;
                 (id, due, result)
             }
@@ -113,7 +121,7 @@ impl OutboxConsumer {
         let decided = due.into_iter().map(check).collect::<FuturesUnordered<_>>();
         ctx.spawn(
             decided
-                .ready_chunks(RUNNING_MAX)
+                .ready_chunks(BATCH_MAX)
                 .into_actor(self)
                 .map(|decided, consumer, ctx| consumer.store_decisions(decided, ctx))
                 .finish(),
@@ -133,10 +141,11 @@ impl OutboxConsumer {
             submitted
                 .into_actor(self)
                 .map(move |outcome, consumer, ctx| {
-                    consumer.wills.running -= decided.len();
                     if outcome.is_err() {
-                        consumer.wills.has_failed = true;
-                        ctx.run_later(RETRY, Self::check_wills);
+                        // Only the first decision counts, so any node may repeat it.
+                        ctx.run_later(RETRY, move |consumer, ctx| {
+                            consumer.store_decisions(decided, ctx)
+                        });
                         return;
                     }
                     for (_, due, result) in decided {
@@ -148,7 +157,6 @@ impl OutboxConsumer {
                             );
                         }
                     }
-                    consumer.check_wills(ctx);
                 }),
         );
     }
