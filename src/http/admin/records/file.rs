@@ -54,6 +54,7 @@ pub(super) fn read(path: &Path) -> Result<Entries, String> {
     let decoded = match std::fs::read(path) {
         Ok(bytes) => decode(&bytes),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Entries::new()),
+        Err(error) if troupemq_storage::error::is_damage(&error) => Err(error.to_string()),
         Err(error) => return Err(failed(error)),
     };
     decoded.or_else(|error| {
