@@ -155,6 +155,12 @@ fn the_failover_walkthrough_prints_the_documented_output() {
     assert_eq!(run(kill), ["Killed node1."]);
     // A reader who types the next block takes at least this long.
     cluster.wait_ready(&[1, 2]);
+    wait::until("client why names the lost node", SOON, || {
+        let why = run("troupemq client why pump --url http://127.0.0.1:8889\n");
+        why.concat()
+            .contains("Its node node1 was lost.")
+            .then_some(())
+    });
     assert_eq!(run(publish), message.lines().collect::<Vec<_>>());
 
     let expected: Vec<String> = expected_events

@@ -107,7 +107,15 @@ impl Why {
     pub(super) fn run(&self, api: &Api, json: bool) -> Result<(), Error> {
         if let Some(id) = &self.id {
             let answer = api.get(&format!("mqtt/clients/{}/diagnosis", segment(id)?))?;
-            return output::print(json, &answer, || parse(&answer).map(describe));
+            return output::print(json, &answer, || {
+                let diagnosis: Diagnosis = parse(&answer)?;
+                let ended = if diagnosis.connected {
+                    None
+                } else {
+                    last_disconnect(api, id)
+                };
+                Ok(describe(diagnosis, ended))
+            });
         }
         let request = api
             .request(Method::GET, "mqtt/findings")
@@ -116,6 +124,20 @@ impl Why {
             .json(request.query(&[("withinSeconds", self.within), ("limit", Some(self.limit))]))?;
         output::print(json, &answer, || parse(&answer).map(describe_list))
     }
+}
+
+/// Says when and why the client's last connection ended, if the nodes still know that.
+fn last_disconnect(api: &Api, id: &str) -> Option<String> {
+    let events = api
+        .get(&format!("mqtt/clients/{}/events", segment(id).ok()?))
+        .ok()?;
+    let last = &events["items"][0];
+    let reason = visible(last["reason"].as_str()?);
+    let at: Timestamp = parse(&last["at"]).ok()?;
+    Some(format!(
+        "The client has been offline since {}. {reason}",
+        time(at)
+    ))
 }
 
 fn describe_list(list: List) -> String {
@@ -180,7 +202,7 @@ fn gaps(missing_nodes: &[String], evicted_clients: u64) -> Vec<String> {
 const NO_SUBSCRIPTION: &str = "The client has no subscription, so it receives no messages.
   If it should, make it subscribe after each connect that starts a new session.";
 
-fn describe(it: Diagnosis) -> String {
+fn describe(it: Diagnosis, last_disconnect: Option<String>) -> String {
     let finding = |it: &Finding| {
         format!(
             "{} ({})\n  {}\n  {}",
@@ -191,6 +213,7 @@ fn describe(it: Diagnosis) -> String {
         )
     };
     let mut parts: Vec<String> = it.findings.iter().map(finding).collect();
+    parts.extend(last_disconnect);
     if it.subscribed == Some(false) {
         parts.push(NO_SUBSCRIPTION.to_owned());
     }

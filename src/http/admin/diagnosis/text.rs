@@ -523,8 +523,8 @@ fn of_drop(reason: DropReason) -> Cause {
             "Delete retained messages, or raise their limits.",
         ),
         DropReason::InternalError => (
-            "of an internal error",
-            "Check the cluster's state. If it is healthy, report this with a diagnostic archive.",
+            "the client's node was lost or unreachable, or of another internal error",
+            "Use a persistent session and QoS 1 to keep messages through a failover. If no node or link failed then, report this with a diagnostic archive.",
         ),
     }
 }
