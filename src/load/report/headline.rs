@@ -44,7 +44,9 @@ fn success(run: &RunResult) -> Option<String> {
         "connect" => {
             let rest = match shown("all_back_s") {
                 Some(back_s) => {
-                    format!("those that lost their connection were back within {back_s} s")
+                    format!(
+                        "those that lost their connection were back within {back_s} s of noticing it"
+                    )
                 }
                 None if run.interrupted => "the run was interrupted".into(),
                 None => "none failed".into(),
