@@ -327,3 +327,24 @@ fn a_low_open_file_limit_is_raised_or_reported() {
         "{refused:?}"
     );
 }
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_server_that_is_silent_from_the_start_is_not_reported_as_a_failover() {
+        let _permit = acquire(Weight::Node);
+        let node = Node::ready(Config::default());
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let json = fine(
+            node.mqtt(),
+            &format!("failover --pairs 2 --rate 100 {SHORT} {address}"),
+        );
+        assert_eq!(json["figures"]["connections_lost"], 0.0, "{json}");
+        assert!(
+            failures(&json, "failed attempts", "no CONNACK") > 0.0,
+            "{json}"
+        );
+    }
+}

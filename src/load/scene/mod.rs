@@ -62,9 +62,8 @@ pub(super) async fn run(
 ) -> Result<(Outcome, Details), Failure> {
     let tag: u32 = rand::rng().random();
     let mut names = Names::new(&plan.common, target, tag);
-    // The short failover timeout is meant for detecting a dead server, not for setup.
     if plan.name() == "failover" {
-        names.setup_timeout = names.setup_timeout.max(SETUP_CONNECT);
+        names.prepare_failover().await;
     }
     let names = Arc::new(names);
     let setting = pool_settings(&plan.common, &plan.target, plan.payload_bytes(), tag);
@@ -173,6 +172,8 @@ struct Names {
     handshakes: usize,
     /// Time limit from SYN to CONNACK during setup.
     setup_timeout: Duration,
+    /// For each server, its timeout if it did not answer before the setup.
+    silent: Vec<Option<Failure>>,
 }
 
 impl Names {
@@ -188,7 +189,35 @@ impl Names {
                 .unwrap_or_else(|| format!("bench/{tag:08x}")),
             handshakes: common.handshakes,
             setup_timeout: target.connect_timeout,
+            silent: vec![None; target.servers.len()],
             target,
+        }
+    }
+
+    /// Finds the servers that are already frozen. Waiting for one during the setup would outlast
+    /// the short Keep Alive of the connected clients, whose disconnects would look like a failover.
+    async fn prepare_failover(&mut self) {
+        // The short failover timeout is meant for detecting a dead server, not for setup.
+        self.setup_timeout = self.setup_timeout.max(SETUP_CONNECT);
+        if self.target.servers.len() > 1 {
+            let probes = (0..self.target.servers.len()).map(|server| self.probe(server));
+            self.silent = futures_util::future::join_all(probes).await;
+        }
+    }
+
+    /// Returns the timeout of a server that does not answer a CONNECT.
+    async fn probe(&self, server: usize) -> Option<Failure> {
+        let connect = connect_packet(
+            &self.target,
+            &self.client("probe-", server),
+            &Session::CLEAN,
+        );
+        match Client::open_within(self.setup_timeout, &self.target, server, connect).await {
+            Ok(client) => {
+                _ = client.disconnect().await;
+                None
+            }
+            Err(failure) => matches!(failure, Failure::Timeout { .. }).then_some(failure),
         }
     }
 
@@ -220,7 +249,11 @@ impl Names {
     ) -> Result<Opened, Failure> {
         let mut server = first;
         loop {
-            match Client::open_within(self.setup_timeout, &self.target, server, connect()).await {
+            let opened = match &self.silent[server % self.silent.len()] {
+                Some(timeout) if self.has_untried(first, server) => Err(timeout.clone()),
+                _ => Client::open_within(self.setup_timeout, &self.target, server, connect()).await,
+            };
+            match opened {
                 Err(failure) if failure.is_transient() && self.has_untried(first, server) => {
                     counters.add_reason(FailureKind::FailedAttempt, &failure);
                     server += 1;

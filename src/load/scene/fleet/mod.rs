@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use self::ledger::{Audit, Ledger};
 use self::worker::WorkerResult;
-use super::{Names, SETUP_CONNECT, SETUP_WITHIN, conclude, pool_settings, settings};
+use super::{Names, SETUP_WITHIN, conclude, pool_settings, settings};
 use crate::measure::counters::Totals;
 use crate::report::Outcome;
 use crate::report::file::Details;
@@ -54,7 +54,7 @@ pub(crate) async fn run(
 ) -> Result<(Outcome, Details), Failure> {
     let run = rand::random();
     let mut names = Names::new(&plan.common, target, run);
-    names.setup_timeout = names.setup_timeout.max(SETUP_CONNECT);
+    names.prepare_failover().await;
     let fleet = Arc::new(Fleet {
         plan: plan.clone(),
         names: Arc::new(names),
