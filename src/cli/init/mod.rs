@@ -317,7 +317,9 @@ fn host(text: &str) -> Result<String, &'static str> {
 fn node(text: &str) -> Result<String, &'static str> {
     text.parse::<IpAddr>()
         .map(|ip| ip.to_string())
-        .or_else(|_| host(&text.to_ascii_lowercase()))
+        .or_else(|_| host(&text.to_ascii_lowercase())).map_err(|_| {
+"expected a DNS name or an IP address, without a port; for three nodes on one machine, use `troupemq local`"
+})
 }
 
 fn random_text(len: usize) -> String {

@@ -79,13 +79,24 @@ Neither the clients nor the nodes use TLS. `troupemq init cluster --secure` writ
     )
 }
 
-/// `host` is a name in the certificate for clients, if one is known.
+/// `host` is a name in the certificate for clients. It is `None` if the certificate is that of a
+/// single node, which then becomes node1.
 pub(super) fn secure_cluster(folder: &Path, nodes: &[String], host: Option<&str>) -> String {
     let [password, ca] = [PASSWORD, CA_CERTIFICATE].map(|name| quoted(&folder.join(name)));
+    let (bootstrap, advice) = match host {
+        Some(_) => (
+            "all",
+            "Set TROUPEMQ_BOOTSTRAP=manual instead if node1 keeps the data of a single node, and for all later starts.\nNodes without data then create no empty cluster.",
+        ),
+        None => (
+            "manual",
+            "On node1, --data must be the data directory of the single node. The others copy its data.\nTo begin without data, set TROUPEMQ_BOOTSTRAP=all for the first start.",
+        ),
+    };
     let starts: Vec<String> = (1..).zip(nodes).map(|(number, node): (usize, _)| {
         let own = folder.join(format!("node{number}"));
         let [own, config] = [quoted(&own), quoted(&own.join(CONFIG))];
-        format!("Copy {own} to {node}, and start the node there:\n  TROUPEMQ_BOOTSTRAP=all troupemq start --config {config}\n")
+        format!("Copy {own} to {node}, and start the node there:\n  TROUPEMQ_BOOTSTRAP={bootstrap} troupemq start --config {config} --data data\n")
     }).collect();
     let starts = starts.concat();
     let device = first_device(&format!(
@@ -102,8 +113,7 @@ pub(super) fn secure_cluster(folder: &Path, nodes: &[String], host: Option<&str>
         "\
 Open port 7000 between the nodes. They wait for each other.
 {starts}
-Set TROUPEMQ_BOOTSTRAP=manual instead if node1 keeps the data of a single node, and for all later starts.
-Nodes without data then create no empty cluster.
+{advice}
 
 Log in as the operator{place}:
   export TROUPEMQ_URL=https://{host}:8443 TROUPEMQ_CA_FILE={ca}
