@@ -2,7 +2,6 @@
 
 mod claims;
 pub(super) mod cursor;
-mod search;
 mod store;
 mod tree;
 mod unconfirmed;

@@ -11,6 +11,7 @@ mod queues;
 pub(super) mod received;
 mod records;
 pub(super) mod repair;
+mod retained;
 pub(super) mod search;
 mod sharing;
 mod write;

@@ -1,8 +1,8 @@
 //! Searches the retained messages in steps, so that no search holds its shard's lock for long.
 
-use super::cursor::RetainedRange;
-use crate::replica::State;
+use super::State;
 use crate::replica::message::shift;
+use crate::replica::retained::cursor::RetainedRange;
 
 /// The most topics that one step visits without a match.
 const MISSES_MAX: usize = 1024;
