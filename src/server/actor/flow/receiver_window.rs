@@ -5,7 +5,7 @@
 //! `publish::monitor` reads the queues.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -118,15 +118,25 @@ pub(crate) type Delayed = Vec<Arc<Other>>;
 pub(crate) struct Wait {
     pub(crate) receiver: ReceiverKey,
     pub(crate) turn: Turn,
+    /// The publisher may store here how many of its messages wait. The rest of its turn then goes to
+    /// other publishers.
+    pub(crate) backlog_len: Arc<AtomicUsize>,
     pub(crate) delayed: Delayed,
+}
+
+/// The other end of a `Wait`.
+#[derive(Debug)]
+struct Waiter {
+    turn: oneshot::Sender<u32>,
+    backlog_len: Arc<AtomicUsize>,
 }
 
 /// A receiver whose queue is being read.
 #[derive(Debug)]
 struct Monitored {
     monitor: Monitor,
-    /// Waiting publishers, oldest first. Each gets the number of messages that it may send.
-    waiting: VecDeque<oneshot::Sender<u32>>,
+    /// Waiting publishers, oldest first.
+    waiting: VecDeque<Waiter>,
     /// Other receivers of the waiting messages, each with its handle for `Delayed`.
     delayed: AHashMap<ReceiverKey, Arc<Other>>,
     /// Ends an idle pause of the task that reads the queue.
@@ -134,6 +144,23 @@ struct Monitored {
 }
 
 impl Monitored {
+    /// Takes the publishers whose messages fill the turns of a decision. The last turn may have room
+    /// for only one message.
+    fn take_resumed(&mut self, decision: &Decision) -> Vec<Waiter> {
+        let turn = decision.turn as usize;
+        let mut room = (decision.resume as usize)
+            .checked_sub(1)
+            .map_or(0, |whole| whole * turn + 1);
+        let mut resumed = Vec::new();
+        while room > 0
+            && let Some(waiter) = self.waiting.pop_front()
+        {
+            room = room.saturating_sub(waiter.backlog_len.load(Ordering::Relaxed).min(turn));
+            resumed.push(waiter);
+        }
+        resumed
+    }
+
     fn flags(&self, window: Window) -> u32 {
         if self.monitor.is_filling(window) || !self.waiting.is_empty() {
             MONITORED | RESTRICTED
@@ -262,8 +289,12 @@ impl ReceiverWindows {
     ) -> Wait {
         let mut monitors = self.monitors.lock();
         let (sender, turn) = oneshot::channel();
+        let backlog_len = Arc::new(AtomicUsize::new(usize::MAX));
         if let Some(receiver) = monitors.get_mut(&usage.key()) {
-            receiver.waiting.push_back(sender);
+            receiver.waiting.push_back(Waiter {
+                turn: sender,
+                backlog_len: Arc::clone(&backlog_len),
+            });
             receiver.wanted.notify_one();
             usage.restrict();
         }
@@ -284,6 +315,7 @@ impl ReceiverWindows {
         Wait {
             receiver: usage.key(),
             turn,
+            backlog_len,
             delayed,
         }
     }
@@ -319,7 +351,9 @@ impl ReceiverWindows {
             others.any(|other| other.has_waiting_message() && wants_more(other) && other.exists());
 
         let receiver = monitors.get_mut(&usage.key())?;
-        receiver.waiting.retain(|publisher| !publisher.is_closed());
+        receiver
+            .waiting
+            .retain(|publisher| !publisher.turn.is_closed());
         receiver
             .delayed
             .retain(|_, other| other.has_waiting_message());
@@ -336,10 +370,10 @@ impl ReceiverWindows {
             monitors.remove(&usage.key());
             usage.update(seen, 0);
         } else {
-            let resumed: Vec<_> = receiver.waiting.drain(..decision.resume as usize).collect();
+            let resumed = receiver.take_resumed(&decision);
             usage.update(seen, receiver.flags(window));
             for publisher in resumed {
-                let _ = publisher.send(decision.turn);
+                let _ = publisher.turn.send(decision.turn);
             }
         }
         Some(decision)

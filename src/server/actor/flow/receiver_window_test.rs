@@ -85,6 +85,33 @@ fn a_full_receiver_is_released_only_while_a_waiting_message_has_a_receiver_with_
 }
 
 #[test]
+fn publishers_with_few_messages_fill_the_free_capacity() {
+    for (free, backlog_len, expected) in [
+        (81, 1, 81),
+        (81, 2, 41),
+        (81, 100, 11),
+        (1, 1, 1),
+        (0, 1, 0),
+    ] {
+        let windows = ReceiverWindows::default();
+        let counter = AtomicU32::new(0);
+        let usage = Usage(&counter);
+        start(&windows, usage, CEILING);
+        let waits: Vec<_> = (0..200)
+            .map(|_| windows.wait(usage, std::iter::empty(), &[]))
+            .collect();
+        for wait in &waits {
+            wait.backlog_len.store(backlog_len, Ordering::Relaxed);
+        }
+        record(&windows, usage, 1, Some(CEILING - free * UNIT));
+        let resumed = waits
+            .into_iter()
+            .map_while(|mut wait| wait.turn.try_recv().ok());
+        assert_eq!(resumed.count(), expected, "{backlog_len} each in {free}");
+    }
+}
+
+#[test]
 fn publishers_resume_in_order_up_to_the_free_capacity() {
     let windows = ReceiverWindows::default();
     let counter = AtomicU32::new(0);

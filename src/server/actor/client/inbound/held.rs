@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context as TaskContext, Poll};
 
 use actix::Context;
@@ -49,6 +51,8 @@ struct Backlog {
     /// yet.
     messages: VecDeque<(PublishRequest, usize, Option<Charge>)>,
     turn: Turn,
+    /// See `Wait::backlog_len`.
+    len: Arc<AtomicUsize>,
     since_ms: u64,
 }
 
@@ -136,6 +140,7 @@ impl Client {
         if let Some(Wait {
             receiver,
             turn,
+            backlog_len,
             delayed,
         }) = wait
         {
@@ -158,6 +163,7 @@ impl Client {
                     receiver,
                     messages: VecDeque::new(),
                     turn,
+                    len: backlog_len,
                     since_ms: self.now.mono_ms,
                 });
             }
@@ -182,6 +188,7 @@ impl Client {
             bytes,
             self.local.node().memory().storing.charge(bytes),
         ));
+        backlog.len.store(backlog.messages.len(), Ordering::Relaxed);
     }
 
     /// Routes the held messages whose turn it is.
@@ -247,8 +254,11 @@ impl Client {
                     ..*topic
                 };
             }
+            wait.backlog_len
+                .store(backlog.messages.len(), Ordering::Relaxed);
             return held.backlogs.push(Backlog {
                 turn: wait.turn,
+                len: wait.backlog_len,
                 ..backlog
             });
         }
