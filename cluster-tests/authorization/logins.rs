@@ -118,3 +118,17 @@ async fn a_client_that_returns_at_once_loses_no_message_that_waited_for_an_answe
         assert_eq!(watcher.line().await, format!("allow/{number} m"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawal_finds_a_client_by_a_user_name_that_its_login_has_replaced() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let node = backend.node("");
+    backend
+        .logins
+        .always(200, json!({"result": "allow", "username": "real"}));
+    let mut client = Client::connect(node.mqtt(), &user("alias")).await;
+    backend.logins.always(403, "");
+    Api::of(&node).command(&["client", "reauthorize", "--username", "alias"]);
+    assert_eq!(client.closed().await, Some(NotAuthorized));
+}

@@ -17,7 +17,12 @@ fn reject_secret(backend: &Backend) {
             .as_str()
             .unwrap()
             .starts_with("allow/secret");
-        (if is_secret { 404 } else { 204 }, String::new())
+        // The error page is longer than an answer may be.
+        if is_secret {
+            (404, " ".repeat(1_200_000))
+        } else {
+            (204, String::new())
+        }
     });
 }
 
@@ -47,6 +52,8 @@ async fn resume_rejected(backend: &Backend, node: &Node, filter: &str, count: us
         NoMatchingSubscribers
     );
     ann.nothing().await;
+    let findings = Api::of(node).json("mqtt/clients/ann/diagnosis").await["findings"].to_string();
+    assert!(findings.contains("allow/secret"), "{findings}");
     ann
 }
 

@@ -166,3 +166,31 @@ async fn the_will_of_a_client_that_connected_during_an_upgrade_is_checked() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_decisions_of_a_withdrawal_after_a_restart_stand_in_an_outage() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let mut node = backend.node("");
+    let options = |name: &str, topic: &str| user(name).persistent().will(topic, name, 250);
+    for (name, topic) in [("offline", "allow/secret"), ("kept", "allow/kept")] {
+        Client::connect(node.mqtt(), &options(name, topic))
+            .await
+            .reset();
+        wait_until_offline(&Api::of(&node), name).await;
+    }
+    node.kill();
+    node.start();
+    let api = Api::of(&node);
+    let mut watcher = watcher(&node).await;
+    let _connected = Client::connect(node.mqtt(), &options("connected", "allow/secret")).await;
+    backend.deny(&["allow/secret"]);
+    assert_eq!(api.delete("access/cache").await.0, 200);
+    backend.topics.always(503, "");
+    assert_eq!(api.delete("access/cache?username=kept").await.0, 503);
+    for name in ["connected", "offline", "kept"] {
+        end_session(&api, name).await;
+    }
+    assert_eq!(watcher.text().await, "kept");
+    watcher.nothing().await;
+}

@@ -113,10 +113,15 @@ impl RequestFormat {
             .map_err(http_client::describe)?;
         let status = response.status().as_u16();
         let is_form = is_form(response.headers());
+        let body = match endpoint::body(response).await {
+            // The status is the answer, however long the error page is.
+            Err(_) if (400..500).contains(&status) => Vec::new(),
+            body => body?,
+        };
         Ok(Response {
             status,
             is_form,
-            body: endpoint::body(response).await?,
+            body,
         })
     }
 }

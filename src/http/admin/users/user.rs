@@ -386,6 +386,7 @@ impl Admin {
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<(), ApiError> {
         self.remove_access_record(USER, name).await?;
+        self.node.cancel_unrecorded_wills(name).await;
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! credentials while a connection, a stream or a delayed Will depends on it, and presents them again
 //! in a withdrawal. Any other answer than the first ends all that the login gave.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -210,6 +211,18 @@ impl AuthService {
             .values()
             .filter(is_selected)
             .cloned()
+            .collect()
+    }
+
+    /// The user names that answers have given to the clients that sent this one.
+    pub(crate) fn replaced_names(&self, sent: &str) -> BTreeSet<String> {
+        let holders = self.remote_logins.holders.lock();
+        let ended = self.remote_logins.ended.lock();
+        let logins = holders.values().map(|it| &it.login).chain(ended.values());
+        logins
+            .filter(|it| it.request.user_name.as_deref() == Some(sent))
+            .filter_map(|it| it.principal.user_name().map(ToString::to_string))
+            .filter(|name| name != sent)
             .collect()
     }
 

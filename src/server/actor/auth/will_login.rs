@@ -39,6 +39,9 @@ pub(crate) struct WillLogin {
     /// The node that has the credentials of a remote login.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<NodeId>,
+    /// The service has denied the Will in the last withdrawal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) denied: bool,
 }
 
 /// Where the client's own permissions come from.
@@ -155,6 +158,7 @@ impl WillLogin {
                     .collect(),
             }),
             node: None,
+            denied: false,
         }
     }
 
@@ -300,7 +304,7 @@ mod tests {
     #[test]
     fn a_login_keeps_its_encoding() {
         for text in [
-            r#"{"by":"nothing","nameless":true,"node":7}"#,
+            r#"{"by":"nothing","nameless":true,"node":7,"denied":true}"#,
             r#"{"by":{"user":{"password":"1","attributes":null}},"certificate":"a b"}"#,
             r#"{"by":{"mosquitto":{"listener":"l","password":true}}}"#,
             r#"{"by":{"grant":{"allows":false,"roles":["r"]}},"service":{"listener":"l","cn":null,"attributes":{"a":"\u0000"}}}"#,

@@ -19,6 +19,7 @@ use crate::replica::{Extension, ShardId, State, since};
 use crate::signal::ConnectionFacts;
 use crate::telemetry::RateLimited;
 
+pub(super) const DENIED: &str = "the authorization service denies its topic";
 const NOT_PERMITTED: &str = "no permission allows its topic";
 /// A client that has returned cannot publish before its Will is decided. So its Will waits only this
 /// long, which is half of the time that a PUBLISH may wait.
@@ -59,7 +60,7 @@ impl ServerContext {
     }
 
     /// The error is the reason to discard the Will. Without an answer from the service by `deadline`,
-    /// its decision at CONNECT stands.
+    /// its last decision stands.
     ///
     /// A ban for flapping does not count, because it withdraws no permission, and the Will tells the
     /// subscribers that the client is gone.
@@ -82,8 +83,9 @@ impl ServerContext {
         let Some(subject) = login.subject(facts) else {
             return (own != Some(false)).then_some(()).ok_or(NOT_PERMITTED);
         };
+        let last = if login.denied { Err(DENIED) } else { Ok(()) };
         let Some(authorizer) = self.authorizer().filter(|_| Instant::now() < deadline) else {
-            return Ok(());
+            return last;
         };
         let question = Question::publish(own_topic(facts, will), will.qos, will.retain);
         let mut asked = pin!(async {
@@ -93,16 +95,15 @@ impl ServerContext {
         let answer = loop {
             match timeout_at(deadline.min(Instant::now() + RETURNED_WAIT_MAX), &mut asked).await {
                 Ok(answer) => break answer,
-                Err(_) if Instant::now() >= deadline || self.has_returned(facts) => return Ok(()),
+                Err(_) if Instant::now() >= deadline || self.has_returned(facts) => return last,
                 Err(_) => {}
             }
         };
         match answer {
-            ServiceAnswer::Allow | ServiceAnswer::Unavailable => Ok(()),
+            ServiceAnswer::Allow => Ok(()),
+            ServiceAnswer::Unavailable => last,
             ServiceAnswer::Ignore => (own == Some(true)).then_some(()).ok_or(NOT_PERMITTED),
-            ServiceAnswer::Deny | ServiceAnswer::Rejected => {
-                Err("the authorization service denies its topic")
-            }
+            ServiceAnswer::Deny | ServiceAnswer::Rejected => Err(DENIED),
         }
     }
 

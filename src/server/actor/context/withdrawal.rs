@@ -8,13 +8,13 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::ServerContext;
-use crate::actor::auth::AuthService;
-use crate::actor::auth::authorizer::{Selector, Withdrawal};
+use super::will_check::DENIED;
+use crate::actor::auth::authorizer::{self, Question, Selector, ServiceAnswer, Withdrawal};
 use crate::actor::auth::remote_logins::{RemoteLogin, will_key};
-use crate::actor::auth::will_login::{WillLogin, own_id};
+use crate::actor::auth::will_login::{WillLogin, own_id, own_topic};
 use crate::mqtt::Message;
 use crate::replica::session::Session;
-use crate::replica::{Extension, Identity, ShardId, State, Subject};
+use crate::replica::{ConnectionRef, Extension, Identity, ShardId, State, Subject};
 use crate::session::mount::split_key;
 use crate::signal::ConnectionFacts;
 
@@ -48,43 +48,55 @@ impl ServerContext {
         if let Some(generations) = generations {
             generations.forget_all();
         }
-        let mut total = Withdrawal::default();
-        if let Some(authorizer) = self.authorizer() {
-            total += authorizer.withdraw(selector).await;
+        let named = service.zip(selector.user_name.as_deref());
+        let replaced = named.map(|(service, name)| service.replaced_names(name));
+        let mut total = self.withdraw_selected(selector).await;
+        for name in replaced.unwrap_or_default() {
+            let selector = Selector {
+                user_name: Some(name),
+                ..selector.clone()
+            };
+            total += self.withdraw_selected(&selector).await;
         }
-        if let Some((service, generations)) = service.zip(generations) {
-            total += self.withdraw_logins(service, selector).await;
-            // Those requests have filled the cache again.
+        // Those requests have filled the cache again.
+        if let Some(generations) = generations {
             generations.forget_all();
         }
         total
     }
 
-    async fn withdraw_logins(&self, service: &AuthService, selector: &Selector) -> Withdrawal {
-        let holders = service.holders(selector);
-        let mut total = count(holders.len(), |index| {
-            service.review(&holders[index]).boxed()
-        })
-        .await;
-        // The authorizer has counted the others.
-        total.connections = holders
-            .iter()
-            .filter(|it| self.authorizer().is_none() || it.scoped.is_superuser())
-            .count() as u64;
+    async fn withdraw_selected(&self, selector: &Selector) -> Withdrawal {
+        let mut total = Withdrawal::default();
+        if let Some(authorizer) = self.authorizer() {
+            total += authorizer.withdraw(selector).await;
+        }
         // A connection may still be closing when its Will already waits.
-        let closing: AHashMap<_, _> = service
-            .holders(selector)
-            .into_iter()
-            .filter_map(|it| Some((it.delayed_will?.0, it.login)))
-            .collect();
-        let wills = self.delayed_wills(selector);
+        let mut closing = AHashMap::new();
+        if let Some(service) = self.auth_service() {
+            let holders = service.holders(selector);
+            total += count(holders.len(), |index| {
+                service.review(&holders[index]).boxed()
+            })
+            .await;
+            // The authorizer has counted the others.
+            total.connections += holders
+                .iter()
+                .filter(|it| self.authorizer().is_none() || it.scoped.is_superuser())
+                .count() as u64;
+            closing.extend(
+                service
+                    .holders(selector)
+                    .into_iter()
+                    .filter_map(|it| Some((it.delayed_will?.0, it.login))),
+            );
+        }
+        let wills = self.own_wills(self.delayed_wills(selector));
         let review = |index: usize| {
             let will = &wills[index];
             let login = closing.get(&will_key(&will.facts)).cloned();
             self.review_will(
-                service,
                 will,
-                login.or_else(|| service.ended_login(&will.facts)),
+                login.or_else(|| self.auth_service()?.ended_login(&will.facts)),
             )
             .boxed()
         };
@@ -92,7 +104,42 @@ impl ServerContext {
         total
     }
 
-    /// The selected Wills of the remote logins of this node, and of the nodes that are gone.
+    /// Cancels a deleted user's delayed Wills from a backup or an older release. They have no recorded
+    /// login, so their check would take the name for that of another authenticator's user.
+    #[doc(hidden)]
+    pub async fn cancel_unrecorded_wills(&self, user: &str) {
+        let mut wills = self.delayed_wills(&Selector {
+            user_name: Some(user.to_owned()),
+            ..Selector::default()
+        });
+        wills.retain(|will| will.facts.login().is_none());
+        let cancel = |index: usize| {
+            self.cancel_will(&wills[index], "the user was removed")
+                .boxed()
+        };
+        let failed = count(wills.len(), cancel).await.unavailable;
+        if failed > 0 {
+            tracing::warn!(
+                wills = failed,
+                "could not cancel the Wills of a deleted user"
+            );
+        }
+    }
+
+    /// A Will is reviewed by the node that has its credentials, or else by the first live member.
+    fn own_wills(&self, mut wills: Vec<DelayedWill>) -> Vec<DelayedWill> {
+        let members = self.cluster().map(|it| it.members()).unwrap_or_default();
+        let alive = || members.iter().filter(|it| it.alive).map(|it| it.id);
+        wills.retain(|will| {
+            let node = WillLogin::of(&will.facts).and_then(|it| it.node);
+            alive()
+                .find(|id| Some(*id) == node)
+                .or_else(|| alive().min())
+                == Some(self.id())
+        });
+        wills
+    }
+
     fn delayed_wills(&self, selector: &Selector) -> Vec<DelayedWill> {
         let Some(cluster) = self.cluster() else {
             return Vec::new();
@@ -130,48 +177,122 @@ impl ServerContext {
                     .collect(),
             }
         };
-        let members = cluster.members();
-        let is_own =
-            |node| node == cluster.node() || !members.iter().any(|it| it.id == node && it.alive);
         (0..cluster.shards())
             .filter_map(|shard| cluster.read(ShardId(shard), read))
             .flatten()
-            .filter(|will| {
-                WillLogin::of(&will.facts)
-                    .and_then(|it| it.node)
-                    .is_some_and(is_own)
-            })
             .collect()
     }
 
-    /// Cancels a Will unless its login is still valid. `None` if either step fails.
+    /// Cancels a Will whose login has changed or whose topic is denied. Returns whether it stays, or
+    /// `None` if a step fails.
     async fn review_will(
         &self,
-        service: &AuthService,
         will: &DelayedWill,
-        login: Option<Arc<RemoteLogin>>,
+        remote: Option<Arc<RemoteLogin>>,
     ) -> Option<bool> {
         let facts = &will.facts;
-        let is_valid = match login {
-            Some(login) => service.is_still_valid(&login).await?,
-            // The credentials have ended with their node. Only a Will that owes nothing to its login
-            // can be left to the authorization service.
-            None => facts.mount_point().is_none() && WillLogin::of(facts)?.subject(facts).is_some(),
+        let (subject, may_be_remote) = match WillLogin::of(facts) {
+            Some(login) => (login.subject(facts), login.node.is_some()),
+            None => (
+                self.authorizer().map(|_| subject_of(facts)),
+                !self.has_local_user(facts),
+            ),
+        };
+        let is_valid = match self.auth_service().zip(remote) {
+            Some((service, remote)) => service.is_still_valid(&remote).await?,
+            // Without the credentials, only the authorization service can confirm a remote login.
+            None => subject.is_some() || !may_be_remote,
         };
         if !is_valid {
-            let cluster = self.cluster()?;
-            let cancel = Extension::CancelWill {
+            return self.cancel_will(will, "its login was withdrawn").await;
+        }
+        if let Some(subject) = subject
+            && self.denies_will(&subject, facts, &will.message).await?
+        {
+            return self.cancel_will(will, DENIED).await;
+        }
+        Some(true)
+    }
+
+    fn has_local_user(&self, facts: &ConnectionFacts) -> bool {
+        let rbac = self.auth_service().and_then(|service| service.rbac());
+        rbac.zip(facts.username.as_deref())
+            .is_some_and(|(rbac, user)| rbac.roles_of(&user.into()).is_some())
+    }
+
+    /// The result is that of `review_will`.
+    async fn cancel_will(&self, will: &DelayedWill, reason: &str) -> Option<bool> {
+        let (cluster, facts) = (self.cluster()?, &will.facts);
+        let cancel = Extension::CancelWill {
+            client: facts.client_id.clone(),
+            connected_at_ms: facts.connected_at_ms,
+        };
+        let command = will.connection.guard(cancel, cluster.cluster_version());
+        cluster
+            .submit(self.shard_of(&facts.client_id), command)
+            .await
+            .ok()?;
+        self.report_discarded_will(facts, &will.message, reason);
+        Some(false)
+    }
+
+    /// `None` if the service gives no answer.
+    async fn denies_will(
+        &self,
+        subject: &authorizer::Subject,
+        facts: &ConnectionFacts,
+        will: &Message,
+    ) -> Option<bool> {
+        let question = Question::publish(own_topic(facts, will), will.qos, will.retain);
+        match self.authorizer()?.ask(subject, &question).await {
+            ServiceAnswer::Allow => Some(false),
+            ServiceAnswer::Ignore => Some(WillLogin::of(facts).is_some_and(|login| {
+                self.auth_service()
+                    .is_none_or(|it| it.check_will(&login, facts, will) != Ok(Some(true)))
+            })),
+            ServiceAnswer::Deny | ServiceAnswer::Rejected => Some(true),
+            ServiceAnswer::Unavailable => None,
+        }
+    }
+
+    /// Stores what the service now says about a connected client's Will, for an outage at the time
+    /// when it is due. `None` if a step fails.
+    pub(crate) async fn renew_will_decision(
+        &self,
+        facts: &ConnectionFacts,
+        connection: ConnectionRef,
+        will: &Message,
+    ) -> Option<()> {
+        let Some((subject, mut login)) =
+            WillLogin::of(facts).and_then(|it| Some((it.subject(facts)?, it)))
+        else {
+            return Some(());
+        };
+        let denied = self.denies_will(&subject, facts, will).await?;
+        if std::mem::replace(&mut login.denied, denied) != denied {
+            let login = serde_json::to_string(&login).ok()?.into();
+            let record = Extension::RecordLogin {
                 client: facts.client_id.clone(),
-                connected_at_ms: facts.connected_at_ms,
+                connection,
+                login,
             };
-            let command = will.connection.guard(cancel, cluster.cluster_version());
-            cluster
-                .submit(self.shard_of(&facts.client_id), command)
+            self.cluster()?
+                .submit(self.shard_of(&facts.client_id), record.into())
                 .await
                 .ok()?;
-            self.report_discarded_will(facts, &will.message, "its login was withdrawn");
         }
-        Some(is_valid)
+        Some(())
+    }
+}
+
+/// What is known of a client whose session has no recorded login.
+fn subject_of(facts: &ConnectionFacts) -> authorizer::Subject {
+    authorizer::Subject {
+        client_id: own_id(facts).into(),
+        user_name: facts.username.clone(),
+        address: facts.client_ip.clone(),
+        mount_point: facts.mount_point().map(Arc::from),
+        ..authorizer::Subject::default()
     }
 }
 

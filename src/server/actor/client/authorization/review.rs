@@ -22,6 +22,7 @@ use crate::actor::auth::authorizer::{
 };
 use crate::actor::auth::explain::AUTHORIZATION_UNAVAILABLE;
 use crate::actor::client::{Client, reauthorize};
+use crate::actor::findings::Kind;
 use crate::auth::{Principal, Refusal};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
 use crate::replica::session::Session;
@@ -85,6 +86,7 @@ struct Reviewed {
     /// The review was of single topics, and not of the session.
     is_of_topics: bool,
     unanswered: AHashSet<ByteString>,
+    is_will_unanswered: bool,
 }
 
 struct Reviewer {
@@ -218,6 +220,15 @@ impl Client {
                 reason: AUTHORIZATION_UNAVAILABLE,
             };
             return self.refuse_with(&registration, refusal);
+        }
+        for filter in &reviewed.rejected {
+            let cause = "the subscription is suspended after a 4xx status";
+            self.note_finding(
+                &registration.client_id,
+                Kind::SubscribeDeniedByService,
+                cause,
+                filter,
+            );
         }
         let Some(authorization) = self.authorization_mut() else {
             return;
@@ -373,8 +384,17 @@ impl Client {
         let subscriptions = self.read_session(subscriptions_of).unwrap_or_default();
         let node = Arc::clone(self.local.node());
         let connection = self.connection;
+        let will = self
+            .read_session(|it| Some((Arc::clone(&it.facts), it.will.clone()?)))
+            .flatten();
         let review = async move {
-            let reviewed = reviewer.review(&subscriptions).await;
+            let mut reviewed = reviewer.review(&subscriptions).await;
+            if let Some((facts, will)) = will.filter(|_| reviewer.is_withdrawal) {
+                reviewed.is_will_unanswered = node
+                    .renew_will_decision(&facts, connection, &will.message)
+                    .await
+                    .is_none();
+            }
             if !reviewed.denied.is_empty() {
                 reauthorize::withdraw(node, identity, connection, reviewed.denied.clone())
                     .await
@@ -472,7 +492,10 @@ impl Client {
         if !reviewed.denied.is_empty() {
             self.release_shared();
         }
-        replies.send(reviewed.denied.len(), is_complete);
+        replies.send(
+            reviewed.denied.len(),
+            is_complete && !reviewed.is_will_unanswered,
+        );
     }
 
     fn reviewer(&self) -> Option<Reviewer> {
