@@ -135,6 +135,7 @@ impl Admin {
                     .is_persistent
                     .then(|| settings.folder.join("records.json")),
                 cluster.node(),
+                settings.is_clustered,
             )?,
             applying: Mutex::default(),
             recordings: Recordings::default(),

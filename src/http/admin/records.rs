@@ -122,10 +122,14 @@ impl Map {
 }
 
 impl Records {
-    pub(super) fn load(path: Option<PathBuf>, own: NodeId) -> Result<Self, String> {
+    pub(super) fn load(
+        path: Option<PathBuf>,
+        own: NodeId,
+        has_peers: bool,
+    ) -> Result<Self, String> {
         let mut map = Map::default();
         if let Some(path) = &path {
-            let entries = file::read(path)?;
+            let entries = file::read(path, has_peers)?;
             let now_ms = Timestamp::now().0;
             for (key, entry) in entries {
                 map.merge(key, entry, now_ms);
@@ -355,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_node_that_missed_a_removal_does_not_restore_the_record() {
-        let [one, other] = [1, 2].map(|node| Records::load(None, node).unwrap());
+        let [one, other] = [1, 2].map(|node| Records::load(None, node, true).unwrap());
         one.set("a".to_owned(), login("ann"), u64::MAX);
         pass(&one, &other);
         assert!(other.remove("a") && !other.remove("a"));
@@ -366,7 +370,7 @@ mod tests {
 
     #[test]
     fn concurrent_writes_converge() {
-        let [one, other] = [1, 2].map(|node| Records::load(None, node).unwrap());
+        let [one, other] = [1, 2].map(|node| Records::load(None, node, true).unwrap());
         one.set("a".to_owned(), login("ann"), u64::MAX);
         other.set("a".to_owned(), login("bob"), u64::MAX);
         pass(&one, &other);

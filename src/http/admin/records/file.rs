@@ -43,8 +43,15 @@ fn decode(bytes: &[u8]) -> Result<Entries, String> {
     Ok(entries)
 }
 
-/// Sets a damaged file aside. The peers then send their entries.
-pub(super) fn read(path: &Path) -> Result<Entries, String> {
+/// A ban shows in its key and in its value, so damage to one of them does not hide it.
+fn has_bans(bytes: &[u8]) -> bool {
+    bytes
+        .windows(5)
+        .any(|part| part == b"\"ban/" || part == b"\"Ban\"")
+}
+
+/// Sets a damaged file aside, unless it has the only copy of bans. The peers then send their entries.
+pub(super) fn read(path: &Path, has_peers: bool) -> Result<Entries, String> {
     let failed = |error: io::Error| {
         format!(
             "cannot use {}: {error}; correct its permissions, or remove the file",
@@ -52,7 +59,15 @@ pub(super) fn read(path: &Path) -> Result<Entries, String> {
         )
     };
     let decoded = match std::fs::read(path) {
-        Ok(bytes) => decode(&bytes),
+        Ok(bytes) => match decode(&bytes) {
+            Err(error) if !has_peers && has_bans(&bytes) => {
+                return Err(format!(
+                    "{} is damaged ({error}), and has the only copy of bans; move the file away, and add those bans again",
+                    path.display()
+                ));
+            }
+            decoded => decoded,
+        },
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Entries::new()),
         Err(error) if troupemq_storage::error::is_damage(&error) => Err(error.to_string()),
         Err(error) => return Err(failed(error)),
@@ -74,6 +89,15 @@ mod tests {
     use super::*;
 
     const RELEASED: &[u8] = br#"{"a":{"version":[5,1],"keep_until_ms":8,"record":null}}"#;
+
+    #[test]
+    fn the_only_copy_of_a_ban_is_not_set_aside() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("records.json");
+        std::fs::write(&path, r#"z"ban/client/a":"#).unwrap();
+        assert!(read(&path, false).unwrap_err().contains("only copy"));
+        assert_eq!(read(&path, true), Ok(Entries::new()));
+    }
 
     #[test]
     fn the_format_is_fixed_and_older_releases_can_parse_it() {
