@@ -177,3 +177,40 @@ async fn a_service_that_hangs_for_one_tenant_still_decides_for_another() {
     service.hold(false);
     assert!(!bolt.acknowledgement(id.unwrap()).await.unwrap().is_error());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_is_served_after_the_wills_of_another_have_filled_the_stored_bytes() {
+    let _permit = acquire(Weight::Node);
+    let platform = Platform::start_with(|config| {
+        config.more += "<resources><stored-max-bytes>250kB</stored-max-bytes></resources>";
+    })
+    .await;
+    platform
+        .connect(tenant(ACME, "sleeper").persistent(), &["w"])
+        .await
+        .disconnect()
+        .await;
+    for number in 0..6 {
+        let id = number.to_string();
+        platform
+            .connect(tenant(ACME, &id).will("w", &id.repeat(60_000), 0), &[])
+            .await
+            .reset();
+    }
+    let mut backend = platform
+        .connect(tenant(BACKEND, "c").persistent(), &["t"])
+        .await;
+    wait::until_async("the limit is reached", SOON, async || {
+        (backend.publish("t", b"m", AtLeastOnce).await == QuotaExceeded).then_some(())
+    })
+    .await;
+    let mut bolt = platform
+        .connect(tenant(BOLT, "c").persistent(), &["t"])
+        .await;
+    assert_eq!(bolt.publish("t", b"m", AtLeastOnce).await, Success);
+    assert_eq!(bolt.line().await, "t m");
+    assert_eq!(
+        bolt.publish("t", &PAYLOAD, AtLeastOnce).await,
+        QuotaExceeded
+    );
+}

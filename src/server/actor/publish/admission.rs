@@ -283,7 +283,8 @@ fn reserve<'a>(
     let is_retained = message.retain && is_from_client;
     let via_outbox = request.exchange.is_some();
     let mut reservations = Reservations::empty(cluster, Outcome::Accept);
-    if queues > 0 && is_from_client && node.exceeds_stored_bytes(message.size_bytes()) {
+    let is_full = queues > 0 && is_from_client && node.exceeds_stored_bytes(message.size_bytes());
+    if is_full && !node.has_tenants() {
         return Err(Refusal::StoredBytes);
     }
     // The shard normally rejects a message after the other receivers got it. But a message in an
@@ -327,8 +328,11 @@ fn reserve<'a>(
         } else {
             Retention::Transient
         };
-        let tenant = if node.has_tenants() && is_stored {
-            stored_share::reserve(node, cluster, message, matches, queues)?
+        let tenant = if node.has_tenants() && (is_stored || is_full) {
+            match stored_share::reserve(node, cluster, message, matches, queues)? {
+                None if is_full => return Err(Refusal::StoredBytes),
+                charge => charge,
+            }
         } else {
             None
         };

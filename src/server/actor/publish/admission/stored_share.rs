@@ -15,6 +15,10 @@ use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::routing::Matches;
 use crate::signal::namespace::chain;
 
+/// A tenant may hold this much even at `stored-max-bytes`. Another one can fill that limit with
+/// messages that cannot be refused, such as Wills.
+const GUARANTEED_BYTES: u64 = 64 * 1024;
+
 /// Charges the tenant of a message that goes to this many stored `queues`, if it has one.
 pub(super) fn reserve(
     node: &ServerContext,
@@ -85,13 +89,16 @@ fn charge(
         .charge(tenant, Usage::stored(wanted));
     let pending = pending.stored_bytes + pending_elsewhere(cluster, pending.stored_bytes);
     let used = node.stored_bytes();
+    let held = || tenant_shares::usage(cluster, tenant).stored_bytes + uncounted;
     let is_short = |free: u64| {
         let fits = |held: u64| may_take(held + pending, wanted, free.saturating_sub(pending));
         // No tenant holds more than all together, so the shards are read only above half the limit.
-        !fits(used) && !fits(tenant_shares::usage(cluster, tenant).stored_bytes + uncounted)
+        !fits(used) && !fits(held())
     };
     let max = node.resources().stored_max_bytes;
-    if max.is_some_and(|max| is_short(max.saturating_sub(used))) {
+    if max.is_some_and(|max| is_short(max.saturating_sub(used)))
+        && held() + pending + wanted > GUARANTEED_BYTES
+    {
         tenant_shares::warn_share_used(tenant, "resources/stored-max-bytes");
         return Err(Refusal::StoredBytes);
     }
