@@ -32,7 +32,7 @@ const BACKEND: &str = "";
 /// A node whose HTTP service chooses each client's prefix.
 struct Platform {
     node: Node,
-    _service: Server,
+    service: Server,
 }
 
 impl Platform {
@@ -59,7 +59,7 @@ impl Platform {
         shape(&mut config);
         Self {
             node: Node::ready(config),
-            _service: service,
+            service,
         }
     }
 

@@ -214,3 +214,45 @@ async fn a_tenant_is_served_after_the_wills_of_another_have_filled_the_stored_by
         QuotaExceeded
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logins_that_hang_leave_requests_for_other_tenants_and_new_users() {
+    let _permit = acquire(Weight::Node);
+    let limits =
+        "</url><max-concurrent-requests>16</max-concurrent-requests><timeout-ms>20000</timeout-ms>";
+    let platform =
+        Platform::start_with(|config| config.more = config.more.replacen("</url>", limits, 1))
+            .await;
+    for (prefix, user) in [(ACME, "ann"), (BOLT, "bob")] {
+        platform
+            .connect(tenant(prefix, "first").username(user), &[])
+            .await;
+    }
+    platform.service.hold(true);
+    let mut clients = Vec::new();
+    // The unknown user has one first attempt, and half of the remaining seven for its retries.
+    for (prefix, user, logins, open) in [
+        (ACME, "ann", 20, 8),
+        (ACME, "unknown", 20, 13),
+        (BOLT, "new", 1, 14),
+        (BOLT, "bob", 1, 15),
+    ] {
+        for number in 0..logins {
+            let options = tenant(prefix, &format!("{user}-{number}")).username(user);
+            let mut client = Client::raw(platform.node.mqtt(), options.version())
+                .await
+                .unwrap();
+            client.send(&options.packet()).await.unwrap();
+            clients.push(client);
+        }
+        wait::until(user, SOON, || {
+            (platform.service.open() == open).then_some(())
+        });
+    }
+    let requests = platform.service.requests();
+    let last: Vec<_> = requests[15..]
+        .iter()
+        .map(|(_, body)| &body["username"])
+        .collect();
+    assert_eq!(last, ["new", "bob"]);
+}

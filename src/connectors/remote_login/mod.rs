@@ -3,6 +3,7 @@
 
 mod concurrency;
 mod grant;
+mod last_tenants;
 mod pending;
 mod requests;
 mod tenants;
@@ -23,6 +24,7 @@ use troupemq_session::auth::{FileRbac, Refusal, Request, Verdict};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 pub(crate) use grant::{Decision, Grant};
+use last_tenants::LastTenants;
 use pending::Outcome;
 pub(crate) use pending::{Failure, Key, Order};
 pub(crate) use requests::{Requests, Started, System};
@@ -118,6 +120,8 @@ pub(crate) struct RemoteLogins<B: Backend> {
     cache_hits: IntCounter,
     /// Set at the start.
     generations: OnceLock<Arc<Generations>>,
+    /// Set at the start of a node with mount points.
+    last_tenants: OnceLock<LastTenants>,
 }
 
 /// A backend, and the logins that it has accepted.
@@ -157,6 +161,7 @@ impl<B: Backend> RemoteLogins<B> {
             is_local,
             cache_hits,
             generations: OnceLock::new(),
+            last_tenants: OnceLock::new(),
         }))
     }
 
@@ -172,6 +177,10 @@ impl<B: Backend> RemoteLogins<B> {
             .and_then(|it| it.login_generations())
         {
             self.generations.get_or_init(|| Arc::clone(generations));
+        }
+        if context.node().has_tenants() {
+            self.last_tenants
+                .get_or_init(|| LastTenants::new(context.node()));
         }
         self.requests.start(context);
         let logins = self.requests.system.logins.clone();
@@ -211,14 +220,23 @@ impl<B: Backend> RemoteLogins<B> {
             self.cache_hits.inc();
             return RemoteAnswer::Now(self.verdict(Ok(Decision::Allow(grant)), request));
         }
+        let tenant = self.last_tenants.get().map(|it| it.begin(request));
         // A request fills the cache before it ends. So under this lock, an equal login finds either
         // the grant or the request.
-        let mut waiter = self.requests.join(key, body.into(), address);
+        let mut waiter = self
+            .requests
+            .join_for(tenant.as_ref(), key, body.into(), address);
         drop(cache);
         let logins = Arc::clone(self);
         let request = request.clone();
         RemoteAnswer::Later(Box::pin(async move {
-            logins.verdict(waiter.outcome().await, &request)
+            let outcome = waiter.outcome().await;
+            let last_tenants = logins.last_tenants.get().filter(|_| outcome.is_ok());
+            let verdict = logins.verdict(outcome, &request);
+            if let Some(last_tenants) = last_tenants {
+                last_tenants.answered(&request, verdict.as_ref());
+            }
+            verdict
         }))
     }
 

@@ -27,6 +27,13 @@ pub(crate) enum Order {
 }
 
 impl Order {
+    pub(super) fn pop<T>(self, queue: &mut LoginQueue<T>) -> Option<T> {
+        match self {
+            Self::NewestFirst => queue.pop(),
+            Self::OldestFirst => queue.pop_oldest(),
+        }
+    }
+
     /// The most requests that wait for a turn.
     fn waiting_max(self) -> usize {
         match self {
@@ -101,25 +108,20 @@ impl<T> Pending<T> {
         let entry = self.entries.entry(key).or_insert_with(unanswered);
         entry.waiters += 1;
         let answer = entry.answer.subscribe();
-        if let Some(tenant) = &entry.tenant {
-            if is_new {
-                entry.ticket = self.tenants.push(tenant, address, (key, body));
-                if entry.ticket.is_none() {
-                    self.entries.remove(&key);
-                }
-            }
-            return answer;
-        }
         let moved = entry
             .ticket
             .filter(|_| matches!(self.order, Order::NewestFirst));
-        if is_new
-            || moved
-                .and_then(|ticket| self.waiting.remove(ticket))
-                .is_some()
-        {
+        match (moved, &entry.tenant) {
+            (Some(ticket), Some(tenant)) => self.tenants.remove(tenant, ticket),
+            (Some(ticket), None) => _ = self.waiting.remove(ticket),
+            (None, _) => {}
+        }
+        if is_new || moved.is_some() {
             let bytes = body.len();
-            let (ticket, evicted) = self.waiting.push(address, (key, body), bytes);
+            let (ticket, evicted) = match &entry.tenant {
+                Some(tenant) => self.tenants.push(tenant, address, (key, body)),
+                None => self.waiting.push(address, (key, body), bytes),
+            };
             entry.ticket = Some(ticket);
             for (key, _) in evicted {
                 self.entries.remove(&key);
@@ -158,11 +160,8 @@ impl<T> Pending<T> {
         if !self.concurrency.has_capacity() {
             return None;
         }
-        let mut of_tenants = || self.tenants.start_next(self.concurrency.free());
-        let mut of_others = || match self.order {
-            Order::NewestFirst => self.waiting.pop(),
-            Order::OldestFirst => self.waiting.pop_oldest(),
-        };
+        let mut of_tenants = || self.tenants.start_next(self.order, self.concurrency.free());
+        let mut of_others = || self.order.pop(&mut self.waiting);
         let (key, body) = if self.prefers_tenants {
             of_tenants().or_else(of_others)
         } else {
@@ -230,11 +229,11 @@ mod tests {
         let mut pending =
             Pending::<()>::new(Concurrency::new(1, Duration::MAX), Order::OldestFirst);
         let body = Bytes::from(vec![0; WAITING_BYTES_MAX / 4]);
-        let waits = [(1, "a/"), (2, "a/"), (3, "a/"), (4, "b/")].map(|(number, tenant)| {
-            let answer = pending.join(Some(&tenant.into()), [number; 32], body.clone(), None);
-            answer.has_changed().is_ok()
+        let answers = [(1, "a/"), (2, "a/"), (3, "a/"), (4, "b/")].map(|(number, tenant)| {
+            pending.join(Some(&tenant.into()), [number; 32], body.clone(), None)
         });
-        assert_eq!(waits, [true, true, false, true]);
+        let waits = answers.map(|answer| answer.has_changed().is_ok());
+        assert_eq!(waits, [false, true, true, true]);
     }
 
     #[test]

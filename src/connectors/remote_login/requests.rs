@@ -108,16 +108,7 @@ impl<S: System> Requests<S> {
     }
 
     /// Adds a request, unless one with this key has not ended yet. `address` is the client's.
-    pub(crate) fn join(
-        self: &Arc<Self>,
-        key: Key,
-        body: Bytes,
-        address: Option<&str>,
-    ) -> Waiter<S> {
-        self.join_for(None, key, body, address)
-    }
-
-    /// Like `join`, within the share of the tenant with this prefix.
+    /// It uses the share of the `tenant` with this prefix.
     pub(crate) fn join_for(
         self: &Arc<Self>,
         tenant: Option<&Arc<str>>,

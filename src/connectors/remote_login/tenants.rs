@@ -11,7 +11,7 @@ use troupemq_core::tenant::may_take;
 use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
 
 use super::concurrency::Concurrency;
-use super::pending::Key;
+use super::pending::{Key, Order};
 
 /// A number of waiting requests, and their bytes.
 type Size = (usize, usize);
@@ -59,21 +59,30 @@ impl Tenants {
         }
     }
 
-    /// `None` if the tenant has its share of the waiting requests.
+    /// Also returns the tenant's requests that no longer fit its share.
     pub(super) fn push(
         &mut self,
         prefix: &Arc<str>,
         address: Option<&str>,
         request: (Key, Bytes),
-    ) -> Option<Ticket> {
+    ) -> (Ticket, Vec<(Key, Bytes)>) {
         let free = self.free;
         let bytes = request.1.len();
         self.change(prefix, |tenant| {
             let held = tenant.size;
-            (has_share(held.0, 1, free.0) && has_share(held.1, bytes, free.1)).then(|| {
-                tenant.size = (held.0 + 1, held.1 + bytes);
-                tenant.waiting.push(address, request, bytes).0
-            })
+            let fits = |size: Size| {
+                has_share(held.0, size.0.saturating_sub(held.0), free.0)
+                    && has_share(held.1, size.1.saturating_sub(held.1), free.1)
+            };
+            tenant.size = (held.0 + 1, held.1 + bytes);
+            let (ticket, mut evicted) = tenant.waiting.push(address, request, bytes);
+            while !fits(tenant.size)
+                && let Some(request) = tenant.waiting.evict_one()
+            {
+                tenant.uncount(&request.1);
+                evicted.push(request);
+            }
+            (ticket, evicted)
         })
     }
 
@@ -86,13 +95,13 @@ impl Tenants {
     }
 
     /// Takes a request of the tenant with the fewest open ones, if it may have one of the `free`.
-    pub(super) fn start_next(&mut self, free: usize) -> Option<(Key, Bytes)> {
+    pub(super) fn start_next(&mut self, order: Order, free: usize) -> Option<(Key, Bytes)> {
         let (&(open, _), prefix) = self.ready.first_key_value()?;
         let prefix = has_share(open, 1, free).then(|| Arc::clone(prefix))?;
         self.last_turn += 1;
         let turn = self.last_turn;
         self.change(&prefix, |tenant| {
-            let request = tenant.waiting.pop_oldest()?;
+            let request = order.pop(&mut tenant.waiting)?;
             tenant.uncount(&request.1);
             tenant.concurrency.begin();
             tenant.turn = turn;

@@ -153,7 +153,13 @@ impl<T> LoginQueue<T> {
 
     fn evict(&mut self) -> Option<T> {
         let is_over = self.len > self.len_max || self.bytes > self.bytes_max;
-        let (&(_, Reverse(number)), &source) = self.by_len.last_key_value().filter(|_| is_over)?;
+        is_over.then(|| self.evict_one())?
+    }
+
+    /// Takes out the oldest login of the address with the most.
+    #[doc(hidden)]
+    pub fn evict_one(&mut self) -> Option<T> {
+        let (&(_, Reverse(number)), &source) = self.by_len.last_key_value()?;
         self.remove(Ticket { source, number })
     }
 }

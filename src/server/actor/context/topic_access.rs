@@ -167,6 +167,13 @@ impl ServerContext {
         !self.topic_access.mounted.is_empty()
     }
 
+    /// The prefix that a listener's mount point gives to an accepted login.
+    pub fn prefix_on(&self, listener: &str, principal: &Principal) -> Option<Arc<str>> {
+        let template = self.topic_access.mounted(listener)?.mount_point.as_ref()?;
+        let user_name = principal.user_name().map(|name| &**name);
+        template.prefix(user_name, principal.attributes()).ok()?
+    }
+
     /// The attributes that the mount points of this node use.
     pub fn tenant_attributes(&self) -> &[String] {
         &self.topic_access.tenant_attributes
