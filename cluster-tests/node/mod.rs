@@ -10,6 +10,7 @@ mod connack;
 mod dropped;
 mod event_log;
 mod extremes;
+mod failover_records;
 mod first_window;
 mod growth;
 mod health;
