@@ -484,7 +484,13 @@ impl Header {
                 "the row has more cells than the header; put a value that contains {delimiter:?} in quotation marks"
             ));
         }
-        if cells.len() < self.used_positions().max().map_or(0, |last| last + 1) {
+        // A salt has no fixed length, so only the missing cells show that its row was cut.
+        let cells_min = if self.position(HASH).and(self.cell(cells, SALT)).is_some() {
+            self.cells.len()
+        } else {
+            self.used_positions().max().map_or(0, |last| last + 1)
+        };
+        if cells.len() < cells_min {
             return Err(format!(
                 "the row has only {} of the header's {} cells",
                 cells.len(),

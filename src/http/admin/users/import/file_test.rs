@@ -187,6 +187,10 @@ fn a_row_that_would_give_a_wrong_login_is_refused() {
             "line 2: the password is a hash",
         ),
         (
+            "user_id,password_hash,salt,is_superuser\na,88dd,0f",
+            "line 2: the row has only 3",
+        ),
+        (
             "user,password,salt\na,secret,x\n",
             "line 1: the file has salts",
         ),
