@@ -137,6 +137,10 @@ fn a_drill_leaves_only_its_report() {
     let _permit = acquire(Weight::Cluster);
     let folder = Folder::new();
     let finished = folder.expect(&format!("{DRILL} {FLEET}"), 0, "Event: node1 was lost.");
+    assert!(
+        finished.stderr.contains("The failover of node1 has ended"),
+        "{finished:?}"
+    );
     let result = "Nothing is missing and no state is wrong";
     assert!(finished.stdout.starts_with(result), "{finished:?}");
     assert!(folder.read("drill.html").contains(result));

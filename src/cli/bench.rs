@@ -112,7 +112,8 @@ pub struct ServerArgs {
     pub keep_alive: Option<u16>,
 
     /// Time limit from the first SYN to CONNACK, in seconds or with a unit (500ms, 2m); default 20,
-    /// and for reconnects 2 in failover and 10 in fleet
+    /// and for reconnects 2 in failover and 10 in fleet. In those two, a first connect gets at
+    /// least 20, so a server that is already frozen delays the start by that time
     #[arg(long, value_name = "TIME", value_parser = duration, help_heading = "Connection")]
     pub connect_timeout: Option<Duration>,
 

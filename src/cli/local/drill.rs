@@ -109,6 +109,7 @@ async fn drill(arguments: &DrillArgs, data: &Path) -> Result<(), Error> {
     let (status, report) = running
         .await
         .map_err(|error| Error::Failed(format!("the fleet failed: {error}")))?;
+    events::wait_for_summary().await;
     events::silence();
     say("");
     _ = io::stdout().write_all(&report);

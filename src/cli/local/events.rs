@@ -9,20 +9,25 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::Deserialize;
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use crate::cli::remote::Payloads;
 use crate::telemetry::logging::escaped;
 
 const RETRY: Duration = Duration::from_millis(250);
+/// A summary follows the return of the last client by a few seconds.
+const SUMMARY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The sequence number of the next event to print, or 0 before the first.
 static NEXT: Mutex<u64> = Mutex::new(0);
+static SUMMARY_PRINTED: Notify = Notify::const_new();
 
 #[derive(Deserialize)]
 struct Event {
     sequence: u64,
     message: String,
+    summary: Option<serde::de::IgnoredAny>,
 }
 
 /// Subscribes on each node, and then prints in the background.
@@ -43,6 +48,14 @@ pub(super) async fn print(consoles: Vec<SocketAddr>, say: fn(&str)) {
                 opened = subscribe(address).await;
             }
         });
+    }
+}
+
+/// Waits briefly for the summary of a failover, unless it has been printed or no event has come.
+pub(super) async fn wait_for_summary() {
+    let has_events = *NEXT.lock() > 0;
+    if has_events {
+        _ = tokio::time::timeout(SUMMARY_WITHIN, SUMMARY_PRINTED.notified()).await;
     }
 }
 
@@ -69,6 +82,9 @@ fn print_new(payloads: Payloads, say: fn(&str)) {
             }
             *next = event.sequence.saturating_add(1);
             say(&format!("Event: {}", escaped(&event.message)));
+            if event.summary.is_some() {
+                SUMMARY_PRINTED.notify_one();
+            }
         }
     }
 }
