@@ -185,7 +185,7 @@ async fn the_decisions_of_a_withdrawal_after_a_restart_stand_in_an_outage() {
     let mut watcher = watcher(&node).await;
     let _connected = Client::connect(node.mqtt(), &options("connected", "allow/secret")).await;
     backend.deny(&["allow/secret"]);
-    assert_eq!(api.delete("access/cache").await.0, 200);
+    assert_eq!(api.delete("access/cache").await.1["uncheckedLogins"], 2);
     backend.topics.always(503, "");
     assert_eq!(api.delete("access/cache?username=kept").await.0, 503);
     for name in ["connected", "offline", "kept"] {

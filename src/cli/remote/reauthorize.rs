@@ -40,11 +40,13 @@ impl Reauthorize {
             let logins = answer["withdrawnLogins"]
                 .as_u64()
                 .map(|count| format!("; withdrawn logins: {count}"));
+            let unchecked = answer["uncheckedLogins"].as_u64().map(|count| format!("\nlogins of offline clients that could not be checked: {count}; to stop their Wills, deny the topics or ban the clients"));
             Ok(format!(
-                "checked connections: {}; withdrawn subscriptions: {}{}",
+                "checked connections: {}; withdrawn subscriptions: {}{}{}",
                 answer["connections"],
                 answer["withdrawnSubscriptions"],
-                logins.unwrap_or_default()
+                logins.unwrap_or_default(),
+                unchecked.unwrap_or_default()
             ))
         })
     }

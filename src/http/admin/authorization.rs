@@ -42,6 +42,7 @@ impl Admin {
         Ok(Reauthorized {
             connections: total.connections,
             withdrawn_subscriptions: total.subscriptions,
+            unchecked_logins: (total.unchecked > 0).then_some(total.unchecked),
             withdrawn_logins: (total.logins > 0).then_some(total.logins),
         })
     }

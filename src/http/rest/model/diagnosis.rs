@@ -203,6 +203,10 @@ pub(crate) struct Reauthorized {
     /// Those that were closed, because their login was refused or has changed. Absent if none was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) withdrawn_logins: Option<u64>,
+    /// The offline clients with a Will whose password is gone after a restart or a restore. Absent if
+    /// there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unchecked_logins: Option<u64>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

@@ -111,6 +111,9 @@ pub struct Withdrawal {
     /// The connections that were closed, because their login has changed.
     #[serde(default)]
     pub logins: u64,
+    /// The offline clients with a Will whose credentials are gone.
+    #[serde(default)]
+    pub unchecked: u64,
 }
 
 impl AddAssign for Withdrawal {
@@ -119,6 +122,7 @@ impl AddAssign for Withdrawal {
         self.subscriptions += other.subscriptions;
         self.unavailable += other.unavailable;
         self.logins += other.logins;
+        self.unchecked += other.unchecked;
     }
 }
 
@@ -271,6 +275,7 @@ impl Replies {
             connections: 1,
             subscriptions: subscriptions as u64,
             unavailable: u64::from(!is_complete),
+            unchecked: 0,
             logins: 0,
         };
         self.0.into_iter().for_each(|reply| _ = reply.send(result));
@@ -336,6 +341,7 @@ mod tests {
                 connections: 1,
                 subscriptions: 2,
                 unavailable: 1,
+                unchecked: 0,
                 logins: 0
             })
         );

@@ -91,14 +91,16 @@ impl ServerContext {
             );
         }
         let wills = self.own_wills(self.delayed_wills(selector));
-        let review = |index: usize| {
-            let will = &wills[index];
+        let login_of = |will: &DelayedWill| {
             let login = closing.get(&will_key(&will.facts)).cloned();
-            self.review_will(
-                will,
-                login.or_else(|| self.auth_service()?.ended_login(&will.facts)),
-            )
-            .boxed()
+            login.or_else(|| self.auth_service()?.ended_login(&will.facts))
+        };
+        let is_unchecked =
+            |will: &&DelayedWill| login_of(will).is_none() && self.may_be_remote(&will.facts);
+        total.unchecked = wills.iter().filter(is_unchecked).count() as u64;
+        let review = |index: usize| {
+            self.review_will(&wills[index], login_of(&wills[index]))
+                .boxed()
         };
         total.unavailable += count(wills.len(), review).await.unavailable;
         total
@@ -191,17 +193,14 @@ impl ServerContext {
         remote: Option<Arc<RemoteLogin>>,
     ) -> Option<bool> {
         let facts = &will.facts;
-        let (subject, may_be_remote) = match WillLogin::of(facts) {
-            Some(login) => (login.subject(facts), login.node.is_some()),
-            None => (
-                self.authorizer().map(|_| subject_of(facts)),
-                !self.has_local_user(facts),
-            ),
+        let subject = match WillLogin::of(facts) {
+            Some(login) => login.subject(facts),
+            None => self.authorizer().map(|_| subject_of(facts)),
         };
         let is_valid = match self.auth_service().zip(remote) {
             Some((service, remote)) => service.is_still_valid(&remote).await?,
             // Without the credentials, only the authorization service can confirm a remote login.
-            None => subject.is_some() || !may_be_remote,
+            None => subject.is_some() || !self.may_be_remote(facts),
         };
         if !is_valid {
             return self.cancel_will(will, "its login was withdrawn").await;
@@ -212,6 +211,10 @@ impl ServerContext {
             return self.cancel_will(will, DENIED).await;
         }
         Some(true)
+    }
+
+    fn may_be_remote(&self, facts: &ConnectionFacts) -> bool {
+        WillLogin::of(facts).map_or_else(|| !self.has_local_user(facts), |it| it.node.is_some())
     }
 
     fn has_local_user(&self, facts: &ConnectionFacts) -> bool {
