@@ -96,11 +96,13 @@ impl Worker {
         // On one thread, the members of a group recognise each other's duplicates at once. The
         // count of received messages then shows when all have arrived.
         if thread.index == 0 {
-            self.start_backends().await?;
+            self.start_backends().await.map_err(name_user_option)?;
             self.start_watcher().await;
         }
         for number in client_numbers(thread, fleet.plan.dashboards) {
-            self.start_dashboard(number).await?;
+            self.start_dashboard(number)
+                .await
+                .map_err(name_user_option)?;
         }
         link.done(CONNECT_READERS).await;
         if !link.wait(CONNECT_DEVICES).await {
@@ -442,4 +444,14 @@ async fn moment_to_subscribe(
             return;
         }
     }
+}
+
+/// Says which login was refused, because `--logins` is only for the devices.
+fn name_user_option(mut failure: Failure) -> Failure {
+    if !failure.is_transient()
+        && let Failure::Refused { reason, .. } = &mut failure
+    {
+        reason.push_str("; check --user and its password, which backends and dashboards use");
+    }
+    failure
 }
