@@ -60,6 +60,7 @@ for release in "$@"; do
     if git cat-file -e "$commit:cluster-tests/fixtures/protocol-8" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
+            authorization::wills::the_will_of_a_client_that_connected_during_an_upgrade_is_checked \
             load::fleet_failover::a_cluster_is_upgraded_node_by_node_under_a_fleet \
             load::fleet_failover::a_release_without_a_grace_period_loses_readings
     elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
