@@ -4,7 +4,7 @@
 //! `troupemq_core::backpressure` has the rules. `publish::backpressure` offers messages, and
 //! `publish::monitor` reads the queues.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -118,6 +118,8 @@ pub(crate) type Delayed = Vec<Arc<Other>>;
 pub(crate) struct Wait {
     pub(crate) receiver: ReceiverKey,
     pub(crate) turn: Turn,
+    /// Publishers with a lower number resume first.
+    pub(crate) place: u64,
     /// The publisher may store here how many of its messages wait. The rest of its turn then goes to
     /// other publishers.
     pub(crate) backlog_len: Arc<AtomicUsize>,
@@ -135,8 +137,8 @@ struct Waiter {
 #[derive(Debug)]
 struct Monitored {
     monitor: Monitor,
-    /// Waiting publishers, oldest first.
-    waiting: VecDeque<Waiter>,
+    /// Waiting publishers, by `Wait::place`.
+    waiting: BTreeMap<u64, Waiter>,
     /// Other receivers of the waiting messages, each with its handle for `Delayed`.
     delayed: AHashMap<ReceiverKey, Arc<Other>>,
     /// Ends an idle pause of the task that reads the queue.
@@ -153,7 +155,7 @@ impl Monitored {
             .map_or(0, |whole| whole * turn + 1);
         let mut resumed = Vec::new();
         while room > 0
-            && let Some(waiter) = self.waiting.pop_front()
+            && let Some((_, waiter)) = self.waiting.pop_first()
         {
             room = room.saturating_sub(waiter.backlog_len.load(Ordering::Relaxed).min(turn));
             resumed.push(waiter);
@@ -177,6 +179,7 @@ pub(crate) struct ReceiverWindows {
     pub(crate) nodes: AtomicU32,
     pub(crate) counted_ms: AtomicU64,
     monitors: Mutex<AHashMap<ReceiverKey, Monitored>>,
+    next_place: AtomicU64,
     /// The counters of shared subscriptions. Those of clients are in their routes.
     groups: RwLock<AHashMap<GroupId, Arc<AtomicU32>>>,
     /// The latest reading of each local connection's in-memory queue that was asked for one.
@@ -263,7 +266,7 @@ impl ReceiverWindows {
         let wanted = Arc::new(Notify::new());
         let receiver = Monitored {
             monitor,
-            waiting: VecDeque::new(),
+            waiting: BTreeMap::new(),
             delayed: AHashMap::new(),
             wanted: Arc::clone(&wanted),
         };
@@ -289,12 +292,16 @@ impl ReceiverWindows {
     ) -> Wait {
         let mut monitors = self.monitors.lock();
         let (sender, turn) = oneshot::channel();
+        let place = self.next_place.fetch_add(1, Ordering::Relaxed);
         let backlog_len = Arc::new(AtomicUsize::new(usize::MAX));
         if let Some(receiver) = monitors.get_mut(&usage.key()) {
-            receiver.waiting.push_back(Waiter {
-                turn: sender,
-                backlog_len: Arc::clone(&backlog_len),
-            });
+            receiver.waiting.insert(
+                place,
+                Waiter {
+                    turn: sender,
+                    backlog_len: Arc::clone(&backlog_len),
+                },
+            );
             receiver.wanted.notify_one();
             usage.restrict();
         }
@@ -315,9 +322,21 @@ impl ReceiverWindows {
         Wait {
             receiver: usage.key(),
             turn,
+            place,
             backlog_len,
             delayed,
         }
+    }
+
+    /// Gives a publisher the place of its last wait, whose turn found no room. More publishers are
+    /// resumed than fit if their threads are slow to take the turns.
+    pub(crate) fn keep_place(&self, wait: &mut Wait, place: u64) {
+        if let Some(receiver) = self.monitors.lock().get_mut(&wait.receiver)
+            && let Some(waiter) = receiver.waiting.remove(&wait.place)
+        {
+            receiver.waiting.insert(place, waiter);
+        }
+        wait.place = place;
     }
 
     /// Begins a reading. Like `failure` and `record`, it returns `None` if the receiver has no
@@ -353,7 +372,7 @@ impl ReceiverWindows {
         let receiver = monitors.get_mut(&usage.key())?;
         receiver
             .waiting
-            .retain(|publisher| !publisher.turn.is_closed());
+            .retain(|_, publisher| !publisher.turn.is_closed());
         receiver
             .delayed
             .retain(|_, other| other.has_waiting_message());

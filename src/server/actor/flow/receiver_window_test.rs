@@ -112,6 +112,21 @@ fn publishers_with_few_messages_fill_the_free_capacity() {
 }
 
 #[test]
+fn a_publisher_whose_turn_found_no_room_keeps_its_place() {
+    let windows = ReceiverWindows::default();
+    let counter = AtomicU32::new(0);
+    let usage = Usage(&counter);
+    start(&windows, usage, CEILING);
+    let wait = || windows.wait(usage, std::iter::empty(), &[]);
+    let (first, mut second) = (wait(), wait());
+    record(&windows, usage, 1, Some(CEILING - UNIT));
+    let mut again = wait();
+    windows.keep_place(&mut again, first.place);
+    record(&windows, usage, 2, Some(CEILING - UNIT));
+    assert!(again.turn.try_recv().is_ok() && second.turn.try_recv().is_err());
+}
+
+#[test]
 fn publishers_resume_in_order_up_to_the_free_capacity() {
     let windows = ReceiverWindows::default();
     let counter = AtomicU32::new(0);

@@ -51,6 +51,8 @@ struct Backlog {
     /// yet.
     messages: VecDeque<(PublishRequest, usize, Option<Charge>)>,
     turn: Turn,
+    /// `Wait::place`, until a message has been routed in that turn.
+    place: Option<u64>,
     /// See `Wait::backlog_len`.
     len: Arc<AtomicUsize>,
     since_ms: u64,
@@ -140,6 +142,7 @@ impl Client {
         if let Some(Wait {
             receiver,
             turn,
+            place,
             backlog_len,
             delayed,
         }) = wait
@@ -163,6 +166,7 @@ impl Client {
                     receiver,
                     messages: VecDeque::new(),
                     turn,
+                    place: Some(place),
                     len: backlog_len,
                     since_ms: self.now.mono_ms,
                 });
@@ -231,7 +235,7 @@ impl Client {
     /// other waiting publishers.
     fn take_turn(&mut self, held: &mut Held, index: usize, mut ahead: u32) {
         let mut backlog = held.backlogs.remove(index);
-        let (wait, topic) = loop {
+        let (mut wait, topic) = loop {
             let Some((request, bytes, _)) = backlog.messages.front() else {
                 return;
             };
@@ -245,9 +249,14 @@ impl Client {
             }
             held.remove(request, *bytes);
             backlog.messages.pop_front();
+            backlog.place = None;
             ahead = ahead.saturating_sub(1);
         };
         if wait.receiver == backlog.receiver || self.now.mono_ms < backlog.since_ms + REGROUP_MS {
+            if let Some(place) = backlog.place {
+                let windows = &self.local.node().limits.windows;
+                windows.keep_place(&mut wait, place);
+            }
             if let Some(topic) = topic {
                 *topic = HeldTopic {
                     _delayed: wait.delayed,
@@ -258,6 +267,7 @@ impl Client {
                 .store(backlog.messages.len(), Ordering::Relaxed);
             return held.backlogs.push(Backlog {
                 turn: wait.turn,
+                place: Some(wait.place),
                 len: wait.backlog_len,
                 ..backlog
             });
