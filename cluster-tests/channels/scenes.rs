@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::WITHIN;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::program;
 use crate::harness::script::{Finished, run};
 use crate::harness::trio::Trio;
+use crate::harness::{ports, program};
 use crate::kubemq::{enable, grammar_address, grpc_address, single};
 
 const SHORT: &str = "--warm-up 100ms --duration 400ms --drain 20";
@@ -40,10 +40,11 @@ fn figures(nodes: &[Node], arguments: &str) -> Value {
 fn each_scenario_delivers_every_message_once_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |config| enable(config, "", ""));
     let grpc = grpc_address(&trio.nodes[2]);
+    let closed = ports::reserve();
     for scene in [
         "queue --publishers 6 --members 4 --queues 2 --until-received".to_owned(),
         "store --pairs 4 --until-received".to_owned(),
-        format!("rpc --clients 4 --in-flight 4 --responders 2 --grpc {grpc}"),
+        format!("rpc --clients 4 --in-flight 4 --responders 2 --grpc 127.0.0.1:{closed},{grpc}"),
     ] {
         let figures = figures(&trio.nodes, &format!("{scene} {SHORT}"));
         assert!(

@@ -78,24 +78,31 @@ pub(super) async fn start_responders(
 ) -> Result<JoinSet<Failure>, Failure> {
     let mut tasks = JoinSet::new();
     for (number, address) in grpc.iter().cycle().take(responders).enumerate() {
-        let subscribe = async {
-            let client = GrpcClient::connect(
-                address,
-                names.client("responder-", number),
-                names.target.password.clone(),
-            )
-            .await?;
-            client.echo(names.channel(0), "bench").await
-        };
-        let timed_out = Failure::Timeout {
-            what: "gRPC subscription",
-            ms: names.setup_timeout.as_millis(),
-        };
-        tasks.spawn(
-            tokio::time::timeout(names.setup_timeout, subscribe)
-                .await
-                .map_err(|_| timed_out)??,
-        );
+        let mut subscribed = subscribe_responder(names, address, number).await;
+        for next in grpc.iter().cycle().skip(number + 1).take(grpc.len() - 1) {
+            if subscribed.is_err() {
+                subscribed = subscribe_responder(names, next, number).await;
+            }
+        }
+        tasks.spawn(subscribed?);
     }
     Ok(tasks)
+}
+
+async fn subscribe_responder(
+    names: &Names,
+    address: &str,
+    number: usize,
+) -> Result<impl Future<Output = Failure> + use<>, Failure> {
+    let subscribe = async {
+        let id = names.client("responder-", number);
+        let client = GrpcClient::connect(address, id, names.target.password.clone()).await?;
+        client.echo(names.channel(0), "bench").await
+    };
+    tokio::time::timeout(names.setup_timeout, subscribe)
+        .await
+        .map_err(|_| Failure::Timeout {
+            what: "gRPC subscription",
+            ms: names.setup_timeout.as_millis(),
+        })?
 }
