@@ -134,3 +134,7 @@ pub const REPLICATED_BANS: u16 = 9;
 pub const WITHDRAWALS: u16 = 9;
 /// Cluster events and failovers are recorded in replicated state.
 pub const CLUSTER_EVENTS: u16 = 9;
+/// Nodes exchange the keys of TLS session tickets.
+pub const SHARED_TICKETS: u16 = 9;
+/// Nodes compare the history of their data.
+pub const DATA_HISTORY: u16 = 9;
