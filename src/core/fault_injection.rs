@@ -120,14 +120,63 @@ impl QueueFault {
     ];
 }
 
+/// A bug in the order of keys or the separation of tenants that the simulator must detect.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum RoutingFault {
+    /// A key goes to a new member before the previous one has acknowledged its messages.
+    KeyMovesEarly,
+    /// Of the waiting messages of a key, the newest is sent first.
+    NewestOfKeyFirst,
+    /// The prefix that is added to a published topic is in lower case.
+    PrefixInLowerCase,
+    /// The key of a tenant's session lacks the prefix.
+    SessionKeyWithoutPrefix,
+}
+
+impl RoutingFault {
+    pub const ALL: &[Self] = &[
+        Self::KeyMovesEarly,
+        Self::NewestOfKeyFirst,
+        Self::PrefixInLowerCase,
+        Self::SessionKeyWithoutPrefix,
+    ];
+}
+
 #[cfg(feature = "sim")]
 mod enabled_in_queues {
     use std::cell::Cell;
 
-    use super::QueueFault;
+    use super::{QueueFault, RoutingFault};
 
     thread_local! {
         static IN_QUEUES: Cell<Option<QueueFault>> = const { Cell::new(None) };
+        static IN_ROUTING: Cell<Option<RoutingFault>> = const { Cell::new(None) };
+        static UNLIMITED: Cell<&'static [&'static str]> = const { Cell::new(&[]) };
+    }
+
+    /// Sets or clears the routing fault that is active on this thread.
+    pub fn inject_routing_fault(fault: Option<RoutingFault>) {
+        IN_ROUTING.set(fault);
+    }
+
+    pub fn is_routing_fault(fault: RoutingFault) -> bool {
+        IN_ROUTING.get() == Some(fault)
+    }
+
+    /// Exempts the stored queues of these clients from `max-queue-size` on this thread. The
+    /// simulator learns of dropped messages through a client, which must not lose the reports.
+    pub fn exempt_from_queue_limit(clients: &'static [&'static str]) {
+        UNLIMITED.set(clients);
+    }
+
+    pub(crate) fn queue_limit(client: &str, configured: u32) -> u32 {
+        if UNLIMITED.get().contains(&client) {
+            1_000_000
+        } else {
+            configured
+        }
     }
 
     /// Sets or clears the queue fault that is active on this thread.
@@ -142,7 +191,27 @@ mod enabled_in_queues {
 
 #[cfg(feature = "sim")]
 #[doc(hidden)]
-pub use enabled_in_queues::{inject_queue_fault, is_queue_fault};
+pub use enabled_in_queues::{
+    exempt_from_queue_limit, inject_queue_fault, inject_routing_fault, is_queue_fault,
+    is_routing_fault,
+};
+
+#[cfg(feature = "sim")]
+pub(crate) use enabled_in_queues::queue_limit;
+
+/// Always the configured limit in a build without the simulator.
+#[cfg(not(feature = "sim"))]
+pub(crate) const fn queue_limit(_: &str, configured: u32) -> u32 {
+    configured
+}
+
+/// Always false in a build without the simulator.
+#[cfg(not(feature = "sim"))]
+#[doc(hidden)]
+#[inline]
+pub const fn is_routing_fault(_: RoutingFault) -> bool {
+    false
+}
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use troupemq_core::fault_injection::{RoutingFault, is_routing_fault};
 
 pub use key::{own_client_id, session_key, split_key};
 
@@ -57,6 +58,9 @@ impl MountPoint {
 
     /// The full topic of a message from the client. `None` if it is too long.
     pub fn mount_topic(&self, topic: &str) -> Option<ByteString> {
+        if is_routing_fault(RoutingFault::PrefixInLowerCase) {
+            return Some((self.prefix.to_lowercase() + topic).into());
+        }
         let len = self.prefix.len() + topic.len();
         (len <= TOPIC_BYTES_MAX)
             .then(|| (String::with_capacity(len) + self.prefix() + topic).into())

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::MemberKey;
+use crate::fault_injection::{RoutingFault, is_routing_fault};
 
 /// How an entry travels to its member. Entries on different paths can overtake each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,11 +163,18 @@ impl KeyOrder {
         let Some(key) = self.keys.get_mut(&id) else {
             return;
         };
-        let Some(place) = key.waiting.first().copied() else {
+        let next = if is_routing_fault(RoutingFault::NewestOfKeyFirst) {
+            key.waiting.last()
+        } else {
+            key.waiting.first()
+        };
+        let Some(&place) = next else {
             return;
         };
         key.chosen = Some((member, place));
-        if key.moved == 0 && key.holder.is_none_or(|(holder, _)| holder == member) {
+        let is_free = key.holder.is_none_or(|(holder, _)| holder == member)
+            || is_routing_fault(RoutingFault::KeyMovesEarly);
+        if key.moved == 0 && is_free {
             self.next.insert((member, place), id);
         }
     }

@@ -4,6 +4,7 @@ use bytestring::ByteString;
 
 use super::identity::SessionChange;
 use super::scope::Scope;
+use crate::fault_injection;
 use crate::mqtt::ReasonCode;
 use crate::mqtt::packet::PacketId;
 use crate::replica::command::{ConnectCommand, TakeOver};
@@ -165,7 +166,8 @@ impl State {
     }
 
     fn create(&mut self, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
-        let queue_head = QueueHead::new(command.queue_limit, command.discard_oldest);
+        let limit = fault_injection::queue_limit(&command.facts.client_id, command.queue_limit);
+        let queue_head = QueueHead::new(limit, command.discard_oldest);
         let mut session = Session {
             connection: Some(command.connection),
             lifecycle: command.lifecycle,
@@ -229,8 +231,9 @@ impl State {
         session.session_expiry_interval_s = command.session_expiry_interval_s;
         session.will = command.will.clone();
         let head = &mut session.queue_head;
-        if (head.limit, head.discard_oldest) != (command.queue_limit, command.discard_oldest) {
-            head.limit = command.queue_limit;
+        let limit = fault_injection::queue_limit(&command.facts.client_id, command.queue_limit);
+        if (head.limit, head.discard_oldest) != (limit, command.discard_oldest) {
+            head.limit = limit;
             head.discard_oldest = command.discard_oldest;
             self.dirty.session_queue(client);
         }

@@ -7,6 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use bytestring::ByteString;
+use troupemq_core::fault_injection::{RoutingFault, is_routing_fault};
 
 use super::Principal;
 use crate::auth::Attributes;
@@ -99,6 +100,7 @@ impl Principal {
     /// `None` on a node without mount points, where any client id is its own key.
     pub(crate) fn key_prefix(&self) -> Option<&str> {
         match self.mount_point() {
+            Some(_) if is_routing_fault(RoutingFault::SessionKeyWithoutPrefix) => Some(""),
             Some(mount_point) => Some(if mount_point.shares_client_ids() {
                 ""
             } else {
