@@ -49,6 +49,14 @@ pub trait SimulatedDisk: Send + Sync {
     fn write_identity(&self, identity: Vec<u8>) -> Result<(), StorageError>;
     fn log(&self, group: u16) -> Option<Arc<dyn LogStore>>;
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>>;
+    /// Removes the entries and the purge mark of a group's log, and keeps its vote. Durable on
+    /// return.
+    #[doc(hidden)]
+    fn clear_log(&self, group: u16) -> Result<(), StorageError> {
+        Err(StorageError::Engine(format!(
+            "this disk cannot clear the log of group {group}"
+        )))
+    }
     /// The size and free space of the disk. `None` for a disk that never fills.
     fn volume(&self) -> Option<Volume> {
         None
@@ -272,7 +280,10 @@ impl Storage {
         stored.note_start(Some(0));
         stored.identity.incarnation = next_incarnation(&stored.identity, now_ms);
         write_simulated(disk.as_ref(), &stored)?;
-        Ok(Self::new(stored, Arc::default(), Backend::Simulated(disk)))
+        let mut storage = Self::new(stored, Arc::default(), Backend::Simulated(disk));
+        storage.may_refill = true;
+        storage.quarantine = Quarantine::of_groups(storage.identity.get_mut(), &storage.health);
+        Ok(storage)
     }
 
     pub fn identity(&self) -> Identity {

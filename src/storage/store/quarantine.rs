@@ -19,6 +19,7 @@ use crate::directory::identity::{IdentityFile, Stored};
 use crate::file_log::{self, flushed_mark};
 use crate::interface::damage::Damage;
 use crate::interface::error::StorageError;
+use crate::interface::state::StateStore;
 use crate::interface::stats::Health;
 use crate::memory::Memory;
 
@@ -221,18 +222,27 @@ impl Storage {
     /// position of an empty state. Call it before any group is loaded. Blocks on the disk.
     #[doc(hidden)]
     pub fn clear_discarded(&self, applied: &[u8]) -> Result<(), StorageError> {
-        let Backend::File(files) = &self.backend else {
-            return Ok(());
-        };
         let discarded = self.identity.lock().repair.discarded.clone();
+        if discarded.is_empty() {
+            return Ok(());
+        }
         for group in discarded {
-            files
-                .states
-                .group(group)
-                .ok_or_else(|| super::no_group(group))?
-                .receive()?
-                .make_current(applied.to_vec())?;
-            files.logs.clear(group)?;
+            let clear = |state: Option<Arc<dyn StateStore>>| {
+                let state = state.ok_or_else(|| super::no_group(group))?;
+                state.receive()?.make_current(applied.to_vec())
+            };
+            match &self.backend {
+                Backend::Memory(_) => return Ok(()),
+                #[cfg(feature = "sim")]
+                Backend::Simulated(disk) => {
+                    clear(disk.state(group))?;
+                    disk.clear_log(group)?;
+                }
+                Backend::File(files) => {
+                    clear(files.states.group(group))?;
+                    files.logs.clear(group)?;
+                }
+            }
         }
         self.change_stored(|stored, _| {
             stored.repair.discarded.clear();

@@ -55,6 +55,10 @@ impl Storage {
         if let Backend::File(files) = &self.backend {
             return Ok(files.states.group(group));
         }
+        #[cfg(feature = "sim")]
+        if let Backend::Simulated(disk) = &self.backend {
+            return Ok(disk.state(group));
+        }
         let unopened = self.quarantine.as_ref().and_then(|it| it.unopened.as_ref());
         let Some((unopened, damage)) = unopened.zip(self.quarantined()) else {
             return Ok(None);
