@@ -6,8 +6,8 @@ use std::time::Instant;
 use clap::Parser;
 use troupemq::sim::{self, Coverage, Options, Report, Scenario};
 use troupemq_core::fault_injection::{
-    ChannelFault, InjectedFault, QueueFault, ServingFault, inject_channel_fault,
-    inject_queue_fault, inject_serving_fault,
+    ChannelFault, InjectedFault, QueueFault, RoutingFault, ServingFault, inject_channel_fault,
+    inject_queue_fault, inject_routing_fault, inject_serving_fault,
 };
 
 #[global_allocator]
@@ -44,6 +44,9 @@ struct Arguments {
     /// Like --plant, for the scenario `ending-queues`. Repeat it with --replay.
     #[arg(long, value_parser = parse_queue_fault)]
     plant_in_queues: Option<QueueFault>,
+    /// Like --plant, for the scenarios `hashed-groups` and `tenants`. Repeat it with --replay.
+    #[arg(long, value_parser = parse_routing_fault)]
+    plant_in_routing: Option<RoutingFault>,
     /// Simulate only this seed and print all its events.
     #[arg(long)]
     replay: Option<u64>,
@@ -69,6 +72,10 @@ fn parse_serving_fault(name: &str) -> Result<ServingFault, String> {
 
 fn parse_queue_fault(name: &str) -> Result<QueueFault, String> {
     one_of(QueueFault::ALL, name)
+}
+
+fn parse_routing_fault(name: &str) -> Result<RoutingFault, String> {
+    one_of(RoutingFault::ALL, name)
 }
 
 fn one_of<T: Copy + std::fmt::Debug>(faults: &[T], name: &str) -> Result<T, String> {
@@ -115,6 +122,7 @@ fn main() -> ExitCode {
     inject_channel_fault(arguments.plant_in_channels);
     inject_serving_fault(arguments.plant_in_serving);
     inject_queue_fault(arguments.plant_in_queues);
+    inject_routing_fault(arguments.plant_in_routing);
     let begun = Instant::now();
     let mut coverage = Coverage::default();
     let mut simulated_ms = 0;

@@ -7,7 +7,7 @@ use std::num::NonZeroU16;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -93,13 +93,19 @@ impl Connection {
             dup: published.sends > 1,
             qos: published.qos,
             retain: published.retain,
-            topic: published.topic.into(),
+            topic: oracle.profiles[published.publisher]
+                .own_topic(&published.topic)
+                .into(),
             packet_id: NonZeroU16::new(packet_id),
             properties: PublishProperties {
                 message_expiry_interval: published.expiry_s,
                 ..PublishProperties::default()
             },
-            payload: payload::encode(message, published.padding_bytes),
+            payload: if published.is_deletion {
+                Bytes::new()
+            } else {
+                payload::encode(message, published.padding_bytes)
+            },
         })));
     }
 }
@@ -207,7 +213,7 @@ impl SimClient {
             protocol: VERSION,
             clean_start: !self.profile.persistent,
             keep_alive: 0,
-            client_id: self.profile.id.as_str().into(),
+            client_id: self.profile.own_id().into(),
             will: will.map(|(id, delay_s)| Will {
                 topic: will_topic(&self.profile).into(),
                 payload: format!("w{id}").into(),
@@ -218,7 +224,7 @@ impl SimClient {
                     ..WillProperties::default()
                 },
             }),
-            username: None,
+            username: self.profile.tenant.map(Into::into),
             password: None,
             properties: ConnectProperties {
                 session_expiry_interval: ending
@@ -384,13 +390,17 @@ impl SimClient {
                     will,
                     present,
                     self.accepted > 0 && self.profile.persistent,
+                    now_ms,
                 );
                 self.accepted += 1;
                 self.resume();
                 if self.profile.role == Role::Device {
                     let birth = Published {
                         birth_of: will,
-                        ..self.message(will_topic(&self.profile), QoS::AtLeastOnce)
+                        ..self.message(
+                            self.profile.full_topic(&will_topic(&self.profile)),
+                            QoS::AtLeastOnce,
+                        )
                     };
                     self.queue(oracle.message_created(birth));
                 }
@@ -421,7 +431,10 @@ impl SimClient {
                     .record(now_ms, format_args!("{} has SUBACK", self.profile.id));
                 oracle.subscribed(self.index, now_ms);
             }
-            Packet::Publish(publish) => self.delivered(&publish, now_ms, rng, oracle),
+            Packet::Publish(mut publish) => {
+                publish.topic = self.profile.full_topic(&publish.topic).into();
+                self.delivered(&publish, now_ms, rng, oracle);
+            }
             Packet::Pubrel(ack) => {
                 self.incoming.remove(&ack.packet_id.get());
                 let due_ms = now_ms + rng.random_range(0..=self.profile.ack_delay_ms);
@@ -619,6 +632,9 @@ impl SimClient {
             .is_some_and(|(due_ms, _)| *due_ms <= now_ms)
         {
             if let Some((_, packet)) = connection.acks.pop_front() {
+                if let Packet::Puback(ack) = &packet {
+                    oracle.puback_sent(self.index, ack.packet_id.get());
+                }
                 connection.send(&packet);
             }
         }
@@ -628,12 +644,13 @@ impl SimClient {
         if is_due && !connection.subscribe_sent && !self.profile.filters.is_empty() {
             connection.subscribe_sent = true;
             connection.subscribing_ms = Some(now_ms);
-            let probe = [(probe_topic(oracle.probe_topics), QoS::AtLeastOnce)];
-            connection.send(&Packet::Subscribe(Box::new(subscribe(if collects {
-                &probe
+            let own = |(filter, qos): &(String, QoS)| (self.profile.own_topic(filter), *qos);
+            let filters = if collects {
+                vec![(probe_topic(oracle.probe_topics), QoS::AtLeastOnce)]
             } else {
-                &self.profile.filters
-            }))));
+                self.profile.filters.iter().map(own).collect()
+            };
+            connection.send(&Packet::Subscribe(Box::new(subscribe(&filters))));
             oracle.subscribing(self.index, connection.node, now_ms);
         }
         self.send_queued(now_ms, rng, oracle);
@@ -707,6 +724,7 @@ impl SimClient {
             message.padding_bytes =
                 payload::large_padding_bytes(rng).min(self.profile.padding_bytes_max);
         }
+        message.is_deletion = self.profile.deletes && rng.random_ratio(1, 5);
         self.publish(message, now_ms, oracle);
     }
 
@@ -751,6 +769,7 @@ impl SimClient {
             qos,
             expiry_s: None,
             retain: self.profile.retain,
+            is_deletion: false,
             padding_bytes: 0,
             birth_of: None,
             sends: 0,
@@ -786,7 +805,7 @@ fn will_topic(profile: &Profile) -> String {
         } else {
             "w/"
         },
-        profile.id
+        profile.own_id()
     )
 }
 

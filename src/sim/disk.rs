@@ -11,8 +11,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 
-use super::Scenario;
-use super::segments::Segments;
+use super::segments::{Extent, Segments};
 use crate::cluster::simulated;
 use crate::storage::log::{Flushed, LogStore};
 use crate::storage::repair::{Checked, ScanVisitor, Scanned, intact_or_error};
@@ -29,8 +28,10 @@ const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 /// process ends.
 pub struct Disk {
     this: Weak<Self>,
-    /// Decides whether the disk has a size, and segments.
-    scenario: Scenario,
+    /// `None` if it never fills.
+    volume_bytes: Option<u64>,
+    has_segments: bool,
+    was_damaged: Mutex<bool>,
     identity: Mutex<Option<Vec<u8>>>,
     logs: Vec<Arc<Mutex<Log>>>,
     states: Vec<Arc<Mutex<State>>>,
@@ -115,6 +116,19 @@ struct Log {
 }
 
 impl LogContent {
+    fn purged_index(&self) -> u64 {
+        self.purged.as_ref().map_or(0, |(index, _)| *index)
+    }
+
+    /// Two Raft logs with the same entry are equal up to it. Purged entries are committed.
+    fn last_common_index(&self, other: &Self) -> u64 {
+        let is_common = |(index, entry): &(&u64, &Bytes)| other.entries.get(*index) == Some(*entry);
+        self.entries
+            .iter()
+            .rfind(is_common)
+            .map_or_else(|| other.purged_index(), |(index, _)| *index)
+    }
+
     fn apply(&mut self, change: &LogChange) {
         match change {
             LogChange::Append(entries) => self.entries.extend(entries.iter().cloned()),
@@ -228,10 +242,12 @@ impl State {
 }
 
 impl Disk {
-    pub fn new(groups: u16, scenario: Scenario) -> Arc<Self> {
+    pub fn new(groups: u16, volume_bytes: Option<u64>, has_segments: bool) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
-            scenario,
+            volume_bytes,
+            has_segments,
+            was_damaged: Mutex::default(),
             identity: Mutex::default(),
             logs: (0..groups).map(|_| Arc::default()).collect(),
             states: (0..groups).map(|_| Arc::default()).collect(),
@@ -239,6 +255,12 @@ impl Disk {
             stall: Arc::default(),
             written: Arc::default(),
         })
+    }
+
+    /// An empty disk of the same kind.
+    pub fn replacement(&self) -> Arc<Self> {
+        let groups = u16::try_from(self.logs.len()).expect("a few groups");
+        Self::new(groups, self.volume_bytes, self.has_segments)
     }
 
     #[cfg(test)]
@@ -249,7 +271,7 @@ impl Disk {
     /// A new disk with what this one has synced, like a snapshot of a volume.
     #[cfg(test)]
     pub fn snapshot(&self) -> Arc<Self> {
-        let copy = Self::new(u16::try_from(self.logs.len()).unwrap(), self.scenario);
+        let copy = self.replacement();
         copy.identity.lock().clone_from(&self.identity.lock());
         for (from, to) in self.logs.iter().zip(&copy.logs) {
             let synced = from.lock().synced.clone();
@@ -336,24 +358,20 @@ impl Disk {
             .sum()
     }
 
-    /// See `Segments::add_holders`.
-    pub fn add_holders(&self, nodes: &[usize]) {
-        self.states
-            .iter()
-            .for_each(|state| state.lock().current_segments().add_holders(nodes));
+    /// Damages stored messages of each shard, and returns how many. It takes only those that the
+    /// `spared` disk has flushed, if only to its log.
+    pub fn damage(&self, rng: &mut StdRng, extent: Extent, spared: &Self) -> u64 {
+        let mut records = 0;
+        for ((state, log), other) in self.states.iter().zip(&self.logs).zip(&spared.logs) {
+            let through = log.lock().now.last_common_index(&other.lock().synced);
+            records += state.lock().current_segments().damage(rng, extent, through);
+        }
+        *self.was_damaged.lock() |= records > 0;
+        records
     }
 
-    /// Damages a stored message of each shard, or all in its segment. Returns how many.
-    pub fn damage(&self, rng: &mut StdRng, whole_segment: bool, spared: usize) -> u64 {
-        self.states
-            .iter()
-            .map(|state| {
-                state
-                    .lock()
-                    .current_segments()
-                    .damage(rng, whole_segment, spared)
-            })
-            .sum()
+    pub fn was_damaged(&self) -> bool {
+        *self.was_damaged.lock()
     }
 
     pub fn has_damage(&self) -> bool {
@@ -390,7 +408,7 @@ impl Disk {
 
 impl SimulatedDisk for Disk {
     fn volume(&self) -> Option<Volume> {
-        let total_bytes = self.scenario.volume_bytes()?;
+        let total_bytes = self.volume_bytes?;
         let logs = self.logs.iter().map(|log| {
             log.lock()
                 .now
@@ -424,12 +442,22 @@ impl SimulatedDisk for Disk {
         }))
     }
 
+    fn clear_log(&self, group: u16) -> Result<(), StorageError> {
+        let mut log = self.logs[usize::from(group)].lock();
+        log.now = LogContent {
+            vote: log.now.vote.take(),
+            ..LogContent::default()
+        };
+        log.synced = log.now.clone();
+        Ok(())
+    }
+
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>> {
         let state = Arc::clone(self.states.get(usize::from(group))?);
         Some(Arc::new(StateHandle {
             state,
             guard: self.guard(),
-            has_segments: self.scenario.has_segments(),
+            has_segments: self.has_segments,
         }))
     }
 }

@@ -13,7 +13,6 @@
 mod channels;
 mod client;
 mod coverage;
-mod degradation;
 mod disk;
 mod external;
 mod faults;
@@ -22,19 +21,20 @@ mod node;
 mod oracle;
 mod payload;
 mod pipe;
+mod plan;
 mod refusals;
 mod removals;
 mod replica_checks;
 mod restore;
 mod scenario;
 mod segments;
+mod setup;
 mod trace;
 mod workload;
 mod world;
 
 use std::fmt;
 
-use crate::config::{self, Settings};
 use troupemq_core::fault_injection::InjectedFault;
 
 pub use coverage::Coverage;
@@ -144,27 +144,14 @@ impl Report<'_> {
     }
 }
 
-/// The built-in configuration, with all lifecycle events enabled.
-fn settings() -> Settings {
-    let mut settings = config::embedded_default()
-        .map(|loaded| loaded.settings)
-        .expect("the built-in configuration");
-    let lifecycle = &mut settings.addons.lifecycle;
-    lifecycle.enabled = true;
-    lifecycle.connected = true;
-    lifecycle.client = true;
-    lifecycle.server = true;
-    lifecycle.session_taken_over = true;
-    lifecycle.unspecified = true;
-    settings
-}
-
 #[cfg(test)]
 mod cluster_events_test;
 #[cfg(test)]
 mod counts;
 #[cfg(test)]
 mod move_test;
+#[cfg(test)]
+mod quarantine_test;
 #[cfg(test)]
 mod shared_queue_test;
 #[cfg(test)]

@@ -33,14 +33,15 @@ use crate::replica::{NodeId, ShardId, State};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
 
-use super::Scenario;
 use super::channels::ChannelClients;
 use super::disk::Disk;
 use super::external::External;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
+use super::plan::{Feature, Plan};
 use super::refusals::Refusals;
 use super::removals::Removals;
+use super::setup::Setup;
 
 pub const SHARDS: u16 = 2;
 /// The number of Raft groups: `meta`, then the shards.
@@ -55,7 +56,6 @@ const STOP_MAX: Duration = Duration::from_secs(12);
 pub struct SimNode {
     pub index: usize,
     pub name: String,
-    scenario: Scenario,
     pub protocol: Protocol,
     /// Whether it tells the cluster its zone.
     pub names_zone: bool,
@@ -81,10 +81,30 @@ pub struct SimNode {
     pub stored_terms: [u64; GROUPS],
     /// The system that its durable consumer writes to, if it has one.
     pub external: Option<External>,
-    /// The clients of queues and stores, if the scenario has them.
+    /// The clients of queues and stores, if the plan has them.
     pub channel_clients: Option<ChannelClients>,
     pub refusals: Arc<Refusals>,
     pub removals: Arc<Removals>,
+}
+
+/// Why a process ends by itself.
+pub enum Exit {
+    /// It must start again to go on with a refill.
+    Restart(String),
+    Failure(String),
+}
+
+impl Exit {
+    /// Decides as `Broker::failure` does.
+    fn of(storage: &Storage, failure: Option<String>) -> Option<Self> {
+        if failure.is_some() {
+            storage
+                .quarantine_found_damage()
+                .expect("a simulated disk takes the identity");
+        }
+        let restart = storage.restart_reason().map(str::to_owned);
+        restart.map(Self::Restart).or(failure.map(Self::Failure))
+    }
 }
 
 /// The parts of a running broker that the simulator uses. The fields drop in this order, so the
@@ -102,14 +122,13 @@ struct Process {
 }
 
 impl SimNode {
-    pub fn new(index: usize, scenario: Scenario) -> Self {
+    pub fn new(index: usize, plan: &Plan) -> Self {
         Self {
             index,
             name: format!("node-{index}"),
-            scenario,
             protocol: Protocol::default(),
-            names_zone: false,
-            disk: Disk::new(SHARDS + 1, scenario),
+            names_zone: plan.has(Feature::Zones),
+            disk: Disk::new(SHARDS + 1, plan.volume_bytes, plan.has(Feature::Segments)),
             process: None,
             drift_ppm: 0,
             drift_carry: 0,
@@ -119,7 +138,7 @@ impl SimNode {
             restart_at_ms: None,
             has_power: true,
             disk_busy_until_ms: 0,
-            sync_ms: 0,
+            sync_ms: plan.flush_ms,
             is_out: false,
             refusals: Arc::default(),
             removals: Arc::default(),
@@ -158,11 +177,11 @@ impl SimNode {
     pub fn start(
         &mut self,
         nodes: usize,
-        settings: &Settings,
+        setup: &Setup,
         net: &Rc<Network>,
         rng: &mut StdRng,
         now_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Exit> {
         let tokio_seed = rng.random::<u64>();
         let system = actix_rt::System::with_tokio_rt(|| {
             let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -190,21 +209,21 @@ impl SimNode {
         );
         net.set_turn(self.index);
         simulated::swap(Some(turn));
-        let mut settings = settings_of(self.index, &self.name, nodes, settings);
-        settings.0.protocol = self.protocol;
+        let mut settings = settings_of(self.index, &self.name, nodes, &setup.settings);
+        settings.protocol = self.protocol;
         let disk = Arc::clone(&self.disk);
-        let scenario = self.scenario;
         let external = self.external.clone();
         let index = self.index;
         let channel_clients = self.channel_clients.clone();
         let zone = self.names_zone.then(|| format!("zone-{}", self.zone()));
         let started = system.block_on(async move {
-            let name = settings.0.node_name.clone();
+            let name = settings.node_name.clone();
             let storage = Storage::simulated(disk, &name, SHARDS, crate::cluster::clock::wall_ms())
-                .map_err(|e| e.to_string())?;
+                .map_err(|e| Exit::Failure(e.to_string()))?;
             let storage = Arc::new(storage);
-            assemble(settings, zone, scenario, Arc::clone(&storage), arbiter)
+            assemble(settings, zone, setup, Arc::clone(&storage), arbiter)
                 .await
+                .map_err(|error| Exit::of(&storage, Some(error)).expect("a failure"))
                 .map(|parts| {
                     external.iter().for_each(|external| {
                         external.connect(&InternalClient::new(Arc::clone(&parts.2)))
@@ -242,6 +261,8 @@ impl SimNode {
             }
             Err(error) => {
                 drop(system);
+                self.disk.crash(rng, false);
+                net.process_gone(self.index, true);
                 Err(error)
             }
         }
@@ -355,7 +376,7 @@ impl SimNode {
 
     /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
-        self.disk = Disk::new(SHARDS + 1, self.scenario);
+        self.disk = self.disk.replacement();
         self.stored_terms = [0; GROUPS];
     }
 
@@ -387,8 +408,17 @@ impl SimNode {
         })
     }
 
-    /// Accepts a client connection.
+    /// Accepts a client connection on the listener without a mount point.
     pub fn accept(&mut self, net: &Network, client: u16) -> Option<Rc<RefCell<Pipe>>> {
+        self.accept_on("sim", net, client)
+    }
+
+    pub fn accept_on(
+        &mut self,
+        listener: &str,
+        net: &Network,
+        client: u16,
+    ) -> Option<Rc<RefCell<Pipe>>> {
         if self.is_stopping() {
             return None;
         }
@@ -402,7 +432,7 @@ impl SimNode {
                 local: None,
                 listener_port: 1883,
                 listener: Arc::new(ListenerName {
-                    name: "sim".into(),
+                    name: listener.into(),
                     kind: "TCP Listener",
                 }),
                 secure: false,
@@ -475,8 +505,18 @@ impl SimNode {
             .map(|(reason, _)| reason)
     }
 
-    pub fn failure(&self) -> Option<String> {
-        self.query(Cluster::failure).flatten()
+    pub fn exit(&self) -> Option<Exit> {
+        let storage = &self.process.as_ref()?.storage;
+        Exit::of(storage, storage.failure().or(self.query(Cluster::failure)?))
+    }
+
+    /// Whether an empty replica stands in for the damaged one of a group.
+    pub fn is_quarantined(&self, group: u16) -> bool {
+        let damage = self
+            .process
+            .as_ref()
+            .and_then(|it| it.storage.quarantined());
+        damage.is_some_and(|damage| damage.affects(group))
     }
 
     pub fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Option<R> {
@@ -578,13 +618,8 @@ struct Running<'a> {
     stopping: &'a mut Option<actix_rt::task::JoinHandle<()>>,
 }
 
-fn settings_of(
-    index: usize,
-    name: &str,
-    nodes: usize,
-    settings: &Settings,
-) -> (ClusterSettings, Settings) {
-    let cluster = ClusterSettings {
+fn settings_of(index: usize, name: &str, nodes: usize, settings: &Settings) -> ClusterSettings {
+    ClusterSettings {
         enabled: true,
         node_name: name.to_owned(),
         bind: Some(network::address(index)),
@@ -596,8 +631,7 @@ fn settings_of(
         secret: "simulated".to_owned(),
         tls: None,
         ..broker_settings::cluster(settings, SHARDS)
-    };
-    (cluster, settings.clone())
+    }
 }
 
 /// A graceful shutdown with the stages of `broker::stop`.
@@ -636,26 +670,27 @@ async fn stop_gracefully(cluster: Cluster, node: Arc<ServerContext>) {
 
 /// Assembles a node as `broker` does, but on one arbiter.
 async fn assemble(
-    settings: (ClusterSettings, Settings),
+    cluster_settings: ClusterSettings,
     zone: Option<String>,
-    scenario: Scenario,
+    setup: &Setup,
     storage: Arc<Storage>,
     arbiter: actix_rt::ArbiterHandle,
 ) -> Result<(Rc<Local>, Cluster, Arc<ServerContext>), String> {
-    let (cluster_settings, settings) = settings;
-    let resources = scenario.resources();
+    let settings = &setup.settings;
+    let resources = setup.resources;
     let metrics = Arc::new(Metrics::new().map_err(|e| e.to_string())?);
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
     storage.set_disk_reserve(resources.disk_reserve_bytes);
     let node = ServerContext::new(
-        broker_settings::node_within(&settings, &resources),
+        broker_settings::node_within(settings, &resources),
         metrics,
         renderer.clone(),
     );
     let node = Arc::new(
         node.with_resources(resources)
-            .with_presence(scenario.has_presence()),
+            .with_presence(setup.has_presence)
+            .with_client_settings(&setup.config),
     );
     node.connect_arbiters(vec![arbiter]);
     let local = Local::new(Arc::clone(&node), 0);
@@ -674,6 +709,9 @@ async fn assemble(
     let cluster = Cluster::start_in_zone(cluster_settings, zone, storage, Arc::clone(&hooks))
         .await
         .map_err(|e| e.to_string())?;
+    if setup.config.has_mount_points() {
+        cluster.raise_version_early();
+    }
     node.connect_cluster(cluster.clone());
     InternalClient::new(Arc::clone(&node)).serve_retained_barrier();
     for shard in (0..SHARDS).map(ShardId) {

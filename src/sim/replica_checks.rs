@@ -3,8 +3,8 @@
 use crate::replica::{ShardId, State};
 
 use super::node::{SHARDS, SimNode};
-use super::payload;
 use super::world::World;
+use super::{payload, restore};
 
 /// Idle replicas must be equal, and hold no commands, at some point within this time. They still
 /// balance leadership and store clock skews.
@@ -23,9 +23,12 @@ impl World {
     pub(super) fn check_terms(&mut self, node: usize, groups: &[(u64, u64, u64)]) {
         let node = &mut self.nodes[node];
         let is_stored = !node.disk.is_stalled();
-        for (group, (&(term, _, _), stored)) in
-            groups.iter().zip(&mut node.stored_terms).enumerate()
-        {
+        for (group, &(term, _, _)) in (0..).zip(groups) {
+            // The replica that stands in for a damaged one never votes.
+            if node.is_quarantined(group) {
+                continue;
+            }
+            let stored = &mut node.stored_terms[usize::from(group)];
             if term < *stored {
                 self.oracle.fail(format!(
                     "the term of node {} in group {group} went back from {stored} to {term}",
@@ -149,8 +152,12 @@ impl World {
     }
 
     fn leftovers(&self, node: &SimNode, shard: ShardId) -> Option<String> {
-        let (queued, bounds) =
-            node.read(shard, |state| (state.queued_count(), state.outbox_bounds()))?;
+        let (queued, bounds) = node.read(shard, |state| {
+            (
+                state.queued_count() - restore::queued_count(state),
+                state.outbox_bounds(),
+            )
+        })?;
         let outbox = bounds.1.index.saturating_sub(bounds.0.index);
         let pending = node.pending();
         (queued > 0 || outbox > OUTBOX_REST_MAX || pending > 0).then(|| {

@@ -1,21 +1,18 @@
-//! Scenarios. Each combines a workload with a list of faults.
+//! Scenarios, which are names for plans.
 
 use clap::ValueEnum;
+use rand::rngs::StdRng;
 
-use crate::actor::context::resources::Resources;
-use crate::config::ResourceSettings;
+use super::faults::{Fault, Traffic};
+use super::network::Firewall;
+use super::plan::{Feature, MIB, Plan, Schedule};
 
-const KIB: u64 = 1024;
-const MIB: u64 = 1024 * KIB;
-/// The memory of a simulated machine. A run must not depend on that of the real one.
-const MEMORY_BYTES: u64 = 1024 * MIB;
-
-/// The clients and faults of a run. `Mixed` explores combinations of all faults. The others repeat
-/// a few faults, so that nearly every seed exercises one mechanism.
+/// The clients and faults of a run. With `Mixed`, the seed draws them. The others repeat a few
+/// faults, so that nearly every seed exercises one mechanism.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum Scenario {
-    /// All kinds of client, and all faults at random.
+    /// The seed draws the features, faults, flush time and queue limits.
     #[default]
     Mixed,
     /// All nodes lose power at once.
@@ -64,6 +61,10 @@ pub enum Scenario {
     /// Offline sessions fill small disks and keep them full, while nodes are away, lose their disks
     /// or find damage.
     Refills,
+    /// Members join and leave shared subscriptions with a hash strategy, while nodes fail.
+    HashedGroups,
+    /// Two tenants use the same client IDs, topics and share names, while nodes fail.
+    Tenants,
 }
 
 impl Scenario {
@@ -74,50 +75,135 @@ impl Scenario {
             .unwrap_or_default()
     }
 
-    /// The byte limits of each node.
-    pub(super) fn resources(self) -> Resources {
-        let mut limits = ResourceSettings::default();
-        if self == Self::SmallBudgets {
-            limits.memory_budget = Some(16 * MIB);
-            limits.queue_max_bytes = 512 * KIB;
-            limits.memory_queue_max_bytes = Some(128 * KIB);
-        }
-        limits.disk_reserve = self.volume_bytes().map(|bytes| bytes / 3);
-        Resources::for_memory_limit(&limits, MEMORY_BYTES)
-    }
-
-    /// The size of each disk. `None` if disks never fill.
-    pub(super) fn volume_bytes(self) -> Option<u64> {
+    /// Only `Mixed` uses `rng`.
+    pub(super) fn plan(self, rng: &mut StdRng) -> Plan {
+        use Fault::*;
+        use Feature::*;
+        let fixed = Plan::fixed;
+        let one_at_a_time = |faults: &[Fault], pause_ms| Plan {
+            schedule: Schedule::OneAtATime,
+            ..fixed(&[Probes, Retained], faults, pause_ms)
+        };
         match self {
-            Self::FullDisk => Some(12 * MIB),
-            Self::Refills => Some(24 * MIB),
-            _ => None,
+            Self::Mixed => Plan::draw(rng),
+            Self::PowerCuts => fixed(&[Presence], &[PowerLossOfAll], 6_000),
+            Self::Isolation => fixed(&[], &[IsolationThenPowerLoss], 6_000),
+            Self::Transfers => fixed(&[], &[TransferOverSlowLinks], 1_000),
+            Self::Snapshots => Plan {
+                awaits_purged_logs: true,
+                sleep_ms: 60_000..=90_000,
+                expiry_one_in: 3,
+                ..fixed(&[Presence], &[LostDisk], 8_000)
+            },
+            Self::LaggingNode => Plan {
+                abandon_one_in: 4,
+                ..fixed(&[Probes], &[Lag], 3_000)
+            },
+            Self::Takeovers => fixed(&[Devices, Presence, Deletions], &[Lag, Transfer], 3_000),
+            Self::ShortCuts => fixed(
+                &[CleanSubscribers, CleanPublisher],
+                &[BriefIsolation, ResetLinks, CutPair, Blip],
+                3_000,
+            ),
+            Self::LongCuts => Plan {
+                expiry_one_in: 3,
+                ..fixed(&[CleanSubscribers, Presence], &[LongIsolation], 8_000)
+            },
+            Self::ClockSteps => Plan {
+                expiry_one_in: 3,
+                ..fixed(&[], &[ClockAheadAndBack, Transfer], 4_000)
+            },
+            Self::LargePayloads => Plan {
+                large_one_in: Some(3),
+                ..fixed(&[], &[PowerLoss, LostDisk, Transfer], 4_000)
+            },
+            Self::SmallBudgets => {
+                // Reports on `$dropped` carry the payload, and must fit into the watcher's queue. So
+                // the payloads are limited, and no crash leaves the watcher offline.
+                let mut plan = fixed(&[SlowSubscribers], &[Transfer, Blip], 3_000);
+                plan.queues.has_small_budgets = true;
+                plan.large_one_in = Some(1);
+                plan.padding_bytes_max = 30_000;
+                plan
+            }
+            Self::FullDisk => Plan {
+                volume_bytes: Some(12 * MIB),
+                large_one_in: Some(1),
+                ..fixed(&[], &[Transfer, PowerLoss], 4_000)
+            },
+            Self::Consumers => fixed(&[Connector], &[PowerLossOfConnector, Transfer, Any], 3_000),
+            Self::Channels => fixed(
+                &[Channels, Deletions],
+                &[
+                    CrashOfNext,
+                    CrashOfNext,
+                    CrashOfNext,
+                    PowerLossOfAll,
+                    Pause,
+                    Isolation,
+                    LostDisk,
+                    Any,
+                ],
+                3_000,
+            ),
+            Self::StalledDisk => one_at_a_time(&[StalledDiskAndTransfers, StalledDisk], 26_000),
+            Self::SlowLink => {
+                let faults = [Traffic::Both, Traffic::Outbound, Traffic::Inbound].map(LowBandwidth);
+                Plan {
+                    large_one_in: Some(1),
+                    padding_bytes_max: 300_000,
+                    ..one_at_a_time(&faults, 26_000)
+                }
+            }
+            Self::Resets => one_at_a_time(
+                &[Firewall::Packets, Firewall::Connections].map(Reject),
+                9_000,
+            ),
+            Self::Zones => {
+                let mut plan = one_at_a_time(&[PowerLossOfZone, IsolationOfZone], 12_000);
+                plan.features.insert(Zones);
+                plan
+            }
+            Self::Restore => fixed(&[Restore], &[PowerLoss, Transfer, PowerLossOfAll], 6_000),
+            Self::Damage => {
+                let faults = [
+                    FlippedBits,
+                    LostSegments,
+                    FlippedBits,
+                    PowerLoss,
+                    LostSegments,
+                    Transfer,
+                    FlippedBits,
+                    LostDamagedDisk,
+                ];
+                Plan {
+                    large_one_in: Some(3),
+                    ..fixed(&[Segments, SharedBacklog], &faults, 1_000)
+                }
+            }
+            Self::EndingQueues => fixed(
+                &[EndingQueues],
+                &[CrashOfNext, Transfer, Stop, Pause],
+                3_000,
+            ),
+            Self::Refills => Plan {
+                volume_bytes: Some(24 * MIB),
+                sleep_ms: 60_000..=90_000,
+                large_one_in: Some(1),
+                ..fixed(
+                    &[Segments],
+                    &[RefillOfEmptyDisk, RefillAfterAbsence],
+                    40_000,
+                )
+            },
+            Self::HashedGroups => {
+                fixed(&[HashedGroups], &[Transfer, ResetLinks, Crash, Lag], 3_000)
+            }
+            Self::Tenants => fixed(
+                &[Tenants],
+                &[Crash, Transfer, Clients, PowerLossOfAll],
+                3_000,
+            ),
         }
-    }
-
-    /// Whether the disks keep messages in segments, which can be damaged.
-    pub(super) fn has_segments(self) -> bool {
-        matches!(self, Self::Damage | Self::Refills)
-    }
-
-    /// Whether it includes the clients that `other` is aimed at.
-    pub(super) fn includes(self, other: Self) -> bool {
-        self == other || self == Self::Mixed
-    }
-
-    /// Whether the nodes serve `$presence`, and clients subscribe to it.
-    pub(super) fn has_presence(self) -> bool {
-        matches!(
-            self,
-            Self::Mixed | Self::PowerCuts | Self::Snapshots | Self::Takeovers | Self::LongCuts
-        )
-    }
-
-    /// Whether its faults leave one node or zone behind, while the others serve.
-    pub(super) fn degrades_a_node(self) -> bool {
-        matches!(
-            self,
-            Self::StalledDisk | Self::SlowLink | Self::Resets | Self::Zones
-        )
     }
 }

@@ -5,7 +5,7 @@
 //! a copy with.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -29,14 +29,22 @@ pub fn inspecting<R>(check: impl FnOnce() -> R) -> R {
     result
 }
 
+/// How much of a group one fault damages.
+#[derive(Clone, Copy)]
+pub enum Extent {
+    Record,
+    Segment,
+    All,
+}
+
 struct Placed {
     segment: u64,
     /// A power loss can bring back an older record with this key, which is not this one.
     value: Vec<u8>,
     summary: Vec<u8>,
     is_damaged: bool,
-    /// The nodes that are known to have the message, in their state or their log.
-    holders: BTreeSet<usize>,
+    /// The log entry that has the message.
+    log_index: u64,
 }
 
 /// The segments of one group.
@@ -52,7 +60,7 @@ pub struct Segments {
 impl Segments {
     pub fn add(&mut self, record: &NewRecord) {
         self.placed.remove(&record.key);
-        if record.copy.is_some() {
+        if let Some(copy) = &record.copy {
             let segment = self.written_bytes / SEGMENT_BYTES;
             let value = record.value.clone();
             let summary = record.summary.to_vec();
@@ -64,7 +72,7 @@ impl Segments {
                     value,
                     summary,
                     is_damaged: false,
-                    holders: BTreeSet::new(),
+                    log_index: copy.index,
                 },
             );
         }
@@ -76,30 +84,26 @@ impl Segments {
             .retain(|key, placed| is_stored(key, &placed.value));
     }
 
-    /// Notes that these nodes have all messages so far.
-    pub fn add_holders(&mut self, nodes: &[usize]) {
-        self.placed
-            .values_mut()
-            .for_each(|placed| placed.holders.extend(nodes));
-    }
-
-    /// Damages one record, or all of its segment, among those whose messages the `spared` node has.
-    /// Returns how many.
-    pub fn damage(&mut self, rng: &mut StdRng, whole_segment: bool, spared: usize) -> u64 {
+    /// Damages only messages from the log entries up to `through`. Returns how many.
+    pub fn damage(&mut self, rng: &mut StdRng, extent: Extent, through: u64) -> u64 {
         let held: Vec<&mut Placed> = self
             .placed
             .values_mut()
-            .filter(|placed| placed.holders.contains(&spared))
+            .filter(|placed| placed.log_index <= through)
             .collect();
         if held.is_empty() {
             return 0;
         }
         let chosen = rng.random_range(0..held.len());
-        let segment = whole_segment.then_some(held[chosen].segment);
+        let segment = held[chosen].segment;
         let hit = held
             .into_iter()
             .enumerate()
-            .filter(|(at, placed)| *at == chosen || Some(placed.segment) == segment);
+            .filter(|(at, placed)| match extent {
+                Extent::Record => *at == chosen,
+                Extent::Segment => placed.segment == segment,
+                Extent::All => true,
+            });
         hit.map(|(_, placed)| u64::from(!std::mem::replace(&mut placed.is_damaged, true)))
             .sum()
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use troupemq_core::fault_injection::{
-    ChannelFault, QueueFault, ServingFault, inject_channel_fault, inject_queue_fault,
-    inject_serving_fault,
+    ChannelFault, QueueFault, RoutingFault, ServingFault, inject_channel_fault, inject_queue_fault,
+    inject_routing_fault, inject_serving_fault,
 };
 
 use super::*;
@@ -281,6 +281,40 @@ fn ending_queues_expose_each_missing_report_and_a_missing_wait() {
         let seed = found.unwrap_or_else(|| panic!("no seed of {AIMED_SEEDS:?} finds {fault:?}"));
         if seed != 1 {
             passes(Scenario::EndingQueues, seed);
+        }
+    }
+}
+
+#[test]
+fn keys_stay_in_order_while_they_move_between_members() {
+    covers(Scenario::HashedGroups, &[("keys moved", 5)]);
+}
+
+#[test]
+fn tenants_with_the_same_names_stay_apart() {
+    covers(Scenario::Tenants, &[("messages delivered to tenants", 50)]);
+}
+
+/// Each fault must break the invariant that it is aimed at.
+#[test]
+fn hashed_groups_and_tenants_expose_each_fault_in_routing() {
+    for fault in RoutingFault::ALL {
+        let (scenario, expected) = match fault {
+            RoutingFault::KeyMovesEarly => (Scenario::HashedGroups, "while another member held"),
+            RoutingFault::NewestOfKeyFirst => (Scenario::HashedGroups, "arrived after"),
+            RoutingFault::PrefixInLowerCase => (Scenario::Tenants, "from outside the tenant"),
+            RoutingFault::SessionKeyWithoutPrefix => (Scenario::Tenants, "session of another"),
+            other => panic!("{other:?} has no invariant"),
+        };
+        inject_routing_fault(Some(*fault));
+        let failure = |seed| run_scenario(seed, scenario, &aimed_options(None)).failure;
+        let found = AIMED_SEEDS
+            .into_iter()
+            .find(|seed| failure(*seed).is_some_and(|failure| failure.contains(expected)));
+        inject_routing_fault(None);
+        let seed = found.unwrap_or_else(|| panic!("no seed of {AIMED_SEEDS:?} finds {fault:?}"));
+        if seed != 1 {
+            passes(scenario, seed);
         }
     }
 }

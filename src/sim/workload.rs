@@ -1,4 +1,4 @@
-//! The clients of each scenario.
+//! The clients of each feature.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use crate::mqtt::QoS::{self, AtLeastOnce, ExactlyOnce};
 
-use super::Scenario;
+use super::plan::{Feature, Plan};
 
 /// What a client does besides subscribing and publishing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,9 @@ pub enum Role {
 /// A client's role and behaviour.
 #[derive(Debug, Clone)]
 pub struct Profile {
+    /// The id, filters and topics are the full ones, as a client without a prefix sees them.
     pub id: String,
+    pub tenant: Option<&'static str>,
     pub role: Role,
     pub persistent: bool,
     /// The only node that it connects to. With `None` it picks a random node each time.
@@ -47,6 +49,8 @@ pub struct Profile {
     pub rate: f64,
     pub window: usize,
     pub retain: bool,
+    /// Some of its retained messages are empty, and so delete the value.
+    pub deletes: bool,
     /// One in this many messages has a Message Expiry Interval.
     pub expiry_one_in: u32,
     /// One in this many messages has a large payload.
@@ -62,6 +66,40 @@ pub struct Profile {
     pub ack_delay_ms: u64,
     pub ending_queue: Option<EndingQueue>,
 }
+
+impl Profile {
+    /// The id in its CONNECT.
+    pub fn own_id(&self) -> &str {
+        self.id.rsplit('#').next().unwrap_or_default()
+    }
+
+    /// A full topic or filter as the client writes it.
+    pub fn own_topic(&self, full: &str) -> String {
+        self.tenant.map_or_else(
+            || full.to_owned(),
+            |tenant| full.replacen(&tenant_prefix(tenant), "", 1),
+        )
+    }
+
+    pub fn full_topic(&self, own: &str) -> String {
+        self.tenant
+            .filter(|_| !own.starts_with('$'))
+            .map(tenant_prefix)
+            .unwrap_or_default()
+            + own
+    }
+}
+
+pub fn tenant_prefix(tenant: &str) -> String {
+    format!("teams/{tenant}/")
+}
+
+/// The names of the shared subscriptions with a hash strategy.
+pub const BY_PUBLISHER: &str = "by-publisher";
+pub const BY_TOPIC: &str = "by-topic";
+
+/// The sessions whose checks need every message, so that the drawn queue limit must not apply.
+pub const WATCHERS: &[&str] = &["events", "wills", "values", "late-values"];
 
 /// A client with one subscription, whose replicated queue may end. It always connects with Clean
 /// Start.
@@ -89,6 +127,7 @@ pub fn probe_topic(number: usize) -> String {
 fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
     Profile {
         id: id.to_owned(),
+        tenant: None,
         role: Role::Steady,
         persistent: true,
         home: None,
@@ -100,6 +139,7 @@ fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
         rate: 1.0,
         window: 8,
         retain: false,
+        deletes: false,
         expiry_one_in: 12,
         large_one_in: None,
         padding_bytes_max: usize::MAX,
@@ -120,21 +160,18 @@ fn clean(id: &str, filters: &[(&str, QoS)]) -> Profile {
 
 const WILL_DELAYS_S: &[u32] = &[0, 0, 2, 5];
 
-/// The clients of a scenario. The first two watch events and wills, and must subscribe before the
+/// The clients of a plan. The first two watch events and wills, and must subscribe before the
 /// others connect.
-pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
+pub fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
     let events = [
         "$client-events/#",
         "$cluster-events/#",
         "$expired/t/#",
         "$dropped/t/#",
+        "$dropped/p/#",
     ]
     .map(|filter| (filter, AtLeastOnce));
-    let sleep_ms = if matches!(scenario, Scenario::Snapshots | Scenario::Refills) {
-        60_000..=90_000
-    } else {
-        10_000..=30_000
-    };
+    let sleep_ms = plan.sleep_ms.clone();
     let sleeper = |id, filter| Profile {
         role: Role::Sleeper,
         period_ms: sleep_ms.clone(),
@@ -151,8 +188,8 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
         sleeper("sleeper-1", ("t/pub-0/0", AtLeastOnce)),
         sleeper("sleeper-2", ("t/pub-0/1", ExactlyOnce)),
     ];
-    all.extend(publishers(scenario, rng));
-    let has_probes = scenario.includes(Scenario::LaggingNode) || scenario.degrades_a_node();
+    all.extend(publishers(plan, rng));
+    let has_probes = plan.has(Feature::Probes);
     for node in 0..nodes {
         let at_home = |profile| Profile {
             home: Some(node),
@@ -170,33 +207,29 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
                 ..persistent(&format!("prober-{node}"), &[])
             }));
         }
-        if matches!(scenario, Scenario::ShortCuts | Scenario::LongCuts) {
+        if plan.has(Feature::CleanSubscribers) {
             all.push(at_home(clean(
                 &format!("clean-{node}"),
                 &[("t/#", ExactlyOnce)],
             )));
         }
     }
-    if scenario.degrades_a_node() {
-        all.extend([0, 1].map(keeper));
+    if plan.has(Feature::Retained) {
+        all.extend([0, 1].map(|number| keeper(plan, number)));
     }
     if has_probes {
-        let rate = if scenario == Scenario::Mixed {
-            0.3
-        } else {
-            4.0
-        };
+        let rate = if plan.is_drawn() { 0.3 } else { 4.0 };
         all.push(Profile {
             role: Role::Collector,
             rate,
             ..persistent("collector", &[("p/+", AtLeastOnce)])
         });
     }
-    if scenario.includes(Scenario::Takeovers) {
-        all.extend(devices(scenario));
-        all.extend(racers(scenario));
+    if plan.has(Feature::Devices) {
+        all.extend(devices(plan));
+        all.extend(racers(plan));
     }
-    if scenario == Scenario::SmallBudgets {
+    if plan.has(Feature::SlowSubscribers) {
         all.push(Profile {
             role: Role::Sleeper,
             period_ms: sleep_ms,
@@ -207,62 +240,55 @@ pub fn profiles(scenario: Scenario, nodes: usize, rng: &mut StdRng) -> Vec<Profi
             ..clean("slow", &[("t/#", AtLeastOnce)])
         });
     }
-    if scenario == Scenario::Damage {
+    if plan.has(Feature::SharedBacklog) {
         // Its backlog moves from the disk to the member's queue.
         all.push(Profile {
             role: Role::Sleeper,
             period_ms: 5_000..=15_000,
-            ..persistent("h-1", &[("$share/h/t/pub-1/#", ExactlyOnce)])
+            ..persistent("b-1", &[("$share/b/t/pub-1/#", ExactlyOnce)])
         });
     }
-    if scenario == Scenario::EndingQueues {
+    if plan.has(Feature::EndingQueues) {
         all.extend(ending_queues());
     }
-    if scenario == Scenario::Mixed {
-        all.extend(further_clients());
+    if plan.has(Feature::Visitors) {
+        all.extend(visitors());
     }
-    if scenario.has_presence() {
+    if plan.has(Feature::Presence) {
         all.extend(presence_clients());
+    }
+    if plan.has(Feature::HashedGroups) {
+        all.extend(hashed_groups());
+    }
+    if plan.has(Feature::Tenants) {
+        for (watcher, filter) in [
+            (0, "$expired/teams/+/t/#"),
+            (0, "$dropped/teams/+/t/#"),
+            (1, "teams/+/s/#"),
+        ] {
+            all[watcher].filters.push((filter.to_owned(), AtLeastOnce));
+        }
+        all.push(persistent("backend", &[("teams/+/t/#", ExactlyOnce)]));
+        all.extend(["acme", "Acme"].into_iter().flat_map(tenant));
+    }
+    for profile in &mut all {
+        profile.deletes = profile.retain && plan.has(Feature::Deletions);
     }
     all
 }
 
-fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
+fn publishers(plan: &Plan, rng: &mut StdRng) -> Vec<Profile> {
     let mut publisher = |id: &str| Profile {
         topics: (0..2).map(|at| format!("t/{id}/{at}")).collect(),
-        rate: if scenario == Scenario::Mixed {
+        rate: if plan.is_drawn() {
             rng.random_range(1.0..4.0)
         } else {
             6.0
         },
-        expiry_one_in: if matches!(
-            scenario,
-            Scenario::ClockSteps | Scenario::Snapshots | Scenario::LongCuts
-        ) {
-            3
-        } else {
-            12
-        },
-        large_one_in: match scenario {
-            Scenario::SmallBudgets
-            | Scenario::FullDisk
-            | Scenario::Refills
-            | Scenario::SlowLink => Some(1),
-            Scenario::LargePayloads | Scenario::Damage => Some(3),
-            Scenario::Mixed => Some(40),
-            _ => None,
-        },
-        padding_bytes_max: match scenario {
-            // Reports on `$dropped` carry the payload, and must fit into the watcher's queue.
-            Scenario::SmallBudgets => 30_000,
-            Scenario::SlowLink => 300_000,
-            _ => usize::MAX,
-        },
-        abandon_one_in: Some(if scenario == Scenario::LaggingNode {
-            4
-        } else {
-            25
-        }),
+        expiry_one_in: plan.expiry_one_in,
+        large_one_in: plan.large_one_in,
+        padding_bytes_max: plan.padding_bytes_max,
+        abandon_one_in: Some(plan.abandon_one_in),
         ..persistent(id, &[])
     };
     let mut all = vec![
@@ -272,7 +298,7 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
         },
         publisher("pub-1"),
     ];
-    if matches!(scenario, Scenario::Mixed | Scenario::ShortCuts) {
+    if plan.has(Feature::CleanPublisher) {
         all.push(Profile {
             persistent: false,
             ..publisher("pub-clean")
@@ -281,22 +307,27 @@ fn publishers(scenario: Scenario, rng: &mut StdRng) -> Vec<Profile> {
     all
 }
 
-/// Devices, and the clean sessions that watch them.
-fn devices(scenario: Scenario) -> Vec<Profile> {
-    let (count, period_ms) = if scenario == Scenario::Mixed {
-        (2, 500..=15_000)
-    } else {
-        (4, 200..=2_000)
-    };
-    let device = |number: usize| Profile {
+fn device(number: usize, period_ms: RangeInclusive<u64>) -> Profile {
+    Profile {
         role: Role::Device,
         persistent: number.is_multiple_of(2),
         retain: true,
         will_delays_s: &[0],
-        period_ms: period_ms.clone(),
+        period_ms,
         ..persistent(&format!("device-{number}"), &[])
+    }
+}
+
+/// Devices, and the clean sessions that watch them.
+fn devices(plan: &Plan) -> Vec<Profile> {
+    let (count, period_ms) = if plan.is_drawn() {
+        (2, 500..=15_000)
+    } else {
+        (4, 200..=2_000)
     };
-    let mut all: Vec<Profile> = (0..count).map(device).collect();
+    let mut all: Vec<Profile> = (0..count)
+        .map(|number| device(number, period_ms.clone()))
+        .collect();
     all.push(Profile {
         role: Role::Visitor,
         ..clean("dashboard", &[("r/#", AtLeastOnce), ("s/#", AtLeastOnce)])
@@ -305,15 +336,11 @@ fn devices(scenario: Scenario) -> Vec<Profile> {
 }
 
 /// Racers, and their subscribers.
-fn racers(scenario: Scenario) -> [Profile; 6] {
+fn racers(plan: &Plan) -> [Profile; 6] {
     let racer = |profile| Profile {
         role: Role::Racer,
         topics: vec![race_topic(0)],
-        rate: if scenario == Scenario::Mixed {
-            2.0
-        } else {
-            8.0
-        },
+        rate: if plan.is_drawn() { 2.0 } else { 8.0 },
         retain: true,
         ..profile
     };
@@ -398,18 +425,77 @@ fn ending_queues() -> Vec<Profile> {
 }
 
 /// A publisher of retained messages.
-fn keeper(number: usize) -> Profile {
+fn keeper(plan: &Plan, number: usize) -> Profile {
     Profile {
         topics: vec![format!("r/{number}")],
         window: 1,
+        // A start needs the largest of these payloads, so damage to one costs the replica.
+        large_one_in: plan.has(Feature::Segments).then_some(4),
         retain: true,
         abandon_one_in: Some(25),
         ..persistent(&format!("keeper-{number}"), &[])
     }
 }
 
-/// The clients that only the mixed scenario has.
-fn further_clients() -> Vec<Profile> {
+/// Each group has one member that stays, and two that keep taking keys from it.
+fn hashed_groups() -> Vec<Profile> {
+    let member = |name: &str, qos, number| Profile {
+        role: if number == 0 {
+            Role::Steady
+        } else {
+            Role::Sleeper
+        },
+        period_ms: 200..=3_000,
+        ack_delay_ms: 600,
+        ..persistent(
+            &format!("{name}-{number}"),
+            &[(&format!("$share/{name}/t/#"), qos)],
+        )
+    };
+    (0..3)
+        .flat_map(|number| {
+            [
+                member(BY_TOPIC, AtLeastOnce, number),
+                member(BY_PUBLISHER, ExactlyOnce, number),
+            ]
+        })
+        .collect()
+}
+
+/// The clients of one tenant. Clients without a prefix use the same names.
+fn tenant(name: &'static str) -> [Profile; 5] {
+    let prefix = tenant_prefix(name);
+    let everything = [format!("{prefix}#"), format!("$expired/{prefix}#")];
+    [
+        Profile {
+            topics: vec![format!("{prefix}t/pub-0/0")],
+            rate: 2.0,
+            expiry_one_in: 3,
+            ..persistent("pub-0", &[])
+        },
+        Profile {
+            role: Role::Sleeper,
+            period_ms: 1_000..=8_000,
+            ..persistent("all-2", &[(&format!("{prefix}t/#"), ExactlyOnce)])
+        },
+        persistent("g-1", &[(&format!("$share/g/{prefix}t/#"), ExactlyOnce)]),
+        clean(
+            "clean",
+            &everything
+                .each_ref()
+                .map(|filter| (filter.as_str(), AtLeastOnce)),
+        ),
+        device(0, 500..=8_000),
+    ]
+    .map(|profile| Profile {
+        id: format!("mount:{prefix}#{}", profile.id),
+        tenant: Some(name),
+        ..profile
+    })
+}
+
+/// Clients that subscribe late or again, and further ones with Wills and shared subscriptions.
+fn visitors() -> Vec<Profile> {
     vec![
         persistent("some-2", &[("t/pub-0/#", ExactlyOnce)]),
         clean("clean", &[("t/#", ExactlyOnce)]),
@@ -436,7 +522,5 @@ fn further_clients() -> Vec<Profile> {
             will_delays_s: WILL_DELAYS_S,
             ..clean("willing-2", &[])
         },
-        keeper(0),
-        keeper(1),
     ]
 }

@@ -6,7 +6,6 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::config::Settings;
 use crate::mqtt::QoS;
 use crate::replica::ShardId;
 use crate::storage::store::SimulatedDisk;
@@ -17,8 +16,10 @@ use super::client::SimClient;
 use super::external::External;
 use super::faults::Faults;
 use super::network::Network;
-use super::node::{GROUPS, SHARDS, SimNode, VOTERS_MAX};
+use super::node::{Exit, GROUPS, SHARDS, SimNode, VOTERS_MAX};
 use super::oracle::Oracle;
+use super::plan::{Feature, Plan};
+use super::setup::{Setup, TENANT_LISTENER};
 use super::trace::Trace;
 use super::workload;
 use super::{Options, Outcome, Scenario};
@@ -35,7 +36,7 @@ const REST_MS: u64 = 11_000;
 const ACCEPT_MS_MAX: u64 = 5_000;
 
 pub struct World {
-    pub scenario: Scenario,
+    pub plan: Rc<Plan>,
     pub now_ms: u64,
     pub rng: StdRng,
     pub nodes: Vec<SimNode>,
@@ -45,12 +46,12 @@ pub struct World {
     pub faults: Faults,
     /// Per shard, the number of comparisons in a row at which its replicas differed.
     pub mismatches: [u32; SHARDS as usize],
-    settings: Settings,
+    setup: Setup,
     terms: Vec<u64>,
     steps: u64,
 }
 
-/// Simulates one seed of the mixed scenario to its end.
+/// Simulates the plan that a seed draws, to its end.
 pub fn run(seed: u64, options: &Options) -> Outcome {
     run_scenario(seed, Scenario::Mixed, options)
 }
@@ -59,11 +60,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
 pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome {
     fault_injection::inject(options.plant);
     let mut world = World::new(seed, scenario, options);
-    if scenario == Scenario::Restore {
-        world.simulate_restore(seed, options);
-    } else {
-        world.simulate(options.chaos_ms);
-    }
+    world.simulate(seed, options);
     let outcome = world.outcome(seed);
     drop(world);
     fault_injection::inject(None::<InjectedFault>);
@@ -72,6 +69,20 @@ pub fn run_scenario(seed: u64, scenario: Scenario, options: &Options) -> Outcome
 
 impl World {
     pub(super) fn new(seed: u64, scenario: Scenario, options: &Options) -> Self {
+        // The plan has its own generator, so that a change to it leaves the fixed scenarios as they are.
+        let plan = scenario.plan(&mut StdRng::seed_from_u64(!seed));
+        Self::with_plan(seed, plan, options)
+    }
+
+    pub(super) fn with_plan(seed: u64, plan: Plan, options: &Options) -> Self {
+        let plan = Rc::new(plan);
+        fault_injection::exempt_from_queue_limit(if plan.is_drawn() {
+            workload::WATCHERS
+        } else {
+            &[]
+        });
+        let mut trace = Trace::new(options.aloud);
+        trace.record(0, format_args!("{plan:?}"));
         if std::env::var_os("SIM_LOG").is_some() {
             let _ = tracing_subscriber::fmt()
                 .with_max_level(tracing::Level::DEBUG)
@@ -81,20 +92,19 @@ impl World {
                 .try_init();
         }
         let mut rng = StdRng::seed_from_u64(seed);
-        let profiles = workload::profiles(scenario, options.nodes, &mut rng);
+        let profiles = workload::profiles(&plan, options.nodes, &mut rng);
         let net = Rc::new(Network::new(
             options.nodes,
             StdRng::seed_from_u64(rng.random()),
         ));
         let mut nodes: Vec<SimNode> = (0..options.nodes)
-            .map(|index| SimNode::new(index, scenario))
+            .map(|index| SimNode::new(index, &plan))
             .collect();
-        let external = (scenario == Scenario::Consumers).then(|| External::new(seed));
-        let channel_clients = (scenario == Scenario::Channels).then(ChannelClients::default);
-        let has_zones = scenario == Scenario::Zones
-            || (scenario == Scenario::Mixed && nodes.len() >= 5 && rng.random_ratio(1, 2));
+        let external = plan.has(Feature::Connector).then(|| External::new(seed));
+        let channel_clients = plan
+            .has(Feature::Channels)
+            .then(|| ChannelClients::new(plan.has(Feature::Deletions)));
         for node in &mut nodes {
-            node.names_zone = has_zones;
             node.channel_clients.clone_from(&channel_clients);
             node.external.clone_from(&external);
             node.drift_ppm = rng.random_range(-20_000..=20_000);
@@ -106,16 +116,16 @@ impl World {
             .map(|(index, profile)| SimClient::new(index, profile.clone()))
             .collect();
         Self {
-            scenario,
             now_ms: 0,
             rng,
             nodes,
             clients,
             net,
-            oracle: Oracle::new(Trace::new(options.aloud), scenario, profiles, options.nodes),
+            oracle: Oracle::new(trace, Rc::clone(&plan), profiles, options.nodes),
             faults: Faults::default(),
             mismatches: Default::default(),
-            settings: super::settings(),
+            setup: Setup::new(&plan),
+            plan,
             terms: vec![0; GROUPS],
             steps: 0,
         }
@@ -157,10 +167,16 @@ impl World {
         }
     }
 
-    fn simulate(&mut self, chaos_ms: u64) {
+    fn simulate(&mut self, seed: u64, options: &Options) {
+        let chaos_ms = options.chaos_ms;
+        let mut restore = self
+            .plan
+            .has(Feature::Restore)
+            .then(|| self.prepare_restore(seed, options));
         self.start_nodes();
+        restore.iter().for_each(|it| it.write_newer(self));
         self.start_clients(chaos_ms);
-        if self.scenario == Scenario::Snapshots {
+        if self.plan.awaits_purged_logs {
             self.until("purged logs", READY_MS_MAX, |world| {
                 world
                     .nodes
@@ -174,9 +190,11 @@ impl World {
             if self.now_ms > chaos_begins_ms {
                 self.faults();
             }
+            restore.iter_mut().for_each(|it| it.step(self));
             self.step();
         }
         self.recover_and_check();
+        restore.iter_mut().for_each(|it| it.finish(self));
     }
 
     pub(super) fn until(&mut self, what: &str, ms_max: u64, condition: impl Fn(&Self) -> bool) {
@@ -211,7 +229,7 @@ impl World {
     }
 
     /// Ends all faults, waits until the system is idle, and checks that nothing is missing.
-    fn recover_and_check(&mut self) {
+    pub(super) fn recover_and_check(&mut self) {
         if self.oracle.failure.is_some() {
             return;
         }
@@ -235,6 +253,10 @@ impl World {
         }
         for client in &mut self.clients {
             client.quiet = true;
+            // No large payload may stay retained, because the disks must end without any.
+            if client.profile.retain && client.profile.large_one_in.is_some() {
+                client.publish_now(QoS::AtLeastOnce, None, self.now_ms, &mut self.oracle);
+            }
             client.next_connect_ms = client.next_connect_ms.min(self.now_ms);
             if let Some(connection) = &mut client.connection {
                 connection.leave_ms = None;
@@ -318,10 +340,10 @@ impl World {
             }
         }
         self.oracle.at_rest(&online);
-        for shard in (0..SHARDS).map(ShardId) {
-            let retained = self.nodes[0].read(shard, |state| state.retained_matching("#", 0));
-            self.oracle.retained_at_rest(&retained.unwrap_or_default());
-        }
+        let of_shard =
+            |shard| self.nodes[0].read(ShardId(shard), |state| state.retained_matching("#", 0));
+        let retained: Vec<_> = (0..SHARDS).filter_map(of_shard).flatten().collect();
+        self.oracle.retained_at_rest(&retained);
         self.nodes[0]
             .external
             .iter()
@@ -337,10 +359,20 @@ impl World {
         self.oracle
             .trace
             .record(self.now_ms, format_args!("node {node} starts"));
-        if let Err(error) =
-            self.nodes[node].start(nodes, &self.settings, &net, &mut self.rng, self.now_ms)
+        if let Err(exit) =
+            self.nodes[node].start(nodes, &self.setup, &net, &mut self.rng, self.now_ms)
         {
-            self.on_failed_start(node, &error);
+            self.on_exit(node, exit);
+        }
+    }
+
+    fn on_exit(&mut self, node: usize, exit: Exit) {
+        match exit {
+            Exit::Restart(reason) => self.restart_for_refill(node, &reason),
+            Exit::Failure(_) if self.nodes[node].is_stopping() => {}
+            Exit::Failure(failure) => self
+                .oracle
+                .fail(format!("node {node} has stopped: {failure}")),
         }
     }
 
@@ -419,7 +451,11 @@ impl World {
                 continue;
             }
             let port = u16::try_from(client.index).unwrap_or(0);
-            if let Some(pipe) = self.nodes[node].accept(&net, port) {
+            let pipe = match client.profile.tenant {
+                Some(_) => self.nodes[node].accept_on(TENANT_LISTENER, &net, port),
+                None => self.nodes[node].accept(&net, port),
+            };
+            if let Some(pipe) = pipe {
                 client.open(node, pipe, self.now_ms, &mut self.rng, &mut self.oracle);
             }
         }
@@ -478,9 +514,8 @@ impl World {
                     node.index
                 ));
             }
-            if let Some(failure) = node.failure().filter(|_| !node.is_stopping()) {
-                self.oracle
-                    .fail(format!("node {} has stopped: {failure}", node.index));
+            if let Some(exit) = node.exit() {
+                self.on_exit(node.index, exit);
             }
         }
         for node in 0..self.nodes.len() {
@@ -510,7 +545,7 @@ impl World {
             seed,
             failure: self.oracle.failure.take(),
             hash: self.oracle.trace.hash(),
-            simulated_ms: self.now_ms,
+            simulated_ms: self.steps * STEP_MS,
             coverage: self.oracle.coverage.clone(),
             trace: self.oracle.trace.last(usize::MAX),
         }

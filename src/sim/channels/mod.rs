@@ -3,6 +3,7 @@
 
 mod group;
 mod ledger;
+mod reuse;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +30,11 @@ const GROUP: &str = "group";
 const DRAINED_MS_MAX: u64 = 20_000;
 
 /// The clients of all nodes.
-#[derive(Clone, Default)]
-pub struct ChannelClients(Arc<Mutex<Ledger>>);
+#[derive(Clone)]
+pub struct ChannelClients {
+    ledger: Arc<Mutex<Ledger>>,
+    has_deletions: bool,
+}
 
 /// The clients of one process.
 #[derive(Clone)]
@@ -59,6 +63,13 @@ async fn pause(ms_max: u64) {
 }
 
 impl ChannelClients {
+    pub fn new(has_deletions: bool) -> Self {
+        Self {
+            ledger: Arc::default(),
+            has_deletions,
+        }
+    }
+
     /// Starts the clients of a node, on its runtime.
     pub fn connect(&self, index: usize, node: &Arc<ServerContext>) {
         let channels = Channels::new(Arc::clone(node), ChannelLimits::default());
@@ -67,7 +78,7 @@ impl ChannelClients {
             index,
             node: Arc::clone(node),
             channels,
-            ledger: Arc::clone(&self.0),
+            ledger: Arc::clone(&self.ledger),
         };
         tokio::spawn(process.clone().send());
         for (queue, hold_ms_max) in [(QUEUES[0], 400), (QUEUES[0], 6_000), (QUEUES[1], 400)] {
@@ -76,12 +87,15 @@ impl ChannelClients {
         tokio::spawn(process.clone().subscribe(false));
         tokio::spawn(process.clone().subscribe(true));
         tokio::spawn(process.clone().share_through_buffers());
+        if self.has_deletions {
+            tokio::spawn(process.clone().reuse_a_name());
+        }
         tokio::spawn(process.share());
     }
 
     /// Stops the senders, and makes the receivers acknowledge everything.
     pub fn heal(&self) {
-        self.0.lock().is_quiet = true;
+        self.ledger.lock().is_quiet = true;
     }
 }
 
@@ -235,7 +249,7 @@ impl World {
         let Some(clients) = &self.nodes[0].channel_clients else {
             return;
         };
-        let findings = std::mem::take(&mut clients.0.lock().findings);
+        let findings = std::mem::take(&mut clients.ledger.lock().findings);
         findings.lines.iter().for_each(|line| {
             self.oracle
                 .trace
@@ -278,7 +292,11 @@ impl World {
                 .into_iter()
                 .find(holds_messages)
                 .map(|name| format!("queue {name} still holds messages"));
-            clients.0.lock().missing(world.nodes.len()).or(leftover)
+            clients
+                .ledger
+                .lock()
+                .missing(world.nodes.len())
+                .or(leftover)
         };
         let end_ms = self.now_ms + DRAINED_MS_MAX;
         while self.now_ms < end_ms && self.oracle.failure.is_none() && missing(self).is_some() {

@@ -6,19 +6,19 @@ use rand::seq::IndexedRandom;
 
 use crate::replica::ShardId;
 
-use super::Scenario;
-use super::faults::Healing;
-use super::network::{Direction, Firewall};
-use super::node::SHARDS;
-use super::workload::Role;
-use super::world::World;
+use super::Healing;
+use crate::sim::network::{Direction, Firewall};
+use crate::sim::node::SHARDS;
+use crate::sim::plan::Schedule;
+use crate::sim::workload::Role;
+use crate::sim::world::World;
 
 /// Long enough for the node to be excluded and then to close its clients.
 const SLOW_MS: u64 = 14_000;
 
 /// Which of a node's traffic a limit applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Traffic {
+pub enum Traffic {
     Inbound,
     Outbound,
     Both,
@@ -70,7 +70,7 @@ impl World {
     /// Limits the bandwidth between one node and each peer.
     pub(super) fn limit_bandwidth(&mut self, traffic: Traffic) {
         let (node, for_ms) = self.choose_slow_node();
-        let bytes_per_s = self.rng.random_range(if self.scenario == Scenario::Mixed {
+        let bytes_per_s = self.rng.random_range(if self.plan.is_drawn() {
             10_000..100_000
         } else {
             200_000..400_000
@@ -130,7 +130,7 @@ impl World {
     /// go on serving.
     fn choose_slow_node(&mut self) -> (usize, u64) {
         let node = self.choose_stale_node();
-        if !self.scenario.degrades_a_node() {
+        if self.plan.schedule != Schedule::OneAtATime {
             return (node, self.rng.random_range(3_000..25_000));
         }
         self.oracle.expect_service(vec![node], self.now_ms);

@@ -1,19 +1,22 @@
 //! The fault schedule, drawn from the seed.
 
+mod damage;
+mod degradation;
+mod kind;
+
 use rand::Rng;
 
 use crate::replica::ShardId;
 
-use super::Scenario;
 use super::client::SimClient;
-use super::degradation::Traffic;
-use super::network::Firewall;
 use super::node::{SHARDS, SimNode, ZONES};
 use super::oracle::Ending;
+use super::plan::Schedule;
 use super::world::World;
 
-/// Average time between the faults of the mixed scenario.
-const PAUSE_MS: u64 = 2_500;
+pub use degradation::Traffic;
+pub use kind::Fault;
+
 /// Maximum wall-clock offset. It must be too small to make sessions expire.
 const WALL_AHEAD_MAX_MS: i64 = 600_000;
 
@@ -34,137 +37,13 @@ pub struct Faults {
     pub clock_returns: Vec<(usize, i64, u64)>,
     /// Nodes with a stalled disk, and when leadership moves between the other nodes.
     pub transfers: Vec<(usize, u64)>,
-    /// A node that lost its disk or was removed. It must be refilled before that happens to another
-    /// node, because no guarantee holds if a majority lose their disks.
-    pub refilling: Option<usize>,
+    /// The nodes that lost their disks, were removed or have a damaged replica. They must be refilled
+    /// before another disk fails, because no guarantee holds if a majority lose their data.
+    pub refilling: Vec<usize>,
     /// The node whose disk is not damaged, so that every message keeps a good copy.
     spared: usize,
     /// A removed member, and the time at which it may rejoin.
     pub removed: Option<(usize, u64)>,
-}
-
-type Fault = fn(&mut World);
-
-const CHANNEL_FAULTS: &[Fault] = &[
-    World::kill_next,
-    World::kill_next,
-    World::kill_next,
-    World::all_lose_power,
-    World::pause,
-    World::isolate,
-    World::lose_disk,
-    World::random_fault,
-];
-
-const DAMAGE_FAULTS: &[Fault] = &[
-    |world| world.damage_disks(false),
-    |world| world.damage_disks(true),
-    |world| world.damage_disks(false),
-    |world| world.kill(true),
-    |world| world.damage_disks(true),
-    World::transfer_leadership,
-    |world| world.damage_disks(false),
-    World::lose_other_disk,
-];
-
-const REFILL_FAULTS: &[Fault] = &[|world| world.refill(true), |world| world.refill(false)];
-
-/// The faults that a scenario injects in turn, and the average time between them.
-fn schedule(scenario: Scenario) -> (&'static [Fault], u64) {
-    match scenario {
-        Scenario::Mixed => (&[World::random_fault], PAUSE_MS),
-        Scenario::PowerCuts => (&[World::all_lose_power], 6_000),
-        Scenario::Isolation => (&[World::cut_off_and_lose_power], 6_000),
-        Scenario::Transfers => (&[World::transfer_over_slow_links], 1_000),
-        Scenario::Snapshots => (&[World::lose_disk], 8_000),
-        Scenario::LaggingNode => (&[World::lag], 3_000),
-        Scenario::Takeovers => (&[World::lag, World::transfer_leadership], 3_000),
-        Scenario::ShortCuts => (
-            &[
-                World::isolate_briefly,
-                World::reset_links,
-                World::cut_pair,
-                World::blip,
-            ],
-            3_000,
-        ),
-        Scenario::LongCuts => (&[|world| world.isolate_for(4_500)], 8_000),
-        Scenario::ClockSteps => (
-            &[World::clock_ahead_and_back, World::transfer_leadership],
-            4_000,
-        ),
-        // A crash would leave the watcher of `$dropped` offline, and its queue is small too.
-        Scenario::SmallBudgets => (&[World::transfer_leadership, World::blip], 3_000),
-        Scenario::FullDisk => (
-            &[World::transfer_leadership, |world| world.kill(true)],
-            4_000,
-        ),
-        Scenario::Restore => (
-            &[
-                |world| world.kill(true),
-                World::transfer_leadership,
-                World::all_lose_power,
-            ],
-            6_000,
-        ),
-        Scenario::EndingQueues => (
-            &[
-                World::kill_next,
-                World::transfer_leadership,
-                World::stop_gracefully,
-                World::pause,
-            ],
-            3_000,
-        ),
-        Scenario::Channels => (CHANNEL_FAULTS, 3_000),
-        Scenario::Consumers => (
-            &[
-                World::consumer_loses_power,
-                World::transfer_leadership,
-                World::random_fault,
-            ],
-            3_000,
-        ),
-        Scenario::StalledDisk => (
-            &[
-                |world| world.stall_disk(true),
-                |world| world.stall_disk(false),
-            ],
-            26_000,
-        ),
-        Scenario::SlowLink => (
-            &[
-                |world| world.limit_bandwidth(Traffic::Both),
-                |world| world.limit_bandwidth(Traffic::Outbound),
-                |world| world.limit_bandwidth(Traffic::Inbound),
-            ],
-            26_000,
-        ),
-        Scenario::Resets => (
-            &[
-                |world| world.reject(Firewall::Packets),
-                |world| world.reject(Firewall::Connections),
-            ],
-            9_000,
-        ),
-        Scenario::Zones => (
-            &[
-                |world| world.lose_zone(true),
-                |world| world.lose_zone(false),
-            ],
-            12_000,
-        ),
-        Scenario::Damage => (DAMAGE_FAULTS, 1_000),
-        Scenario::Refills => (REFILL_FAULTS, 40_000),
-        Scenario::LargePayloads => (
-            &[
-                |world| world.kill(true),
-                World::lose_disk,
-                World::transfer_leadership,
-            ],
-            4_000,
-        ),
-    }
 }
 
 impl World {
@@ -175,11 +54,12 @@ impl World {
         self.return_clocks_due();
         self.transfer_due();
         self.advance_membership();
-        let (faults, pause_ms) = schedule(self.scenario);
+        let plan = std::rc::Rc::clone(&self.plan);
+        let pause_ms = plan.pause_ms;
         if self.faults.next_ms == 0 {
             // Lets the clients publish and the logs grow first.
             self.faults.next_ms = now_ms
-                + if self.scenario.degrades_a_node() {
+                + if plan.schedule == Schedule::OneAtATime {
                     1_000
                 } else {
                     pause_ms / 2
@@ -188,7 +68,7 @@ impl World {
         if now_ms < self.faults.next_ms {
             return;
         }
-        let spread_ms = if self.scenario == Scenario::Mixed {
+        let spread_ms = if self.plan.is_drawn() {
             pause_ms
         } else {
             pause_ms / 4
@@ -197,43 +77,12 @@ impl World {
             + self
                 .rng
                 .random_range(pause_ms - spread_ms..pause_ms + spread_ms);
-        faults[self.faults.turns % faults.len()](self);
-        self.faults.turns += 1;
-    }
-
-    fn random_fault(&mut self) {
-        match self.rng.random_range(0..129) {
-            0..10 => self.kill(false),
-            10..18 => self.kill(true),
-            18..20 => self.all_lose_power(),
-            20..26 => self.stop_gracefully(),
-            26..36 => self.pause(),
-            36..43 => self.isolate(),
-            43..50 => self.cut_pair(),
-            50..57 => self.cut_one_way(),
-            57..65 => self.blip(),
-            65..71 => self.slow_link(),
-            71..77 => self.reset_links(),
-            77..82 => self.clock_jump(),
-            82..87 => self.slow_disk(),
-            87..90 => self.lose_disk(),
-            90..92 => self.remove_a_member(),
-            92..96 => self.cut_off_and_lose_power(),
-            96..100 => self.transfer_leadership(),
-            100..103 => self.lag(),
-            103..106 => self.isolate_briefly(),
-            106..108 => self.clock_ahead_and_back(),
-            108..111 => self.stall_disk(true),
-            111..112 => self.stall_disk(false),
-            112..114 => self.limit_bandwidth(Traffic::Both),
-            114..115 => self.limit_bandwidth(Traffic::Inbound),
-            115..116 => self.limit_bandwidth(Traffic::Outbound),
-            116..120 => self.reject(Firewall::Packets),
-            120..122 => self.reject(Firewall::Connections),
-            122..123 => self.lose_zone(true),
-            123..125 => self.lose_zone(false),
-            _ => self.disturb_clients(),
+        if plan.is_drawn() {
+            self.inject_one_of(|fault| plan.faults.contains(fault));
+        } else {
+            self.inject(plan.faults[self.faults.turns % plan.faults.len()]);
         }
+        self.faults.turns += 1;
     }
 
     pub(super) fn fault(&mut self, kind: &'static str, what: std::fmt::Arguments<'_>) {
@@ -303,7 +152,7 @@ impl World {
     pub(super) fn crash(&mut self, node: usize, power_lost: bool) {
         let net = std::rc::Rc::clone(&self.net);
         self.nodes[node].crash(&net, &mut self.rng, power_lost);
-        let longest = if self.scenario == Scenario::Mixed && self.rng.random_ratio(1, 3) {
+        let longest = if self.plan.is_drawn() && self.rng.random_ratio(1, 3) {
             20_000
         } else {
             3_000
@@ -351,7 +200,7 @@ impl World {
     }
 
     fn cut_ms(&mut self) -> u64 {
-        let longest = if self.scenario == Scenario::Mixed && self.rng.random_ratio(1, 3) {
+        let longest = if self.plan.is_drawn() && self.rng.random_ratio(1, 3) {
             25_000
         } else {
             5_000
@@ -403,7 +252,7 @@ impl World {
                 self.nodes[node].restart_at_ms = Some(self.now_ms + for_ms);
             }
         }
-        if self.scenario == Scenario::Zones {
+        if self.plan.schedule == Schedule::OneAtATime {
             self.oracle.expect_service(inside, self.now_ms);
         }
     }
@@ -572,10 +421,10 @@ impl World {
     fn is_healthy(&self) -> bool {
         let is_unaffected = |node: &SimNode| {
             !node.is_paused(self.now_ms)
-                && self.now_ms >= node.disk_busy_until_ms
+                && self.now_ms + node.sync_ms >= node.disk_busy_until_ms
                 && !node.is_stopping()
         };
-        self.faults.refilling.is_none()
+        self.faults.refilling.is_empty()
             && self.all_are_ready()
             && self.faults.healing.is_empty()
             && self.nodes.iter().all(is_unaffected)
@@ -585,8 +434,9 @@ impl World {
     /// Replaces a node's machine: it returns under the same name with an empty disk. Other faults
     /// may overlap with the refill, but only one disk is lost at a time.
     fn lose_disk(&mut self) {
-        if self.faults.refilling.is_none()
+        if self.faults.refilling.is_empty()
             && let Some(node) = self.random_running()
+            && !self.may_hold_last_copy(node)
         {
             self.lose_disk_of(node);
         }
@@ -596,105 +446,7 @@ impl World {
         self.fault("disks lost", format_args!("node {node}"));
         self.crash(node, true);
         self.nodes[node].lose_disk();
-        self.faults.refilling = Some(node);
-    }
-
-    /// A start needs the payloads of retained messages and outbox events. If one is damaged, the
-    /// program has the replica refilled (`broker/restart.rs`), which a simulated node cannot do
-    /// itself. Like the program, this waits for the other nodes.
-    pub(super) fn on_failed_start(&mut self, node: usize, error: &str) {
-        if !self.nodes[node].disk.has_damage() || !error.contains("the state cannot do without it")
-        {
-            return self
-                .oracle
-                .fail(format!("node {node} failed to start: {error}"));
-        }
-        self.net.process_gone(node, true);
-        self.oracle.trace.record(
-            self.now_ms,
-            format_args!("node {node} needs a refill: {error}"),
-        );
-        self.nodes[node].restart_at_ms = Some(self.now_ms + 1_000);
-        if self.faults.refilling.is_none()
-            && self
-                .nodes
-                .iter()
-                .all(|other| other.index == node || other.is_ready())
-        {
-            self.oracle.coverage.add("refills for damage", 1);
-            self.lose_disk_of(node);
-        }
-    }
-
-    /// Flips a bit in each shard, or deletes one of its segments, on all nodes but one.
-    fn damage_disks(&mut self, whole_segment: bool) {
-        if self.faults.refilling.is_some() {
-            return;
-        }
-        if !self.nodes.iter().any(|node| node.disk.has_damage()) {
-            self.faults.spared = self.rng.random_range(0..self.nodes.len());
-        }
-        let spared = self.faults.spared;
-        // A node that is away has no copy of the newest messages.
-        let ready: Vec<usize> = self
-            .nodes
-            .iter()
-            .filter(|node| node.is_ready())
-            .map(|node| node.index)
-            .collect();
-        self.nodes
-            .iter()
-            .for_each(|node| node.disk.add_holders(&ready));
-        self.fault(
-            if whole_segment {
-                "segments lost"
-            } else {
-                "bits flipped"
-            },
-            format_args!("all but node {spared}"),
-        );
-        for node in self.nodes.iter().filter(|node| node.index != spared) {
-            self.oracle.coverage.add(
-                "records damaged",
-                node.disk.damage(&mut self.rng, whole_segment, spared),
-            );
-        }
-    }
-
-    /// Like `lose_disk`, but keeps the disk that may hold the only good copy of a message.
-    fn lose_other_disk(&mut self) {
-        let node = (self.faults.spared + 1) % self.nodes.len();
-        if self.faults.refilling.is_none()
-            && self.nodes[node].is_running()
-            && self.rng.random_ratio(1, 3)
-        {
-            self.lose_disk_of(node);
-        }
-    }
-
-    /// Damages all disks but one, and has one of their nodes lose its disk or stay away. The node
-    /// of the previous call must have caught up, however full the disks are.
-    fn refill(&mut self, loses_disk: bool) {
-        if let Some(behind) = self
-            .nodes
-            .iter()
-            .find(|node| !node.is_filled(self.nodes.len()))
-        {
-            let what = format!(
-                "node {} has not caught up, and waits for {:?}",
-                behind.index,
-                behind.waiting_for()
-            );
-            return self.oracle.fail(what);
-        }
-        self.damage_disks(loses_disk);
-        let node = (self.faults.spared + 1) % self.nodes.len();
-        if loses_disk {
-            return self.lose_disk_of(node);
-        }
-        self.fault("long absences", format_args!("node {node}"));
-        self.crash(node, true);
-        self.nodes[node].restart_at_ms = Some(self.now_ms + 15_000);
+        self.faults.refilling.push(node);
     }
 
     /// Stops a node and removes it from the cluster. It rejoins later with an empty disk.
@@ -702,14 +454,17 @@ impl World {
         if self.nodes.len() < 3 || !self.is_healthy() {
             return;
         }
-        let Some(node) = self.random_running() else {
+        let Some(node) = self
+            .random_running()
+            .filter(|node| !self.may_hold_last_copy(*node))
+        else {
             return;
         };
         self.fault("members removed", format_args!("node {node}"));
         self.crash(node, false);
         self.nodes[node].lose_disk();
         self.nodes[node].is_out = true;
-        self.faults.refilling = Some(node);
+        self.faults.refilling.push(node);
         self.faults.removed = Some((node, self.now_ms + self.rng.random_range(5_000..30_000)));
     }
 
@@ -732,13 +487,9 @@ impl World {
                 }
             }
         }
-        if self
-            .faults
+        self.faults
             .refilling
-            .is_some_and(|node| self.nodes[node].is_filled(self.nodes.len()))
-        {
-            self.faults.refilling = None;
-        }
+            .retain(|node| !self.nodes[*node].is_filled(self.nodes.len()));
     }
 
     /// Isolates a node, preferably one with a publisher, and cuts its power soon after. This loses

@@ -28,6 +28,8 @@ struct Account {
     unconfirmed: u64,
     /// The client has ended one of its connections with DISCONNECT.
     has_left: bool,
+    /// When it last asked for a new session, if the queue is the session's own.
+    clean_start_ms: u64,
 }
 
 impl Account {
@@ -55,6 +57,7 @@ pub(super) struct Accounts {
     /// By client.
     accounts: BTreeMap<usize, Account>,
     removals: BTreeMap<RemovalKey, Removed>,
+    overflowed: BTreeSet<(usize, String)>,
 }
 
 /// The name of the client's queue in reports, and the Topic Filter.
@@ -77,6 +80,7 @@ impl Accounts {
                 .map(|(client, _)| (client, Account::default()))
                 .collect(),
             removals: BTreeMap::new(),
+            overflowed: BTreeSet::new(),
         }
     }
 
@@ -103,6 +107,7 @@ impl Accounts {
             .get_mut(&client)
             .filter(|_| queue_of(profile).0 == profile.id)
         {
+            account.clean_start_ms = now_ms;
             account.end_period(now_ms);
         }
     }
@@ -121,10 +126,31 @@ impl Accounts {
         }
     }
 
-    pub(super) fn delivered(&mut self, client: usize, message: usize) {
-        self.accounts
-            .entry(client)
-            .and_modify(|account| _ = account.delivered.insert(message));
+    /// A new session must get nothing from the queue of an earlier one with its name.
+    pub(super) fn delivered(
+        &mut self,
+        client: usize,
+        message: usize,
+        published: &Published,
+    ) -> Result<(), String> {
+        let Some(account) = self.accounts.get_mut(&client) else {
+            return Ok(());
+        };
+        account.delivered.insert(message);
+        let is_older = published
+            .acked_ms
+            .is_some_and(|at| at < account.clean_start_ms);
+        if is_older && published.qos == QoS::AtLeastOnce && published.sends == 1 {
+            return Err(format!(
+                "m{message} was acknowledged before the Clean Start, but reached the new session"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Records that a full queue has not accepted a message, or has dropped it.
+    pub(super) fn overflowed(&mut self, message: usize, queue: &str) {
+        self.overflowed.insert((message, queue.to_owned()));
     }
 
     /// All nodes must see the same number, and at most one may count it.
@@ -173,6 +199,7 @@ impl Accounts {
                 matching()
                     .filter(|(_, published)| account.has_accepted(published))
                     .map(|(message, _)| message)
+                    .filter(|message| !self.overflowed.contains(&(*message, queue.to_owned())))
             };
             let missing: Vec<usize> = accepted()
                 .filter(|message| !account.delivered.contains(message))

@@ -72,22 +72,15 @@ pub(super) struct Deliveries {
     refused: BTreeSet<usize>,
     /// Clients whose sessions outlive their connections.
     persistent: Vec<bool>,
-    /// Each client's share name, if it has a shared subscription.
+    /// Each client's shared subscription, if it has one.
     shares: Vec<Option<String>>,
-    /// Per share name, how often its members received each message.
+    /// Per shared subscription, how often its members received each message.
     shared_seen: BTreeMap<String, BTreeMap<usize, usize>>,
 }
 
 fn share_of(profile: &Profile) -> Option<String> {
-    profile.filters.iter().find_map(|(filter, _)| {
-        Some(
-            filter
-                .strip_prefix("$share/")?
-                .split('/')
-                .next()?
-                .to_owned(),
-        )
-    })
+    let (filter, _) = profile.filters.first()?;
+    filter.starts_with("$share/").then(|| filter.clone())
 }
 
 impl Deliveries {
@@ -362,11 +355,8 @@ mod tests {
 
     /// Whether a message that was sent `sends` times may arrive after its successor.
     fn may_be_overtaken(sends: u32, first_copy: fn(&mut Deliveries, &str)) -> bool {
-        let profiles = workload::profiles(
-            Scenario::SmallBudgets,
-            3,
-            &mut SeedableRng::seed_from_u64(1),
-        );
+        let mut rng = SeedableRng::seed_from_u64(1);
+        let profiles = workload::profiles(&Scenario::SmallBudgets.plan(&mut rng), 3, &mut rng);
         let qos = QoS::AtLeastOnce;
         let mut deliveries = Deliveries::new(&profiles);
         let messages = [sends, 1].map(|sends| Published {
@@ -376,6 +366,7 @@ mod tests {
             qos,
             expiry_s: None,
             retain: false,
+            is_deletion: false,
             padding_bytes: 0,
             birth_of: None,
             sends,

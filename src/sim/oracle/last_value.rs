@@ -1,7 +1,7 @@
 //! Checks that each subscriber's last message for a topic is the retained one, once publishing has
-//! stopped.
+//! stopped. For a deleted value, it is empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::matches;
@@ -40,15 +40,18 @@ impl LastValues {
         self.0.remove(&client);
     }
 
-    /// Returns the number of values that it has compared.
+    /// Returns the number of values that it has compared. `deleted` are the topics that have had a
+    /// deletion.
     pub(super) fn at_rest(
         &self,
         profiles: &[Profile],
         retained: &[Arc<Message>],
+        mut deleted: BTreeSet<&str>,
     ) -> Result<u64, String> {
         let mut compared = 0;
         for message in retained {
             let topic = &*message.topic;
+            deleted.remove(topic);
             let (label, _) = payload::split(&message.payload);
             for (client, seen) in &self.0 {
                 let Profile { id, filters, .. } = &profiles[*client];
@@ -61,6 +64,21 @@ impl LastValues {
                     ));
                 }
                 compared += u64::from(is_owed);
+            }
+        }
+        for (client, seen) in &self.0 {
+            for (topic, last) in seen
+                .labels
+                .iter()
+                .filter(|(topic, _)| deleted.contains(topic.as_str()))
+            {
+                if !last.is_empty() {
+                    let id = &profiles[*client].id;
+                    return Err(format!(
+                        "{id} is left with {last} on {topic}, whose value is deleted"
+                    ));
+                }
+                compared += 1;
             }
         }
         Ok(compared)

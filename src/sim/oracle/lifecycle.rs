@@ -39,6 +39,10 @@ impl Lifecycles {
         events.connects_sent += 1;
     }
 
+    pub(super) fn connects_sent(&self, client: usize) -> usize {
+        self.clients[client].connects_sent
+    }
+
     pub(super) fn connected(&mut self, client: usize) {
         self.clients[client].connacks += 1;
     }
@@ -57,7 +61,7 @@ impl Lifecycles {
         if !topic.starts_with("$client-events/") {
             return Err(format!("unexpected event on {topic}"));
         }
-        let name = topic.rsplit('/').next().unwrap_or_default();
+        let name = client_of(topic);
         let Some(client) = profiles.iter().position(|profile| profile.id == name) else {
             return Err(format!("an event for the unknown client {name}"));
         };
@@ -114,6 +118,12 @@ impl Lifecycles {
         }
         Ok(())
     }
+}
+
+/// The client that an event's topic names.
+pub(super) fn client_of(topic: &str) -> String {
+    let level = topic.rsplit('/').next().unwrap_or_default();
+    level.replace("%2F", "/").replace("%23", "#")
 }
 
 fn is_watcher(profile: &Profile) -> bool {

@@ -2,40 +2,46 @@
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
 //! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`,
-//! `cluster_events` and `responsiveness`. Checks that need an idle system, such as that no
-//! acknowledged message is missing, are in the `at_rest` functions.
+//! `cluster_events`, `key_order`, `tenants` and `responsiveness`. Checks that need an idle system,
+//! such as that no acknowledged message is missing, are in the `at_rest` functions.
 
 mod accounts;
 mod availability;
 mod cluster_events;
 mod delivery;
 mod expired;
+mod key_order;
 mod last_value;
 mod lifecycle;
 mod lifetime;
 mod presence;
 mod responsiveness;
 mod retained;
+mod tenants;
 mod will;
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::mqtt::packet::Publish;
 use crate::mqtt::{Message, QoS, ReasonCode};
+use crate::signal::DropReason;
 use crate::signal::removal::RemovalReason;
 
 use super::coverage::Coverage;
+use super::payload;
+use super::plan::Plan;
 use super::removals::{RemovalKey, Removed};
 use super::trace::Trace;
 use super::workload::{Profile, RACE_PREFIX, STATUS_PREFIX};
-use super::{Scenario, payload};
 
 use accounts::Accounts;
 use availability::Availability;
 use cluster_events::ClusterEvents;
 use delivery::Deliveries;
 use expired::Expiries;
+use key_order::KeyOrders;
 use last_value::LastValues;
 use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
@@ -67,6 +73,8 @@ pub struct Published {
     pub qos: QoS,
     pub expiry_s: Option<u32>,
     pub retain: bool,
+    /// It is retained and empty.
+    pub is_deletion: bool,
     pub padding_bytes: usize,
     /// For a device's birth message, the will of the connection that sent it.
     pub birth_of: Option<usize>,
@@ -86,7 +94,7 @@ pub struct Oracle {
     /// The number of probe topics for which the collector has a SUBACK.
     pub probe_topics: usize,
     pub cluster_events: ClusterEvents,
-    scenario: Scenario,
+    plan: Rc<Plan>,
     /// Messages that were sent once and refused with 0x97. They must reach nobody.
     refused: BTreeSet<usize>,
     /// Messages that reached somebody.
@@ -98,6 +106,7 @@ pub struct Oracle {
     lifetimes: Lifetimes,
     deliveries: Deliveries,
     expiries: Expiries,
+    key_orders: KeyOrders,
     retained: Retained,
     last_values: LastValues,
     wills: Wills,
@@ -108,7 +117,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    pub fn new(trace: Trace, scenario: Scenario, profiles: Vec<Profile>, nodes: usize) -> Self {
+    pub fn new(trace: Trace, plan: Rc<Plan>, profiles: Vec<Profile>, nodes: usize) -> Self {
         Self {
             trace,
             coverage: Coverage::default(),
@@ -116,7 +125,7 @@ impl Oracle {
             messages: Vec::new(),
             probe_topics: 0,
             cluster_events: ClusterEvents::default(),
-            scenario,
+            plan,
             refused: BTreeSet::new(),
             arrived: BTreeSet::new(),
             stale_ms: vec![0; nodes],
@@ -125,6 +134,7 @@ impl Oracle {
             lifetimes: Lifetimes::default(),
             deliveries: Deliveries::new(&profiles),
             expiries: Expiries::default(),
+            key_orders: KeyOrders::default(),
             retained: Retained::new(profiles.len(), nodes),
             last_values: LastValues::default(),
             wills: Wills::default(),
@@ -182,7 +192,13 @@ impl Oracle {
     pub fn acknowledged(&mut self, message: usize, code: ReasonCode, now_ms: u64) {
         if code.is_error() {
             self.coverage.hit("messages refused");
-            if code == ReasonCode::QuotaExceeded && self.messages[message].sends == 1 {
+            // A full queue that rejects a message does not keep it from the other subscribers.
+            let may_be_partial =
+                self.plan.may_fill_queues() && self.plan.queues.strategy == "reject";
+            if code == ReasonCode::QuotaExceeded
+                && !may_be_partial
+                && self.messages[message].sends == 1
+            {
                 self.refused.insert(message);
                 self.check_refusal(message);
             }
@@ -233,7 +249,23 @@ impl Oracle {
         self.lifecycles.connect_sent(client);
     }
 
-    pub fn connected(&mut self, client: usize, will: Option<usize>, present: bool, expected: bool) {
+    pub fn connected(
+        &mut self,
+        client: usize,
+        will: Option<usize>,
+        present: bool,
+        expected: bool,
+        now_ms: u64,
+    ) {
+        let profile = &self.profiles[client];
+        if let Some(keys) = self.key_orders.of(profile) {
+            keys.left(client, now_ms);
+        }
+        if let Err(what) =
+            tenants::connected(profile, self.lifecycles.connects_sent(client), present)
+        {
+            self.fail(what);
+        }
         self.coverage.hit("connections accepted");
         if expected && !present {
             self.fail(format!("the session of {} is lost", self.name(client)));
@@ -264,6 +296,15 @@ impl Oracle {
         self.wills.ended(will, how, now_ms);
         self.retained.left(client);
         self.last_values.left(client);
+        if let Some(keys) = self.key_orders.of(&self.profiles[client]) {
+            keys.left(client, now_ms);
+        }
+    }
+
+    pub fn puback_sent(&mut self, client: usize, packet_id: u16) {
+        if let Some(keys) = self.key_orders.of(&self.profiles[client]) {
+            keys.acknowledged(client, packet_id);
+        }
     }
 
     /// From now on, checks that the other nodes' clients are served whatever the `slow` nodes do.
@@ -314,7 +355,7 @@ impl Oracle {
     /// Called once a visitor has waited long enough for its retained messages.
     pub fn visited(&mut self, client: usize, node: usize, now_ms: u64) {
         self.coverage.hit("retained messages looked at");
-        if let Err(what) = self.retained.visited(client, node, now_ms) {
+        if let Err(what) = self.retained.visited(&self.messages, client, node, now_ms) {
             self.fail(format!("{}: {what}", self.name(client)));
         }
     }
@@ -379,10 +420,31 @@ impl Oracle {
         self.coverage.hit("messages delivered");
         let (label, padding) = payload::split(&publish.payload);
         self.last_values.delivered(client, &publish.topic, &label);
-        let checked = match label
+        let parsed = label
             .split_at_checked(1)
-            .map(|(kind, number)| (kind, number.parse::<usize>()))
-        {
+            .map(|(kind, number)| (kind, number.parse::<usize>()));
+        let receiver = &self.profiles[client];
+        if receiver.tenant.is_some() {
+            self.coverage.hit("messages delivered to tenants");
+            let sender = match parsed {
+                Some(("m", Ok(message))) => self.messages.get(message).map(|it| it.publisher),
+                Some(("w", Ok(will))) => self.wills.client_of(will),
+                _ => None,
+            };
+            let checked = sender.map(|it| tenants::delivered(receiver, &self.profiles[it], &label));
+            match checked {
+                Some(Err(what)) => return self.fail(format!("{}: {what}", receiver.id)),
+                // Only the watcher's copy of a report is counted.
+                Some(Ok(())) if publish.topic.starts_with('$') => return,
+                _ => {}
+            }
+        }
+        let deletes = |it: &Published| it.is_deletion && *it.topic == *publish.topic;
+        let checked = match parsed {
+            None if self.messages.iter().rev().any(deletes) => {
+                self.coverage.hit("deletions delivered");
+                Ok(())
+            }
             Some(("m", Ok(message))) if message < self.messages.len() => {
                 if padding != payload::padding(message, self.messages[message].padding_bytes) {
                     Err(format!(
@@ -431,9 +493,8 @@ impl Oracle {
             return Ok(());
         };
         self.coverage.hit("events with a version");
-        let client = publish.topic.rsplit('/').next().unwrap_or_default();
         self.presences.version(
-            client,
+            &lifecycle::client_of(&publish.topic),
             version,
             payload.contains("\"Event type\":\"CONNECTED\""),
         )
@@ -451,7 +512,7 @@ impl Oracle {
             self.wills.delivered(will, packet_id)?;
         }
         // A CONNECT that got no response may take effect after a later one.
-        if !publish.topic.starts_with(STATUS_PREFIX) || !self.wills.was_accepted(will) {
+        if !publish.topic.contains(STATUS_PREFIX) || !self.wills.was_accepted(will) {
             return Ok(());
         }
         self.coverage.hit("wills compared with birth messages");
@@ -511,6 +572,9 @@ impl Oracle {
         );
         self.coverage.hit("messages reported as dropped");
         self.deliveries.dropped(message, receiver);
+        if self.plan.may_fill_queues() && reason == DropReason::ClientMessageQueueFull.text() {
+            self.accounts.overflowed(message, receiver);
+        }
     }
 
     /// Whether a receiver's loss of a message was reported on `$expired`, or with `may_drop` on
@@ -575,7 +639,17 @@ impl Oracle {
                 now_ms,
             );
         }
-        self.accounts.delivered(client, message);
+        self.accounts.delivered(client, message, published)?;
+        if let Some(keys) = self.key_orders.of(&self.profiles[client]) {
+            let has_moved = keys.delivered(
+                &self.messages,
+                message,
+                publish,
+                (client, node),
+                &self.stale_ms,
+            )?;
+            self.coverage.add("keys moved", u64::from(has_moved));
+        }
         self.coverage.add(
             "large payloads delivered",
             u64::from(published.padding_bytes > 0),
@@ -594,9 +668,11 @@ impl Oracle {
             })
     }
 
-    /// Like `at_rest`, for the subscribers of these retained messages.
+    /// Like `at_rest`, for the subscribers of retained messages.
     pub fn retained_at_rest(&mut self, retained: &[Arc<Message>]) {
-        match self.last_values.at_rest(&self.profiles, retained) {
+        let deletions = self.messages.iter().filter(|it| it.is_deletion);
+        let deleted = deletions.map(|it| it.topic.as_str()).collect();
+        match self.last_values.at_rest(&self.profiles, retained, deleted) {
             Ok(compared) => self.coverage.add("last values compared", compared),
             Err(what) => self.fail(what),
         }
@@ -610,7 +686,7 @@ impl Oracle {
                 &self.messages,
                 &self.profiles,
                 &self.expiries,
-                self.scenario == Scenario::SmallBudgets,
+                self.plan.may_fill_queues(),
             )
             .and_then(|()| {
                 let owed = self.deliveries.clean_sessions_at_rest(

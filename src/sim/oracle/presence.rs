@@ -99,6 +99,7 @@ impl Presences {
             let found: BTreeSet<&str> = table
                 .filter(|(_, (_, connected))| *connected)
                 .map(|(id, _)| id.as_str())
+                .filter(|id| !crate::sim::restore::owns(id))
                 .collect();
             if let Some(wrong) = expected.symmetric_difference(&found).next() {
                 return Err(format!(

@@ -1,5 +1,5 @@
 //! Checks that a new subscriber's retained messages are at least as new as those acknowledged
-//! before it subscribed.
+//! before it subscribed. So a deleted message never returns.
 
 use std::collections::BTreeMap;
 
@@ -93,6 +93,7 @@ impl Retained {
 
     pub(super) fn visited(
         &mut self,
+        messages: &[Published],
         client: usize,
         node: usize,
         now_ms: u64,
@@ -105,7 +106,10 @@ impl Retained {
             return Ok(());
         };
         for (topic, expected) in &visit.expected {
-            if visit.given.get(topic).is_none_or(|given| given < expected) {
+            let deletes = |later: &Published| later.is_deletion && later.topic == *topic;
+            if visit.given.get(topic).is_none_or(|given| given < expected)
+                && !messages[*expected..].iter().any(deletes)
+            {
                 return Err(format!(
                     "nothing is retained on {topic} though m{expected} was acknowledged before"
                 ));

@@ -47,6 +47,10 @@ impl Wills {
         }
     }
 
+    pub(super) fn client_of(&self, will: usize) -> Option<usize> {
+        self.all.get(will).map(|will| will.client)
+    }
+
     pub(super) fn was_accepted(&self, will: usize) -> bool {
         self.all.get(will).is_some_and(|will| will.connected)
     }

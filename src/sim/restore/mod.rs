@@ -1,6 +1,5 @@
-//! The scenario `Restore`: a backup of one cluster is restored again and again into another, which
-//! has newer data and gets more, while nodes fail. It runs the real export and restore, without the
-//! file.
+//! Restores a backup of one cluster again and again into another, which has newer data and gets
+//! more, while nodes fail. It runs the real export and restore, without the file.
 
 mod oracle;
 mod workload;
@@ -20,17 +19,20 @@ use crate::replica::channel::{ChannelKey, Pattern};
 use crate::replica::{ShardId, State};
 
 use super::node::SHARDS;
+use super::plan::Plan;
 use super::world::World;
-use super::{Options, Scenario};
+use super::{Options, segments};
 use oracle::Ledger;
 use workload::Workload;
+pub use workload::owns;
 
 /// The time limit of each step that runs without faults.
 const STEP_MS_MAX: u64 = 180_000;
-/// The time between the backup and the start of the second cluster.
-const OUTAGE_MS: u64 = 120_000;
-/// The restoring node loses power once the queues, and once the store `log`, have more messages
-/// than this.
+/// The time between the backup and the start of the second cluster. No wall clock is this far
+/// behind.
+const OUTAGE_MS: u64 = 900_000;
+/// The restoring node loses power once the queues, and once the store `history`, have more
+/// messages than this.
 const INTERRUPTED_AT: u64 = 100;
 const PAUSE_MS: u64 = 3_000;
 const SEND_INTERVAL_MS: u64 = 250;
@@ -46,93 +48,111 @@ impl Task {
     }
 }
 
-impl World {
-    pub(super) fn simulate_restore(&mut self, seed: u64, options: &Options) {
-        // A message with an id of its sender is recognized by its time, which a wrong clock
-        // changes.
-        let workload = Workload {
-            has_generated_ids: seed.is_multiple_of(2),
-            messages: self.rng.random_range(300..700),
-        };
-        let mut source = Self::new(seed, Scenario::Restore, options);
-        let backup = source.take_backup(workload);
-        if let Some(failure) = source.oracle.failure.take() {
-            return self.oracle.fail(format!("in the first cluster: {failure}"));
-        }
-        self.now_ms = source.now_ms + OUTAGE_MS;
-        drop(source);
+/// The restores of one run.
+pub struct Restores {
+    workload: Workload,
+    backup: Rc<Vec<Item>>,
+    ledger: SharedLedger,
+    /// A backup is restored by the node that has its file.
+    holder: usize,
+    task: Task,
+    next_ms: u64,
+    interruptions: Vec<fn(&State) -> u64>,
+}
 
-        let ledger = Rc::new(RefCell::new(Ledger::new(&backup)));
-        let backup = Rc::new(backup);
-        self.start_without_clients(workload);
-        let newer = Rc::clone(&ledger);
-        self.complete("the newer data", move |node| async move {
+impl Restores {
+    pub fn write_newer(&self, world: &mut World) {
+        let workload = self.workload;
+        let ledger = Rc::clone(&self.ledger);
+        world.complete("the newer data", move |node| async move {
             workload.write_newer(&node).await;
             let items = export(&node).await;
-            newer.borrow_mut().keep(&items);
+            ledger.borrow_mut().keep(&items);
         });
-        // A backup is restored by the node that has its file.
-        let holder = self.rng.random_range(0..self.nodes.len());
-        let end_ms = self.now_ms + options.chaos_ms;
-        let mut task = Task(std::rc::Weak::new());
-        let mut next_ms = 0;
-        let mut interruptions: Vec<fn(&State) -> u64> =
-            vec![logged_events, |state| state.queued_count() as u64];
-        while self.now_ms < end_ms && self.oracle.failure.is_none() {
-            if task.is_running() {
-                next_ms = self.now_ms + PAUSE_MS;
-            } else if self.now_ms >= next_ms && self.nodes[holder].is_ready() {
-                task = self.start_restore(holder, &backup, &ledger);
-            }
-            if let Some(&count) = interruptions.last()
-                && task.is_running()
-                && (0..SHARDS).any(|shard| {
-                    self.nodes[holder].read(ShardId(shard), count) > Some(INTERRUPTED_AT)
-                })
-            {
-                interruptions.pop();
-                self.oracle.coverage.hit("restores interrupted");
-                self.crash(holder, true);
-            }
-            if self.now_ms.is_multiple_of(SEND_INTERVAL_MS) {
-                self.send_newer(workload, &ledger);
-            }
-            self.faults();
-            self.step();
-            ledger.borrow_mut().report(self.now_ms, &mut self.oracle);
+    }
+
+    pub fn step(&mut self, world: &mut World) {
+        let now_ms = world.now_ms;
+        if self.task.is_running() {
+            self.next_ms = now_ms + PAUSE_MS;
+        } else if now_ms >= self.next_ms && world.nodes[self.holder].is_ready() {
+            self.task = world.start_restore(self.holder, &self.backup, &self.ledger);
         }
-        self.until("the last restore", STEP_MS_MAX, |world| {
-            world.all_are_ready() && !task.is_running()
-        });
+        if let Some(&count) = self.interruptions.last()
+            && self.task.is_running()
+            && (0..SHARDS).any(|shard| {
+                world.nodes[self.holder].read(ShardId(shard), count) > Some(INTERRUPTED_AT)
+            })
+        {
+            self.interruptions.pop();
+            world.oracle.coverage.hit("restores interrupted");
+            world.crash(self.holder, true);
+        }
+        if now_ms.is_multiple_of(SEND_INTERVAL_MS) {
+            world.send_newer(self.workload, &self.ledger);
+        }
+        self.ledger.borrow_mut().report(now_ms, &mut world.oracle);
+    }
+
+    /// Restores twice more. All faults must have ended.
+    pub fn finish(&mut self, world: &mut World) {
+        world.until("the last restore", STEP_MS_MAX, |_| !self.task.is_running());
         for _ in 0..2 {
-            let before = ledger.borrow().finished;
-            let task = self.start_restore(holder, &backup, &ledger);
-            self.until("a restore without faults", STEP_MS_MAX, |_| {
-                !task.is_running()
+            let before = self.ledger.borrow().finished;
+            self.task = world.start_restore(self.holder, &self.backup, &self.ledger);
+            world.until("a restore without faults", STEP_MS_MAX, |_| {
+                !self.task.is_running()
             });
-            ledger.borrow_mut().report(self.now_ms, &mut self.oracle);
-            if ledger.borrow().finished == before {
-                self.oracle
+            self.ledger
+                .borrow_mut()
+                .report(world.now_ms, &mut world.oracle);
+            if self.ledger.borrow().finished == before {
+                world
+                    .oracle
                     .fail("a restore fails without faults".to_owned());
             }
         }
     }
+}
 
-    fn start_without_clients(&mut self, workload: Workload) {
-        self.clients.clear();
-        for node in self
-            .nodes
-            .iter_mut()
-            .filter(|_| !workload.has_generated_ids)
-        {
-            node.drift_ppm = 0;
-            node.wall_ahead_ms = 0;
+impl World {
+    /// Takes the backup of another cluster. Call it before the nodes start.
+    pub(super) fn prepare_restore(&mut self, seed: u64, options: &Options) -> Restores {
+        // A message with an id of its sender is recognized by its time, which a wrong clock
+        // changes.
+        let workload = Workload {
+            has_generated_ids: seed.is_multiple_of(2) || self.plan.steps_clocks(),
+            messages: self.rng.random_range(300..700),
+        };
+        let plan = Plan {
+            features: [].into(),
+            ..Plan::clone(&self.plan)
+        };
+        let mut source = Self::with_plan(seed, plan, options);
+        if !workload.has_generated_ids {
+            for node in self.nodes.iter_mut().chain(&mut source.nodes) {
+                node.drift_ppm = 0;
+                node.wall_ahead_ms = 0;
+            }
         }
-        self.start_nodes();
+        let backup = source.take_backup(workload);
+        if let Some(failure) = source.oracle.failure.take() {
+            self.oracle.fail(format!("in the first cluster: {failure}"));
+        }
+        self.now_ms = source.now_ms + OUTAGE_MS;
+        Restores {
+            workload,
+            ledger: Rc::new(RefCell::new(Ledger::new(&backup))),
+            backup: Rc::new(backup),
+            holder: self.rng.random_range(0..self.nodes.len()),
+            task: Task(std::rc::Weak::new()),
+            next_ms: 0,
+            interruptions: vec![logged_events, |state| queued_count(state) as u64],
+        }
     }
 
     fn take_backup(&mut self, workload: Workload) -> Vec<Item> {
-        self.start_without_clients(workload);
+        self.start_nodes();
         let backup = Rc::new(RefCell::new(Vec::new()));
         let written = Rc::clone(&backup);
         self.complete("the backup", move |node| async move {
@@ -183,6 +203,9 @@ impl World {
     ) -> Task {
         let alive = Rc::new(());
         let handle = Task(Rc::downgrade(&alive));
+        if self.nodes[index].is_paused(self.now_ms) {
+            return handle;
+        }
         self.nodes[index].spawn(&self.net, move |node| async move {
             task(node).await;
             drop(alive);
@@ -211,9 +234,22 @@ impl World {
     }
 }
 
+/// The messages in the workload's queues, which nothing consumes.
+pub fn queued_count(state: &State) -> usize {
+    let sessions = state
+        .sessions()
+        .filter(|session| owns(&session.client))
+        .map(|session| session.queue.entries.len());
+    let groups = state
+        .groups()
+        .filter(|(id, _)| owns(&id.full()))
+        .map(|(_, group)| group.queue.entries.len());
+    sessions.chain(groups).sum()
+}
+
 fn logged_events(state: &State) -> u64 {
     state
-        .channel_summary(&ChannelKey::new(Pattern::Store, "log"))
+        .channel_summary(&ChannelKey::new(Pattern::Store, "history"))
         .map_or(0, |summary| summary.messages)
 }
 
@@ -221,7 +257,7 @@ fn logged_events(state: &State) -> u64 {
 async fn export(node: &ServerContext) -> Vec<Item> {
     let cluster = node.cluster().expect("a started node");
     loop {
-        if let Some(items) = read_all(cluster, &[]) {
+        if let Some(items) = segments::inspecting(|| read_all(cluster, &[])) {
             return items;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -260,7 +296,7 @@ fn items_of(states: &[&State]) -> Option<Vec<Item>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Coverage, Report, run_scenario};
+    use super::super::{Coverage, Report, Scenario, run_scenario};
     use super::*;
 
     #[test]

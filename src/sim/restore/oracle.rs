@@ -9,7 +9,7 @@ use crate::replica::backup::Item;
 use crate::replica::consumer;
 
 use super::super::oracle::Oracle;
-use super::workload::EXPIRING;
+use super::workload::{EXPIRING, owns};
 
 /// An item's kind, its name in a restore's result, and what tells it from all others.
 pub(super) type Fact = (ItemKind, String, String);
@@ -140,7 +140,7 @@ impl Ledger {
                 "the restore names {named:?}, but the cluster lacks {missing:?}"
             ));
         }
-        // Only `returned` and `clean` have connected to the second cluster.
+        // Only `returned` and `connected` have connected to the second cluster.
         if let Some((kind, _)) = missing
             .iter()
             .find(|(_, (_, names))| names.iter().any(|name| name.starts_with("offline")))
@@ -228,5 +228,9 @@ fn facts(items: &[Item]) -> Vec<Fact> {
             Item::Shared(_) | Item::AwaitsRetained { .. } => return None,
         })
     };
-    items.iter().filter_map(fact).collect()
+    items
+        .iter()
+        .filter_map(fact)
+        .filter(|(_, name, _)| owns(name))
+        .collect()
 }

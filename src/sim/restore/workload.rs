@@ -30,6 +30,23 @@ const QUEUE_LIMIT: u32 = 100_000;
 /// The limit of the store `small`.
 const SMALL_EVENTS: u64 = 10;
 
+/// Whether a session, queue, topic or channel is of this workload, and not of the other clients.
+pub fn owns(name: &str) -> bool {
+    let words = [
+        "offline",
+        "returned",
+        "connected",
+        EXPIRING,
+        "archive",
+        "g/jobs",
+        "kept/",
+        "history",
+        "small",
+        "mail",
+    ];
+    words.iter().any(|word| name.contains(word))
+}
+
 type Addressed = (ShardId, Command);
 
 #[derive(Clone, Copy)]
@@ -70,7 +87,7 @@ impl Workload {
         }
         sessions.extend(visit(
             cluster,
-            "clean",
+            "connected",
             u32::MAX,
             plain(QoS::AtLeastOnce),
             None,
@@ -96,10 +113,10 @@ impl Workload {
         let mut commands = Vec::new();
         for number in 0..self.messages {
             let text = format!("old {number}");
-            commands.extend([enqueue("offline", &text), self.append("log", &text)]);
+            commands.extend([enqueue("offline", &text), self.append("history", &text)]);
             if number < 40 {
-                commands.extend(["returned", "clean"].map(|client| enqueue(client, &text)));
-                commands.push(enqueue(&consumer::client_id("sink"), &text));
+                commands.extend(["returned", "connected"].map(|client| enqueue(client, &text)));
+                commands.push(enqueue(&consumer::client_id("archive"), &text));
                 let targets = vec![Target::Group {
                     group: group.clone(),
                     queue_limit: QUEUE_LIMIT,
@@ -115,7 +132,7 @@ impl Workload {
                 commands.extend([
                     self.append("small", &text),
                     self.send("mail", &text, 0),
-                    retain(&format!("r/{number}"), &text),
+                    retain(&format!("kept/{number}"), &text),
                 ]);
             }
         }
@@ -138,23 +155,23 @@ impl Workload {
         );
         // It stays connected until its node fails.
         commands.extend(
-            visit(cluster, "clean", 0, plain(QoS::AtLeastOnce), None)
+            visit(cluster, "connected", 0, plain(QoS::AtLeastOnce), None)
                 .into_iter()
                 .take(1),
         );
-        commands.push(connector(20 * message("t", "old 10").size_bytes() as u64));
+        commands.push(connector(20 * message("b", "old 10").size_bytes() as u64));
         for number in 0..3 {
             let text = format!("new {number}");
             commands.extend([
                 enqueue("returned", &text),
-                enqueue(&consumer::client_id("sink"), &text),
+                enqueue(&consumer::client_id("archive"), &text),
             ]);
             commands.extend([
-                self.append("log", &text),
+                self.append("history", &text),
                 self.append("small", &text),
                 self.send("mail", &text, 0),
             ]);
-            commands.push(retain(&format!("r/{number}"), &text));
+            commands.push(retain(&format!("kept/{number}"), &text));
         }
         write(cluster, commands).await;
     }
@@ -165,8 +182,8 @@ impl Workload {
         let (kind, name, (shard, command)) = match number % 3 {
             0 => (
                 ItemKind::ChannelMessage,
-                "store/log",
-                self.append("log", &text),
+                "store/history",
+                self.append("history", &text),
             ),
             1 => (
                 ItemKind::ChannelMessage,
@@ -260,7 +277,7 @@ fn message(topic: &str, text: &str) -> Arc<Message> {
         topic: topic.into(),
         payload: text.to_owned().into(),
         qos: QoS::AtLeastOnce,
-        retain: topic.starts_with("r/"),
+        retain: topic.starts_with("kept/"),
         payload_format_indicator: None,
         content_type: None,
         response_topic: None,
@@ -282,7 +299,7 @@ fn plain(qos: QoS) -> SubscriptionRecord {
     SubscriptionRecord {
         filter: SubscriptionFilter {
             share: None,
-            filter: "t".into(),
+            filter: "b".into(),
         },
         options,
         identifier: None,
@@ -316,7 +333,7 @@ fn visit(
         clean_start: true,
         session_expiry_interval_s: expiry_s,
         will: will.map(|text| WillRecord {
-            message: message("w", text),
+            message: message("last", text),
             delay_interval_s: 80_000,
         }),
         facts: Arc::new(facts),
@@ -347,18 +364,18 @@ fn visit(
 
 fn connector(bytes_max: u64) -> Addressed {
     let declaration = Declaration {
-        filters: vec!["t".into()],
+        filters: vec!["b".into()],
         no_local: false,
         messages_max: QUEUE_LIMIT,
         bytes_max,
         discard_oldest: true,
     };
     let command = ConsumerCommand {
-        name: "sink".into(),
+        name: "archive".into(),
         action: ConsumerAction::Declare(declaration),
     };
     (
-        shard_of(&consumer::client_id("sink")),
+        shard_of(&consumer::client_id("archive")),
         Command::Consumer(Box::new(command)),
     )
 }
@@ -376,7 +393,7 @@ fn enqueue(client: &str, text: &str) -> Addressed {
     (
         shard_of(client),
         Command::Enqueue {
-            message: message("t", text),
+            message: message("b", text),
             targets,
         },
     )

@@ -1,0 +1,32 @@
+//! Checks that a tenant gets only its own messages, Wills, reports and sessions.
+//!
+//! The tenants use the same client IDs, topics and share names. The other checks see their full
+//! names, and so find what a tenant misses.
+
+use super::super::workload::Profile;
+
+/// Checks a message or Will of `sender`, or a report about it.
+pub(super) fn delivered(receiver: &Profile, sender: &Profile, label: &str) -> Result<(), String> {
+    if receiver.tenant == sender.tenant {
+        return Ok(());
+    }
+    Err(format!(
+        "{label} of {} is from outside the tenant",
+        sender.id
+    ))
+}
+
+/// Checks the Session Present flag of a CONNACK.
+pub(super) fn connected(
+    client: &Profile,
+    connects_sent: usize,
+    present: bool,
+) -> Result<(), String> {
+    if present && connects_sent == 1 {
+        return Err(format!(
+            "the first CONNECT of {} resumed the session of another client",
+            client.id
+        ));
+    }
+    Ok(())
+}

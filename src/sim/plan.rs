@@ -1,0 +1,214 @@
+//! The plan of a run: its features, faults, flush time and queue limits. The seed draws it, unless
+//! a scenario fixes it.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::faults::Fault;
+
+pub const MIB: u64 = 1024 * 1024;
+
+/// A part of the broker, with the clients that use it. Every run has publishers, persistent
+/// subscribers, a shared subscription and Wills.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Feature {
+    /// A client keeps adding subscriptions, to which every node publishes at once.
+    Probes,
+    /// Devices have retained Wills and births, and publishers race on retained topics.
+    Devices,
+    Retained,
+    /// Clean sessions check the retained messages, and others subscribe late.
+    Visitors,
+    /// Every node has a clean subscriber.
+    CleanSubscribers,
+    CleanPublisher,
+    SlowSubscribers,
+    Presence,
+    /// Sessions and shared subscriptions end, and begin again under the same name.
+    EndingQueues,
+    /// Retained messages and channels are deleted, and their names are used again.
+    Deletions,
+    HashedGroups,
+    Tenants,
+    Connector,
+    Channels,
+    /// A shared subscription whose only member is mostly offline.
+    SharedBacklog,
+    /// The disks keep messages in segments, which can be damaged.
+    Segments,
+    Restore,
+    Zones,
+}
+
+impl Feature {
+    pub const ALL: [Self; 18] = [
+        Self::Probes,
+        Self::Devices,
+        Self::Retained,
+        Self::Visitors,
+        Self::CleanSubscribers,
+        Self::CleanPublisher,
+        Self::SlowSubscribers,
+        Self::Presence,
+        Self::EndingQueues,
+        Self::Deletions,
+        Self::HashedGroups,
+        Self::Tenants,
+        Self::Connector,
+        Self::Channels,
+        Self::SharedBacklog,
+        Self::Segments,
+        Self::Restore,
+        Self::Zones,
+    ];
+}
+
+/// How the faults follow each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Schedule {
+    /// In any order, and some last long. The clients publish less, because they are many.
+    Random,
+    InTurn,
+    /// Each ends before the next begins, so the other nodes must keep serving.
+    OneAtATime,
+}
+
+/// The settings of `<queued-messages>`.
+#[derive(Debug, Clone)]
+pub struct QueueLimits {
+    pub messages_max: u32,
+    pub strategy: &'static str,
+    pub grace_period_s: u32,
+    pub in_flight_max: Option<u16>,
+    /// The limits in bytes are low too.
+    pub has_small_budgets: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pub features: BTreeSet<Feature>,
+    pub faults: Vec<Fault>,
+    pub schedule: Schedule,
+    /// The average time between faults.
+    pub pause_ms: u64,
+    /// How long each flush takes, beyond one step.
+    pub flush_ms: u64,
+    pub queues: QueueLimits,
+    /// The size of each disk. `None` if disks never fill.
+    pub volume_bytes: Option<u64>,
+    /// The faults begin once an empty replica needs a snapshot.
+    pub awaits_purged_logs: bool,
+    /// How long the sleepers stay offline.
+    pub sleep_ms: RangeInclusive<u64>,
+    // See `Profile`. These apply to the main publishers.
+    pub expiry_one_in: u32,
+    pub large_one_in: Option<u32>,
+    pub padding_bytes_max: usize,
+    pub abandon_one_in: u32,
+}
+
+impl Plan {
+    /// A plan with the default limits, which injects its faults in turn.
+    pub fn fixed(features: &[Feature], faults: &[Fault], pause_ms: u64) -> Self {
+        Self {
+            features: features.iter().copied().collect(),
+            faults: faults.to_vec(),
+            schedule: Schedule::InTurn,
+            pause_ms,
+            flush_ms: 0,
+            queues: QueueLimits {
+                messages_max: 1_000,
+                strategy: "discard",
+                grace_period_s: 0,
+                in_flight_max: None,
+                has_small_budgets: false,
+            },
+            volume_bytes: None,
+            awaits_purged_logs: false,
+            sleep_ms: 10_000..=30_000,
+            expiry_one_in: 12,
+            large_one_in: None,
+            padding_bytes_max: usize::MAX,
+            abandon_one_in: 25,
+        }
+    }
+
+    /// Takes about half of the features and half of the faults (swarm testing). With all of them in
+    /// every run, frequent faults would keep the rare ones from meeting.
+    pub fn draw(rng: &mut StdRng) -> Self {
+        let features: Vec<Feature> = Feature::ALL.into_iter().filter(|_| rng.random()).collect();
+        let all = Fault::WEIGHTS.iter().map(|(fault, _)| *fault);
+        let faults: Vec<Fault> = all.filter(|_| rng.random()).collect();
+        let mut plan = Self::fixed(&features, &faults, rng.random_range(1_500..4_000));
+        plan.schedule = Schedule::Random;
+        plan.flush_ms = one_of(rng, &[0, 0, 5, 10, 25, 60]);
+        plan.queues.messages_max = one_of(rng, &[1_000, 1_000, 200, 40]);
+        plan.queues.strategy = one_of(rng, &["discard", "discard-oldest", "reject"]);
+        plan.queues.grace_period_s = one_of(rng, &[0, 0, 10, 300]);
+        plan.queues.in_flight_max = one_of(rng, &[None, None, Some(10)]);
+        plan.expiry_one_in = one_of(rng, &[3, 12, 12]);
+        plan.large_one_in = one_of(rng, &[None, Some(40), Some(40), Some(5)]);
+        plan.abandon_one_in = one_of(rng, &[4, 25, 25]);
+        plan
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub fn is_drawn(&self) -> bool {
+        self.schedule == Schedule::Random
+    }
+
+    pub fn steps_clocks(&self) -> bool {
+        self.faults.iter().any(|fault| {
+            matches!(
+                fault,
+                Fault::ClockJump | Fault::ClockAheadAndBack | Fault::Any
+            )
+        })
+    }
+
+    /// Whether a stored queue may be full. Otherwise a dropped message is a failure, even if it is
+    /// reported.
+    pub fn may_fill_queues(&self) -> bool {
+        self.queues.has_small_budgets || self.queues.messages_max < 1_000
+    }
+}
+
+fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
+    values[rng.random_range(0..values.len())]
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+    use rand::SeedableRng;
+
+    use super::*;
+    use crate::sim::Scenario;
+
+    #[test]
+    fn each_feature_meets_each_other_feature_and_each_fault_within_a_hundred_seeds() {
+        let plan = |seed, scenario: Scenario| scenario.plan(&mut StdRng::seed_from_u64(seed));
+        let drawn: Vec<Plan> = (0..100).map(|seed| plan(seed, Scenario::Mixed)).collect();
+        let scenarios = Scenario::value_variants().iter();
+        let fixed = scenarios.flat_map(|scenario| plan(0, *scenario).features);
+        let features: BTreeSet<Feature> = fixed.chain(Feature::ALL).collect();
+        for feature in &features {
+            let with = || drawn.iter().filter(|plan| plan.has(*feature));
+            for other in &features {
+                assert!(with().any(|plan| plan.has(*other)), "{feature:?} {other:?}");
+            }
+            for (fault, _) in Fault::WEIGHTS {
+                assert!(
+                    with().any(|plan| plan.faults.contains(fault)),
+                    "{feature:?} {fault:?}"
+                );
+            }
+        }
+    }
+}

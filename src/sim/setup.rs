@@ -1,0 +1,103 @@
+//! The configuration that a plan gives to every node.
+
+use crate::actor::context::resources::Resources;
+use crate::config::settings::SharedSubscriptionSettings;
+use crate::config::{self, Config, ResourceSettings, Schema, Settings};
+
+use super::plan::{Feature, MIB, Plan, QueueLimits};
+use super::workload::{BY_PUBLISHER, BY_TOPIC, tenant_prefix};
+
+/// The memory of a simulated machine. A run must not depend on that of the real one.
+const MEMORY_BYTES: u64 = 1024 * MIB;
+/// The listener on which the user name chooses a tenant.
+pub const TENANT_LISTENER: &str = "tenants";
+
+pub struct Setup {
+    /// The built-in configuration, with the plan's queues and all lifecycle events.
+    pub settings: Settings,
+    /// Has the mount point, and the strategies of shared subscriptions.
+    pub config: Config,
+    pub resources: Resources,
+    pub has_presence: bool,
+}
+
+impl Setup {
+    pub fn new(plan: &Plan) -> Self {
+        let config = Schema::new()
+            .with::<SharedSubscriptionSettings>()
+            .parse(file(plan).as_bytes(), "config.xml", &|_| None)
+            .expect("the configuration of a plan");
+        let mut settings = config::embedded_default()
+            .map(|loaded| loaded.settings)
+            .expect("the built-in configuration");
+        settings.mqtt.clone_from(&config.loaded.settings.mqtt);
+        let lifecycle = &mut settings.addons.lifecycle;
+        lifecycle.enabled = true;
+        lifecycle.connected = true;
+        lifecycle.client = true;
+        lifecycle.server = true;
+        lifecycle.session_taken_over = true;
+        lifecycle.unspecified = true;
+        let mut limits = config
+            .section::<ResourceSettings>()
+            .map(ToOwned::to_owned)
+            .unwrap_or_default();
+        if plan.queues.has_small_budgets {
+            limits.memory_budget = Some(16 * MIB);
+            limits.queue_max_bytes = MIB / 2;
+            limits.memory_queue_max_bytes = Some(MIB / 8);
+        }
+        limits.disk_reserve = plan.volume_bytes.map(|bytes| bytes / 3);
+        Self {
+            settings,
+            config,
+            resources: Resources::for_memory_limit(&limits, MEMORY_BYTES),
+            has_presence: plan.has(Feature::Presence),
+        }
+    }
+}
+
+fn file(plan: &Plan) -> String {
+    let QueueLimits {
+        messages_max,
+        strategy,
+        grace_period_s,
+        in_flight_max,
+        ..
+    } = plan.queues;
+    let window = in_flight_max.map_or_else(String::new, |max| {
+        format!("<max-in-flight>{max}</max-in-flight>")
+    });
+    let mount_point = if plan.has(Feature::Tenants) {
+        format!(
+            "<mount-point>{}</mount-point>",
+            tenant_prefix("${{username}}")
+        )
+    } else {
+        String::new()
+    };
+    format!(
+        "<hivemq>
+           <listeners>
+             <tcp-listener>
+               <name>{TENANT_LISTENER}</name>
+               <port>1883</port>
+               <bind-address>127.0.0.1</bind-address>
+               {mount_point}
+             </tcp-listener>
+           </listeners>
+           <mqtt>
+             <queued-messages>
+               <max-queue-size>{messages_max}</max-queue-size>
+               <strategy>{strategy}</strategy>
+               <grace-period>{grace_period_s}</grace-period>
+               {window}
+             </queued-messages>
+             <shared-subscriptions>
+               <group><name>{BY_PUBLISHER}</name><strategy>hash_clientid</strategy></group>
+               <group><name>{BY_TOPIC}</name><strategy>hash_topic</strategy></group>
+             </shared-subscriptions>
+           </mqtt>
+         </hivemq>"
+    )
+}
