@@ -7,7 +7,9 @@
 //! that code, in a module named `fuzz`.
 
 mod config;
+mod credentials;
 mod decode;
+mod kubemq_topic;
 mod mosquitto;
 mod proxy;
 mod session;
@@ -17,14 +19,18 @@ mod topic_match;
 mod replay_test;
 
 pub use config::config;
+pub use credentials::credentials;
 pub use decode::{decode_v3_1, decode_v3_1_1, decode_v5};
+pub use kubemq_topic::kubemq_topic;
 pub use mosquitto::mosquitto;
 pub use proxy::proxy;
 pub use session::session;
 pub use topic_match::topic_match;
+pub use troupemq_connectors::bridge::fuzz::bridge_packet;
 pub use troupemq_core::draw::Draw;
 pub use troupemq_http::admin::fuzz::user_import;
 pub use troupemq_http::backup::fuzz::backup;
+pub use troupemq_http::sse::fuzz::http_head;
 pub use troupemq_lab::fuzz::{capture, reassembly};
 
 pub use crate::cluster::fuzz::peer_frame;

@@ -7,6 +7,9 @@ mod connect;
 mod copies;
 mod exchanges;
 mod forwarding;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod job;
 mod lenient;
 mod link;

@@ -9,6 +9,9 @@ mod cache;
 mod connection;
 mod event;
 mod feed;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod metrics;
 mod pipeline;
 mod queue;
