@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use prometheus::core::Collector;
-use rustix::time::{ClockId, clock_gettime};
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::session::{Queue, QueueHead};
 use troupemq_core::replica::{ShardId, State, consumer};
@@ -116,13 +115,23 @@ struct CpuUse {
 
 impl CpuUse {
     fn percent(&mut self) -> Option<u64> {
-        let used = clock_gettime(ClockId::ProcessCPUTime);
-        let used_ms =
-            u64::try_from(used.tv_sec).ok()? * 1000 + u64::try_from(used.tv_nsec).ok()? / 1_000_000;
+        let used_ms = process_cpu_ms()?;
         let now_ms = clock::now().mono_ms;
         let (used_before_ms, before_ms) = self.before.replace((used_ms, now_ms))?;
         (used_ms.saturating_sub(used_before_ms) * 100).checked_div(now_ms.saturating_sub(before_ms))
     }
+}
+
+/// The user and system time of this process. The `clock_gettime` of rustix would crash under
+/// valgrind, which unmaps the vDSO.
+fn process_cpu_ms() -> Option<u64> {
+    const TICK_MS: u64 = 10;
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    // The 12th and 13th field after the name, which may contain spaces.
+    let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+    times
+        .map(|ticks| Some(ticks.parse::<u64>().ok()? * TICK_MS))
+        .sum()
 }
 
 /// One pass over the stored queues of the local replicas, spread over as many steps as it needs.
