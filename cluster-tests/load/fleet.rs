@@ -142,6 +142,13 @@ fn each_device_logs_in_to_mosquitto_as_its_own_user() {
             "{json}"
         );
         assert!(!json.to_string().contains("se;cond"), "{json}");
+        // Removing a session needs a login too. The second version must find none.
+        let storm = format!(
+            "connect --clients 2 --hold 0 --client-id c --session-expiry 60 --logins {logins} --mqtt {version}"
+        );
+        let json = fine(address, &storm);
+        assert_eq!(figure(&json, "connected"), 2.0);
+        assert_eq!(figure(&json, "sessions_resumed"), 0.0);
     }
     let wrong = write(
         "wrong.csv",
@@ -155,6 +162,11 @@ fn each_device_logs_in_to_mosquitto_as_its_own_user() {
         refused.code == Some(1) && refused.stderr.contains("\"0000001\""),
         "{refused:?}"
     );
+    let (code, json) = play(
+        address,
+        &format!("connect --clients 2 --hold 0 --logins {wrong}"),
+    );
+    assert_eq!((code, figure(&json, "connected")), (Some(1), 1.0));
     let mut command = bench(address, "connect --clients 1 --hold 0 --user backend");
     let finished = run(command.env("TROUPEMQ_MQTT_PASSWORD", "secret"), WITHIN);
     assert_eq!(finished.code, Some(0), "{finished:?}");

@@ -98,6 +98,24 @@ fn every_transport_carries_the_load() {
 }
 
 #[test]
+fn tickets_of_another_server_resume_only_if_it_has_the_same_keys() {
+    let _permit = acquire(Weight::Node);
+    let pki = Pki::new();
+    let nodes = [(); 2].map(|()| Node::ready(config(&pki, "OPTIONAL", SOON)));
+    let [first, second] = nodes
+        .each_ref()
+        .map(|node| address(node, "TCP Listener with TLS"));
+    for (other, resumed) in [(first, 21.0), (second, 0.0)] {
+        let storm = format!(
+            "connect --clients 21 --hold 0 --tls --insecure --tls-resume --tls-other-server {other}"
+        );
+        let json = fine(first, &storm);
+        assert_eq!(figure(&json, "connected"), 21.0);
+        assert_eq!(figure(&json, "resumed"), resumed);
+    }
+}
+
+#[test]
 fn a_storm_without_a_configured_rate_is_paced_and_nobody_is_refused() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();

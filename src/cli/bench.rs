@@ -3,6 +3,7 @@
 mod credentials;
 mod fleet;
 mod help;
+mod marks;
 mod output;
 mod patterns;
 mod report;
@@ -193,12 +194,17 @@ pub fn run(arguments: &BenchArgs) -> ExitCode {
 }
 
 fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
-    let steps = if let BenchCommand::Connect(arguments) = command {
-        arguments.steps()
+    let (steps, logins) = if let BenchCommand::Connect(arguments) = command {
+        (arguments.steps(), arguments.logins.as_deref())
     } else {
-        ConnectSteps::default()
+        (ConnectSteps::default(), None)
     };
-    prepare(command).run(|plan| load::record(plan, steps), out, err)
+    let logins = match logins.map(credentials::logins).transpose() {
+        Ok(logins) => logins.unwrap_or_default(),
+        Err(failure) => return fail(&failure, err),
+    };
+    let record = |plan: &Plan| load::record(plan, steps, logins, &mut marks::Marks);
+    prepare(command).run(record, out, err)
 }
 
 /// The plan of a scenario, and the options for its result.

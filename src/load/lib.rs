@@ -103,7 +103,7 @@ impl Observer for NoObserver {
 /// # Errors
 /// `Plan`, `Files` or `Local` if the scene cannot start. Later failures are part of the outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
-    Ok(play(plan, ConnectSteps::default(), observer)?.0)
+    Ok(play(plan, ConnectSteps::default(), Vec::new(), observer)?.0)
 }
 
 /// Like [`run`], for a scene of KubeMQ's patterns.
@@ -114,10 +114,16 @@ pub fn run_pattern(plan: &PatternPlan, observer: &mut dyn Observer) -> Result<Ou
     Ok(play_pattern(plan, observer)?.0)
 }
 
-/// Like [`run`], with the start time and the reasons of failures.
+/// Like [`run`], with the start time and the reasons of failures. `logins` is empty, or has the
+/// user name and password of each client of `connect`.
 #[doc(hidden)]
-pub fn record(plan: &Plan, steps: ConnectSteps) -> Result<RunResult, Failure> {
-    dated(|| play(plan, steps, &mut NoObserver))
+pub fn record(
+    plan: &Plan,
+    steps: ConnectSteps,
+    logins: Vec<(String, String)>,
+    observer: &mut dyn Observer,
+) -> Result<RunResult, Failure> {
+    dated(|| play(plan, steps, logins, observer))
 }
 
 /// Like [`record`], for a scene of KubeMQ's patterns.
@@ -148,12 +154,18 @@ fn dated(play: impl FnOnce() -> Result<(Outcome, Details), Failure>) -> Result<R
 fn play(
     plan: &Plan,
     steps: ConnectSteps,
+    logins: Vec<(String, String)>,
     observer: &mut dyn Observer,
 ) -> Result<(Outcome, Details), Failure> {
     plan.check()?;
     steps.check(&plan.scene)?;
+    plan::check_logins(logins.len(), plan.clients(), "clients")?;
     raise_file_limit(plan.clients())?;
-    let target = Target::find(&plan.target)?;
+    let mut target = Target::find(&plan.target)?;
+    target.logins = logins;
+    if steps.tls_other_server {
+        target.rotate_tickets()?;
+    }
     runtime()?.block_on(scene::run(plan, steps, target, observer))
 }
 

@@ -35,7 +35,7 @@ pub(super) fn password(
     })
 }
 
-/// The user name and password of each device of a fleet.
+/// The user name and password of each client.
 pub(super) fn logins(path: &Path) -> Result<Vec<(String, String)>, Failure> {
     read(path, LOGINS_BYTES_MAX, troupemq_http::admin::plain_logins)
 }

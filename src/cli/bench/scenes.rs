@@ -1,5 +1,6 @@
 //! Options of the scenes.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -77,6 +78,15 @@ pub struct ConnectArgs {
     /// from the first attempt
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub retry: Option<Duration>,
+
+    /// CSV file with the columns username and password, and a row for each client
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["user", "password", "password_file"])]
+    pub(super) logins: Option<PathBuf>,
+
+    /// With --tls-resume, get each client's ticket from another server, as before a failover;
+    /// servers with different host names need --server-name
+    #[arg(long, requires = "tls_resume")]
+    tls_other_server: bool,
 }
 
 impl ConnectArgs {
@@ -84,6 +94,7 @@ impl ConnectArgs {
         let mut steps = ConnectSteps::default();
         steps.subscribe = self.subscribe;
         steps.resume = self.resume;
+        steps.tls_other_server = self.tls_other_server;
         steps
     }
 

@@ -277,7 +277,7 @@ async fn open_stream(target: &Target, server: &Server, number: usize) -> Result<
     let tls = target
         .tls
         .as_ref()
-        .map(|tls| tls.for_host(&server.host))
+        .map(|tls| tls.for_server(number, &server.host))
         .transpose()?;
     // Close with a reset, so that no local port is still in TIME_WAIT during the next run.
     let peer = Peer::Address {

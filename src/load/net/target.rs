@@ -57,6 +57,8 @@ pub struct Target {
     pub(crate) websocket: Option<String>,
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
+    /// The user name and password of each client of `connect`, in place of the two above.
+    pub(crate) logins: Vec<(String, String)>,
     pub(crate) keep_alive: u16,
     pub(crate) connect_timeout: Duration,
     sources: Vec<IpAddr>,
@@ -90,10 +92,19 @@ impl Target {
             websocket: plan.websocket.clone(),
             username: plan.username.clone(),
             password: plan.password.clone(),
+            logins: Vec::new(),
             keep_alive: plan.keep_alive,
             connect_timeout: plan.connect_timeout,
             sources: plan.sources.clone(),
         })
+    }
+
+    /// See [`Tls::rotate_tickets`].
+    pub(crate) fn rotate_tickets(&mut self) -> Result<(), Failure> {
+        let hosts: Vec<&str> = self.servers.iter().map(|server| &*server.host).collect();
+        self.tls
+            .as_mut()
+            .map_or(Ok(()), |tls| tls.rotate_tickets(&hosts))
     }
 
     pub(crate) fn is_tls(&self) -> bool {

@@ -2,6 +2,8 @@
 //! rustls keeps only eight tickets per server.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio_rustls::rustls::NamedGroup;
@@ -70,5 +72,52 @@ impl ClientSessionStore for Tickets {
         server_name: &ServerName<'static>,
     ) -> Option<Tls13ClientSessionValue> {
         self.tls13.lock().get_mut(server_name)?.pop_back()
+    }
+}
+
+/// The store of the connections to one server. It offers the tickets of the previous server, and
+/// keeps new ones for the next.
+#[derive(Debug)]
+pub(super) struct RotatedTickets {
+    pub(super) own: Arc<Tickets>,
+    pub(super) next: Arc<Tickets>,
+    pub(super) next_name: ServerName<'static>,
+    /// False while the clients fetch their tickets, so that none is used up.
+    pub(super) offers: Arc<AtomicBool>,
+}
+
+impl RotatedTickets {
+    fn offered(&self) -> Option<&Tickets> {
+        self.offers.load(Ordering::Relaxed).then_some(&*self.own)
+    }
+}
+
+impl ClientSessionStore for RotatedTickets {
+    fn set_kx_hint(&self, name: ServerName<'static>, group: NamedGroup) {
+        self.own.set_kx_hint(name, group);
+    }
+
+    fn kx_hint(&self, name: &ServerName<'_>) -> Option<NamedGroup> {
+        self.own.kx_hint(name)
+    }
+
+    fn set_tls12_session(&self, _: ServerName<'static>, value: Tls12ClientSessionValue) {
+        self.next.set_tls12_session(self.next_name.clone(), value);
+    }
+
+    fn tls12_session(&self, name: &ServerName<'_>) -> Option<Tls12ClientSessionValue> {
+        self.offered()?.tls12_session(name)
+    }
+
+    fn remove_tls12_session(&self, name: &ServerName<'static>) {
+        self.own.remove_tls12_session(name);
+    }
+
+    fn insert_tls13_ticket(&self, _: ServerName<'static>, value: Tls13ClientSessionValue) {
+        self.next.insert_tls13_ticket(self.next_name.clone(), value);
+    }
+
+    fn take_tls13_ticket(&self, name: &ServerName<'static>) -> Option<Tls13ClientSessionValue> {
+        self.offered()?.take_tls13_ticket(name)
     }
 }

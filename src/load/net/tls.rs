@@ -2,13 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::ServerName;
 use troupemq_config::tls::pem::{self, Trust};
 
-use super::tickets::Tickets;
+use super::tickets::{RotatedTickets, Tickets};
 use crate::failure::Failure;
 
 /// TLS options before files are read.
@@ -30,7 +32,9 @@ pub struct TlsPlan {
 /// The loaded TLS configuration.
 #[derive(Clone)]
 pub(crate) struct Tls {
-    connector: TlsConnector,
+    /// One for all servers, or one for each if the tickets rotate.
+    configs: Vec<Arc<ClientConfig>>,
+    offers_rotated: Arc<AtomicBool>,
     server_name: Option<ServerName<'static>>,
     pub(crate) resume: bool,
 }
@@ -56,18 +60,56 @@ impl Tls {
         };
         let server_name = plan.server_name.as_deref().map(name).transpose()?;
         Ok(Self {
-            connector: TlsConnector::from(Arc::new(config)),
+            configs: vec![Arc::new(config)],
+            offers_rotated: Arc::default(),
             server_name,
             resume: plan.resume,
         })
     }
 
-    pub(crate) fn for_host(&self, host: &str) -> Result<troupemq_client::Tls, Failure> {
-        let name = self.server_name.clone().map_or_else(|| name(host), Ok)?;
+    /// Offers the tickets of each server only to the next, after [`Self::offer_rotated_tickets`].
+    pub(crate) fn rotate_tickets(&mut self, hosts: &[&str]) -> Result<(), Failure> {
+        if hosts.len() < 2 {
+            return Err(Failure::Plan(
+                "--tls-other-server needs at least two servers; list them with commas".into(),
+            ));
+        }
+        let stores: Vec<_> = hosts.iter().map(|_| Arc::new(Tickets::new())).collect();
+        let mut configs = Vec::new();
+        for (index, own) in stores.iter().enumerate() {
+            let next = (index + 1) % hosts.len();
+            let mut config = ClientConfig::clone(&self.configs[0]);
+            config.resumption = Resumption::store(Arc::new(RotatedTickets {
+                own: Arc::clone(own),
+                next: Arc::clone(&stores[next]),
+                next_name: self.name_of(hosts[next])?,
+                offers: Arc::clone(&self.offers_rotated),
+            }));
+            configs.push(Arc::new(config));
+        }
+        self.configs = configs;
+        Ok(())
+    }
+
+    pub(crate) fn offer_rotated_tickets(&self) {
+        self.offers_rotated.store(true, Ordering::Relaxed);
+    }
+
+    /// `number` is the one that selected the server at `host`.
+    pub(crate) fn for_server(
+        &self,
+        number: usize,
+        host: &str,
+    ) -> Result<troupemq_client::Tls, Failure> {
+        let config = &self.configs[number % self.configs.len()];
         Ok(troupemq_client::Tls {
-            connector: self.connector.clone(),
-            name,
+            connector: TlsConnector::from(Arc::clone(config)),
+            name: self.name_of(host)?,
         })
+    }
+
+    fn name_of(&self, host: &str) -> Result<ServerName<'static>, Failure> {
+        self.server_name.clone().map_or_else(|| name(host), Ok)
     }
 }
 

@@ -84,13 +84,7 @@ impl FleetPlan {
         if self.duration.is_zero() {
             return invalid("--duration must be more than 0");
         }
-        let (logins, devices) = (self.logins.len(), self.devices);
-        if (1..devices).contains(&logins) {
-            return invalid(&format!(
-                "--logins has too few users for {devices} devices; add users, or use --devices {logins}"
-            ));
-        }
-        Ok(())
+        super::check_logins(self.logins.len(), self.devices, "devices")
     }
 
     /// The number of connections, with the watcher's.

@@ -85,6 +85,8 @@ pub struct ConnectSteps {
     pub subscribe: bool,
     /// The sessions are created before the measurement, and each client must resume its own.
     pub resume: bool,
+    /// Each client gets its TLS ticket from another server than the one that it then connects to.
+    pub tls_other_server: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -284,6 +286,16 @@ impl ConnectPlan {
             ConnectPace::Burst => Ok(()),
         }
     }
+}
+
+/// `option` is the name of the option that sets the number of `clients`.
+pub(super) fn check_logins(logins: usize, clients: usize, option: &str) -> Result<(), Failure> {
+    if (1..clients).contains(&logins) {
+        return invalid(&format!(
+            "--logins has too few users for {clients} {option}; add users, or use --{option} {logins}"
+        ));
+    }
+    Ok(())
 }
 
 impl ConnectSteps {

@@ -11,7 +11,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::{Names, Opened, SETUP_WITHIN, client_numbers, conclude, forget, join_all, rate_limit};
+use super::{
+    Names, Opened, SETUP_WITHIN, client_numbers, conclude, end_session, join_all, rate_limit,
+};
 use crate::measure::counters::add;
 use crate::measure::latency::Latency;
 use crate::measure::outages::Outages;
@@ -19,7 +21,8 @@ use crate::measure::reasons::{FailureKind, Reasons};
 use crate::measure::stamp::topic;
 use crate::measure::units::{seconds, whole};
 use crate::mqtt::QoS;
-use crate::net::client::{Client, Session};
+use crate::mqtt::packet::Connect;
+use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::report::Outcome;
 use crate::report::file::Details;
@@ -313,6 +316,9 @@ impl Clients {
         }
         link.done(READY).await;
         if link.wait(GO).await {
+            if let Some(tls) = &self.names.target.tls {
+                tls.offer_rotated_tickets();
+            }
             self.thread.enter(Phase::Publishing);
             self.connect_all().await?;
             link.done(GO).await;
@@ -338,16 +344,23 @@ impl Clients {
         self.plan.session_expiry_s > 0 && !self.plan.keep
     }
 
+    fn connect_packet(&self, role: &str, number: usize, session: &Session) -> Box<Connect> {
+        let target = &self.names.target;
+        let mut connect = connect_packet(target, &self.names.client(role, number), session);
+        if let Some((name, password)) = target.logins.get(number) {
+            connect.username = Some(name.as_str().into());
+            connect.password = Some(password.clone().into());
+        }
+        connect
+    }
+
+    async fn remove_session(&self, number: usize, server: usize) {
+        let connect = || self.connect_packet("", number, &Session::CLEAN);
+        end_session(&self.thread, &self.names, server, connect).await;
+    }
+
     async fn remove_offline_sessions(&self) {
-        let remove = |number: usize| async move {
-            forget(
-                &self.thread,
-                &self.names,
-                number,
-                &self.names.client("", number),
-            )
-            .await
-        };
+        let remove = |number: usize| self.remove_session(number, number);
         stream::iter(self.offline.take())
             .for_each_concurrent(self.names.handshakes_of(&self.thread), remove)
             .await;
@@ -357,10 +370,16 @@ impl Clients {
     /// persistent session is discarded. It stops at the first failure, which the measured run then
     /// reports; `resumed` shows how many clients had a ticket.
     async fn fetch_tickets(&self) {
+        // With rotating tickets, a client needs one of the previous server.
+        let offset = if self.steps.tls_other_server {
+            self.names.target.servers.len() - 1
+        } else {
+            0
+        };
         let visit = |number: usize| async move {
-            let id = self.names.client("before-", number);
+            let connect = || self.connect_packet("before-", number, &Session::CLEAN);
             self.names
-                .open(&self.thread.counters, number, &id, &Session::CLEAN)
+                .open_any(&self.thread.counters, number + offset, connect)
                 .await?
                 .client
                 .disconnect()
@@ -511,13 +530,10 @@ impl Clients {
             0 => Session::CLEAN,
             expiry_s => Session::kept(expiry_s),
         };
-        let mut client = Client::open(
-            &self.names.target,
-            server,
-            &self.names.client("", number),
-            &session,
-        )
-        .await?;
+        let target = &self.names.target;
+        let connect = self.connect_packet("", number, &session);
+        let mut client =
+            Client::open_within(target.connect_timeout, target, server, connect).await?;
         let connack_ns = self.thread.clock.now_ns();
         let mut handshake = Handshake {
             began_ns,
@@ -580,7 +596,7 @@ impl Clients {
             .disconnect_with(removes.then_some(0))
             .await;
         if removes && !names.target.version.is_v5() {
-            forget(thread, names, server, &names.client("", number)).await;
+            self.remove_session(number, server).await;
         }
     }
 

@@ -92,6 +92,9 @@ pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
             add("keep", json!(scene.keep));
             add("subscribe", json!(steps.subscribe));
             add("resume", json!(steps.resume));
+            if steps.tls_other_server {
+                add("tls_other_server", json!(true));
+            }
         }
         Scene::Flow(scene) => {
             add("publishers", json!(scene.shape.publishers()));
