@@ -124,7 +124,7 @@ pub fn variables(others: &[&str]) -> Vec<String> {
     let mut variables: Vec<String> = env::vars()
         .filter(|(name, _)| name.starts_with("TROUPEMQ_BENCH_") || others.contains(&name.as_str()))
         .filter(|(name, _)| {
-            !["_BROKER", "_BASE", "_COMMIT"]
+            !["_BROKER", "_BASE", "_COMMIT", "_GENERATOR"]
                 .iter()
                 .any(|end| name.ends_with(end))
         })

@@ -4,6 +4,7 @@ pub mod blocking_client;
 pub mod client;
 pub mod environment;
 pub mod fleet;
+pub mod keystore;
 pub mod machine;
 pub mod measure;
 pub mod nats;
@@ -14,6 +15,7 @@ pub mod report;
 pub mod rounds;
 pub mod sessions;
 pub mod sinks;
+pub mod slow_flush;
 pub mod suite;
 
 use std::error::Error;

@@ -15,6 +15,7 @@ use troupemq::cluster::node_id;
 
 use super::environment::{Program, bench_directory, keeps_directories};
 use super::process::Process;
+use super::slow_flush::{self, SlowFlush};
 use super::{Failure, proc};
 
 pub use troupemq::config::settings::SHARDS;
@@ -45,6 +46,11 @@ pub struct Shape<'a> {
     pub protection: &'a str,
     /// A PEM file with a certificate and its key. With it, the listener uses TLS.
     pub keystore: Option<&'a Path>,
+    /// The same for the links between the nodes. The certificate must be self-signed.
+    pub peer_keystore: Option<&'a Path>,
+    /// The port of the first node's REST API.
+    pub rest_port: Option<u16>,
+    pub slow_flush: Option<&'a SlowFlush>,
 }
 
 const UNPROTECTED: &str =
@@ -58,6 +64,7 @@ pub struct Node {
     pub cgroup: Option<PathBuf>,
     http: SocketAddr,
     program: PathBuf,
+    slow_flush: Option<SlowFlush>,
     home: PathBuf,
     process: Option<Process>,
 }
@@ -97,6 +104,7 @@ impl Trio {
                 peer_port: ports[2 * shape.nodes + index],
                 cgroup: None,
                 program: program.path.clone(),
+                slow_flush: shape.slow_flush.cloned(),
                 home,
                 process: None,
             });
@@ -270,9 +278,9 @@ impl Node {
             .create(true)
             .append(true)
             .open(self.home.join("log"))?;
-        let mut command = Command::new(&self.program);
+        let mut command = slow_flush::command(&self.program, self.slow_flush.as_ref());
         if let Some(cgroup) = &self.cgroup {
-            command = Command::new("sh");
+            command = slow_flush::command(Path::new("sh"), self.slow_flush.as_ref());
             command
                 .args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#])
                 .arg(cgroup)
@@ -377,6 +385,9 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
         more,
         protection,
         keystore,
+        peer_keystore,
+        rest_port,
+        slow_flush: _,
     } = *shape;
     let in_flight = in_flight_max
         .map(|max| format!("<max-in-flight>{max}</max-in-flight>"))
@@ -399,6 +410,24 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
             )
         })
         .unwrap_or_default();
+    let peer_tls = peer_keystore
+        .map(|path| {
+            format!(
+                "<tls><keystore><path>{0}</path></keystore><truststore><path>{0}</path></truststore>\
+                 <hostname-verification>false</hostname-verification></tls>",
+                path.display()
+            )
+        })
+        .unwrap_or_default();
+    let rest_api = rest_port
+        .filter(|_| index == 0)
+        .map(|port| {
+            format!(
+                "<rest-api><enabled>true</enabled><listeners><http><port>{port}</port>\
+                 <bind-address>127.0.0.1</bind-address></http></listeners></rest-api>"
+            )
+        })
+        .unwrap_or_default();
     let mut cluster = String::new();
     if nodes > 1 {
         let mut peers = String::new();
@@ -410,7 +439,7 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
         }
         cluster = format!(
             "    <cluster><enabled>true</enabled><node-name>node{}</node-name><secret>only-for-the-bench-on-loopback</secret>
-        <transport><tcp><bind-address>127.0.0.1</bind-address><bind-port>{}</bind-port></tcp></transport>
+        <transport><tcp><bind-address>127.0.0.1</bind-address><bind-port>{}</bind-port>{peer_tls}</tcp></transport>
         <discovery><static>{peers}</static></discovery><shards>{SHARDS}</shards></cluster>\n",
             index + 1,
             ports[2 * nodes + index],
@@ -422,11 +451,11 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
         {protection}{tls}</{listener}></listeners>
     <http><port>{}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
-        <receive-maximum><server-receive-maximum>1000</server-receive-maximum></receive-maximum>
+        <receive-maximum><server-receive-maximum>1024</server-receive-maximum></receive-maximum>
         <queued-messages><max-queue-size>{queue_max}</max-queue-size>{in_flight}</queued-messages>
     </mqtt>
 {cluster}    <persistence><mode>file</mode></persistence>
-{more}</hivemq>
+{rest_api}{more}</hivemq>
 ",
         ports[index],
         ports[nodes + index],

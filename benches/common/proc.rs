@@ -1,6 +1,8 @@
-//! Readings from `/proc`.
+//! Readings from `/proc` and `/sys`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::Failure;
@@ -59,6 +61,15 @@ pub fn wake_ups(pid: u32) -> Result<Vec<(u32, u64)>, Failure> {
         .flatten()
         .filter_map(of_thread)
         .collect())
+}
+
+/// The writes that the block device of `path` has completed for all programs. `None` if the file
+/// system has no such device, as with overlayfs.
+pub fn device_writes(path: &Path) -> Option<f64> {
+    let device = fs::metadata(path).ok()?.dev();
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    stat.split_whitespace().nth(4)?.parse().ok()
 }
 
 /// Resident memory in bytes. The kernel's own memory for sockets is not in it.

@@ -76,6 +76,19 @@ impl Drop for Process {
     }
 }
 
+/// Runs a short command, and returns its standard output.
+pub fn output(command: &mut Command) -> Result<String, Failure> {
+    let name = command.get_program().display().to_string();
+    let output = command
+        .output()
+        .map_err(|error| format!("cannot run {name}: {error}; install it"))?;
+    if !output.status.success() {
+        let reason = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{name} failed: {}", reason.trim()).into());
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}
+
 /// Ends the newest process first, because it may depend on an older one.
 pub fn kill_all() {
     for (child, directory) in RUNNING.lock().drain(..).rev() {

@@ -12,7 +12,8 @@ use troupemq::mqtt::QoS::AtLeastOnce;
 
 use super::devices::{Devices, SESSION_S};
 use super::figure::{self, Round};
-use super::scene::{self, flow, value};
+use super::generator;
+use super::loads::{self, flow, value};
 use super::settings::Settings;
 use super::watch::Stage;
 use crate::Failure;
@@ -58,7 +59,7 @@ pub fn description(settings: &Settings) -> String {
 }
 
 pub fn clean_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    scene::connects(
+    loads::connects(
         stage,
         clean_clients(),
         ConnectPace::Handshakes(stage.settings.handshakes),
@@ -85,7 +86,7 @@ pub fn persistent_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 
 pub fn ordinary_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let devices = stage.settings.devices;
-    scene::messages(
+    loads::messages(
         stage,
         FlowPlan {
             rate: Some(devices as f64),
@@ -95,7 +96,7 @@ pub fn ordinary_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 }
 
 pub fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    scene::messages(
+    loads::messages(
         stage,
         FlowPlan {
             until_received: true,
@@ -109,9 +110,9 @@ pub fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         sessions: SUBSCRIBERS,
         messages: offline_messages(),
         drain: DRAIN,
-        ..scene::fill_160(stage.settings)
+        ..loads::fill_160(stage.settings)
     };
-    scene::offline(stage, plan).map(without_memory)
+    loads::offline(stage, plan).map(without_memory)
 }
 
 /// Kills a node under load. Its clients reconnect to the other two.
@@ -121,11 +122,11 @@ pub fn failover(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         failover: true,
         ..pairs(stage.settings, FAILOVER_PAIRS)
     };
-    let plan = stage.plan(load::Scene::Flow(FlowPlan {
+    let command = stage.load_command(load::Scene::Flow(FlowPlan {
         duration: 2 * plan.duration,
         ..plan
     }));
-    let mut outcome = load::run(&plan, &mut KillNode(stage))?;
+    let mut outcome = generator::run(command, &mut KillNode(stage))?;
     if value(&outcome, "connections_lost") == 0.0 {
         return Err(format!("no client failed over: {}", outcome.faults.join("; ")).into());
     }

@@ -10,7 +10,7 @@ use troupemq::mqtt::{Packet, QoS, codec};
 
 use super::devices::{Devices, ID_PREFIX, SESSION_S};
 use super::figure::{self, Round};
-use super::scene::DRAIN;
+use super::loads::DRAIN;
 use super::watch::Stage;
 use crate::Failure;
 use crate::common::new_runtime;

@@ -1,7 +1,8 @@
 //! What one round of a scene yields.
 
-use troupemq::load::{Outcome, Slice};
+use troupemq::load::Slice;
 
+use super::generator::Outcome;
 use crate::Failure;
 
 /// A quantity that scenes measure.
@@ -39,6 +40,11 @@ pub const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB")
 pub const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
 pub const LONGEST_GAP: Figure = lower("longest gap in delivery", "ms");
 pub const MEDIAN_GAP: Figure = lower("gap of the median subscriber", "ms");
+pub const CORES: Figure = lower("CPU in use", "cores");
+pub const DISK_WRITES: Figure = lower("disk writes", "per node and second");
+pub const RESUMED: Figure = higher("TLS sessions resumed", "%");
+pub const DELAYED_FLUSHES: Figure = lower("delayed flushes", "all nodes");
+pub const FLUSH_DELAY: Figure = lower("mean delay of a flush", "ms");
 pub const LOST: Figure = total("acknowledged messages lost");
 pub const DUPLICATED: Figure = total("messages delivered again");
 pub const UNACKNOWLEDGED: Figure = total("messages never acknowledged");
@@ -89,6 +95,8 @@ pub struct Round {
     pub counts_with_faults: bool,
     /// Why the load generator may have limited the rates.
     pub bottleneck: Option<String>,
+    /// The utilisation of the load generator's busiest thread, from 0 to 1.
+    pub generator_use: Option<f64>,
     pub series: Vec<Slice>,
 }
 
@@ -112,7 +120,8 @@ impl Round {
             values,
             faults,
             counts_with_faults: false,
-            bottleneck: outcome.tool.bottleneck(),
+            bottleneck: outcome.load_tool.bottleneck,
+            generator_use: outcome.load_tool.busiest_thread,
             series: outcome.series,
         }
     }

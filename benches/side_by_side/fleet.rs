@@ -1,5 +1,5 @@
 //! The fleet: every device gets one QoS 1 message a second on its own topic. A few publishers send
-//! them in an open loop, evenly spread over each second.
+//! them in an open loop, with a random phase for each device.
 
 use std::cell::{Cell, RefCell};
 use std::num::NonZeroU16;
@@ -15,7 +15,7 @@ use troupemq::mqtt::{Packet, QoS};
 
 use super::devices::{Devices, Group, topic};
 use super::figure::{self, Round};
-use super::scene::DRAIN;
+use super::loads::DRAIN;
 use super::watch::Stage;
 use crate::Failure;
 use crate::common::new_runtime;
@@ -31,16 +31,19 @@ const WARM_UP_S: usize = 1;
 /// When each message is due. Message `n` goes to device `n % devices`, and its payload begins with
 /// `n`.
 #[derive(Clone, Copy)]
-struct Schedule {
+struct Schedule<'a> {
+    /// Each device's offset within a second, in ascending order.
+    phases: &'a [f64],
     start: Instant,
     devices: usize,
     messages: usize,
     payload_bytes: usize,
 }
 
-impl Schedule {
+impl Schedule<'_> {
     fn due(&self, message: usize) -> Instant {
-        self.start + Duration::from_secs_f64(message as f64 / self.devices as f64)
+        let second = (message / self.devices) as f64;
+        self.start + Duration::from_secs_f64(second + self.phases[message % self.devices])
     }
 }
 
@@ -60,7 +63,10 @@ pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     };
     let mut publishers = runtime.block_on(try_join_all((0..PUBLISHERS).map(open)))?;
     stage.sample(Mark::Held)?;
+    let mut phases: Vec<f64> = (0..settings.fleet).map(|_| rand::random()).collect();
+    phases.sort_by(f64::total_cmp);
     let schedule = Schedule {
+        phases: &phases,
         start: Instant::now() + LEAD,
         devices: settings.fleet,
         messages: settings.fleet * (WARM_UP_S + settings.fleet_s),
@@ -108,7 +114,7 @@ pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 
 /// Sends the messages of every `PUBLISHERS`th device from `first` on, and waits for their PUBACKs.
 /// A device has one publisher, so its messages must arrive in order.
-async fn send(client: &mut Client, first: usize, schedule: Schedule) -> Result<(), Failure> {
+async fn send(client: &mut Client, first: usize, schedule: Schedule<'_>) -> Result<(), Failure> {
     let mut messages = (0..schedule.messages)
         .filter(|message| message % schedule.devices % PUBLISHERS == first)
         .peekable();
@@ -150,7 +156,7 @@ async fn send(client: &mut Client, first: usize, schedule: Schedule) -> Result<(
 }
 
 /// Receives all messages of a group's devices, and returns their latencies.
-fn receive_all(group: &mut Group, schedule: Schedule) -> Result<Times, Failure> {
+fn receive_all(group: &mut Group, schedule: Schedule<'_>) -> Result<Times, Failure> {
     let latencies = RefCell::new(Times::default());
     let received = Cell::new(0);
     let expected = group.clients.len() * (schedule.messages / schedule.devices);
@@ -187,7 +193,7 @@ fn receive_all(group: &mut Group, schedule: Schedule) -> Result<Times, Failure> 
 async fn receive(
     client: &mut Client,
     number: usize,
-    schedule: Schedule,
+    schedule: Schedule<'_>,
     arrived: &impl Fn(usize),
 ) -> Result<(), Failure> {
     let mut expected = number;

@@ -2,8 +2,8 @@
 //! absolute times differ by a factor of three between machines.
 
 use super::figure::{
-    CONNECTION_MEMORY, CONNECTS, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE, CPU_STORE,
-    Combine, Figure, LONGEST_GAP, LOST, MESSAGES, P50,
+    CONNECTION_MEMORY, CONNECTS, CORES, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE,
+    CPU_STORE, Combine, DELIVERED, DISK_WRITES, Figure, LONGEST_GAP, LOST, MESSAGES, P50,
 };
 
 /// A row of the summary.
@@ -245,5 +245,71 @@ pub const AGAINST_BASELINE: [Goal; 4] = [
         "CPU per connect, subscriber on `$client-events/#`",
         "connect-events",
         CPU_CONNECT,
+    ),
+];
+
+/// TroupeMQ's value divided by that of `TROUPEMQ_BENCH_BASE`. The bounds are for release 0.3.0.
+pub const AGAINST_RELEASE: [Goal; 14] = [
+    row(
+        "Slow flushes: fan-in rate",
+        "slow-fanin",
+        MESSAGES,
+        4.0,
+        8.0,
+    ),
+    row(
+        "Slow flushes: fan-in rate, Receive Maximum 20",
+        "slow-fanin-20",
+        MESSAGES,
+        4.0,
+        8.0,
+    ),
+    row(
+        "Slow flushes: drain rate",
+        "slow-drain",
+        DELIVERED,
+        3.0,
+        6.0,
+    ),
+    row(
+        "Slow flushes: rate of one publisher",
+        "slow-publisher",
+        MESSAGES,
+        3.0,
+        6.0,
+    ),
+    row("Slow flushes: group rate", "slow-group", MESSAGES, 2.0, 4.0),
+    row("Fan-in rate", "local-fanin", MESSAGES, 1.7, 3.0),
+    row("Group rate", "local-group", MESSAGES, 1.7, 3.0),
+    row("Median latency at 200 a second", "rate-200", P50, 0.5, 0.35),
+    row(
+        "CPU per connect, TLS and password",
+        "tls-passwords",
+        CPU_CONNECT,
+        0.5,
+        0.25,
+    ),
+    row(
+        "CPU per connect, ticket of another node",
+        "tls-tickets",
+        CPU_CONNECT,
+        0.5,
+        0.3,
+    ),
+    row("CPU of an offline fill", "fill-160", CPU_STORE, 0.7, 0.5),
+    row("CPU at 1,000 a second", "rate-1000", CORES, 0.75, 0.5),
+    row(
+        "Disk writes at 1,000 a second",
+        "rate-1000",
+        DISK_WRITES,
+        0.75,
+        0.5,
+    ),
+    row(
+        "Median latency at 1,000 a second",
+        "rate-1000",
+        P50,
+        1.0,
+        1.0,
     ),
 ];

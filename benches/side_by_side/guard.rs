@@ -8,6 +8,7 @@ use std::path::Path;
 use troupemq::load::show;
 
 use super::figure::Figure;
+use super::part::Part;
 use super::results::{Results, Row};
 use super::{instructions, ordinary};
 use crate::Failure;
@@ -48,6 +49,11 @@ pub struct Check {
     pub count: f64,
     pub limit: Option<f64>,
     tolerance: Tolerance,
+}
+
+/// Whether the row is a count for developers, which stays out of `RESULTS.md`.
+pub fn is_count(row: &Row<'_>) -> bool {
+    row.scene.name == instructions::SCENE || ordinary::COUNTS.contains(&row.figure)
 }
 
 impl Guard {
@@ -95,7 +101,7 @@ impl Guard {
             }
             let (name, tolerance) = if row.scene.name == instructions::SCENE {
                 (row.figure.name.to_owned(), INSTRUCTIONS)
-            } else if ordinary::COUNTS.contains(&row.figure) {
+            } else if is_count(row) && row.scene.part == Part::Alone {
                 (
                     format!("{}/{}", row.scene.name, row.figure.name.replace(' ', "-")),
                     ORDINARY_LOAD,

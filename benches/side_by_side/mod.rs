@@ -13,13 +13,16 @@ mod allow_all;
 mod broker;
 mod chart;
 mod clusters;
+mod defaults;
 mod devices;
 mod events;
 mod figure;
 mod fleet;
+mod generator;
 mod goals;
 mod guard;
 mod instructions;
+mod loads;
 mod ordinary;
 mod page;
 mod part;
@@ -29,6 +32,7 @@ mod results;
 mod scene;
 mod settings;
 mod table;
+mod tls;
 mod watch;
 
 use self::broker::Broker;
@@ -119,13 +123,13 @@ fn play_round<'a>(
 ) -> Result<(), Failure> {
     let mut running = None;
     let has_second_attempt = program.is_peer() && Part::Clusters.includes(program);
-    for &scene in scenes {
+    for &scene in scenes.iter().filter(|scene| scene.includes(program)) {
         for _ in 0..=usize::from(has_second_attempt) {
             report.announce(scene, program, number);
             let round = match running.get_or_insert_with(|| scene.start(program, settings)) {
                 Ok(stage) => {
                     let round = scene
-                        .play(stage)
+                        .play(stage, number)
                         .unwrap_or_else(|error| Round::failed(&error));
                     if !round.faults.is_empty() {
                         stage.keep_peer_logs()?;

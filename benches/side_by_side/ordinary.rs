@@ -14,15 +14,15 @@ use troupemq::load::{self, FlowPlan, Mark, Observer, Shape};
 use troupemq::mqtt::QoS;
 
 use super::devices::SESSION_S;
-use super::figure::{self, Figure, Round, lower};
-use super::scene::flow;
+use super::figure::{self, CORES, Figure, Round, lower};
+use super::generator;
+use super::loads::flow;
 use super::watch::Stage;
 use crate::Failure;
 use crate::common::environment::pick;
 use crate::common::nodes::{Node, Trio};
 use crate::common::proc;
 
-const CORES: Figure = lower("CPU in use", "cores");
 const WAKE_UPS: Figure = lower("wake-ups", "per message");
 const ENTRIES: Figure = lower("entries", "per message");
 const FLUSHES: Figure = lower("flushes", "per message");
@@ -41,7 +41,7 @@ pub const COUNTS: [Figure; 6] = [
 
 pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
     let devices = pick(devices, devices / 20);
-    let plan = stage.plan(load::Scene::Flow(FlowPlan {
+    let command = stage.load_command(load::Scene::Flow(FlowPlan {
         rate: Some(devices as f64),
         session_expiry_s: SESSION_S,
         // The nodes write the new sessions in this time.
@@ -59,9 +59,10 @@ pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
         trio,
         begin: None,
         cores: f64::NAN,
+        disk_writes: None,
         per_second: Vec::new(),
     };
-    let outcome = load::run(&plan, &mut meter)?;
+    let outcome = generator::run(command, &mut meter)?;
     let rate = outcome.figure("received_per_s").unwrap_or_default();
     let times = outcome.times("latency").unwrap_or_default();
     let mut values = vec![
@@ -71,6 +72,7 @@ pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
         (figure::P50, times.p50),
         (figure::P99, times.p99),
     ];
+    values.extend(meter.disk_writes.map(|rate| (figure::DISK_WRITES, rate)));
     values.extend(
         meter
             .per_second
@@ -100,6 +102,8 @@ struct Meter<'a> {
     trio: &'a Trio,
     begin: Option<(Vec<Total>, Usage)>,
     cores: f64,
+    /// Per node and second.
+    disk_writes: Option<f64>,
     per_second: Vec<(Figure, f64)>,
 }
 
@@ -111,6 +115,7 @@ struct Total {
 
 struct Usage {
     cpu: Duration,
+    disk_writes: Option<f64>,
     /// By thread id.
     wake_ups: HashMap<u32, u64>,
     at: Instant,
@@ -120,6 +125,7 @@ impl Usage {
     fn read(trio: &Trio) -> Result<Self, Failure> {
         let mut usage = Self {
             cpu: Duration::ZERO,
+            disk_writes: proc::device_writes(&trio.nodes[0].data()),
             wake_ups: HashMap::new(),
             at: Instant::now(),
         };
@@ -154,6 +160,9 @@ impl Meter<'_> {
         } else if let Some((totals, before)) = self.begin.take_if(|_| mark == Mark::End) {
             let after = Usage::read(self.trio)?;
             self.cores = after.cores_since(&before);
+            let node_seconds = (after.at - before.at).as_secs_f64() * self.trio.nodes.len() as f64;
+            let writes = after.disk_writes.zip(before.disk_writes);
+            self.disk_writes = writes.map(|(after, before)| (after - before) / node_seconds);
             self.per_second
                 .push((WAKE_UPS, after.wake_ups_per_second_since(&before)));
             for (before, after) in totals.into_iter().zip(self.totals()?) {

@@ -10,16 +10,19 @@ pub enum Part {
     OneNode,
     /// The scenes without peers.
     Alone,
+    /// Three nodes with default settings, also with slow flushes and with TLS.
+    Defaults,
 }
 
 impl Part {
-    pub const ALL: [Self; 3] = [Self::Clusters, Self::OneNode, Self::Alone];
+    pub const ALL: [Self; 4] = [Self::Clusters, Self::Defaults, Self::OneNode, Self::Alone];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Clusters => "clusters",
             Self::OneNode => "one-node",
             Self::Alone => "alone",
+            Self::Defaults => "defaults",
         }
     }
 
@@ -28,13 +31,14 @@ impl Part {
             Self::Clusters => "Three nodes beside RabbitMQ and NATS",
             Self::OneNode => "One node beside FlashMQ and mosquitto",
             Self::Alone => "TroupeMQ alone",
+            Self::Defaults => "Three nodes with default settings",
         }
     }
 
     pub fn includes(self, program: &BrokerProgram) -> bool {
         match program.kind {
             Kind::Troupemq => true,
-            Kind::Rabbitmq | Kind::Nats => self == Self::Clusters,
+            Kind::Rabbitmq | Kind::Nats => matches!(self, Self::Clusters | Self::Defaults),
             Kind::Mosquitto | Kind::Flashmq => self == Self::OneNode,
         }
     }

@@ -20,7 +20,7 @@ use super::part::Part;
 use super::results::Results;
 use super::scene::Scene;
 use super::settings::Settings;
-use super::{chart, clusters, page, table};
+use super::{chart, clusters, defaults, page, table};
 use crate::Failure;
 use crate::common::environment::{self, bench_directory};
 use crate::common::machine::Machine;
@@ -75,7 +75,7 @@ impl<'a> Report<'a> {
         }
         let command = command_line(settings, programs);
         let commit = settings.commit.as_deref().unwrap_or("unknown");
-        let broker = |program: &BrokerProgram| json!({"name": program.kind.name(), "version": program.label, "mode": config::summary(program.kind)});
+        let broker = |program: &BrokerProgram| json!({"name": program.kind.name(), "version": program.label, "mode": config::summary(program.kind, part)});
         let facts = json!({
             "kind": "run", "part": part.name(), "commit": settings.commit,
             "command": command, "processor": processor, "cores": cores, "kernel": kernel,
@@ -129,7 +129,7 @@ impl<'a> Report<'a> {
     ) -> Result<(), Failure> {
         let broker = &program.label;
         let line = json!({"kind": "round", "scene": scene.name, "broker": broker, "round": number, "faults": round.faults,
-            "bottleneck": round.bottleneck});
+            "bottleneck": round.bottleneck, "generator_use": round.generator_use});
         writeln!(self.readings, "{line}")?;
         for (figure, value) in &round.values {
             let line = json!({"kind": "figure", "scene": scene.name, "broker": broker, "round": number, "name": figure.name,
@@ -140,6 +140,13 @@ impl<'a> Report<'a> {
                 figure.name,
                 show(*value),
                 figure.unit
+            );
+        }
+        if let Some(share) = round.generator_use {
+            eprintln!(
+                "    {:<28} {:>12.0} %",
+                "busiest load thread",
+                share * 100.0
             );
         }
         self.results.add(scene, program, &round);
@@ -175,8 +182,8 @@ impl<'a> Report<'a> {
                 "peer": best.map(|(_, value)| value), "ratio": row.ratio()});
             writeln!(self.readings, "{line}")?;
         }
-        let has_brokers =
-            self.part == Part::Alone || self.programs.iter().any(BrokerProgram::is_peer);
+        let has_brokers = matches!(self.part, Part::Alone | Part::Defaults)
+            || self.programs.iter().any(BrokerProgram::is_peer);
         let is_published = has_brokers && self.settings.is_whole() && self.busy.is_none();
         let kept = if is_published {
             Path::new(env!("CARGO_MANIFEST_DIR")).join("benches")
@@ -305,14 +312,22 @@ impl<'a> Report<'a> {
     fn configurations(&self) -> String {
         self.programs
             .iter()
-            .map(|program| format!("- {}: {}.\n", program.label, config::summary(program.kind)))
+            .map(|program| {
+                format!(
+                    "- {}: {}.\n",
+                    program.label,
+                    config::summary(program.kind, self.part)
+                )
+            })
             .collect()
     }
 
     fn load(&self) -> String {
         let settings = self.settings;
-        if self.part == Part::Clusters {
-            return clusters::description(settings);
+        match self.part {
+            Part::Clusters => return clusters::description(settings),
+            Part::Defaults => return defaults::description(settings),
+            Part::OneNode | Part::Alone => {}
         }
         let version = if settings.version == ProtocolVersion::V5 {
             "MQTT 5"

@@ -1,28 +1,27 @@
-//! Defines the scenes: the load, the number of nodes, and the figures reported.
+//! Lists the scenes, and starts the broker or cluster of each.
 
-use std::time::Duration;
+use troupemq::load::ConnectPace;
+use troupemq::mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 
-use troupemq::load::{
-    ConnectPace, ConnectPlan, FlowPlan, Mark, OfflinePlan, Outcome, RetainedPlan, Scene as Load,
-    Shape,
-};
-use troupemq::mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
-
-use super::broker::config::{DEFAULT_QUEUE, LARGE_QUEUE};
+use super::broker::config::{ADDONS, DEFAULT_QUEUE, LARGE_QUEUE};
 use super::broker::program::BrokerProgram;
 use super::broker::{Broker, callgrind};
 use super::devices::SESSION_S;
 use super::figure::{self, Round};
+use super::loads::{
+    connects, fan_in, fan_out, fill, fill_160, messages, offline, offline_kill, paced, pairs,
+    persistent, retained, serial_connects, serial_messages, shared, storm,
+};
 use super::part::Part;
+use super::peer_cluster::PeerCluster;
 use super::settings::Settings;
+use super::tls::{self, Tls};
 use super::watch::{Stage, Subject};
-use super::{clusters, devices, events, fleet, instructions, ordinary};
+use super::{clusters, defaults, devices, events, fleet, instructions, ordinary};
 use crate::Failure;
-use crate::common::environment::Scenes;
-
-/// Missing messages count as lost after this long without progress.
-pub const DRAIN: Duration = Duration::from_secs(10);
-const ONE_PAIR: Shape = Shape::Pairs { pairs: 1 };
+use crate::common::environment::{Program, Scenes};
+use crate::common::nodes::{self, Trio};
+use crate::common::slow_flush::SlowFlush;
 
 type Play = fn(&mut Stage<'_>) -> Result<Round, Failure>;
 
@@ -32,7 +31,11 @@ pub struct Scene {
     nodes: usize,
     /// The queue size of TroupeMQ. The peers always have their large queues.
     queue_max: usize,
-    part: Part,
+    pub part: Part,
+    /// Whether the peers of its part run it too.
+    has_peers: bool,
+    has_slow_flushes: bool,
+    tls: Option<Tls>,
     /// The scene with the same load on one plain node.
     pub baseline: Option<&'static str>,
     /// Optional scenes run only on request, to keep a default run short.
@@ -59,6 +62,53 @@ static SCENES: &[Scene] = &[
         clusters::persistent_storm,
     ),
     cluster("cluster-failover", "One node is killed", clusters::failover),
+    with_peers(slow("slow-fanin", "Slow flushes: fan-in", |stage| {
+        defaults::fan_in(stage, None)
+    })),
+    slow(
+        "slow-fanin-20",
+        "Slow flushes: fan-in, MQTT 5 with Receive Maximum 20",
+        |stage| defaults::fan_in(stage, Some(20)),
+    ),
+    with_peers(Scene {
+        queue_max: defaults::BACKLOG,
+        ..slow("slow-drain", "Slow flushes: one backlog", defaults::drain)
+    }),
+    with_peers(slow(
+        "slow-publisher",
+        "Slow flushes: one publisher with 500 in flight",
+        defaults::one_publisher,
+    )),
+    slow(
+        "slow-group",
+        "Slow flushes: group of three",
+        defaults::group,
+    ),
+    default("local-fanin", "Fan-in", |stage| {
+        defaults::fan_in(stage, None)
+    }),
+    default("local-group", "Group of three", defaults::group),
+    default("rate-200", "200 messages a second", |stage| {
+        ordinary::play(stage, 200)
+    }),
+    Scene {
+        tls: Some(Tls::Passwords),
+        ..default(
+            "tls-passwords",
+            "TLS and generated passwords",
+            tls::passwords,
+        )
+    },
+    Scene {
+        tls: Some(Tls::Tickets),
+        ..default("tls-tickets", "TLS tickets of another node", tls::tickets)
+    },
+    default("fill-160", "Offline queues, 160 in flight", |stage| {
+        offline(stage, fill_160(stage.settings))
+    }),
+    default("rate-1000", "1,000 messages a second", |stage| {
+        ordinary::play(stage, 1_000)
+    }),
     one("connect", "Connect, clean start", |stage| storm(stage, 0)),
     one(
         "connect-subscribe",
@@ -245,6 +295,9 @@ const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
         nodes: 1,
         queue_max: LARGE_QUEUE,
         part: Part::OneNode,
+        has_peers: true,
+        has_slow_flushes: false,
+        tls: None,
         baseline: None,
         is_optional: false,
         is_counted: false,
@@ -267,6 +320,28 @@ const fn cluster(name: &'static str, title: &'static str, play: Play) -> Scene {
     }
 }
 
+const fn default(name: &'static str, title: &'static str, play: Play) -> Scene {
+    Scene {
+        part: Part::Defaults,
+        has_peers: false,
+        ..default_queue(three(name, title, play))
+    }
+}
+
+const fn slow(name: &'static str, title: &'static str, play: Play) -> Scene {
+    Scene {
+        has_slow_flushes: true,
+        ..default(name, title, play)
+    }
+}
+
+const fn with_peers(scene: Scene) -> Scene {
+    Scene {
+        has_peers: true,
+        ..scene
+    }
+}
+
 const fn default_queue(scene: Scene) -> Scene {
     Scene {
         queue_max: DEFAULT_QUEUE,
@@ -282,29 +357,80 @@ const fn optional(scene: Scene) -> Scene {
 }
 
 impl Scene {
+    pub fn includes(&self, program: &BrokerProgram) -> bool {
+        self.has_peers || !program.is_peer()
+    }
+
     /// Starts the broker or cluster that the scene needs.
     pub fn start<'a>(
         &self,
         program: &BrokerProgram,
         settings: &'a Settings,
     ) -> Result<Stage<'a>, Failure> {
-        let subject = if self.is_counted {
-            Subject::One(Broker::start_counted(program, self.queue_max)?)
+        let stage = |subject| Stage::new(subject, settings.version_in(self.part), settings);
+        if self.nodes == 1 {
+            let start = if self.is_counted {
+                Broker::start_counted
+            } else {
+                Broker::start
+            };
+            return Ok(stage(Subject::One(start(program, self.queue_max)?)));
+        }
+        let flush_ms = settings
+            .flush_ms
+            .or(self.has_slow_flushes.then_some(defaults::FLUSH_MS));
+        let slow_flush = flush_ms.map(SlowFlush::build).transpose()?;
+        let (subject, files) = if program.is_peer() {
+            let peers = PeerCluster::start(program, slow_flush.as_ref())?;
+            (Subject::Peers(peers), None)
         } else {
-            Subject::start(program, self.nodes, self.queue_max)?
+            let program = Program::at(program.kind.name(), program.path.clone())?;
+            let shape = nodes::Shape {
+                nodes: self.nodes,
+                queue_max: self.queue_max,
+                more: ADDONS,
+                slow_flush: slow_flush.as_ref(),
+                ..nodes::Shape::default()
+            };
+            let (trio, files) = match self.tls {
+                Some(tls) => {
+                    let (trio, files) = tls.start(&program, shape, settings.tls_clients)?;
+                    (trio, Some(files))
+                }
+                None => (Trio::start_as(&program, &shape)?, None),
+            };
+            trio.spread_now()?;
+            (Subject::Three(trio), files)
         };
-        Ok(Stage::new(
-            subject,
-            settings.version_in(self.part),
-            settings,
-        ))
+        let mut stage = stage(subject);
+        stage.files = files;
+        stage.slow_flush = slow_flush;
+        Ok(stage)
     }
 
-    pub fn play(&self, stage: &mut Stage<'_>) -> Result<Round, Failure> {
-        if self.part == Part::Clusters {
-            stage.reset()?;
+    pub fn play(&self, stage: &mut Stage<'_>, number: usize) -> Result<Round, Failure> {
+        match self.part {
+            Part::Clusters => stage.reset()?,
+            // The names decide whether a single subscriber is on the leader of its shard, so both
+            // programs of a round get the same ones.
+            Part::Defaults => stage.prefix = Some(format!("round{number}-")),
+            Part::OneNode | Part::Alone => {}
         }
-        (self.play)(stage)
+        let Some(slow_flush) = stage.slow_flush.clone() else {
+            return (self.play)(stage);
+        };
+        let before = slow_flush.delays()?;
+        let mut round = (self.play)(stage)?;
+        let after = slow_flush.delays()?;
+        let flushes = (after.flushes - before.flushes) as f64;
+        round.values.push((figure::DELAYED_FLUSHES, flushes));
+        if flushes > 0.0 {
+            let total_ms = (after.total_ns - before.total_ns) as f64 / 1e6;
+            round.values.push((figure::FLUSH_DELAY, total_ms / flushes));
+        } else if self.has_slow_flushes && stage.trio().is_some() {
+            round.faults.push("no flush was delayed".to_owned());
+        }
+        Ok(round)
     }
 }
 
@@ -334,257 +460,4 @@ pub fn select(parts: &[Part]) -> Result<Vec<(Part, Vec<&'static Scene>)>, Failur
         selected.push((part, scenes));
     }
     Ok(selected)
-}
-
-fn storm(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
-    connects(
-        stage,
-        stage.settings.clients,
-        ConnectPace::Handshakes(stage.settings.handshakes),
-        session_expiry_s,
-    )
-}
-
-pub fn connects(
-    stage: &mut Stage<'_>,
-    clients: usize,
-    pace: ConnectPace,
-    session_expiry_s: u32,
-) -> Result<Round, Failure> {
-    let plan = ConnectPlan {
-        clients,
-        pace,
-        session_expiry_s,
-        hold: Duration::ZERO,
-        keep: false,
-        retry: None,
-    };
-    let outcome = stage.run(Load::Connect(plan))?;
-    let connected = value(&outcome, "connected");
-    let times = outcome.times("connect").unwrap_or_default();
-    let values = vec![
-        (
-            figure::CPU_CONNECT,
-            stage.cpu_us(Mark::Begin, Mark::Held) / connected,
-        ),
-        (figure::CONNECTS, value(&outcome, "connects_per_s")),
-        (figure::P50, times.p50),
-        (figure::P99, times.p99),
-        (
-            figure::CONNECTION_MEMORY,
-            stage.grown_bytes(Mark::Ready, Mark::Held) / 1024.0 / connected,
-        ),
-    ];
-    Ok(Round::checked(outcome, values))
-}
-
-fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    // Each load thread has at least one handshake in progress.
-    stage.load_threads = 1;
-    let mut round = connects(stage, stage.settings.serial, ConnectPace::Handshakes(1), 0)?;
-    // With so few clients, the broker's fixed costs would dominate CPU time and memory.
-    round
-        .values
-        .retain(|(kind, _)| [figure::P50, figure::P99].contains(kind));
-    Ok(round)
-}
-
-/// One publisher sends the next message when its subscriber has received the last.
-fn serial_messages(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
-    stage.load_threads = 1;
-    let plan = flow(stage.settings, ONE_PAIR, AtLeastOnce);
-    messages(
-        stage,
-        FlowPlan {
-            in_flight: 1,
-            until_received: true,
-            session_expiry_s,
-            ..plan
-        },
-    )
-}
-
-pub fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {
-    // At full speed, latency only shows the size of the window.
-    let reports_latency = plan.rate.is_some() || (plan.shape == ONE_PAIR && plan.in_flight == 1);
-    let outcome = stage.run(Load::Flow(plan))?;
-    let mut values = vec![
-        (
-            figure::CPU_MESSAGE,
-            stage.cpu_us(Mark::Begin, Mark::End) / value(&outcome, "measured_messages"),
-        ),
-        (figure::MESSAGES, value(&outcome, "received_per_s")),
-    ];
-    if reports_latency {
-        let times = outcome.times("latency").unwrap_or_default();
-        values.extend([(figure::P50, times.p50), (figure::P99, times.p99)]);
-    }
-    Ok(Round::checked(outcome, values))
-}
-
-pub fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
-    FlowPlan {
-        shape,
-        qos,
-        payload_bytes: settings.payload_bytes,
-        rate: None,
-        in_flight: settings.window,
-        until_received: false,
-        session_expiry_s: 0,
-        receive_maximum: None,
-        warm_up: settings.warm_up,
-        duration: settings.measure,
-        drain: DRAIN,
-        failover: false,
-    }
-}
-
-fn pairs(settings: &Settings, qos: QoS) -> FlowPlan {
-    flow(
-        settings,
-        Shape::Pairs {
-            pairs: settings.pairs,
-        },
-        qos,
-    )
-}
-
-fn paced(settings: &Settings) -> FlowPlan {
-    FlowPlan {
-        rate: Some(settings.rate),
-        in_flight: 1000,
-        ..pairs(settings, AtLeastOnce)
-    }
-}
-
-fn fan_out(settings: &Settings, qos: QoS) -> FlowPlan {
-    FlowPlan {
-        until_received: true,
-        ..flow(
-            settings,
-            Shape::FanOut {
-                publishers: 1,
-                subscribers: settings.fan,
-            },
-            qos,
-        )
-    }
-}
-
-/// Each publisher has one message in flight.
-fn fan_in(settings: &Settings) -> FlowPlan {
-    let shape = Shape::FanIn {
-        publishers: settings.fan,
-        subscribers: 1,
-    };
-    FlowPlan {
-        until_received: true,
-        in_flight: 1,
-        ..flow(settings, shape, AtLeastOnce)
-    }
-}
-
-fn shared(settings: &Settings) -> FlowPlan {
-    let shape = Shape::Shared {
-        publishers: settings.shared_publishers,
-        members: 10,
-    };
-    FlowPlan {
-        until_received: true,
-        ..flow(settings, shape, AtLeastOnce)
-    }
-}
-
-/// A PUBACK only says that the message is queued. Publishers wait for its delivery, or else the
-/// queues would grow and the CPU time would include messages that are not counted.
-fn persistent(plan: FlowPlan) -> FlowPlan {
-    FlowPlan {
-        session_expiry_s: SESSION_S,
-        until_received: true,
-        ..plan
-    }
-}
-
-fn retained(stage: &mut Stage<'_>, qos: QoS) -> Result<Round, Failure> {
-    let settings = stage.settings;
-    let outcome = stage.run(Load::Retained(RetainedPlan {
-        messages: settings.retained,
-        publishers: 10,
-        subscribers: 1,
-        qos,
-        payload_bytes: settings.payload_bytes,
-        in_flight: settings.window,
-        filter: Some("#".into()),
-        receive_maximum: None,
-        keep: true,
-        drain: DRAIN,
-    }))?;
-    let values = vec![
-        (
-            figure::CPU_STORE,
-            stage.cpu_us(Mark::Ready, Mark::Filled) / value(&outcome, "retained"),
-        ),
-        (
-            figure::CPU_DELIVER,
-            stage.cpu_us(Mark::Begin, Mark::End) / value(&outcome, "received"),
-        ),
-        (figure::STORED, value(&outcome, "fill_per_s")),
-        (figure::DELIVERED, value(&outcome, "received_per_s")),
-    ];
-    Ok(Round::checked(outcome, values))
-}
-
-fn fill(settings: &Settings) -> OfflinePlan {
-    OfflinePlan {
-        sessions: settings.sessions,
-        messages: settings.messages,
-        publishers: 10,
-        qos: AtLeastOnce,
-        payload_bytes: settings.payload_bytes,
-        in_flight: 100,
-        receive_maximum: None,
-        drain: DRAIN,
-    }
-}
-
-/// With few messages in flight, the broker's batches are small.
-pub fn fill_160(settings: &Settings) -> OfflinePlan {
-    OfflinePlan {
-        publishers: 10,
-        in_flight: 16,
-        ..fill(settings)
-    }
-}
-
-pub fn offline(stage: &mut Stage<'_>, plan: OfflinePlan) -> Result<Round, Failure> {
-    let outcome = stage.run(Load::Offline(plan))?;
-    let queued = value(&outcome, "acknowledged");
-    let values = vec![
-        (
-            figure::CPU_STORE,
-            stage.cpu_us(Mark::Begin, Mark::Filled) / queued,
-        ),
-        (
-            figure::CPU_DELIVER,
-            stage.cpu_us(Mark::Filled, Mark::Drained) / value(&outcome, "received"),
-        ),
-        (figure::STORED, value(&outcome, "fill_per_s")),
-        (figure::DELIVERED, value(&outcome, "drain_per_s")),
-        (
-            figure::MESSAGE_MEMORY,
-            stage.grown_bytes(Mark::Ready, Mark::Filled) / queued,
-        ),
-    ];
-    Ok(Round::checked(outcome, values))
-}
-
-fn offline_kill(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    stage.kills_when_filled = true;
-    let outcome = stage.run(Load::Offline(fill(stage.settings)))?;
-    let values = vec![(figure::LOST, value(&outcome, "lost"))];
-    Ok(Round::checked(outcome, values))
-}
-
-pub fn value(outcome: &Outcome, key: &str) -> f64 {
-    outcome.figure(key).unwrap_or_default()
 }

@@ -8,16 +8,19 @@
 //! - `_BROKER`: the TroupeMQ program
 //! - `_COMMIT`: its commit for the report, if it was not built in this checkout
 //! - `_BASE`: another TroupeMQ program, which alternates with it
+//! - `_GENERATOR`: the program whose `bench` command makes the load, in place of this checkout's
+//! - `_FLUSH_MS`: delay the flushes of every cluster by this much, not only in the `slow-` scenes
 //! - `_MOSQUITTO`: the peer to use without `PEERS`
 //! - `_ONLY=troupemq|mosquitto|flashmq|rabbitmq|nats`: run only one kind of broker
-//! - `_PARTS=clusters,one-node,alone`: the parts to run
+//! - `_PARTS=clusters,defaults,one-node,alone`: the parts to run
 //! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`), or `all` to add the
 //!   optional scenes to the default ones
-//! - `_MQTT=3|5`: the protocol version, except in the part `clusters`
+//! - `_MQTT=3|5`: the protocol version, except in the parts `clusters` and `defaults`
 //! - `_KEEP=1`: keep each broker's configuration, data and log in `target/bench`
 //! - `_ROUNDS`, `_MEASURE_S`: the number of measurements, and the length of the timed ones
 //! - `_SETTLE_MS`: the pause after a storm, fill or drain, before CPU time and memory are read
 //! - `_CLIENTS`, `_HANDSHAKES`: clients and concurrent handshakes in the storms
+//! - `_TLS_CLIENTS`: clients in the storms over TLS
 //! - `_BURST`: clients that connect at once
 //! - `_SERIAL`: clients that connect one at a time
 //! - `_FLEET`, `_FLEET_S`: devices in the fleet, and the seconds measured
@@ -32,7 +35,7 @@
 //! - `_LOAD_THREADS`: threads of the load generator
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -56,6 +59,10 @@ pub struct Settings {
     pub commit: Option<String>,
     pub version: ProtocolVersion,
     pub rounds: usize,
+    pub generator: PathBuf,
+    /// The delay of flushes in all clusters.
+    pub flush_ms: Option<usize>,
+    pub tls_clients: usize,
     /// Connections of the connect scenes.
     pub clients: usize,
     /// Concurrent handshakes, over all load threads.
@@ -113,6 +120,14 @@ impl Settings {
                 }
             },
             rounds: number("ROUNDS", pick(3, 1))?,
+            generator: setting("GENERATOR")
+                .as_deref()
+                .unwrap_or(env!("CARGO_BIN_EXE_troupemq"))
+                .into(),
+            flush_ms: setting("FLUSH_MS")
+                .map(|_| number("FLUSH_MS", 0))
+                .transpose()?,
+            tls_clients: number("TLS_CLIENTS", pick(2_000, 60))?,
             clients: number("CLIENTS", pick(15_000, 300))?,
             handshakes: number("HANDSHAKES", 96)?,
             burst: number("BURST", pick(2_000, 200))?,
@@ -141,6 +156,7 @@ impl Settings {
         let clients = settings
             .clients
             .max(settings.burst)
+            .max(settings.tls_clients)
             .max(settings.serial)
             .max(settings.fleet);
         raise_file_limit(
@@ -154,7 +170,7 @@ impl Settings {
 
     /// NATS has no MQTT 5, so all clusters are compared with 3.1.1.
     pub fn version_in(&self, part: Part) -> ProtocolVersion {
-        if part == Part::Clusters {
+        if matches!(part, Part::Clusters | Part::Defaults) {
             ProtocolVersion::V3_1_1
         } else {
             self.version
@@ -173,9 +189,10 @@ impl Settings {
 }
 
 /// The variables that change neither the scenes of a part nor their size.
-const KEEP_RUN_WHOLE: [&str; 4] = [
+const KEEP_RUN_WHOLE: [&str; 5] = [
     "TROUPEMQ_BENCH_BROKER",
     "TROUPEMQ_BENCH_COMMIT",
+    "TROUPEMQ_BENCH_GENERATOR",
     "TROUPEMQ_BENCH_KEEP",
     "TROUPEMQ_BENCH_PARTS",
 ];

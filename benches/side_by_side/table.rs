@@ -4,8 +4,8 @@ use troupemq::load::show;
 
 use super::broker::program::BrokerProgram;
 use super::figure::{Combine, Figure};
-use super::goals::{AGAINST_BASELINE, AGAINST_CLUSTERS, AGAINST_PEERS, Goal};
-use super::guard::Check;
+use super::goals::{AGAINST_BASELINE, AGAINST_CLUSTERS, AGAINST_PEERS, AGAINST_RELEASE, Goal};
+use super::guard::{Check, is_count};
 use super::results::{Results, Row, ratio};
 
 /// Every broker in each row of the summary. A value that is better than all others is bold.
@@ -93,7 +93,7 @@ pub fn against_baseline(results: &Results<'_>) -> String {
     )
 }
 
-/// The ratios of both tables that have a target.
+/// The ratios that have a target.
 pub fn targets(results: &Results<'_>) -> String {
     let to_peers = AGAINST_PEERS
         .iter()
@@ -101,6 +101,10 @@ pub fn targets(results: &Results<'_>) -> String {
     let to_baseline = AGAINST_BASELINE.iter().filter_map(|goal| {
         let (ours, baseline) = with_baseline(results, goal)?;
         Some((goal, ratio(ours, baseline)?))
+    });
+    let to_release = AGAINST_RELEASE.iter().filter_map(|goal| {
+        let row = results.row(goal.scene, goal.figure)?;
+        Some((goal, ratio(row.ours(), row.base())?))
     });
     let line = |(goal, ratio): (&Goal, f64)| {
         let (target, desired) = goal.bounds?;
@@ -116,7 +120,10 @@ pub fn targets(results: &Results<'_>) -> String {
     };
     table(
         &["Scenario", "Ratio:", "Target:", "Goal:", "Reached"],
-        to_peers.chain(to_baseline).filter_map(line),
+        to_peers
+            .chain(to_baseline)
+            .chain(to_release)
+            .filter_map(line),
     )
 }
 
@@ -173,7 +180,7 @@ pub fn counts(checks: &[Check], with_verdicts: bool) -> String {
     )
 }
 
-/// Every figure of every broker.
+/// Every figure of every broker, except the counts that [`counts`] prints.
 pub fn all_figures(results: &Results<'_>, programs: &[BrokerProgram]) -> String {
     let line = |row: &Row<'_>| {
         let names = [
@@ -192,7 +199,7 @@ pub fn all_figures(results: &Results<'_>, programs: &[BrokerProgram]) -> String 
     by_broker(
         &["Scenario", "Figure"],
         programs,
-        results.rows.iter().map(line),
+        results.rows.iter().filter(|row| !is_count(row)).map(line),
     )
 }
 

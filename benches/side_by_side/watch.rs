@@ -1,20 +1,22 @@
-//! Starts the broker or cluster of a round, and samples its CPU time and memory.
+//! Holds the broker or cluster of a round, and samples its CPU time and memory.
 
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use troupemq::load::{self, Common, Mark, Observer, Outcome, Plan, TargetPlan};
+use tempfile::TempDir;
+use troupemq::load::{self, Common, Mark, Observer, Plan, TargetPlan};
 use troupemq::mqtt::ProtocolVersion;
 
-use super::broker::program::BrokerProgram;
-use super::broker::{Broker, config};
+use super::broker::Broker;
+use super::generator::{self, Outcome};
 use super::peer_cluster::PeerCluster;
 use super::settings::Settings;
 use crate::Failure;
-use crate::common::environment::Program;
-use crate::common::nodes::{Node, SHARDS, Shape, Trio};
+use crate::common::nodes::{Node, SHARDS, Trio};
 use crate::common::proc;
 use crate::common::process::Process;
+use crate::common::slow_flush::SlowFlush;
 
 /// The time resolution of the plot.
 const SLICE: Duration = Duration::from_millis(25);
@@ -36,30 +38,6 @@ pub enum Subject {
 }
 
 impl Subject {
-    pub fn start(program: &BrokerProgram, nodes: usize, queue_max: usize) -> Result<Self, Failure> {
-        if nodes == 1 {
-            return Ok(Self::One(Broker::start(program, queue_max)?));
-        }
-        if program.is_peer() {
-            return Ok(Self::Peers(PeerCluster::start(program)?));
-        }
-        let program = Program {
-            name: program.kind.name(),
-            path: program.path.clone(),
-        };
-        let trio = Trio::start_as(
-            &program,
-            &Shape {
-                nodes,
-                queue_max,
-                more: config::ADDONS,
-                ..Shape::default()
-            },
-        )?;
-        trio.spread_now()?;
-        Ok(Self::Three(trio))
-    }
-
     fn servers(&self) -> Vec<String> {
         match self {
             Self::One(broker) => vec![broker.address.to_string()],
@@ -91,8 +69,15 @@ pub struct Stage<'a> {
     pub kills_when_filled: bool,
     /// The threads of the load generator in [`Self::run`].
     pub load_threads: usize,
-    version: ProtocolVersion,
+    pub version: ProtocolVersion,
+    /// More options for the load generator.
+    pub options: Vec<String>,
+    /// The prefix of client ids and topics, if it is not random.
+    pub prefix: Option<String>,
     subject: Subject,
+    /// The keys and logins of the subject.
+    pub files: Option<TempDir>,
+    pub slow_flush: Option<SlowFlush>,
     samples: Vec<Sample>,
 }
 
@@ -103,7 +88,11 @@ impl<'a> Stage<'a> {
             kills_when_filled: false,
             load_threads: settings.load_threads,
             version,
+            options: Vec::new(),
+            prefix: None,
             subject,
+            files: None,
+            slow_flush: None,
             samples: Vec::new(),
         }
     }
@@ -175,21 +164,26 @@ impl<'a> Stage<'a> {
 
     /// Runs a scene of the load generator, with a sample at each of its marks.
     pub fn run(&mut self, scene: load::Scene) -> Result<Outcome, Failure> {
-        Ok(load::run(&self.plan(scene), self)?)
+        generator::run(self.load_command(scene), self)
     }
 
-    pub fn plan(&self, scene: load::Scene) -> Plan {
+    pub fn load_command(&self, scene: load::Scene) -> Command {
         let common = Common {
             threads: self.load_threads,
             handshakes: self.settings.handshakes,
             slice: SLICE,
+            client_id: self.prefix.clone(),
+            topic: self.prefix.clone(),
             ..Common::default()
         };
-        Plan {
+        let plan = Plan {
             target: self.target(),
             common,
             scene,
-        }
+        };
+        let mut command = generator::command(&self.settings.generator, &plan);
+        command.args(&self.options);
+        command
     }
 
     pub fn trio(&self) -> Option<&Trio> {

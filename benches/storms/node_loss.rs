@@ -20,8 +20,8 @@ use troupemq::mqtt::{Packet, QoS};
 
 use super::load::{PAYLOAD_BYTES, over_tls, target};
 use super::settings::Settings;
-use super::tls::write_keystore;
 use crate::Failure;
+use crate::common::keystore;
 use crate::common::new_runtime;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::{Report, Times};
@@ -47,7 +47,7 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     // The nodes inherit the limit.
     raise_file_limit(settings.node_loss + 2 * settings.pairs + NODE_FILES)?;
     let directory = TempDir::new()?;
-    let keystore = write_keystore(directory.path())?;
+    let keystore = keystore::ecdsa(directory.path())?;
     let mut round = |name: &str, keystore: Option<&Path>, protection: &str| {
         let shape = Shape {
             nodes: 3,
@@ -397,18 +397,11 @@ impl Pair {
     }
 }
 
-/// Runs the pairs, evenly spread over the interval, and returns the latencies of each.
+/// Runs the pairs, each with a random phase, and returns the latencies of each.
 async fn exchange_all(pairs: &mut [Pair], period: &Period) -> Result<Vec<Times>, Failure> {
     let now = Instant::now();
-    let count = pairs.len() as f64;
-    let starts = (0_u32..).map(|number| now + INTERVAL.mul_f64(f64::from(number) / count));
-    try_join_all(
-        pairs
-            .iter_mut()
-            .zip(starts)
-            .map(|(pair, start)| exchange(pair, start, period)),
-    )
-    .await
+    let start = || now + INTERVAL.mul_f64(rand::random());
+    try_join_all(pairs.iter_mut().map(|pair| exchange(pair, start(), period))).await
 }
 
 /// Publishes in an open loop until all devices are served. Latency counts from a message's

@@ -1,16 +1,14 @@
 //! Measures connect storms over TLS, with full handshakes and with resumed ones.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rcgen::{CertificateParams, KeyPair};
 use tempfile::TempDir;
 use troupemq::load::{ConnectPace, Mark, Scene};
 
 use super::load::{Watch, connects, figure, over_tls, play, user_bytes};
 use super::settings::Settings;
 use crate::Failure;
+use crate::common::keystore;
 use crate::common::nodes::{Shape, Trio};
 use crate::common::report::Report;
 
@@ -22,7 +20,7 @@ const KIB_EACH: f64 = 15.0;
 
 pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let directory = TempDir::new()?;
-    let keystore = write_keystore(directory.path())?;
+    let keystore = keystore::ecdsa(directory.path())?;
     let shape = Shape {
         nodes: 1,
         queue_max: 1_000,
@@ -92,13 +90,4 @@ pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
         );
     }
     Ok(())
-}
-
-/// Writes a self-signed certificate and its key into `directory`, and returns the file.
-pub fn write_keystore(directory: &Path) -> Result<PathBuf, Failure> {
-    let key = KeyPair::generate()?;
-    let certificate = CertificateParams::new(vec!["localhost".to_owned()])?.self_signed(&key)?;
-    let file = directory.join("server.pem");
-    fs::write(&file, certificate.pem() + &key.serialize_pem())?;
-    Ok(file)
 }

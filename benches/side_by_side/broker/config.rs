@@ -2,6 +2,7 @@
 //! nothing per client or message, and have limits that no scene reaches.
 
 use super::program::Kind;
+use crate::side_by_side::part::Part;
 
 pub fn file_name(kind: Kind) -> &'static str {
     if kind == Kind::Troupemq {
@@ -12,8 +13,12 @@ pub fn file_name(kind: Kind) -> &'static str {
 }
 
 /// The configuration and its guarantee, as the report describes them.
-pub fn summary(kind: Kind) -> &'static str {
+pub fn summary(kind: Kind, part: Part) -> &'static str {
     match kind {
+        Kind::Troupemq if part == Part::Defaults => {
+            "default settings with all four add-on topics enabled. Only the backlog has a larger queue. It acknowledges a \
+             stored message after a majority of the nodes has flushed it to disk"
+        }
         Kind::Troupemq => {
             "persistence mode `file`, all four add-on topics enabled, queues of up to 1,000,000 messages unless a scenario says \
              otherwise. It acknowledges a stored message after a majority of the nodes has flushed it to disk"

@@ -16,6 +16,7 @@ use super::broker::{LOG, wait_until_ready};
 use crate::common::environment::{bench_directory, keeps_directories};
 use crate::common::nodes::free_addresses;
 use crate::common::process::Process;
+use crate::common::slow_flush::{self, SlowFlush};
 use crate::common::{Failure, nats};
 
 const NODES: usize = 3;
@@ -37,11 +38,12 @@ struct NodePlan<'a> {
     mqtt: SocketAddr,
     /// The address on which each node accepts the others.
     cluster: &'a [SocketAddr],
+    slow_flush: Option<&'a SlowFlush>,
 }
 
 impl PeerCluster {
     /// Starts the nodes, and waits until each accepts an MQTT client.
-    pub fn start(program: &BrokerProgram) -> Result<Self, Failure> {
+    pub fn start(program: &BrokerProgram, slow_flush: Option<&SlowFlush>) -> Result<Self, Failure> {
         let directory = tempfile::Builder::new()
             .prefix("peers-")
             .disable_cleanup(keeps_directories())
@@ -66,6 +68,7 @@ impl PeerCluster {
                 home: &home,
                 mqtt: peers.mqtt[index],
                 cluster: &cluster,
+                slow_flush,
             };
             let mut command = match &peers.epmd {
                 Some(epmd) => rabbitmq::configure(&program.path, &plan, epmd)?,
@@ -121,7 +124,7 @@ fn configure_nats(
             plan.mqtt
         ),
     )?;
-    let mut command = Command::new(program);
+    let mut command = slow_flush::command(program, plan.slow_flush);
     command.arg("-c").arg(file);
     Ok(command)
 }

@@ -15,6 +15,7 @@ use crate::Failure;
 use crate::common::measure::poll;
 use crate::common::nodes::free_address;
 use crate::common::process::Process;
+use crate::common::slow_flush;
 
 pub const SERVER: &str = "rabbitmq-server";
 const MAJOR_VERSION_MIN: u32 = 4;
@@ -72,7 +73,7 @@ impl Epmd {
     pub(super) fn start(program: &Path) -> Result<Self, Failure> {
         let address = free_address()?;
         let process = Process::start(
-            erlang_command(Path::new("epmd"), program, address)?
+            erlang_command(Command::new("epmd"), program, address)?
                 .stdin(Stdio::null())
                 .stderr(Stdio::null()),
         )?;
@@ -103,8 +104,9 @@ pub(super) fn configure(
         .mode(0o600)
         .open(home.join(".erlang.cookie"))?;
     write!(cookie, "{:X}", epmd.cookie)?;
+    let server = installation(program)?.join("sbin").join(SERVER);
     let mut command = erlang_command(
-        &installation(program)?.join("sbin").join(SERVER),
+        slow_flush::command(&server, plan.slow_flush),
         program,
         epmd.address,
     )?;
@@ -146,12 +148,15 @@ pub(super) fn configure(
 
 /// A command that inherits no settings. It looks for Erlang beside `program` first, where conda
 /// installs it.
-fn erlang_command(executable: &Path, program: &Path, epmd: SocketAddr) -> Result<Command, Failure> {
+fn erlang_command(
+    mut command: Command,
+    program: &Path,
+    epmd: SocketAddr,
+) -> Result<Command, Failure> {
     let inherited = env::var_os("PATH").unwrap_or_default();
     let path = env::join_paths(
         iter::once(program.with_file_name("")).chain(env::split_paths(&inherited)),
     )?;
-    let mut command = Command::new(executable);
     command
         .env_clear()
         .env("PATH", path)

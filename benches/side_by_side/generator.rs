@@ -1,0 +1,225 @@
+//! Runs a plan with `troupemq bench`, so that every load is one that a user can repeat, and does
+//! not depend on how this runner was compiled.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use serde::Deserialize;
+use tempfile::NamedTempFile;
+use troupemq::load::{
+    ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Plan, RetainedPlan, Scene,
+    Shape, Slice, Times,
+};
+
+use crate::Failure;
+use crate::common::process::Process;
+
+const MARKS: [Mark; 7] = [
+    Mark::Ready,
+    Mark::Begin,
+    Mark::End,
+    Mark::Filled,
+    Mark::Connected,
+    Mark::Held,
+    Mark::Drained,
+];
+
+/// The parts of the result file that the scenes use.
+#[derive(Deserialize)]
+pub struct Outcome {
+    figures: BTreeMap<String, Option<f64>>,
+    times_ms: BTreeMap<String, Times>,
+    pub series: Vec<Slice>,
+    pub faults: Vec<String>,
+    pub load_tool: LoadTool,
+}
+
+#[derive(Deserialize)]
+pub struct LoadTool {
+    /// From 0 to 1.
+    pub busiest_thread: Option<f64>,
+    pub bottleneck: Option<String>,
+}
+
+impl Outcome {
+    pub fn figure(&self, key: &str) -> Option<f64> {
+        *self.figures.get(key)?
+    }
+
+    pub fn times(&self, key: &str) -> Option<Times> {
+        self.times_ms.get(key).copied()
+    }
+}
+
+/// The command for a plan over plain TCP.
+pub fn command(
+    program: &Path,
+    Plan {
+        target,
+        common,
+        scene,
+    }: &Plan,
+) -> Command {
+    let options = match scene {
+        Scene::Connect(plan) => connect(plan),
+        Scene::Flow(plan) => format!("{} --handshakes={}", flow(plan), common.handshakes),
+        Scene::Offline(plan) => format!("{} --handshakes={}", offline(plan), common.handshakes),
+        Scene::Retained(plan) => retained(plan),
+    };
+    let sources: Vec<String> = target.sources.iter().map(ToString::to_string).collect();
+    let mut command = Command::new(program);
+    command
+        .arg("bench")
+        .args(options.split_whitespace())
+        .arg(target.servers.join(","))
+        .args(["--mqtt", if target.version.is_v5() { "5" } else { "3.1.1" }])
+        .args(["--source", &sources.join(",")])
+        .arg(format!("--keep-alive={}", target.keep_alive))
+        .arg(format!(
+            "--connect-timeout={}",
+            target.connect_timeout.as_secs()
+        ))
+        .arg(format!("--threads={}", common.threads))
+        .arg(format!("--interval={}", common.slice.as_millis()))
+        .args(
+            common
+                .client_id
+                .iter()
+                .map(|id| format!("--client-id={id}")),
+        );
+    if !matches!(scene, Scene::Connect(_)) {
+        command.args(common.topic.iter().map(|topic| format!("--topic={topic}")));
+    }
+    command
+}
+
+/// The load generator waits at each mark until the observer has returned.
+pub fn run(mut command: Command, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+    let (result, log) = (NamedTempFile::new()?, NamedTempFile::new()?);
+    command
+        .args(["--quiet", "--json"])
+        .arg(result.path())
+        .env("TROUPEMQ_BENCH_MARKS", "1")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(log.reopen()?);
+    let process = Process::start(&mut command)?;
+    let mut input = process.child().stdin.take().expect("a pipe");
+    let output = process.child().stdout.take().expect("a pipe");
+    let mut has_marks = false;
+    for line in BufReader::new(output).lines() {
+        let line = line?;
+        if let Some(mark) = MARKS.into_iter().find(|mark| format!("{mark:?}") == line) {
+            has_marks = true;
+            observer.at(mark)?;
+            writeln!(input)?;
+        }
+    }
+    let log = fs::read_to_string(log.path())?;
+    let outcome: Outcome = serde_json::from_slice(&fs::read(result.path())?)
+        .map_err(|error| format!("the load generator wrote no result ({error}): {log}"))?;
+    if outcome.faults.is_empty() && !has_marks {
+        return Err("the load generator is too old; unset TROUPEMQ_BENCH_GENERATOR".into());
+    }
+    Ok(outcome)
+}
+
+fn connect(plan: &ConnectPlan) -> String {
+    let pace = match plan.pace {
+        ConnectPace::Handshakes(count) => format!("--handshakes={count}"),
+        ConnectPace::Rate(rate) => format!("--rate={rate}"),
+        ConnectPace::Burst => "--burst".to_owned(),
+    };
+    format!(
+        "connect {pace} --clients={} --session-expiry={} --hold={} {} {}",
+        plan.clients,
+        plan.session_expiry_s,
+        plan.hold.as_secs_f64(),
+        flag("--keep", plan.keep),
+        option("--retry", plan.retry.map(|pause| pause.as_secs_f64())),
+    )
+}
+
+fn flow(plan: &FlowPlan) -> String {
+    let clients = match plan.shape {
+        Shape::Pairs { pairs } if plan.failover => format!("failover --pairs={pairs}"),
+        Shape::Pairs { pairs } => format!("pubsub --pairs={pairs}"),
+        Shape::FanOut {
+            publishers,
+            subscribers,
+        } => {
+            format!("fanout --publishers={publishers} --subscribers={subscribers}")
+        }
+        Shape::FanIn {
+            publishers,
+            subscribers,
+        } => {
+            format!("fanin --publishers={publishers} --subscribers={subscribers}")
+        }
+        Shape::Shared {
+            publishers,
+            members,
+        } => {
+            format!("shared --publishers={publishers} --members={members}")
+        }
+    };
+    format!(
+        "{clients} --qos={} --payload={} --in-flight={} --session-expiry={} --warm-up={} \
+         --duration={} --drain={} {} {} {}",
+        plan.qos as u8,
+        plan.payload_bytes,
+        plan.in_flight,
+        plan.session_expiry_s,
+        plan.warm_up.as_secs_f64(),
+        plan.duration.as_secs_f64(),
+        plan.drain.as_secs_f64(),
+        option("--rate", plan.rate),
+        option("--receive-maximum", plan.receive_maximum),
+        flag("--until-received", plan.until_received),
+    )
+}
+
+fn offline(plan: &OfflinePlan) -> String {
+    format!(
+        "offline --sessions={} --messages={} --publishers={} --qos={} --payload={} --in-flight={} \
+         --drain={} {}",
+        plan.sessions,
+        plan.messages,
+        plan.publishers,
+        plan.qos as u8,
+        plan.payload_bytes,
+        plan.in_flight,
+        plan.drain.as_secs_f64(),
+        option("--receive-maximum", plan.receive_maximum),
+    )
+}
+
+fn retained(plan: &RetainedPlan) -> String {
+    format!(
+        "retained --messages={} --publishers={} --subscribers={} --qos={} --payload={} \
+         --in-flight={} --drain={} {} {} {}",
+        plan.messages,
+        plan.publishers,
+        plan.subscribers,
+        plan.qos as u8,
+        plan.payload_bytes,
+        plan.in_flight,
+        plan.drain.as_secs_f64(),
+        option("--filter", plan.filter.as_ref()),
+        option("--receive-maximum", plan.receive_maximum),
+        flag("--keep", plan.keep),
+    )
+}
+
+fn option(name: &str, value: Option<impl std::fmt::Display>) -> String {
+    value
+        .map(|value| format!("{name}={value}"))
+        .unwrap_or_default()
+}
+
+fn flag(name: &str, is_set: bool) -> &str {
+    if is_set { name } else { "" }
+}
