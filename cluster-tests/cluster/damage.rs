@@ -282,7 +282,6 @@ async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_
         assert!(trio.nodes[VICTIM].stop().success());
         trio.nodes[VICTIM].launch();
         trio.wait_ready_one(VICTIM);
-        trio.nodes[VICTIM].wait_for_segments();
         queue(&trio, VICTIM, count..count + 10).await;
         count += 10;
         // A state that came as a snapshot may have no table until it grows.

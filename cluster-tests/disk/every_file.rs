@@ -46,7 +46,6 @@ fn retained(number: usize, round: usize) -> Vec<u8> {
 
 /// Fills the nodes and stops them.
 async fn fill(nodes: &mut [Node]) {
-    nodes.iter().for_each(Node::wait_for_segments);
     let node = &nodes[0];
     // A trace recording creates the files of the admin services.
     let trace = serde_json::json!({"traceRecording": {

@@ -74,7 +74,6 @@ pub(super) fn wait_for_three_voters(asked: &Node) {
 pub(super) async fn trio_with_a_queue() -> Trio {
     let trio = Trio::ready(Weight::Cluster);
     trio.nodes.iter().for_each(wait_for_three_voters);
-    trio.nodes.iter().for_each(Node::wait_for_segments);
     create_session(trio.mqtt(0), "queue").await;
     trio
 }
@@ -165,7 +164,6 @@ async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the
 async fn a_single_node_refuses_to_start_and_names_the_command() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
-    node.wait_for_segments();
     create_session(node.mqtt(), "queue").await;
     queue(node.mqtt(), 0..10).await;
     wait::until("the node has stored its member list", SOON, || {

@@ -38,7 +38,6 @@ const PURGE_TIME: Duration = Duration::from_secs(17);
 /// A node without segments yet would keep the messages in its state.
 fn trio_with_segments() -> Trio {
     let trio = Trio::ready(Weight::Cluster);
-    trio.nodes.iter().for_each(Node::wait_for_segments);
     trio
 }
 
@@ -64,7 +63,6 @@ pub(super) async fn stop_when_all_have_applied(trio: &mut Trio) {
 }
 
 async fn fill(node: &Node, topics: &[(&str, usize, QoS)]) {
-    node.wait_for_segments();
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for number in NUMBERS {
         for (topic, len, qos) in topics {
@@ -343,7 +341,6 @@ async fn a_single_node_gives_up_only_the_damaged_messages_and_takes_a_backup() {
 
 /// The messages are few, so the Raft log still has them.
 async fn fill_the_log(node: &Node) {
-    node.wait_for_segments();
     create_session(node.mqtt(), "small").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for number in FEW {
@@ -384,7 +381,6 @@ async fn a_single_node_starts_with_a_damaged_message_in_its_log() {
 async fn a_qos_2_message_that_is_given_up_gets_a_pubrel_only_if_it_was_sent() {
     let _permit = acquire(Weight::Node);
     let mut node = api::lone_node(|_| {});
-    node.wait_for_segments();
     let mut client = Client::connect(node.mqtt(), &consumer("once").receive_maximum(1)).await;
     client.subscribe("once", QoS::ExactlyOnce).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
@@ -414,7 +410,6 @@ async fn a_qos_2_message_that_is_given_up_gets_a_pubrel_only_if_it_was_sent() {
 async fn a_single_node_starts_with_flipped_bits_in_retained_messages() {
     let _permit = acquire(Weight::Node);
     let mut node = api::lone_node(|_| {});
-    node.wait_for_segments();
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     publisher
         .publish_retained("kept/in-state", b"a small value", QoS::AtLeastOnce)
@@ -503,7 +498,6 @@ async fn three_nodes_with_damaged_logs_start_together_and_lose_nothing() {
 async fn a_kubemq_message_without_a_good_copy_is_given_up_on_every_node_and_counted_once() {
     let mut trio = Trio::new(Weight::Cluster, |config| kubemq::enable(config, "", ""));
     trio.start_all();
-    trio.nodes.iter().for_each(Node::wait_for_segments);
     let mut publisher = Client::connect(
         kubemq::grammar_address(&trio.nodes[0]),
         &Options::v5("publisher"),

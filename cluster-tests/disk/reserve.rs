@@ -275,7 +275,6 @@ async fn a_node_is_checked_and_started_and_drained_on_a_volume_without_a_free_by
         return;
     };
     node.start();
-    node.wait_for_segments();
     create_session(node.mqtt(), "queue").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     for number in 0..100 {

@@ -23,7 +23,6 @@ pub(super) fn bytes_in(node: &Node, folder: &str) -> usize {
 async fn an_abandoned_queue_does_not_keep_the_log() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
-    node.wait_for_segments();
     for name in ["abandoned", "drained"] {
         create_session(node.mqtt(), name).await;
     }

@@ -38,7 +38,6 @@ async fn large_queued_messages_are_written_once() {
         std::env::var("TROUPEMQ_QUEUED_MB").map_or(100, |text| text.parse::<usize>().unwrap());
     let count = megabytes * 1_000_000 / LEN;
     let node = Node::ready(Config::default());
-    node.wait_for_segments();
     for session in 0..SESSIONS {
         create_session(node.mqtt(), &format!("queue-{session}")).await;
     }
@@ -86,7 +85,6 @@ async fn the_messages_of_a_store_a_kubemq_queue_and_a_connector_are_written_once
     };
     enable(&mut config, "", "");
     let mut node = Node::ready(config);
-    node.wait_for_segments();
     let channels = grammar_address(&node);
     for (address, topic) in [
         (channels, "store/log"),
@@ -127,7 +125,6 @@ async fn a_queued_message_of_64_bytes_takes_at_most_220_in_the_log_and_the_state
     const MESSAGES: usize = 10_000;
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
-    node.wait_for_segments();
     for session in 0..QUEUES {
         create_session(node.mqtt(), &format!("queue-{session}")).await;
     }

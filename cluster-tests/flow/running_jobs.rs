@@ -24,7 +24,6 @@ fn start() -> Node {
         mqtt: STRATEGIES.to_owned(),
         ..Config::default()
     });
-    node.wait_for_segments();
     node
 }
 
@@ -140,7 +139,6 @@ async fn jobs_stay_with_their_members_when_the_leader_changes() {
         config.mqtt = STRATEGIES.to_owned()
     });
     wait_balanced(&trio);
-    trio.nodes.iter().for_each(Node::wait_for_segments);
     let mut source = Client::connect(trio.mqtt(1), &Options::v3("source")).await;
     let mut groups = Vec::new();
     for (name, node, unsubscribes) in [
@@ -264,7 +262,6 @@ async fn keys_wait_for_open_messages(strategy: &str, unsubscribes: bool) {
         mqtt,
         ..Config::default()
     });
-    node.wait_for_segments();
     let mut first = member(
         node.mqtt(),
         Options::v5("a").manual_ack(),

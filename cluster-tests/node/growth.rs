@@ -70,7 +70,6 @@ async fn concurrent_retained_searches_continue_after_pages_without_a_match() {
 
 /// This includes the engine's journal, a sparse file of a fixed length.
 fn bytes_read_by_restart(node: &mut Node) -> usize {
-    node.wait_for_segments();
     assert!(node.stop().success());
     node.start();
     let counters = node.proc_file("io");
@@ -86,7 +85,6 @@ async fn a_start_does_not_read_large_queued_payloads() {
     let _permit = acquire(Weight::Node);
     let baseline = bytes_read_by_restart(&mut Node::ready(Config::default()));
     let mut node = Node::ready(Config::default());
-    node.wait_for_segments();
     let options = Options::v5("offline").persistent();
     Client::subscribed(node.mqtt(), &options, &["t"])
         .await

@@ -483,7 +483,7 @@ mod tests {
                 );
                 (status, String::from_utf8([out, err].concat()).unwrap())
             };
-            let has_data = || dir.path().join("raft").exists();
+            let has_data = || dir.path().join("wal").exists();
             let (status, output) = run_recover(true, false);
             if alone {
                 assert!(

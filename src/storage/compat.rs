@@ -40,4 +40,23 @@ impl Storage {
     pub fn rest(&self) -> Result<(), StorageError> {
         self.flush_idle_memtables()
     }
+
+    /// Does nothing, because all entries are stored in segment files.
+    #[doc(hidden)]
+    #[inline]
+    pub fn allow_log_segments(&self) {}
+
+    /// False, because opening a directory converts its log.
+    #[doc(hidden)]
+    #[inline]
+    pub fn needs_log_migration(&self) -> bool {
+        false
+    }
+
+    /// Does nothing, because opening a directory converts its log.
+    #[doc(hidden)]
+    #[inline]
+    pub fn migrate_logs(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 }

@@ -10,11 +10,11 @@
 //! <data>/log-summary  the end and vote of each log, which let a start do without damaged batches
 //! <data>/identity   owner, format version, incarnation, database positions at a clean close
 //! <data>/wal/       log entries and votes, flushed before they are acknowledged; queued messages (`wal`)
-//! <data>/raft/      log entries and votes before cluster version 7 (`engine_log`, `log_segments`)
+//! <data>/raft/      the log of an older release, until a start has converted it (`conversion`)
 //! <data>/state/     records, each batch atomic with its `applied`; flushed by `StateStore::flush`
 //! ```
 //!
-//! The crate runs the committer thread and one engine worker per database. They write pending
+//! The crate runs the committer thread and the engine's worker. They write pending
 //! changes and end when the `Storage` is dropped. A failed write or flush poisons the storage
 //! (`stats::Health`), and the process must restart from the disk.
 //!
@@ -22,15 +22,14 @@
 //!
 //! `storage_test/engine_alone.rs` tests the engine by itself, and `storage_test/damage.rs` tests it
 //! with this crate's checks. A dash means not tested. `storage_test/wal.rs` tests the write-ahead
-//! log, where a lost tail has the same result.
+//! log.
 //!
 //! | Damage | fjall alone | This crate |
 //! |---|---|---|
-//! | Log journal truncated, after a crash | silently loses batches | if an acknowledged batch is gone: `Damaged`, or an empty replica (`Storage::open_clustered`) |
+//! | Log truncated, after a crash | - | if an acknowledged batch is gone: `Damaged`, or an empty replica (`Storage::open_clustered`) |
 //! | State journal truncated, after a crash | silently loses batches | replays the log; `Damaged` if that is purged |
 //! | Journal truncated, after a clean close | silently loses batches | `Damaged`, by the positions in `identity` |
 //! | Last batch torn, after a crash | refuses to open | truncates with a warning, if unacknowledged |
-//! | Older journal truncated between batches | silently uses the rest | `Damaged`, by the log's batch numbers |
 //! | Tag or length flipped inside a journal | silently drops later batches | `Damaged`, with file and offset |
 //! | Key or value flipped inside a journal | refuses to open | `Damaged`, with file and offset |
 //! | Sequence number flipped | accepts it | `Damaged`, with file and offset |
@@ -50,8 +49,6 @@
 //! - A too small sequence number in the first batch, or a too large one in the last.
 //! - A disk that loses data it reported as flushed in the last second before a power loss. The file
 //!   `flushed` can lag by that much (`flushed_mark`).
-//! - The loss of the oldest of several log journals after a crash, until one of its entries is
-//!   read.
 //! - The loss of the state's oldest journal, if the node stopped just after the engine had sealed it
 //!   (`file_state/reclaim.rs`).
 //!

@@ -11,6 +11,7 @@ use super::*;
 use crate::interface::log::Flushed;
 
 mod bit_flips;
+mod conversion;
 mod damage;
 mod engine_alone;
 mod file_check;
@@ -36,12 +37,6 @@ fn open(path: &Path) -> Storage {
     try_open(path).unwrap()
 }
 
-fn open_migrated(path: &Path) -> Storage {
-    let storage = open(path);
-    storage.migrate_logs().unwrap();
-    storage
-}
-
 /// A generator of numbers that depend only on the seed.
 #[derive(Default)]
 struct Random(u64);
@@ -60,13 +55,12 @@ fn try_open(path: &Path) -> Result<Storage, StorageError> {
     Storage::open(path, Mode::File, NODE, SHARDS, 1000)
 }
 
-/// Runs a test in both modes, and with both formats of the log.
+/// Runs a test in both modes.
 fn both_modes(test: impl Fn(&Storage)) {
     let dir = tempfile::tempdir().unwrap();
     for mode in [Mode::File, Mode::InMemory] {
         test(&Storage::open(dir.path(), mode, NODE, SHARDS, 1000).unwrap());
     }
-    test(&open_migrated(tempfile::tempdir().unwrap().path()));
 }
 
 fn entries(range: std::ops::Range<u64>) -> Vec<(u64, Bytes)> {
@@ -340,7 +334,7 @@ fn a_first_start_that_did_not_get_to_its_end_is_started_over() {
         ..stored
     })
     .unwrap();
-    fs::remove_file(dir.path().join("raft/version")).unwrap();
+    fs::remove_file(dir.path().join("wal/0000000001.seg")).unwrap();
     fs::remove_dir_all(dir.path().join("state/keyspaces")).unwrap();
     open(dir.path());
 }

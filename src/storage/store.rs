@@ -2,6 +2,7 @@
 
 mod data_version;
 mod file_check;
+mod log_format;
 pub(crate) mod log_repair;
 mod quarantine;
 mod salvage;
@@ -414,10 +415,7 @@ impl Storage {
             Backend::Simulated(_) => Ok(()),
             Backend::File(files) => {
                 let _reclaiming = files.garbage_bytes_max.lock();
-                files
-                    .logs
-                    .compact()
-                    .and_then(|()| files.reclaim_segments(Some(0)))
+                files.reclaim_segments(Some(0))
             }
         }
     }
@@ -465,18 +463,12 @@ impl Storage {
         };
         ballast::adjust(&files.path, space.reserve_bytes);
         let garbage_bytes_max = space.garbage_bytes_max();
-        let logs =
-            garbage_bytes_max.map_or(Ok(()), |bytes_max| files.logs.limit_journal(bytes_max));
         let segments = {
             let mut last = files.garbage_bytes_max.lock();
             *last = garbage_bytes_max;
             files.reclaim_segments(garbage_bytes_max)
         };
-        files
-            .states
-            .reclaim(garbage_bytes_max)
-            .and(logs)
-            .and(segments)
+        files.states.reclaim(garbage_bytes_max).and(segments)
     }
 
     /// Frees all that it can until a snapshot of `bytes` fits. Returns
@@ -525,58 +517,6 @@ impl Storage {
         }
     }
 
-    /// Lets the log store large entries in segment files. Commit 5cd2421 cannot read those, so call
-    /// this only once the cluster can no longer be rolled back to it.
-    pub fn allow_log_segments(&self) {
-        if let Backend::File(files) = &self.backend {
-            files.logs.allow_segments();
-        }
-    }
-
-    /// Whether the logs are on a disk, and still in the format that releases before cluster version
-    /// 7 read.
-    #[doc(hidden)]
-    pub fn needs_log_migration(&self) -> bool {
-        matches!(&self.backend, Backend::File(files) if !files.wal.is_active())
-    }
-
-    /// Moves the logs to the write-ahead log, while they stay in use. Commit f9ac5ac6 cannot read
-    /// the result, so call this only once the cluster can no longer be rolled back to it. Blocks on
-    /// the disk. After an error the logs work as before, unless the storage is poisoned.
-    #[doc(hidden)]
-    pub fn migrate_logs(&self) -> Result<(), StorageError> {
-        let Backend::File(files) = &self.backend else {
-            return Ok(());
-        };
-        if let Some(space) = self.disk_space().filter(|_| self.needs_log_migration()) {
-            let free_bytes = space
-                .volume
-                .free_bytes
-                .saturating_sub(space.unflushed_bytes + space.reserve_bytes / 2);
-            if free_bytes < space.log_bytes {
-                let [needed, free] = [space.log_bytes, free_bytes].map(|bytes| bytes / 1024);
-                let what = format!(
-                    "converting the Raft log needs {needed} KiB in {}, and can use {free} KiB",
-                    files.path.display()
-                );
-                return Err(StorageError::Engine(format!(
-                    "{what}; free space on the volume or enlarge it"
-                )));
-            }
-        }
-        self.change_stored(|stored, _| {
-            stored.allows_wal = true;
-            Ok(())
-        })?;
-        if !files.logs.migrate()? {
-            return Err(StorageError::Engine(
-                "the copy of the Raft log failed".to_owned(),
-            ));
-        }
-        files.wal.write_summary();
-        Ok(())
-    }
-
     /// Why the storage has stopped, and what the operator should do. `None` while it works.
     pub fn failure(&self) -> Option<String> {
         let reason = self.health.failure()?;
@@ -600,20 +540,14 @@ impl Storage {
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => Ok(()),
             Backend::File(files) => {
-                files
-                    .states
-                    .check_worker()
-                    .and_then(|()| files.logs.check_worker())?;
+                files.states.check_worker()?;
                 files.wal.write_summary();
                 // `reclaim` does this too, but a long compaction delays it.
                 files
                     .garbage_bytes_max
                     .try_lock()
                     .map_or(Ok(()), |bytes_max| files.reclaim_segments(*bytes_max))?;
-                files
-                    .states
-                    .flush_idle_memtables()
-                    .and_then(|()| files.logs.flush_idle_memtables())
+                files.states.flush_idle_memtables()
             }
         }
     }
@@ -625,13 +559,13 @@ impl Storage {
         matches!(&self.backend, Backend::File(files) if files.wal.needs_purge.swap(false, Ordering::Relaxed))
     }
 
-    /// Bytes of the tables of all logs on the disk, without journals.
+    /// The disk space that purging all logs would free.
     pub fn log_table_bytes(&self) -> u64 {
         match &self.backend {
             Backend::Memory(_) => 0,
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => 0,
-            Backend::File(files) => files.logs.table_bytes(),
+            Backend::File(files) => files.wal.sizes().log_bytes,
         }
     }
 
@@ -648,7 +582,7 @@ impl Storage {
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => (0, 0),
             Backend::File(files) => (
-                files.logs.disk_bytes(),
+                files.wal.sizes().log_bytes,
                 files.states.disk_bytes() + files.wal.sizes().retired_bytes,
             ),
         }
@@ -719,28 +653,12 @@ impl Storage {
         Ok(result)
     }
 
-    /// Bytes that the logs and the states have in memtables.
-    #[cfg(test)]
-    pub(super) fn memtable_bytes(&self) -> (u64, u64) {
-        match &self.backend {
-            Backend::File(files) => (files.logs.memtable_bytes(), files.states.memtable_bytes()),
-            Backend::Memory(_) => (0, 0),
-            #[cfg(feature = "sim")]
-            Backend::Simulated(_) => (0, 0),
-        }
-    }
-
     #[cfg(test)]
     pub(super) fn file_states(&self) -> &FileStates {
         let Backend::File(files) = &self.backend else {
             panic!("the storage has no files")
         };
         &files.states
-    }
-
-    #[cfg(test)]
-    pub(super) fn set_disk_reserve_alone(&self, bytes: u64) {
-        *self.reserve.lock() = Some(bytes);
     }
 
     #[cfg(test)]
@@ -803,10 +721,11 @@ impl Files {
         }
         let opening = Opening {
             groups,
-            initialised,
             closed_at: closed_at.map(|at| at.log),
             marked,
         };
+        let opening =
+            log_format::ensure_wal(path, &mut stored, opening, on_lost_tail, purge_mark_of)?;
         let state_closed_at = closed_at.map(|at| at.state);
         let rebuild = |error: &StorageError| {
             // A rebuild needs the states.
@@ -817,7 +736,7 @@ impl Files {
         let (logs, wal) = Self::open_logs(path, opening, health, rebuild, &mut |error| {
             accept_lost_tail(error, on_lost_tail, &mut stored, &file)
         })?;
-        if initialised && stored.empty_replica && closed_at.is_none() && wal.is_active() {
+        if initialised && stored.empty_replica && closed_at.is_none() {
             file_state::roll_back(&directory.state(), &wal)?;
         }
         let open_states = || {
@@ -848,7 +767,6 @@ impl Files {
         file.write(&stored)?;
         access::restrict(path);
         wal.write_summary();
-        logs.close_journal_gap()?;
         states.delete_abandoned()?;
         states.migrate()?;
         let garbage_bytes_max = Mutex::default();
@@ -961,7 +879,8 @@ impl Files {
         let free_bytes = free_bytes(path);
         let log = (directory.raft(), file_log::PROOF);
         let state = (directory.state(), file_state::PROOF);
-        // The log comes twice, because its memtable may fit only after the state has made space.
+        // An older release's log comes twice, because its memtable may fit only after the state has
+        // made space.
         for (dir, proof) in [&log, &state, &log] {
             journal_reset::reset_if_full(dir, *proof, was_closed, free_bytes);
         }
@@ -1095,7 +1014,7 @@ fn new_identity(node_name: &str, shards: u16, incarnation: u64) -> Stored {
         left: false,
         closed_at: None,
         marked: false,
-        allows_wal: false,
+        allows_wal: true,
         repair: Repair::default(),
     }
 }

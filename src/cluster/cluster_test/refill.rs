@@ -58,11 +58,7 @@ async fn damaged_nodes_keep_serving_while_a_voter_is_away_and_are_then_refilled_
                 .iter()
                 .all(|group| group.voters.len() == NODES && !group.changing)
         };
-        let is_settled = || {
-            all_vote()
-                && !storage.needs_log_migration()
-                && storage.peer_names().is_some_and(|it| it.len() == 4)
-        };
+        let is_settled = || all_vote() && storage.peer_names().is_some_and(|it| it.len() == 4);
         wait_for("five voters", is_settled, || {
             format!("{:?}", node.cluster.status())
         })

@@ -8,7 +8,7 @@ use crate::mqtt::GroupId;
 use crate::replica::{Command, ShardId, State, Target};
 use crate::storage::Mode;
 
-use super::kit::{Plan, TestNode, log, retain_bytes, wait_for, wait_same_state};
+use super::kit::{Plan, TestNode, log, retain_bytes, wait_same_state};
 use super::several::purge;
 
 const SHARD: ShardId = ShardId(0);
@@ -60,16 +60,6 @@ async fn a_message_in_the_unapplied_log_of_a_node_that_needs_a_snapshot_is_not_g
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_for(
-        "segments",
-        || {
-            nodes
-                .iter()
-                .all(|node| !node.cluster.state().storage.needs_log_migration())
-        },
-        String::new,
-    )
-    .await;
     futures_util::future::join_all((0..RESIDENT).map(|_| enqueue(&nodes[0], "resident"))).await;
     wait_same_state(&[&nodes[2], &nodes[0]]).await;
     nodes.pop().unwrap().cluster.shutdown().await;

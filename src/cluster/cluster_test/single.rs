@@ -35,10 +35,6 @@ async fn a_restarted_node_keeps_acknowledged_writes() {
     let plan = Plan::new(1, Mode::File);
     let node = plan.start(0).await;
     node.ready().await;
-    assert!(
-        !node.cluster.state().storage.needs_log_migration(),
-        "the first message goes to the write-ahead log"
-    );
     let id = node.cluster.status().cluster_id;
     let incarnation = node.cluster.incarnation();
     for i in 0..20 {

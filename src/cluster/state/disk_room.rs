@@ -54,9 +54,6 @@ impl ClusterState {
             Box::pin(self.report_shortage()).await;
             return Response::Refused("this node has too little disk space".to_owned());
         }
-        if matches!(request, Request::SnapshotOffer { .. }) && self.waits_for_log_migration(group) {
-            return Response::Refused("this node is about to convert its log".to_owned());
-        }
         // A long call must not keep a stopped node's state.
         let node = is_chunk.then(|| Arc::downgrade(&self));
         drop(self);
@@ -67,21 +64,6 @@ impl ClusterState {
             Box::pin(node.report_shortage()).await;
         }
         response
-    }
-
-    /// An empty node converts its log once `meta` has caught up. Messages that arrive earlier would
-    /// go to the state's own records, which need working space.
-    fn waits_for_log_migration(&self, group: &Group) -> bool {
-        let version = || {
-            self.transport
-                .as_ref()
-                .map_or(0, |peers| peers.peers_cluster_version())
-                .max(self.cluster_version())
-        };
-        group.shard().is_some()
-            && group.applied_index() == 0
-            && self.storage.needs_log_migration()
-            && version() >= since::WRITE_AHEAD_LOG
     }
 
     /// Missed entries of one group can arrive before another group has freed the space of its old

@@ -30,7 +30,7 @@ use crate::protocol::control::Control;
 use crate::protocol::ids::{META_GROUP, group_name};
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::{PeerNode, TypeConfig};
-use crate::replica::{Incarnation, NodeId, ShardId, since};
+use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::meta::Meta;
@@ -66,8 +66,6 @@ pub struct ClusterState {
     pub bootstrapped: AtomicBool,
     /// The cluster was created with this process's bootstrap vote.
     pub(crate) is_initial_member: AtomicBool,
-    /// This node started without data, and has not tried to convert its log yet.
-    pub(crate) has_new_log: AtomicBool,
     /// A configured feature waits for a higher cluster version.
     pub(crate) raises_early: AtomicBool,
     cluster_id: watch::Sender<Option<String>>,
@@ -146,8 +144,6 @@ impl ClusterState {
             controls,
             data_check,
         } = parts;
-        let has_new_log =
-            AtomicBool::new(identity.cluster_id.is_none() && storage.needs_log_migration());
         let peer_data = Mutex::new(storage.peer_data().into_iter().collect());
         Self {
             id,
@@ -164,7 +160,6 @@ impl ClusterState {
             visibility,
             bootstrapped: AtomicBool::new(false),
             is_initial_member: AtomicBool::new(false),
-            has_new_log,
             raises_early: AtomicBool::new(false),
             cluster_id: watch::Sender::new(identity.cluster_id),
             link_notify: Notify::new(),
@@ -503,12 +498,6 @@ impl ClusterState {
         // format.
         if !self.was_ready.load(Ordering::Acquire) && queries::is_raising(self) {
             return Some("the new cluster's protocol version".to_owned());
-        }
-        if !self.has_been_ready()
-            && self.has_new_log.load(Ordering::Relaxed)
-            && self.cluster_version() >= since::WRITE_AHEAD_LOG
-        {
-            return Some("this node to create its write-ahead log".to_owned());
         }
         // With a wrong skew, this node's clients would see messages expire early.
         let is_known = |shard: &Arc<Shard>| shard.clock.is_measured() || shard.leads();

@@ -12,13 +12,11 @@
 //! If disk space is short, it waits neither for a quiet node nor for a member that is away.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::env::blocking::blocking;
 use crate::env::clock::sleep_aligned;
 use crate::group::Group;
-use crate::replica::since;
 use crate::state::ClusterState;
 
 /// The logs are checked every 5 s.
@@ -26,8 +24,6 @@ const INTERVAL_STEP: Duration = Duration::from_millis(500);
 const INTERVAL_STEPS: u64 = 10;
 /// Interval of checks of the free disk space.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
-/// The pause after a migration of the log that did not fit on the disk.
-const MIGRATION_PAUSE: Duration = Duration::from_secs(15);
 /// A log is purged again only after it has grown by this much.
 const CUT_BYTES: u64 = 1024 * 1024;
 /// A group is quiet if it appends less than this in one interval.
@@ -72,35 +68,7 @@ impl Seen {
 }
 
 pub async fn run(node: Arc<ClusterState>) {
-    tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node), migrate_logs(&node));
-}
-
-/// Moves the logs to the write-ahead log, once no older release can run on this data directory. A
-/// new node starts with the older format too, because it may join a cluster of an older release.
-async fn migrate_logs(node: &ClusterState) {
-    let mut meta = node.meta.watch();
-    while node.storage.needs_log_migration() {
-        while node.cluster_version() < since::WRITE_AHEAD_LOG {
-            if meta.changed().await.is_err() {
-                return;
-            }
-        }
-        let storage = Arc::clone(&node.storage);
-        let migrated = blocking(move || storage.migrate_logs()).await;
-        let is_new = node.has_new_log.swap(false, Ordering::Relaxed);
-        match migrated {
-            Ok(Ok(())) if is_new => return tracing::debug!("created the write-ahead log"),
-            Ok(Ok(())) => return tracing::info!("the Raft log is now stored in segment files"),
-            Ok(Err(error)) => {
-                tracing::warn!(
-                    %error,
-                    "cannot convert the Raft log yet; the node works with the older format"
-                )
-            }
-            Err(_) => return,
-        }
-        sleep_aligned(MIGRATION_PAUSE).await;
-    }
+    tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node));
 }
 
 async fn reclaim_when_idle(node: &ClusterState) {
@@ -168,9 +136,6 @@ async fn reclaim_for_space(node: &ClusterState) {
     let mut applied = vec![0; node.groups.len()];
     loop {
         sleep_aligned(SPACE_INTERVAL).await;
-        if node.cluster_version() >= since::LARGE_ENTRY_FILES {
-            node.storage.allow_log_segments();
-        }
         let storage = Arc::clone(&node.storage);
         let Ok(Some(space)) = blocking(move || storage.disk_space()).await else {
             continue;

@@ -21,6 +21,7 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
 }
 
 /// Wraps the location of a value that is stored elsewhere.
+#[cfg(test)]
 pub(crate) fn seal_reference(key: &[u8], location: &[u8]) -> Vec<u8> {
     seal_as(REFERENCE, key, location)
 }

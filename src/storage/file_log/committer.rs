@@ -4,7 +4,6 @@
 //! batch, flushes once, and notifies the callers in order. Meanwhile the list fills again.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -13,10 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 
-use super::engine_log::{self, LogEngine};
 use super::flushed_mark::FlushedMark;
-use super::log_segments::Segments;
-use super::migration::Migration;
 use super::wal_log;
 use crate::interface::error::{StorageError, closed};
 use crate::interface::log::{Flushed, SOON};
@@ -43,13 +39,11 @@ pub(crate) enum Change {
         epoch: u64,
         flushed: Flushed,
     },
-    /// Removes keys from last to first, so that the log stays contiguous if this is interrupted.
     Truncate {
         removed: std::ops::Range<u64>,
         done: Done,
     },
     Purge {
-        removed: std::ops::Range<u64>,
         through: u64,
         marker: Bytes,
         done: Done,
@@ -58,8 +52,8 @@ pub(crate) enum Change {
         vote: Bytes,
         done: Done,
     },
-    /// Waits for all earlier changes. The database gets a batch even if that holds only its number.
-    Number {
+    /// Waits for all earlier changes.
+    Barrier {
         done: Done,
     },
     /// Copies entries to the newest segment, unless they have changed since they were read.
@@ -84,48 +78,6 @@ pub(crate) struct Moved {
     pub(crate) index: u64,
     pub(crate) from: Position,
     pub(crate) entry: Bytes,
-}
-
-/// Where the committer writes.
-pub(super) enum Target {
-    Engine {
-        segments: Segments,
-        migration: Option<Migration>,
-    },
-    Wal(Writer),
-}
-
-impl Target {
-    fn write(
-        &mut self,
-        shared: &Shared,
-        changes: &[(Arc<Group>, Change)],
-        mark: &mut FlushedMark,
-    ) -> Result<(), StorageError> {
-        shared.health.check()?;
-        #[cfg(test)]
-        if shared.fail_next_write.load(Ordering::SeqCst) {
-            return Err(StorageError::io(
-                &shared.dir,
-                std::io::ErrorKind::StorageFull.into(),
-            ));
-        }
-        let (segments, migration) = match self {
-            Self::Wal(writer) => return wal_log::write(shared, writer, changes, mark),
-            Self::Engine {
-                segments,
-                migration,
-            } => (segments, migration),
-        };
-        let engine = shared.engine()?.ok_or_else(closed)?;
-        engine_log::write(shared, &engine, changes, mark, segments)?;
-        if let Some(writer) =
-            Migration::advance(migration, (shared, &engine), changes, mark.number())?
-        {
-            *self = Self::Wal(writer);
-        }
-        Ok(())
-    }
 }
 
 pub(crate) type Done = SyncSender<Result<(), StorageError>>;
@@ -172,19 +124,8 @@ struct Taken {
 
 /// Shared by the committer and all handles.
 pub(crate) struct Shared {
-    /// The folder of the database.
-    pub(crate) dir: PathBuf,
-    pub(crate) groups: u16,
     pub(crate) wal: Arc<Wal>,
-    /// The committer copies the database to the write-ahead log.
-    pub(crate) is_migrating: AtomicBool,
     pub(crate) health: Arc<Health>,
-    /// `None` after the migration. Also after closing, so that handles that outlive the storage do
-    /// not keep the database open.
-    pub(crate) engine: RwLock<Option<LogEngine>>,
-    /// Whether large entries may be written to segments, which older releases cannot read.
-    pub(crate) uses_segments: AtomicBool,
-    pub(crate) segment_bytes: AtomicU64,
     /// The committer has ended.
     is_closed: AtomicBool,
     tail_bytes_max: usize,
@@ -198,22 +139,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(
-        dir: PathBuf,
-        groups: u16,
-        health: Arc<Health>,
-        wal: Arc<Wal>,
-        engine: Option<LogEngine>,
-    ) -> Self {
+    pub(crate) fn new(groups: u16, health: Arc<Health>, wal: Arc<Wal>) -> Self {
         Self {
-            dir,
-            groups,
             wal,
-            is_migrating: AtomicBool::new(false),
             health,
-            engine: RwLock::new(engine),
-            uses_segments: AtomicBool::new(false),
-            segment_bytes: AtomicU64::new(0),
             tail_bytes_max: (TAILS_BYTES_MAX / usize::from(groups.max(1))).min(TAIL_BYTES_MAX),
             is_closed: AtomicBool::new(false),
             pending: Mutex::default(),
@@ -259,7 +188,7 @@ impl Shared {
     /// Writes all submitted changes and waits for the flush.
     pub(crate) fn write_now(&self, group: &Arc<Group>) -> Result<(), StorageError> {
         let submitted = self.soon.load(Ordering::Acquire);
-        self.wait_for(group, |done| Change::Number { done })?;
+        self.wait_for(group, |done| Change::Barrier { done })?;
         // The state is written next, and must never be ahead of the log.
         assert!(
             self.soon_flushed.load(Ordering::Acquire) >= submitted,
@@ -284,18 +213,13 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// The database, or `None` if the logs are in the write-ahead log.
-    pub(crate) fn engine(&self) -> Result<Option<LogEngine>, StorageError> {
+    /// Fails if the storage is poisoned or closed.
+    pub(crate) fn check_open(&self) -> Result<(), StorageError> {
         self.health.check()?;
         if self.is_closed.load(Ordering::Acquire) {
             return Err(closed());
         }
-        let engine = self.engine.read();
-        if self.wal.is_active() {
-            Ok(None)
-        } else {
-            engine.clone().map(Some).ok_or_else(closed)
-        }
+        Ok(())
     }
 
     /// Takes all pending changes once a write is due. Returns `None` on timeout. An empty list
@@ -328,9 +252,9 @@ impl Shared {
     }
 }
 
-/// The committer thread. Once it is stopped and nothing is pending, it closes the database and
-/// returns the number of the last batch.
-pub(super) fn run(shared: &Shared, mut mark: FlushedMark, mut target: Target) -> u64 {
+/// The committer thread. Once it is stopped and nothing is pending, it returns the number of the
+/// last batch.
+pub(super) fn run(shared: &Shared, mut mark: FlushedMark, mut writer: Writer) -> u64 {
     let _close = CloseOnExit(shared);
     loop {
         let Some(Taken { changes, soon }) = shared.take(mark.sync_due_in()) else {
@@ -343,7 +267,7 @@ pub(super) fn run(shared: &Shared, mut mark: FlushedMark, mut target: Target) ->
         if changes.is_empty() {
             return mark.number();
         }
-        let result = target.write(shared, &changes, &mut mark);
+        let result = wal_log::write(shared, &mut writer, &changes, &mut mark);
         if let Err(error) = &result {
             shared.health.poison(error);
         }
@@ -386,7 +310,6 @@ impl Drop for CloseOnExit<'_> {
             finish(&group, change, Err(closed()), shared.tail_bytes_max);
         }
         shared.is_closed.store(true, Ordering::Release);
-        shared.engine.write().take();
     }
 }
 
@@ -408,7 +331,7 @@ fn finish(group: &Group, change: Change, result: Result<(), StorageError>, tail_
         Change::Truncate { done, .. }
         | Change::Purge { done, .. }
         | Change::Vote { done, .. }
-        | Change::Number { done }
+        | Change::Barrier { done }
         | Change::Move { done, .. }
         | Change::Messages { done, .. }
         | Change::Roll { done } => {

@@ -27,6 +27,14 @@ pub(super) fn write(
     changes: &[(Arc<Group>, Change)],
     mark: &mut FlushedMark,
 ) -> Result<(), StorageError> {
+    shared.health.check()?;
+    #[cfg(test)]
+    if shared.fail_next_write.load(Ordering::SeqCst) {
+        return Err(StorageError::io(
+            shared.wal.dir(),
+            std::io::ErrorKind::StorageFull.into(),
+        ));
+    }
     let mut flush_above = |writer: &mut Writer, bytes: usize| {
         if writer.staged_bytes() <= bytes {
             return Ok(());
@@ -99,7 +107,7 @@ impl MessageWriter for Committer {
 }
 
 /// Stages a truncation, purge or vote.
-pub(super) fn stage_unless_append(writer: &mut Writer, group: u16, change: &Change) {
+fn stage_unless_append(writer: &mut Writer, group: u16, change: &Change) {
     match change {
         Change::Truncate { removed, .. } if !removed.is_empty() => {
             writer.stage(Kind::Truncate, group, removed.start, &[])
@@ -110,7 +118,7 @@ pub(super) fn stage_unless_append(writer: &mut Writer, group: u16, change: &Chan
         Change::Vote { vote, .. } => writer.stage(Kind::Vote, group, 0, vote),
         Change::Append { .. }
         | Change::Truncate { .. }
-        | Change::Number { .. }
+        | Change::Barrier { .. }
         | Change::Move { .. }
         | Change::Messages { .. }
         | Change::Roll { .. } => {}

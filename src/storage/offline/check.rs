@@ -1,24 +1,23 @@
 //! Reads all data of a stopped node and reports damage, without modifying the data.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::directory::identity::{FILE_NAME, Identity, IdentityFile};
 use crate::engine::{bit_flips, files, journal_check};
-use crate::file_log::{FileLogs, Opening};
+use crate::file_log::engine_log::EngineLog;
+use crate::file_log::{self, FileLogs, Opening};
 use crate::file_state::FileStates;
 use crate::interface::error::{DAMAGE_ADVICE, StorageError};
 use crate::interface::repair::{PurgeMarkOf, Scanned};
-use crate::interface::stats::Health;
 use crate::store::scratch::ScratchCopy;
 use crate::store::{log_repair, read_mark};
 use crate::wal::Wal;
 
 /// Findings listed per log or state, other than damaged messages. Further ones are only counted.
 const FINDINGS_MAX: usize = 1000;
-/// Entries read at a time.
-const ENTRIES: u64 = 64;
 
 /// The result of a check.
 #[derive(Debug, Clone, Default)]
@@ -150,45 +149,20 @@ pub fn run_with(
     for error in bit_flips::list_and_correct_journals(&copy.path.join("state")) {
         found.add(&error);
     }
-    let health = Arc::<Health>::default();
-    let mut wal = Arc::new(Wal::new(&copy.path, groups));
-    wal.drop_cached_pages();
     let state_closed_at = stored.closed_at.map(|at| at.state);
     let opening = Opening {
         groups,
-        initialised: true,
         closed_at: stored.closed_at.map(|at| at.log),
         marked,
     };
-    let open_logs = |wal: &Arc<Wal>| {
-        FileLogs::open(
-            &copy.path,
-            Arc::clone(wal),
-            opening,
-            Arc::clone(&health),
-            Err,
-        )
-    };
-    let mut logs = open_logs(&wal);
-    if let (Err(error), Some(purge_mark_of)) = (&logs, purge_mark_of)
-        && log_repair::rebuild(&copy.path, error, opening, state_closed_at, purge_mark_of)
-    {
-        visit(Seen::DamagedLog {
-            place: found.text(error),
-        });
-        wal = Arc::new(Wal::new(&copy.path, groups));
-        logs = open_logs(&wal);
-    }
-    match logs {
-        Ok(logs) => (0..groups).for_each(|group| check_log(&logs, group, &mut found)),
-        Err(error) => {
+    let wal = check_logs(opening, state_closed_at, purge_mark_of, &mut found, visit)
+        .unwrap_or_else(|error| {
             found.add(&error);
             visit(Seen::Unchecked {
                 what: "the entries of the Raft log, which cannot be opened",
             });
-            wal = Arc::new(Wal::all_retired(&copy.path, groups));
-        }
-    }
+            Arc::new(Wal::all_retired(&copy.path, groups))
+        });
     check_states(groups, state_closed_at, wal, &mut found, visit);
     for error in &damaged_files {
         found.add_unless_file_is_listed(error);
@@ -202,6 +176,7 @@ fn damaged_files(copy: &ScratchCopy) -> Vec<StorageError> {
         StorageError::damaged(file, format!("byte {at}"), "a sector cannot be read")
     });
     sectors
+        .chain(files::verify_all(&copy.path.join(file_log::DIRECTORY)))
         .chain(files::verify_all(&copy.path.join("state")))
         .collect()
 }
@@ -282,32 +257,64 @@ fn skip_damaged_batches(
     }
 }
 
-fn check_log(logs: &FileLogs, group: u16, found: &mut Findings<'_>) {
-    let Some(log) = logs.group(group) else { return };
-    let Some((first, last)) = logs.bounds(group) else {
-        return;
-    };
-    let mut entries = 0;
-    let mut faults = Faults::default();
-    let mut next = first;
-    while next <= last {
-        let to = last.min(next + ENTRIES - 1);
-        match log.read(next..=to) {
-            Ok(read) => entries += read.len() as u64,
-            // Retry one by one, to name each damaged entry.
-            Err(_) => {
-                for index in next..=to {
-                    match log.read(index..=index) {
-                        Ok(read) => entries += read.len() as u64,
-                        Err(error) => faults.add(error),
-                    }
-                }
-            }
+/// Fails if the logs cannot be opened. Returns the write-ahead log that the states refer to.
+fn check_logs(
+    opening: Opening,
+    state_closed_at: Option<u64>,
+    purge_mark_of: Option<PurgeMarkOf>,
+    found: &mut Findings<'_>,
+    visit: &mut dyn FnMut(Seen<'_>),
+) -> Result<Arc<Wal>, StorageError> {
+    let data = &found.copy.path;
+    let mut wal = Arc::new(Wal::new(data, opening.groups));
+    if let Some(old) = EngineLog::find(data, opening)? {
+        old.check_end(opening)?;
+        for group in 0..opening.groups {
+            let entries = old.group(group, None)?.entries;
+            check_entries(group, entries, |index| old.entry(group, index), found);
         }
-        next = to + 1;
+        return Ok(wal);
+    }
+    wal.drop_cached_pages();
+    let open = |wal: &Arc<Wal>| FileLogs::open(data, Arc::clone(wal), opening, Arc::default(), Err);
+    let mut logs = open(&wal);
+    if let (Err(error), Some(purge_mark_of)) = (&logs, purge_mark_of)
+        && log_repair::rebuild(data, error, opening, state_closed_at, purge_mark_of)
+    {
+        visit(Seen::DamagedLog {
+            place: found.text(error),
+        });
+        wal = Arc::new(Wal::new(data, opening.groups));
+        logs = open(&wal);
+    }
+    let logs = logs?;
+    for group in 0..opening.groups {
+        if let Some((log, (first, last))) = logs.group(group).zip(logs.bounds(group)) {
+            check_entries(
+                group,
+                first..last + 1,
+                |index| log.read(index..=index),
+                found,
+            );
+        }
+    }
+    Ok(wal)
+}
+
+fn check_entries<T>(
+    group: u16,
+    indexes: Range<u64>,
+    read: impl Fn(u64) -> Result<T, StorageError>,
+    found: &mut Findings<'_>,
+) {
+    let mut faults = Faults::default();
+    for index in indexes {
+        match read(index) {
+            Ok(_) => found.report.groups[usize::from(group)].entries += 1,
+            Err(error) => faults.add(error),
+        }
     }
     found.add_all(&format!("log of {}", group_name(group)), faults);
-    found.report.groups[usize::from(group)].entries = entries;
 }
 
 /// Returns whether it reached the last record.

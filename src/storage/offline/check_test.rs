@@ -6,10 +6,12 @@ use bytes::Bytes;
 
 use super::*;
 use crate::store::scratch::copy_folder;
-use crate::{Mode, Storage, file_log};
+use crate::{Mode, Storage};
 
-/// Writes 60 entries to group 1 and 60 records to group 2. They are in tables after a clean close,
-/// or in journals as after a crash.
+const SEGMENT: &str = "wal/0000000002.seg";
+
+/// Writes 60 entries to group 1 and 60 records to group 2. The records are in tables after a clean
+/// close, or in the journal as after a crash.
 fn filled(path: &Path, in_tables: bool) {
     let running = tempfile::tempdir().unwrap();
     let storage = Storage::open(running.path(), Mode::File, "node-1", 2, 1000).unwrap();
@@ -34,15 +36,13 @@ fn filled(path: &Path, in_tables: bool) {
     state.flush().unwrap();
     if in_tables {
         drop(storage);
-        for (database, name) in [("raft", "log"), ("state", "shard-1-g0")] {
-            let db = fjall::Database::builder(running.path().join(database))
-                .open()
-                .unwrap();
-            db.keyspace(name, Default::default)
-                .unwrap()
-                .rotate_memtable_and_wait()
-                .unwrap();
-        }
+        let db = fjall::Database::builder(running.path().join("state"))
+            .open()
+            .unwrap();
+        db.keyspace("shard-1-g0", Default::default)
+            .unwrap()
+            .rotate_memtable_and_wait()
+            .unwrap();
     }
     copy_folder(running.path(), path, false).unwrap();
 }
@@ -101,15 +101,15 @@ fn undamaged_data_is_counted_and_left_as_it_is() {
 }
 
 #[test]
-fn damage_in_both_databases_is_reported_with_file_and_offset_at_once() {
+fn damage_in_the_log_and_the_state_is_reported_with_file_and_offset_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     filled(&data, false);
-    flip(&data.join("raft/0.jnl"), b"entry 07");
+    flip(&data.join(SEGMENT), b"entry 07");
     flip(&data.join("state/0.jnl"), b"key 09");
     let report = check(&data);
     assert_eq!(report.damage.len(), 2, "{:?}", report.damage);
-    for (text, file) in report.damage.iter().zip(["raft/0.jnl", "state/0.jnl"]) {
+    for (text, file) in report.damage.iter().zip([SEGMENT, "state/0.jnl"]) {
         let place = format!("{} is damaged at byte ", data.join(file).display());
         assert!(
             text.starts_with(&place) && !text.contains("recover"),
@@ -185,34 +185,25 @@ fn a_damaged_block_is_listed_with_its_file_although_the_state_cannot_be_opened()
 }
 
 #[test]
-fn all_damaged_entries_and_records_of_tables_are_reported() {
+fn all_damaged_records_of_tables_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     filled(&data, true);
     // Use the engine to put two values under keys that they were not sealed for.
-    let foreign = |database: &str, name: &str, keys: &[&[u8]]| {
-        let db = fjall::Database::builder(data.join(database))
-            .open()
-            .unwrap();
-        let keyspace = db.keyspace(name, Default::default).unwrap();
-        keys.iter()
-            .for_each(|key| keyspace.insert(*key, b"nonsense").unwrap());
-    };
-    let entry = |index: u64| file_log::engine_log::entry_key(1, index);
-    foreign("raft", "log", &[&entry(10), &entry(50)]);
-    foreign("state", "shard-1-g0", &[b"key 03", b"key 30"]);
+    {
+        let db = fjall::Database::builder(data.join("state")).open().unwrap();
+        let keyspace = db.keyspace("shard-1-g0", Default::default).unwrap();
+        for key in [b"key 03", b"key 30"] {
+            keyspace.insert(key, b"nonsense").unwrap();
+        }
+    }
     let report = check(&data);
     assert_eq!(
         (report.groups[1].entries, report.groups[2].records),
-        (58, 58)
+        (60, 58)
     );
     let text = report.damage.join("\n");
-    for place in [
-        "group 1 index 10:",
-        "group 1 index 50:",
-        "group 2 key key 03:",
-        "group 2 key key 30:",
-    ] {
+    for place in ["group 2 key key 03:", "group 2 key key 30:"] {
         assert!(text.contains(place), "{place} in {text}");
     }
 }
@@ -221,15 +212,9 @@ fn all_damaged_entries_and_records_of_tables_are_reported() {
 fn a_lost_end_of_the_log_an_unreadable_identity_and_a_missing_part_are_damage() {
     let cases: [(&str, fn(&Path)); 5] = [
         ("the end of the log is missing", |data| {
-            let path = data.join("raft/0.jnl");
+            let path = data.join(SEGMENT);
             let bytes = fs::read(&path).unwrap();
-            let ends: Vec<_> = bytes
-                .windows(4)
-                .enumerate()
-                .filter(|(_, end)| end == b"FJL\x03")
-                .map(|(at, _)| at + 4)
-                .collect();
-            fs::write(&path, &bytes[..ends[ends.len() - 3]]).unwrap();
+            fs::write(&path, &bytes[..50 * 4096]).unwrap();
         }),
         ("identity is damaged", |data| {
             fs::write(data.join("identity"), "x").unwrap()

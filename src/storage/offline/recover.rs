@@ -104,7 +104,8 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
             left: stored.left,
             closed_at: None,
             marked: false,
-            allows_wal: stored.allows_wal,
+            // Every release can use the empty directory.
+            allows_wal: false,
             repair: Default::default(),
         };
         IdentityFile::in_directory(path).write(&empty)?;

@@ -26,11 +26,13 @@ fn data_is_set_aside_whole_and_the_node_keeps_its_identity_but_not_its_vote() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
     let planned = plan(dir.path(), IdentityPolicy::Stays, 77).unwrap();
-    assert!(dir.path().join("raft").is_dir(), "nothing was done");
+    assert!(dir.path().join("wal").is_dir(), "nothing was done");
     let done = run(dir.path(), IdentityPolicy::Stays, 77).unwrap();
     assert_eq!(done, planned);
-    assert_eq!(done.moved, ["raft", "state", "flushed"]);
-    assert!(done.aside.join("raft/0.jnl").is_file() && done.aside.join("state/0.jnl").is_file());
+    assert_eq!(done.moved, ["wal", "state", "flushed"]);
+    assert!(
+        done.aside.join("wal/0000000001.seg").is_file() && done.aside.join("state/0.jnl").is_file()
+    );
     undone(dir.path(), &done);
     {
         let storage = open(dir.path()).unwrap();
@@ -78,7 +80,7 @@ fn a_node_without_peers_is_detected_and_can_start_as_new() {
         let planned = plan(dir.path(), IdentityPolicy::Stays, 1).unwrap();
         assert_eq!((planned.is_alone(), &planned.others), (alone, &others));
         let done = run(dir.path(), IdentityPolicy::IsNew, 1).unwrap();
-        assert_eq!(done.moved, ["raft", "state", "flushed", "identity"]);
+        assert_eq!(done.moved, ["wal", "state", "flushed", "identity"]);
         undone(dir.path(), &done);
         let storage = open(dir.path()).unwrap();
         assert!(
@@ -92,7 +94,7 @@ fn a_node_without_peers_is_detected_and_can_start_as_new() {
 /// Checks on a copy that moving everything back restores the original directory.
 fn undone(path: &Path, done: &Recovery) {
     let copy = tempfile::tempdir().unwrap();
-    for name in ["raft", "state", "flushed", "identity"] {
+    for name in ["wal", "state", "flushed", "identity"] {
         let status = std::process::Command::new("cp")
             .arg("-r")
             .arg(done.aside.join(name))
@@ -115,14 +117,14 @@ fn interrupted_anywhere_it_is_run_again_and_nothing_is_deleted() {
     filled(dir.path());
     // Simulate an interruption after the first move.
     fs::create_dir(dir.path().join("set-aside-1")).unwrap();
-    fs::rename(dir.path().join("raft"), dir.path().join("set-aside-1/raft")).unwrap();
+    fs::rename(dir.path().join("wal"), dir.path().join("set-aside-1/wal")).unwrap();
     assert!(matches!(
         open(dir.path()),
         Err(StorageError::Damaged { .. })
     ));
     let done = run(dir.path(), IdentityPolicy::Stays, 2).unwrap();
     assert_eq!(done.moved, ["state", "flushed"]);
-    assert!(dir.path().join("set-aside-1/raft").is_dir() && done.aside.join("state").is_dir());
+    assert!(dir.path().join("set-aside-1/wal").is_dir() && done.aside.join("state").is_dir());
     assert!(open(dir.path()).unwrap().is_empty_replica());
 }
 

@@ -39,7 +39,7 @@ fn a_start_corrects_one_flipped_bit_in_a_manifest_and_reports_other_damage() {
     let dir = tempfile::tempdir().unwrap();
     let whole = dir.path().join("whole");
     let bad = dir.path().join("bad");
-    let storage = open_migrated(&whole);
+    let storage = open(&whole);
     for value in ["old", "new"] {
         let changes = vec![(b"key".to_vec(), Some(value.into()))];
         storage
@@ -93,7 +93,7 @@ fn a_start_corrects_one_flipped_bit_in_a_value_and_reports_two() {
             pair("b", &(MARK.to_owned() + &"b".repeat(padding))),
             pair("c", "c"),
         ];
-        let storage = open_migrated(dir.path());
+        let storage = open(dir.path());
         let changes = stored
             .iter()
             .cloned()

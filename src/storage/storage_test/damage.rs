@@ -1,10 +1,9 @@
 //! Tests that damage on disk is detected and located.
 
 use super::*;
-use crate::engine::record;
-use crate::file_log::{engine_log, flushed_mark};
+use crate::file_log::flushed_mark;
 
-/// Group 1 has 60 entries and a vote, group 2's state 60 records; in the journals.
+/// Group 1 has 60 entries and a vote, group 2's state 60 records in its journal.
 fn filled(dir: &Path) {
     let storage = open(dir);
     let log = storage.log(1).unwrap();
@@ -54,8 +53,8 @@ fn crashed(to: &Path) {
     copy_directory(dir.path(), to);
 }
 
-fn journal(dir: &Path) -> (PathBuf, usize) {
-    let path = dir.join("raft/0.jnl");
+fn newest_segment(dir: &Path) -> (PathBuf, usize) {
+    let path = files(&dir.join("wal")).pop().unwrap();
     let bytes = fs::read(&path).unwrap();
     let len = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     (path, len)
@@ -64,17 +63,16 @@ fn journal(dir: &Path) -> (PathBuf, usize) {
 /// The file `flushed` shows that the last batch was acknowledged. Otherwise its loss would be a
 /// torn write.
 #[test]
-fn after_a_crash_a_cut_journal_tail_is_refused_where_it_was_reported_and_cut_off_where_it_was_not()
-{
+fn after_a_crash_a_cut_log_tail_is_refused_where_it_was_reported_and_cut_off_where_it_was_not() {
     let dir = tempfile::tempdir().unwrap();
     let whole = dir.path().join("whole");
     let cut = dir.path().join("cut");
     crashed(&whole);
-    let (_, len) = journal(&whole);
+    let (_, len) = newest_segment(&whole);
     let flushed = flushed_mark::FlushedMark::read(&whole).unwrap().unwrap();
-    for by in [1, 5, 20, 60, 130, len] {
+    for by in [1, 5, 20, 60, 5_000, len - 4096] {
         copy_directory(&whole, &cut);
-        let (path, _) = journal(&cut);
+        let (path, _) = newest_segment(&cut);
         fs::File::options()
             .write(true)
             .open(path)
@@ -136,17 +134,17 @@ fn after_a_crash_damage_before_the_last_batch_is_refused_with_file_and_place_nam
     let whole = dir.path().join("whole");
     let bad = dir.path().join("bad");
     crashed(&whole);
-    let (_, len) = journal(&whole);
-    // Nineteen is coprime to the batch length, so every kind of byte is hit.
-    for at in (0..len - 150).step_by(19 * 7) {
+    let (_, len) = newest_segment(&whole);
+    // Each batch takes one block, so this hits another byte of each.
+    for at in (0..len).step_by(4096 + 1).take(40) {
         copy_directory(&whole, &bad);
-        flip(&journal(&bad).0, at);
+        flip(&newest_segment(&bad).0, at);
         let error = try_open(&bad)
             .err()
             .unwrap_or_else(|| panic!("byte {at} not found"));
         assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
         let text = error.to_string();
-        assert!(text.contains("raft/0.jnl is damaged at byte "), "{text}");
+        assert!(text.contains(".seg is damaged at byte "), "{text}");
         fs::remove_dir_all(&bad).unwrap();
     }
 }
@@ -158,16 +156,16 @@ fn a_closed_directory_with_a_cut_or_damaged_journal_is_refused() {
     let bad = dir.path().join("bad");
     filled(&whole);
     assert!(is_complete(&whole).unwrap());
-    for (database, part) in [
-        ("raft", 0),
-        ("raft", 3),
-        ("raft", 10),
-        ("state", 0),
-        ("state", 5),
-        ("state", 10),
+    for (file, part) in [
+        ("wal/0000000002.seg", 0),
+        ("wal/0000000002.seg", 3),
+        ("wal/0000000002.seg", 10),
+        ("state/0.jnl", 0),
+        ("state/0.jnl", 5),
+        ("state/0.jnl", 10),
     ] {
         copy_directory(&whole, &bad);
-        let path = bad.join(database).join("0.jnl");
+        let path = bad.join(file);
         let len = fs::read(&path)
             .unwrap()
             .iter()
@@ -184,7 +182,7 @@ fn a_closed_directory_with_a_cut_or_damaged_journal_is_refused() {
             let error = is_complete(&bad).unwrap_err();
             assert!(
                 matches!(error, StorageError::Damaged { .. }),
-                "{database} {keep}: {error}"
+                "{file} {keep}: {error}"
             );
         }
         fs::remove_dir_all(&bad).unwrap();
@@ -239,33 +237,6 @@ fn after_a_crash_a_damaged_state_is_cut_where_it_was_not_flushed_and_refused_whe
         }
         fs::remove_dir_all(&bad).unwrap();
     }
-}
-
-#[test]
-fn a_damaged_table_is_reported_with_group_and_index() {
-    let dir = tempfile::tempdir().unwrap();
-    append(&open(dir.path()).log(1).unwrap(), entries(0..5000)).unwrap();
-    to_tables(dir.path());
-    let tables = files(&dir.path().join("raft/keyspaces/1/tables"));
-    flip(
-        &tables[0],
-        fs::read(&tables[0])
-            .unwrap()
-            .windows(10)
-            .position(|bytes| bytes == b"entry 3000")
-            .unwrap(),
-    );
-    let storage = open(dir.path());
-    let log = storage.log(1).unwrap();
-    assert_eq!(log.read(0..=100).unwrap(), entries(0..101));
-    let error = log.read(0..=u64::MAX).unwrap_err();
-    assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
-    assert!(
-        error
-            .to_string()
-            .contains("/raft is damaged at group 1 index 2"),
-        "{error}"
-    );
 }
 
 /// An unreadable record poisons the storage, because the caller cannot continue without it.
@@ -334,68 +305,6 @@ fn a_damaged_record_that_is_read_is_reported_with_its_key_and_stops_the_storage(
                 .unwrap()
                 .save_vote(Bytes::from("vote"))
                 .is_err()
-        );
-    }
-}
-
-/// Changes the log's keyspace behind the storage's back.
-fn tamper(dir: &Path, change: impl FnOnce(&fjall::Keyspace)) {
-    let db = fjall::Database::builder(dir.join("raft")).open().unwrap();
-    change(&db.keyspace("log", Default::default).unwrap());
-}
-
-#[test]
-fn an_interrupted_purge_is_finished_at_the_next_start() {
-    let dir = tempfile::tempdir().unwrap();
-    filled(dir.path());
-    tamper(dir.path(), |log| {
-        let key = engine_log::purged_key(1);
-        let value = [&19u64.to_be_bytes()[..], b"marker"].concat();
-        log.insert(key.as_slice(), record::seal(&key, &value))
-            .unwrap();
-        log.remove(engine_log::entry_key(1, 0).as_slice()).unwrap();
-    });
-    let storage = open(dir.path());
-    let log = storage.log(1).unwrap();
-    assert_eq!(log.purged().unwrap(), Some(Bytes::from("marker")));
-    assert_eq!(all(&log), entries(20..60));
-    drop(storage);
-    tamper(dir.path(), |log| {
-        assert!(
-            log.get(engine_log::entry_key(1, 19).as_slice())
-                .unwrap()
-                .is_none()
-        )
-    });
-}
-
-#[test]
-fn a_missing_a_foreign_and_a_changed_entry_are_reported_with_their_index() {
-    let key = |index| engine_log::entry_key(1, index);
-    let cases: [(&str, &dyn Fn(&fjall::Keyspace)); 3] = [
-        ("missing", &|log| log.remove(key(30).as_slice()).unwrap()),
-        ("checksum", &|log| {
-            log.insert(
-                key(30).as_slice(),
-                log.get(key(31).as_slice()).unwrap().unwrap(),
-            )
-            .unwrap()
-        }),
-        ("version", &|log| {
-            log.insert(key(30).as_slice(), b"nonsense").unwrap()
-        }),
-    ];
-    for (what, change) in cases {
-        let dir = tempfile::tempdir().unwrap();
-        filled(dir.path());
-        tamper(dir.path(), change);
-        let storage = open(dir.path());
-        let log = storage.log(1).unwrap();
-        assert_eq!(log.read(0..=29).unwrap(), entries(0..30));
-        let error = log.read(0..=59).unwrap_err().to_string();
-        assert!(
-            error.contains("group 1 index 30") && error.contains(what),
-            "{error}"
         );
     }
 }
@@ -477,18 +386,20 @@ fn no_flipped_byte_in_a_closed_directory_loses_anything_silently() {
     filled(&whole);
     to_tables(&whole);
     assert!(is_complete(&whole).unwrap());
-    let mut refused = 0;
-    let mut harmless = Vec::new();
-    for file in files(&whole) {
-        let name = file.strip_prefix(&whole).unwrap();
+    // A copy lacks the zeros at the end of a file.
+    let copy = dir.path().join("copy");
+    copy_directory(&whole, &copy);
+    let mut refused = Vec::new();
+    for file in files(&copy) {
+        let name = file.strip_prefix(&copy).unwrap();
         let len = usize::try_from(fs::metadata(&file).unwrap().len()).unwrap();
         let places = if len < 64 { 2 } else { 6 };
         for at in (0..len).step_by((len / places).max(1)) {
             copy_directory(&whole, &bad);
             flip(&bad.join(name), at);
             match is_complete(&bad) {
-                Err(_) => refused += 1,
-                Ok(true) => harmless.push(format!("{} {at}", name.display())),
+                Err(_) => refused.push(name.display().to_string()),
+                Ok(true) => {}
                 Ok(false) => panic!(
                     "{} byte {at} of {len}: something is missing",
                     name.display()
@@ -497,7 +408,9 @@ fn no_flipped_byte_in_a_closed_directory_loses_anything_silently() {
             fs::remove_dir_all(&bad).unwrap();
         }
     }
-    assert!(refused > harmless.len(), "{harmless:?}");
+    for kind in ["identity", "flushed", ".seg", ".jnl", "tables", "current"] {
+        assert!(refused.iter().any(|name| name.contains(kind)), "{kind}");
+    }
 }
 
 #[test]
@@ -518,17 +431,12 @@ fn no_missing_file_in_a_closed_directory_loses_anything_silently() {
     }
 }
 
-/// Moves what is in memory and journals to tables.
+/// Moves the state's records from its journal to tables.
 fn to_tables(dir: &Path) {
-    for (database, keyspaces) in [
-        ("raft", vec!["log"]),
-        ("state", vec!["control", "shard-1-g0"]),
-    ] {
-        let db = fjall::Database::builder(dir.join(database)).open().unwrap();
-        for name in keyspaces {
-            let keyspace = db.keyspace(name, Default::default).unwrap();
-            keyspace.rotate_memtable_and_wait().unwrap();
-        }
+    let db = fjall::Database::builder(dir.join("state")).open().unwrap();
+    for name in ["control", "shard-1-g0"] {
+        let keyspace = db.keyspace(name, Default::default).unwrap();
+        keyspace.rotate_memtable_and_wait().unwrap();
     }
 }
 

@@ -29,7 +29,6 @@ fn write(storage: &Storage, key: &str, len: usize) {
 /// file and in the journal. Also returns the folder of group 2.
 fn filled(data: &Path) -> (Storage, PathBuf) {
     let storage = start(data).unwrap();
-    storage.migrate_logs().unwrap();
     store(&storage, 0, &[(key(0, 0), message(0, 1000))]);
     (0..8).for_each(|number| write(&storage, &format!("key {number}"), 3_000));
     write(&storage, "large", 10_000);

@@ -49,7 +49,7 @@ fn largest_file(data: &Path, folder: &str) -> PathBuf {
 #[test]
 fn large_entries_survive_truncation_and_restart_and_their_segments_go_with_the_purge() {
     let dir = tempfile::tempdir().unwrap();
-    let segments = dir.path().join("raft/segments");
+    let segments = dir.path().join("wal");
     let mut expected: Vec<_> = (0..40)
         .map(|index| {
             (
@@ -65,19 +65,14 @@ fn large_entries_survive_truncation_and_restart_and_their_segments_go_with_the_p
     {
         let storage = open(dir.path());
         let log = storage.log(1).unwrap();
-        append(&log, expected[..1].to_vec()).unwrap();
-        assert!(
-            !segments.exists(),
-            "the previous release must be able to read the log"
-        );
-        storage.allow_log_segments();
-        append(&log, expected[1..].to_vec()).unwrap();
+        append(&log, expected.clone()).unwrap();
         log.truncate_from(30).unwrap();
         expected.splice(30.., [(30, large(99))]);
         append(&log, expected[30..].to_vec()).unwrap();
         assert!(all(&log) == expected);
         let before = disk_bytes(&segments);
         log.purge_through(24, Bytes::from("marker")).unwrap();
+        storage.compact_logs().unwrap();
         assert!(disk_bytes(&segments) < before - 3 * MIB);
     }
     assert_eq!(damage(dir.path()), "");
@@ -85,6 +80,7 @@ fn large_entries_survive_truncation_and_restart_and_their_segments_go_with_the_p
     let log = storage.log(1).unwrap();
     assert!(all(&log) == expected[25..]);
     log.purge_through(30, Bytes::from("marker")).unwrap();
+    storage.compact_logs().unwrap();
     assert!(disk_bytes(&segments) < 64 * 1024);
 }
 
@@ -93,7 +89,6 @@ fn damage_in_a_segment_or_a_blob_file_is_found() {
     let whole = tempfile::tempdir().unwrap();
     {
         let storage = open(whole.path());
-        storage.allow_log_segments();
         append(&storage.log(1).unwrap(), vec![(0, large(0)), (1, entry(1))]).unwrap();
         storage
             .state(1)
@@ -105,13 +100,13 @@ fn damage_in_a_segment_or_a_blob_file_is_found() {
     assert_eq!(damage(whole.path()), "");
     let faults: [fn(&Path, Vec<u8>); 3] = [
         |path, mut bytes| {
-            bytes[1000] ^= 1;
+            bytes[5000] ^= 1;
             fs::write(path, bytes).unwrap();
         },
-        |path, bytes| fs::write(path, &bytes[..1000]).unwrap(),
+        |path, bytes| fs::write(path, &bytes[..5000]).unwrap(),
         |path, _| fs::remove_file(path).unwrap(),
     ];
-    for (folder, database) in [("segments", "/raft"), ("blobs", "/state")] {
+    for (folder, database) in [("wal", "/wal"), ("blobs", "/state")] {
         for (number, fault) in faults.iter().enumerate() {
             let bad = tempfile::tempdir().unwrap();
             copy_directory(whole.path(), bad.path());
@@ -211,9 +206,8 @@ fn journal_resets_free_the_space_and_lose_nothing_that_is_written_meanwhile() {
             });
             written.count() as u64
         });
-        let is_reset =
-            |database: &str| journal_check::journals(&dir.path().join(database)).unwrap()[0].0 >= 2;
-        while !(writer.is_finished() || (is_reset("raft") && is_reset("state"))) {
+        let is_reset = || journal_check::journals(&dir.path().join("state")).unwrap()[0].0 >= 2;
+        while !(writer.is_finished() || is_reset()) {
             storage.reclaim(&full_volume()).unwrap();
         }
         is_done.store(true, Ordering::Relaxed);
@@ -222,12 +216,7 @@ fn journal_resets_free_the_space_and_lose_nothing_that_is_written_meanwhile() {
     incoming.make_current(vec![2]).unwrap();
     drop(incoming);
     storage.reclaim(&full_volume()).unwrap();
-    for database in ["raft", "state"] {
-        assert!(
-            journal_reset::journal_bytes(&dir.path().join(database)) < MIB / 4,
-            "{database}"
-        );
-    }
+    assert!(journal_reset::journal_bytes(&dir.path().join("state")) < MIB / 4);
     drop((log, state, storage));
     let storage = open(dir.path());
     assert!(
@@ -258,11 +247,9 @@ fn the_journals_of_a_crashed_node_are_reset_before_a_start_on_a_full_volume() {
         .unwrap();
     state.write(vec![(key(0), None)], vec![2]).unwrap();
     copy_directory(running.path(), dir.path());
-    for (database, proof) in [("raft", file_log::PROOF), ("state", file_state::PROOF)] {
-        let database = dir.path().join(database);
-        journal_reset::reset_if_full(&database, proof, false, 0);
-        assert_eq!(journal_reset::journal_bytes(&database), 0);
-    }
+    let database = dir.path().join("state");
+    journal_reset::reset_if_full(&database, file_state::PROOF, false, 0);
+    assert_eq!(journal_reset::journal_bytes(&database), 0);
     let storage = open(dir.path());
     let state = storage.state(1).unwrap();
     assert!(records(&state) == [(key(1), noise(1))] && state.applied().unwrap() == Some(vec![2]));
@@ -273,10 +260,21 @@ fn the_journals_of_a_crashed_node_are_reset_before_a_start_on_a_full_volume() {
 fn a_failed_background_write_ends_the_wait_and_stops_the_storage() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
-    append(&storage.log(1).unwrap(), entries(0..10)).unwrap();
-    fs::remove_dir_all(dir.path().join("raft/keyspaces/1/tables")).unwrap();
+    let changes = (0..16).map(|number| (key(number), Some(noise(number))));
+    storage
+        .state(1)
+        .unwrap()
+        .write(changes.collect(), vec![1])
+        .unwrap();
+    for keyspace in fs::read_dir(dir.path().join("state/keyspaces")).unwrap() {
+        let keyspace = keyspace.unwrap().path();
+        // The first one is the engine's own.
+        if !keyspace.ends_with("0") {
+            fs::remove_dir_all(keyspace.join("tables")).unwrap();
+        }
+    }
     assert!(matches!(
-        storage.compact_logs(),
+        storage.reclaim(&full_volume()),
         Err(StorageError::Poisoned(_))
     ));
     assert!(storage.flush_idle_memtables().is_err() && storage.stats().poisoned);

@@ -88,7 +88,7 @@ fn a_deferred_append_is_acknowledged_at_once_and_written_before_later_entries() 
 #[test]
 fn a_flush_waits_for_an_append_in_progress_unless_it_needs_only_earlier_entries() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     let log = storage.log(1).unwrap();
     let (blocked, is_blocked) = mpsc::channel();
     let (resume, may_resume) = mpsc::channel();
@@ -287,6 +287,7 @@ fn purging_keeps_the_directory_small() {
         .unwrap();
         if round % 10 == 9 {
             log.purge_through(first, Bytes::new()).unwrap();
+            storage.compact_logs().unwrap();
         }
     }
     append(&log, vec![]).unwrap();
@@ -297,9 +298,9 @@ fn purging_keeps_the_directory_small() {
         storage.log(1).unwrap().read(0..=u64::MAX).unwrap().len(),
         999
     );
-    // 30 MB were appended; a journal ends at 64 MB, and one more may wait for its tables.
+    // More than 20 MB were appended.
     for bytes in [before, disk_bytes(dir.path())] {
-        assert!(bytes < 160 * 1024 * 1024, "{bytes}");
+        assert!(bytes < 10 * 1024 * 1024, "{bytes}");
     }
 }
 
@@ -312,7 +313,7 @@ fn a_failed_write_stops_everything_with_its_reason() {
     storage.fail_next_log_write();
     let error = append(&log, entries(3..4)).unwrap_err();
     assert!(
-        matches!(error, StorageError::Poisoned(_)) && error.to_string().contains("raft"),
+        matches!(error, StorageError::Poisoned(_)) && error.to_string().contains("wal"),
         "{error}"
     );
     assert!(storage.stats().poisoned);
@@ -388,12 +389,8 @@ fn file_and_memory_agree() {
         let mut next = |below: u64| random.below(below);
         let mut end = 0u64;
         for step in 0..150u64 {
-            // The later seeds migrate the log sooner, and the first never does.
-            if step >= 30 * (6 - seed) {
-                storage.migrate_logs().unwrap();
-                storage.wal().set_segment_bytes(16 * 1024);
-                storage.flush_idle_memtables().unwrap();
-            }
+            storage.wal().set_segment_bytes(16 * 1024);
+            storage.flush_idle_memtables().unwrap();
             let file = storage.log(1).unwrap();
             match next(10) {
                 0..=4 => {

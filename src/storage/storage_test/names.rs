@@ -49,12 +49,14 @@ fn a_new_data_directory_is_flushed_with_its_ancestors_and_keyspaces() {
     // The log of the process may have created the directory.
     fs::create_dir_all(data.join("log")).unwrap();
     let _storage = open(&data);
+    // No start relies on this file.
+    fs::remove_file(data.join("log-summary")).unwrap();
     for folder in [
         "",
         "a",
         "a/b",
         "a/b/data",
-        "a/b/data/raft/keyspaces",
+        "a/b/data/wal",
         "a/b/data/state/keyspaces",
     ] {
         assert_flushed(&listed(&dir.path().join(folder)));
@@ -77,9 +79,8 @@ fn a_start_flushes_the_names_that_a_killed_process_left() {
     for path in listed(first.path()) {
         fs::rename(&path, second.path().join(path.file_name().unwrap())).unwrap();
     }
-    fs::create_dir(second.path().join("raft/segments")).unwrap();
     let _storage = open(second.path());
-    for folder in ["raft", "raft/keyspaces", "state/keyspaces"] {
+    for folder in ["wal", "state", "state/keyspaces"] {
         assert_flushed(&listed(&second.path().join(folder)));
     }
 }

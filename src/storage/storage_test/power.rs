@@ -65,13 +65,18 @@ pub(super) struct Disk {
     pub(super) images: Vec<Image>,
 }
 
-/// Starts to record a directory that has no write-ahead log yet, and whose state is flushed.
+/// Starts to record a directory whose log and state are flushed.
 pub(super) fn watch(data: &Path) -> Arc<Mutex<Disk>> {
-    let disk = Arc::new(Mutex::new(Disk {
+    let mut disk = Disk {
         data: data.to_owned(),
         flushed_state: tree(data, "state"),
         ..Disk::default()
-    }));
+    };
+    disk.flushed_names = disk.names();
+    for (file, flushed) in disk.segments.values_mut() {
+        *flushed = content(file);
+    }
+    let disk = Arc::new(Mutex::new(disk));
     DISKS
         .lock()
         .unwrap()

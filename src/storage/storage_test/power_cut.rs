@@ -4,6 +4,9 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 
+use super::conversion::{
+    assert_converted, is_refused_by_older_releases, old_directory, old_entries,
+};
 use super::power::{self, Disk};
 use super::received::{drop_copy, messages, receive_interleaved};
 use super::references::{full_volume, key, message, store};
@@ -33,11 +36,10 @@ struct Run {
 }
 
 impl Run {
-    fn start(prepare: impl Fn(&Storage)) -> Self {
+    fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let storage = open(dir.path());
         let model = Storage::open(dir.path(), Mode::InMemory, NODE, SHARDS, 0).unwrap();
-        [&storage, &model].into_iter().for_each(prepare);
         Self {
             disk: power::watch(dir.path()),
             history: vec![(contents(&model), 0)],
@@ -93,7 +95,6 @@ impl Run {
             );
             if number % 4 == 0 {
                 // The node continues, and what the power cut tore does not come back.
-                storage.migrate_logs().unwrap();
                 storage.log(2).unwrap().save_vote("later".into()).unwrap();
                 storage.compact_logs().unwrap();
                 let expected = contents(&storage);
@@ -132,9 +133,8 @@ fn delete(storage: &Storage, numbers: impl Iterator<Item = u64>, applied: u8) {
 
 #[test]
 fn appends_truncations_votes_and_purges_survive_a_power_cut_in_new_and_reused_segments() {
-    let mut run = Run::start(|_| {});
+    let mut run = Run::start();
     run.storage.wal().set_segment_bytes(16 * 1024);
-    run.step(|storage| storage.migrate_logs().unwrap());
     run.step(|storage| append(&storage.log(0).unwrap(), entries(0..2)).unwrap());
     let mut seen = BTreeSet::new();
     let mut was_reused = false;
@@ -181,8 +181,7 @@ fn appends_truncations_votes_and_purges_survive_a_power_cut_in_new_and_reused_se
 
 #[test]
 fn small_batches_survive_a_power_cut_while_zeros_are_written_and_overwritten() {
-    let mut run = Run::start(|_| {});
-    run.step(|storage| storage.migrate_logs().unwrap());
+    let mut run = Run::start();
     let mut had_zeros = 0;
     for index in 0..20 {
         // The last entry reaches over several blocks of zeros.
@@ -197,9 +196,8 @@ fn small_batches_survive_a_power_cut_while_zeros_are_written_and_overwritten() {
 
 #[test]
 fn stored_messages_survive_a_power_cut_while_segments_are_retired_emptied_and_deleted() {
-    let mut run = Run::start(|_| {});
+    let mut run = Run::start();
     run.storage.wal().set_segment_bytes(128 * 1024);
-    run.step(|storage| storage.migrate_logs().unwrap());
     let flush = |storage: &Storage| storage.state(1).unwrap().flush().unwrap();
     for index in 0..4 {
         let messages =
@@ -249,9 +247,8 @@ fn stored_messages_survive_a_power_cut_while_segments_are_retired_emptied_and_de
 #[test]
 fn a_power_cut_leaves_one_whole_state_while_a_copy_is_dropped_segments_are_packed_and_a_snapshot_arrives()
  {
-    let mut run = Run::start(|_| {});
+    let mut run = Run::start();
     run.storage.wal().set_segment_bytes(64 * 1024);
-    run.step(|storage| storage.migrate_logs().unwrap());
     run.step(|storage| append(&storage.log(1).unwrap(), entries(0..2)).unwrap());
     run.step(|storage| storage.log(1).unwrap().save_vote("vote".into()).unwrap());
     run.flushing(|storage| receive_interleaved(storage, 24));
@@ -285,21 +282,32 @@ fn a_power_cut_leaves_one_whole_state_while_a_copy_is_dropped_segments_are_packe
 
 #[test]
 fn the_migration_survives_a_power_cut_at_any_step() {
-    let mut run = Run::start(|storage| {
-        storage.allow_log_segments();
-        append(&storage.log(0).unwrap(), entries(5..9)).unwrap();
-        append(
-            &storage.log(1).unwrap(),
-            (0..14)
-                .map(|index| (index, message(index, 100_000).into()))
-                .collect(),
-        )
-        .unwrap();
-        storage.log(1).unwrap().save_vote("vote".into()).unwrap();
-        purge(storage, 1);
-    });
-    run.step(|storage| storage.migrate_logs().unwrap());
-    run.step(|storage| append(&storage.log(0).unwrap(), entries(9..10)).unwrap());
-    assert!(!run.dir.path().join("raft").exists());
-    run.check_images();
+    let dir = tempfile::tempdir().unwrap();
+    old_directory(dir.path(), |_| {});
+    let disk = power::watch(dir.path());
+    drop(open(dir.path()));
+    let images = std::mem::take(&mut disk.lock().unwrap().images);
+    let expected = old_entries(2);
+    let mut stages = BTreeSet::new();
+    for image in images {
+        let dir = tempfile::tempdir().unwrap();
+        image.restore(dir.path());
+        stages.insert((
+            is_refused_by_older_releases(dir.path()),
+            crate::wal::Wal::new(dir.path(), SHARDS + 1).load().unwrap(),
+            !dir.path().join("raft").exists(),
+        ));
+        assert_converted(dir.path(), &expected);
+    }
+    // Older releases are locked out before the copy is complete, and the old log is deleted last.
+    assert_eq!(
+        stages,
+        [
+            (false, false, false),
+            (true, false, false),
+            (true, true, false),
+            (true, true, true)
+        ]
+        .into()
+    );
 }

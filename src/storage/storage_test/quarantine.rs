@@ -14,7 +14,7 @@ fn open_member(path: &Path) -> Storage {
 /// Stores a voter with these peers. Groups 1 and 2 have a record, a vote, and a log that starts at
 /// entry 10.
 fn store_member(path: &Path, peers: &[&str]) {
-    let storage = open_migrated(path);
+    let storage = open(path);
     storage.set_bootstrap_vote(Some(NODE)).unwrap();
     storage.set_cluster_id("c1", true).unwrap();
     storage

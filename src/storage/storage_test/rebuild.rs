@@ -33,7 +33,7 @@ fn flip(path: &Path, at: usize) {
 /// Writes segments of three batches each: a vote and messages 0 to 7, which the state has, and then
 /// three entries that it lacks.
 fn fill(path: &Path) -> Storage {
-    let storage = open_migrated(path);
+    let storage = open(path);
     storage.wal().set_segment_bytes(4 * BLOCK as u64);
     let log = storage.log(1).unwrap();
     log.save_vote("vote".into()).unwrap();
@@ -151,7 +151,7 @@ fn damage_that_is_newer_than_the_summary_is_refused_because_it_may_hold_a_vote()
 #[test]
 fn a_damaged_entry_that_would_be_moved_asks_for_a_purge_and_does_not_stop_the_storage() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(64 * 1024);
     let quiet = storage.log(0).unwrap();
     let busy = storage.log(1).unwrap();

@@ -60,7 +60,7 @@ fn retired_bytes(storage: &Storage) -> u64 {
 #[test]
 fn received_messages_are_stored_in_segments_that_stay_while_the_snapshot_needs_them() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(128 * 1024);
     append(&storage.log(0).unwrap(), entries(0..3)).unwrap();
     let state = storage.state(1).unwrap();
@@ -100,19 +100,9 @@ fn received_messages_are_stored_in_segments_that_stay_while_the_snapshot_needs_t
 }
 
 #[test]
-fn a_log_in_the_older_format_takes_no_messages() {
-    let dir = tempfile::tempdir().unwrap();
-    let storage = open(dir.path());
-    receive_interleaved(&storage, 8);
-    assert!(
-        records(&storage.state(1).unwrap()) == expected(0..8) && !dir.path().join("wal").exists()
-    );
-}
-
-#[test]
 fn making_room_frees_what_a_dropped_copy_took_in_segments_that_it_shared() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(256 * 1024);
     receive_interleaved(&storage, 800);
     let before = retired_bytes(&storage);

@@ -22,28 +22,26 @@ pub(super) fn noise(seed: u64) -> Vec<u8> {
         .collect()
 }
 
-fn tables_bytes(dir: &Path, database: &str) -> u64 {
-    disk_bytes(&dir.join(database).join("keyspaces"))
+fn tables_bytes(dir: &Path) -> u64 {
+    disk_bytes(&dir.join("state/keyspaces"))
 }
 
 #[test]
-fn a_log_that_was_purged_gives_its_tables_back_in_one_compaction() {
+fn a_log_that_was_purged_gives_its_segments_back_in_one_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let log = storage.log(1).unwrap();
     for index in 0..VALUES {
         append(&log, vec![(index, Bytes::from(noise(index)))]).unwrap();
     }
-    // Readers make the engine keep old versions.
-    assert_eq!(log.read(0..=10).unwrap().len(), 11);
     storage.compact_logs().unwrap();
-    assert!(tables_bytes(dir.path(), "raft") >= VALUES * VALUE_BYTES as u64);
+    assert!(disk_bytes(&dir.path().join("wal")) >= VALUES * VALUE_BYTES as u64);
 
     log.purge_through(VALUES - 2, Bytes::from("marker"))
         .unwrap();
     storage.compact_logs().unwrap();
-    let left = tables_bytes(dir.path(), "raft");
-    assert!(left <= EMPTY_MAX, "{left} bytes of tables are left");
+    let left = disk_bytes(&dir.path().join("wal"));
+    assert!(left <= EMPTY_MAX, "{left} bytes of segments are left");
     assert_eq!(
         all(&log),
         vec![(VALUES - 1, Bytes::from(noise(VALUES - 1)))]
@@ -78,7 +76,7 @@ fn a_state_of_which_much_was_deleted_gives_its_tables_back_in_one_compaction() {
             .unwrap();
     }
     state.compact().unwrap();
-    let left = tables_bytes(dir.path(), "state");
+    let left = tables_bytes(dir.path());
     assert!(left <= EMPTY_MAX, "{left} bytes of tables are left");
     assert_eq!(records(&state), vec![(key(VALUES - 1), noise(VALUES - 1))]);
 
@@ -103,7 +101,7 @@ fn a_few_large_records_are_worth_a_compaction_and_a_few_small_ones_are_not() {
                     .unwrap();
             }
             state.compact().unwrap();
-            tables_bytes(dir.path(), "state")
+            tables_bytes(dir.path())
         };
         for number in 0..VALUES {
             state
@@ -145,18 +143,18 @@ fn buffered_writes_are_flushed_once_the_load_ends() {
             storage.flush_idle_memtables().unwrap();
         }
     }
-    let (of_log, of_state) = storage.memtable_bytes();
+    let bytes = storage.file_states().memtable_bytes();
     assert!(
-        of_log.min(of_state) >= LEFT * VALUE_BYTES as u64,
-        "written out while it was written to: {of_log} {of_state}"
+        bytes >= LEFT * VALUE_BYTES as u64,
+        "written out while it was written to: {bytes}"
     );
     for _ in 0..3 {
         storage.flush_idle_memtables().unwrap();
     }
-    let (of_log, of_state) = storage.memtable_bytes();
+    let bytes = storage.file_states().memtable_bytes();
     assert!(
-        of_log.max(of_state) < VALUE_BYTES as u64,
-        "{of_log} bytes of the log and {of_state} of the state are left in memory"
+        bytes < VALUE_BYTES as u64,
+        "{bytes} bytes are left in memory"
     );
 
     let kept: Vec<_> = (0..LEFT)

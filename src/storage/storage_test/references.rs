@@ -109,7 +109,7 @@ fn records_read_the_same_as_in_memory_after_any_sequence_of_operations() {
         let dir = tempfile::tempdir().unwrap();
         let mut random = Random(seed);
         let model = Storage::open(dir.path(), Mode::InMemory, NODE, SHARDS, 0).unwrap();
-        let mut storage = open_migrated(dir.path());
+        let mut storage = open(dir.path());
         let mut next = [0; 3];
         let mut index = 0;
         let mut most_referenced = 0;
@@ -206,7 +206,7 @@ fn records_read_the_same_as_in_memory_after_any_sequence_of_operations() {
 #[test]
 fn a_reader_never_misses_a_record_while_its_run_is_rewritten_and_its_segment_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     let state = storage.state(1).unwrap();
     let stored = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -252,7 +252,7 @@ fn a_reader_never_misses_a_record_while_its_run_is_rewritten_and_its_segment_is_
 #[test]
 fn one_message_in_each_segment_does_not_keep_the_segments() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(256 * 1024);
     let state = storage.state(1).unwrap();
     for index in 0..40 {
@@ -298,7 +298,7 @@ fn one_message_in_each_segment_does_not_keep_the_segments() {
 #[test]
 fn on_a_full_volume_neither_full_segments_nor_a_reader_prevent_emptying_the_others() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(128 * 1024);
     let state = storage.state(1).unwrap();
     (0..10).for_each(|index| store(&storage, index, &[(key(0, index), message(index, 200_000))]));
@@ -335,7 +335,7 @@ fn on_a_full_volume_neither_full_segments_nor_a_reader_prevent_emptying_the_othe
 #[test]
 fn a_snapshot_that_is_being_read_keeps_its_segments_and_no_others() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(128 * 1024);
     let state = storage.state(1).unwrap();
     let mut found = Vec::new();
@@ -364,7 +364,7 @@ fn a_snapshot_that_is_being_read_keeps_its_segments_and_no_others() {
 #[test]
 fn bytes_that_the_log_does_not_have_are_stored_in_the_state() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     append(&storage.log(1).unwrap(), vec![(0, message(0, 100).into())]).unwrap();
     let good = LogCopy {
         at: 0,
@@ -405,7 +405,7 @@ fn bytes_that_the_log_does_not_have_are_stored_in_the_state() {
 fn a_member_whose_log_lost_its_tail_undoes_the_writes_that_refer_to_it() {
     let dir = tempfile::tempdir().unwrap();
     let crashed = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.set_cluster_id("c1", false).unwrap();
     storage.set_empty_replica(false).unwrap();
     storage.set_peer_names(vec!["node-2".into()]).unwrap();
@@ -435,7 +435,7 @@ fn a_member_whose_log_lost_its_tail_undoes_the_writes_that_refer_to_it() {
 #[test]
 fn a_key_that_ends_like_that_of_a_run_is_stored_unless_the_group_has_such_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     let state = storage.state(2).unwrap();
     let alike = [key(0, 1), vec![0xFF; 16]].concat();
     state

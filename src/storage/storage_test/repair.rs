@@ -13,7 +13,7 @@ fn value(number: u64) -> Vec<u8> {
 
 /// Stores the messages in one retired segment, and returns its file.
 fn fill(dir: &Path) -> PathBuf {
-    let storage = open_migrated(dir);
+    let storage = open(dir);
     store(
         &storage,
         0,

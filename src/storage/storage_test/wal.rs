@@ -1,6 +1,4 @@
-//! Tests of the write-ahead log: its migration, its size, and damage.
-
-use std::sync::atomic::AtomicBool;
+//! Tests of the write-ahead log: its size and damage.
 
 use super::references::message;
 use super::*;
@@ -8,97 +6,9 @@ use super::*;
 const BLOCK: usize = 4096;
 
 #[test]
-fn the_migration_copies_logs_that_keep_changing() {
-    let dir = tempfile::tempdir().unwrap();
-    let storage = open(dir.path());
-    let model = Storage::open(dir.path(), Mode::InMemory, NODE, SHARDS, 0).unwrap();
-    let logs = [&storage, &model].map(|storage| storage.log(1).unwrap());
-    let is_migrated = AtomicBool::new(false);
-    let large = |index: u64, version: u64| (index, Bytes::from(message(index + version, 50_000)));
-    // Group 1 is copied first, so it changes after it was copied.
-    for group in [1, 2] {
-        append(
-            &storage.log(group).unwrap(),
-            (0..100).map(|index| large(index, 0)).collect(),
-        )
-        .unwrap();
-    }
-    append(&logs[1], (0..100).map(|index| large(index, 0)).collect()).unwrap();
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            storage.migrate_logs().unwrap();
-            is_migrated.store(true, Ordering::Release);
-        });
-        for round in (0..).take_while(|round| *round < 3 || !is_migrated.load(Ordering::Acquire)) {
-            for log in &logs {
-                log.truncate_from(99 + round).unwrap();
-                log.append(vec![large(99 + round, 1), large(100 + round, 2)], ignore())
-                    .unwrap();
-                log.save_vote(round.to_string().into()).unwrap();
-                log.purge_through(round, round.to_string().into()).unwrap();
-            }
-            assert!(
-                logs[0].read(round + 1..=round + 1).unwrap()
-                    == logs[1].read(round + 1..=round + 1).unwrap()
-            );
-        }
-    });
-    drop(storage);
-    let storage = open(dir.path());
-    let log = storage.log(1).unwrap();
-    assert!(!storage.needs_log_migration() && !dir.path().join("raft").exists());
-    assert!(all(&log) == all(&logs[1]) && all(&storage.log(2).unwrap()).len() == 100);
-    assert_eq!(
-        (log.vote().unwrap(), log.purged().unwrap()),
-        (logs[1].vote().unwrap(), logs[1].purged().unwrap())
-    );
-}
-
-#[test]
-fn a_migration_that_does_not_fit_or_fails_leaves_the_log_working() {
-    let dir = tempfile::tempdir().unwrap();
-    let storage = open(dir.path());
-    let format = || {
-        fs::read_to_string(dir.path().join("identity"))
-            .unwrap()
-            .split(' ')
-            .nth(1)
-            .unwrap()
-            .to_owned()
-    };
-    append(
-        &storage.log(1).unwrap(),
-        vec![(0, message(0, 50_000).into())],
-    )
-    .unwrap();
-    storage.set_disk_reserve_alone(u64::MAX / 2);
-    let error = storage.migrate_logs().unwrap_err().to_string();
-    assert!(
-        error.contains("converting the Raft log needs") && error.contains("can use 0 KiB"),
-        "{error}"
-    );
-    assert_eq!(format(), "1");
-    storage.set_disk_reserve_alone(0);
-
-    fs::write(dir.path().join("wal"), "in the way").unwrap();
-    assert!(storage.migrate_logs().is_err() && storage.needs_log_migration());
-    append(&storage.log(1).unwrap(), entries(1..2)).unwrap();
-    fs::remove_file(dir.path().join("wal")).unwrap();
-    storage.migrate_logs().unwrap();
-    drop(storage);
-    assert_eq!(
-        (
-            all(&open(dir.path()).log(1).unwrap()).len(),
-            format().as_str()
-        ),
-        (2, "2")
-    );
-}
-
-#[test]
 fn a_quiet_group_does_not_keep_the_segments_of_a_busy_one() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(64 * 1024);
     let quiet = storage.log(0).unwrap();
     let busy = storage.log(1).unwrap();
@@ -134,7 +44,7 @@ fn damage_is_distinguished_from_a_torn_write_and_names_its_file() {
             .unwrap();
     }
     let dir = tempfile::tempdir().unwrap();
-    let storage = open_migrated(dir.path());
+    let storage = open(dir.path());
     storage.wal().set_segment_bytes(4 * BLOCK as u64);
     (0..9).for_each(|index| append(&storage.log(1).unwrap(), entries(index..index + 1)).unwrap());
     // Each of the last three segments has a header and three batches.
@@ -207,7 +117,12 @@ fn damage_is_distinguished_from_a_torn_write_and_names_its_file() {
 fn growth(entry_bytes: usize) -> (usize, usize) {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
-    storage.migrate_logs().unwrap();
+    // The first write starts a segment.
+    append(
+        &storage.log(0).unwrap(),
+        vec![(0, message(0, entry_bytes).into())],
+    )
+    .unwrap();
     let log = storage.log(1).unwrap();
     let size = || {
         files(&dir.path().join("wal"))

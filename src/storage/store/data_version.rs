@@ -10,9 +10,8 @@ impl Storage {
     #[doc(hidden)]
     pub fn flushed_batch(&self) -> u64 {
         match &self.backend {
-            // A start discards the batches of an interrupted migration.
-            Backend::File(files) if files.wal.is_active() => files.wal.last_batch(),
-            Backend::File(_) | Backend::Memory(_) => 0,
+            Backend::File(files) => files.wal.last_batch(),
+            Backend::Memory(_) => 0,
             #[cfg(feature = "sim")]
             Backend::Simulated(_) => 0,
         }

@@ -186,7 +186,7 @@ impl Storage {
         else {
             return Ok(());
         };
-        if unopened.is_none() && (!may_clear_groups || self.needs_log_migration()) {
+        if unopened.is_none() && !may_clear_groups {
             return self.quarantine_at_restart(Damage {
                 groups: None,
                 ..damage.clone()

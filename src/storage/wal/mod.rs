@@ -37,6 +37,7 @@ pub(crate) use check::SegmentCheck;
 pub(crate) use format::{CLEAR, Kind};
 pub(crate) use index::{GroupLog, Position};
 pub(crate) use messages::MessageWriter;
+pub(crate) use rebuild::Applied;
 pub(crate) use summary::FILE_NAME as SUMMARY_FILE;
 pub(crate) use writer::Writer;
 
@@ -58,7 +59,7 @@ pub(crate) struct Wal {
     files: Files,
     index: RwLock<Index>,
     segment_bytes: AtomicU64,
-    /// False while the node's logs have the older format.
+    /// False while the log is only read, or is not complete.
     is_active: AtomicBool,
     rolled_at: Mutex<Option<Instant>>,
     message_writer: Mutex<Option<Arc<dyn MessageWriter>>>,
