@@ -320,8 +320,9 @@ async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_
             "{}: {checked:?}",
             fault.what
         );
-        if fault.what.contains("identity") {
-            // The node cannot tell whose data it has.
+        if fault.what == "a deleted `identity`" {
+            // Without the copy, the node cannot tell whose data it has.
+            fs::remove_file(node.data().join("identity-copy")).unwrap();
             let refusal = node.refused();
             let names_remedy =
                 refusal.stderr.contains("damaged") && refusal.stderr.contains("storage recover");
@@ -350,7 +351,11 @@ async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_
                 log.contains("the end of the log is missing") && !log.contains("given up"),
                 "{log}"
             ),
-            "tail of `identity`" | "a deleted `identity`" => {}
+            "tail of `identity`" => assert!(
+                log.contains("replaced the identity file") && !log.contains("given up"),
+                "{log}"
+            ),
+            "a deleted `identity`" => {}
             what => assert!(
                 log.contains(" is damaged at ") && log.contains("the damaged data is given up"),
                 "{what}: {log}"

@@ -15,7 +15,6 @@ use super::lost_tail::wait_for_three_voters;
 use super::refill::{restore, snapshot};
 use super::repair::storage_check;
 use super::{consumer, create_session, payload, tree};
-use crate::cluster::upgrade::storage;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -142,7 +141,7 @@ async fn try_cases(nodes: &mut [Node], faults: &[Fault], cases_max: usize) {
         fault.apply(path, at as u64);
         match nodes {
             [single] => assert_right_or_refused(single).await,
-            _ => assert_repaired(nodes, path).await,
+            _ => assert_repaired(nodes).await,
         }
         for (node, copy) in nodes.iter().zip(copies) {
             restore(node, &copy);
@@ -180,12 +179,7 @@ async fn assert_right_or_refused(node: &mut Node) {
     assert!(is_reported || is_harmless, "{check:?}");
 }
 
-async fn assert_repaired(nodes: &mut [Node], damaged: &Path) {
-    if damaged.ends_with("identity") {
-        // The node cannot tell whose data it has, so it leaves the decision to the operator.
-        assert!(nodes[0].refused().stderr.contains("storage recover"));
-        assert_eq!(storage(&["recover", "--yes"], &nodes[0]).code, Some(0));
-    }
+async fn assert_repaired(nodes: &mut [Node]) {
     nodes.iter_mut().for_each(Node::launch);
     let node = &mut nodes[0];
     wait::until("the node is ready and finds no damage", 5 * SOON, || {

@@ -146,6 +146,10 @@ fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
             messages += 1;
             write_line(out, format_args!("damaged: the Raft log: {place}"));
         }
+        Seen::DamagedIdentity { place } => {
+            messages += 1;
+            write_line(out, format_args!("damaged: {place}"));
+        }
         Seen::DamagedMessage { group, key, place } => {
             messages += 1;
             if payloads.entry(group).or_default().add(key) {

@@ -9,6 +9,7 @@
 //! <data>/flushed    number of the last flushed log batch
 //! <data>/log-summary  the end and vote of each log, which let a start do without damaged batches
 //! <data>/identity   owner, format version, incarnation, database positions at a clean close
+//! <data>/identity-copy  replaces a damaged `identity`
 //! <data>/wal/       log entries and votes, flushed before they are acknowledged; queued messages (`wal`)
 //! <data>/raft/      the log of an older release, until a start has converted it (`conversion`)
 //! <data>/state/     records, each batch atomic with its `applied`; flushed by `StateStore::flush`
@@ -42,7 +43,7 @@
 //! | `version` removed | refuses to open, for another reason | `Damaged`, with the file |
 //! | Entry missing between purged and last | - | `Damaged`, with group and index |
 //! | A sector that cannot be read | reports an I/O error | like wrong bytes in that place (`error::is_damage`) |
-//! | `identity` damaged or removed | - | `Damaged` |
+//! | `identity` damaged or removed | - | replaced by its copy; `Damaged` without one |
 //!
 //! These cases are **not** detected:
 //!

@@ -696,6 +696,13 @@ impl Files {
     ) -> Result<(Self, Stored), StorageError> {
         let directory = Directory::claim(path)?;
         let file = IdentityFile::in_directory(path);
+        if let Some((stored, damage)) = purge_mark_of.and_then(|_| file.replacement()) {
+            file.write(&stored)?;
+            tracing::warn!(
+                damage = damage.finding(),
+                "replaced the identity file with its copy; check this node's disk"
+            );
+        }
         let mut stored =
             Self::load_identity(path, &directory, &file, node_name, shards, on_lost_tail)?;
         if !stored.initialised {

@@ -1,12 +1,13 @@
 //! The identity file, which ties a data directory to one node and cluster.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::engine::folder;
 use crate::interface::damage::Damage;
 use crate::interface::error::StorageError;
 
@@ -16,6 +17,8 @@ pub(crate) const FORMAT_VERSION: u32 = 2;
 const FORMAT_WITHOUT_WAL: u32 = 1;
 
 pub(crate) const FILE_NAME: &str = "identity";
+/// The same bytes again. Releases before cluster version 9 neither read nor update this file.
+const COPY_NAME: &str = "identity-copy";
 const MAGIC: &str = "troupemq-data";
 
 /// The owner of a data directory. It is checked at every start, which also increases the
@@ -169,7 +172,52 @@ impl IdentityFile {
         self.parse(&text).map(Some)
     }
 
-    /// Replaces the file atomically and durably, by renaming a synced temporary file.
+    /// Like `read`, but a missing file is damaged.
+    pub(crate) fn read_existing(&self) -> Result<Stored, StorageError> {
+        self.read()?
+            .ok_or_else(|| StorageError::damaged(&self.path, "byte 0", "it is missing"))
+    }
+
+    /// The copy, for reading.
+    pub(crate) fn copy(&self) -> Self {
+        Self {
+            path: self.path.with_file_name(COPY_NAME),
+        }
+    }
+
+    /// The content of the copy and the damage, if this file is damaged and the copy can replace it.
+    ///
+    /// The copy is outdated if an older release has run since. So it must not make a start delete
+    /// data. Its outdated incarnation makes the peers treat the node as one with old data.
+    pub(crate) fn replacement(&self) -> Option<(Stored, StorageError)> {
+        let damage = match self.read_existing().err()? {
+            StorageError::NewerFormat { .. } if self.differs_from_copy_in_one_byte() => {
+                StorageError::damaged(&self.path, "byte 0", "its format version is wrong")
+            }
+            error => error,
+        };
+        let stored = self.copy().read_existing().ok()?;
+        let keeps_data = stored.initialised && stored.repair.discarded.is_empty();
+        // Without a state, the operator has removed the data and the identity.
+        (damage.is_damage() && keeps_data && self.path.with_file_name("state").exists())
+            .then_some((stored, damage))
+    }
+
+    /// The checksum does not cover the format version.
+    fn differs_from_copy_in_one_byte(&self) -> bool {
+        let (Ok(own), Ok(copy)) = (fs::read(&self.path), fs::read(self.copy().path)) else {
+            return false;
+        };
+        own.len() == copy.len()
+            && own
+                .iter()
+                .zip(&copy)
+                .filter(|(own, copy)| own != copy)
+                .count()
+                == 1
+    }
+
+    /// Replaces the copy and then the file, each atomically. Durable on return.
     pub(crate) fn write(&self, stored: &Stored) -> Result<(), StorageError> {
         let json = serde_json::to_vec_pretty(stored)
             .map_err(|error| StorageError::Engine(error.to_string()))?;
@@ -180,20 +228,11 @@ impl IdentityFile {
         };
         let mut text = format!("{MAGIC} {version} {:08x}\n", crc32fast::hash(&json)).into_bytes();
         text.extend_from_slice(&json);
-        let temporary = self.path.with_extension("new");
-        self.replace(&temporary, &text)
+        [&self.copy().path, &self.path]
+            .into_iter()
+            .try_for_each(|path| folder::replace_file(path, &text))
+            .and_then(|()| self.path.parent().into_iter().try_for_each(folder::flush))
             .map_err(|error| StorageError::io(&self.path, error))
-    }
-
-    fn replace(&self, temporary: &Path, text: &[u8]) -> std::io::Result<()> {
-        let mut file = File::create(temporary)?;
-        file.write_all(text)?;
-        file.sync_all()?;
-        fs::rename(temporary, &self.path)?;
-        match self.path.parent() {
-            Some(dir) => crate::engine::folder::flush(dir),
-            None => Ok(()),
-        }
     }
 
     fn parse(&self, text: &[u8]) -> Result<Stored, StorageError> {
@@ -321,6 +360,49 @@ mod tests {
             bad[at] ^= 0x04;
             fs::write(file.path(), &bad).unwrap();
             assert!(file.read().is_err(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn the_copy_replaces_a_file_with_any_flipped_bit_in_its_header_but_not_a_newer_one() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("state")).unwrap();
+        let file = IdentityFile::in_directory(dir.path());
+        let replacement = || file.replacement().map(|(stored, _)| stored);
+        file.write(&stored()).unwrap();
+        assert_eq!(replacement(), None);
+        let good = fs::read(file.path()).unwrap();
+        for bit in 0..30 * 8 {
+            let mut bad = good.clone();
+            bad[bit / 8] ^= 1 << (bit % 8);
+            fs::write(file.path(), bad).unwrap();
+            assert_eq!(replacement(), Some(stored()), "bit {bit}");
+        }
+        fs::write(file.path(), "troupemq-data 9 00000000\nwhatever").unwrap();
+        assert_eq!(replacement(), None);
+    }
+
+    #[test]
+    fn the_copy_neither_deletes_data_nor_outlives_it() {
+        for (has_state, initialised, discarded, is_used) in [
+            (true, true, None, true),
+            (false, true, None, false),
+            (true, false, None, false),
+            (true, true, Some(1), false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            if has_state {
+                fs::create_dir(dir.path().join("state")).unwrap();
+            }
+            let mut stored = Stored {
+                initialised,
+                ..stored()
+            };
+            stored.repair.discarded.extend(discarded);
+            let file = IdentityFile::in_directory(dir.path());
+            file.write(&stored).unwrap();
+            fs::remove_file(file.path()).unwrap();
+            assert_eq!(file.replacement().is_some(), is_used, "{stored:?}");
         }
     }
 

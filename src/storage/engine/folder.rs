@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,16 @@ pub(crate) fn flush(folder: &Path) -> io::Result<()> {
     #[cfg(test)]
     crate::storage_test::power::before_sync(folder, crate::storage_test::power::Synced::Folder);
     File::open(folder)?.sync_all()
+}
+
+/// Replaces a file atomically, by renaming a synced temporary file. It is durable once its folder is
+/// flushed.
+pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(temporary, path)
 }
 
 /// Deletes a folder with its contents, if it exists.

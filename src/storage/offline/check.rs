@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::directory::Directory;
-use crate::directory::identity::{FILE_NAME, Identity, IdentityFile};
+use crate::directory::identity::{Identity, IdentityFile};
 use crate::engine::{bit_flips, files, journal_check};
 use crate::file_log::engine_log::EngineLog;
 use crate::file_log::{self, FileLogs, Opening};
@@ -50,6 +50,8 @@ pub struct GroupReport {
 pub enum Seen<'a> {
     /// Damage in a log that a start can rebuild.
     DamagedLog { place: String },
+    /// Damage in the file `identity` or its copy, which a start replaces with the other one.
+    DamagedIdentity { place: String },
     /// A damaged message, which a running node repairs.
     DamagedMessage {
         group: u16,
@@ -94,7 +96,7 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
 }
 
 /// Like `run`, but damaged messages, which a running node repairs, go to `visit` and not into the
-/// report. With `purge_mark_of`, so does damage in a log that a start can rebuild.
+/// report. With `purge_mark_of`, so does damage that a start repairs without a peer.
 #[doc(hidden)]
 pub fn run_with(
     path: &Path,
@@ -104,16 +106,22 @@ pub fn run_with(
 ) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
-    let stored = match IdentityFile::in_directory(path).read() {
-        Ok(Some(stored)) => stored,
-        Ok(None) => {
-            report.damage.push(format!(
-                "{} is damaged at byte 0: it is missing",
-                path.join(FILE_NAME).display()
-            ));
-            visit(WITHOUT_IDENTITY);
-            return Ok(report);
-        }
+    let file = IdentityFile::in_directory(path);
+    let (read, damage) = match purge_mark_of.and_then(|_| file.replacement()) {
+        Some((stored, damage)) => (Ok(stored), Some(damage)),
+        // An older release's directory has no copy.
+        None => (
+            file.read_existing(),
+            file.copy().read().err().filter(StorageError::is_damage),
+        ),
+    };
+    if let Some(damage) = damage {
+        visit(Seen::DamagedIdentity {
+            place: damage.finding(),
+        });
+    }
+    let stored = match read {
+        Ok(stored) => stored,
         Err(error @ StorageError::Damaged { .. }) => {
             report.damage.push(error.finding());
             visit(WITHOUT_IDENTITY);

@@ -75,6 +75,7 @@ fn the_check_repairs_or_reports_each_file_that_a_start_needs() {
     ];
     for (name, is_repaired) in [
         ("identity", true),
+        ("identity-copy", true),
         ("log-summary", true),
         ("state/0.jnl", true),
         ("flushed", false),

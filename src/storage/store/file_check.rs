@@ -133,12 +133,15 @@ impl FileCheck {
     }
 }
 
-/// Writes the file `identity` again if it is damaged, and returns that damage.
+/// Writes the file `identity` and its copy again if one is damaged, and returns that damage.
 fn repair_identity(storage: &Storage, files: &Files) -> Result<Option<StorageError>, StorageError> {
     // Other threads wait for the lock, so it is not held for this read.
-    let damage = match files.identity.read() {
-        Ok(Some(_)) => return Ok(None),
-        Ok(None) => StorageError::damaged(files.identity.path(), "byte 0", "it is missing"),
+    let damage = match files
+        .identity
+        .read_existing()
+        .and_then(|_| files.identity.copy().read_existing())
+    {
+        Ok(_) => return Ok(None),
         Err(error @ StorageError::Io { .. }) => return Err(error),
         Err(error) => error,
     };
