@@ -36,7 +36,6 @@ async fn small_cluster() -> Option<(Vec<Volume>, Trio)> {
         .map(|node| Volume::mount(node, 48))
         .collect::<Option<Vec<_>>>()?;
     trio.start_all();
-    trio.nodes.iter().for_each(Node::wait_for_segments);
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
     for (name, len, count) in OTHER_QUEUES {
         create_session(trio.mqtt(0), name).await;

@@ -229,14 +229,6 @@ impl Node {
         serde_json::from_str(&self.admin(&["status", "--json"]).stdout).ok()
     }
 
-    /// Waits until the node has migrated its log, which follows shortly after its first start.
-    pub fn wait_for_segments(&self) {
-        let has_them = || {
-            (self.data().join("wal").exists() && !self.data().join("raft").exists()).then_some(())
-        };
-        wait::until("the log is in segment files", super::SOON, has_them);
-    }
-
     /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.home.join("data")

@@ -204,7 +204,7 @@ impl<'a> Edit<'a> {
     pub(super) fn add(&mut self, records: &[NewRecord]) {
         let mut entries = BTreeMap::new();
         for record in records {
-            if self.shared.wal.is_active() && record.key.len() <= run::KEY_BYTES_MAX {
+            if record.key.len() <= run::KEY_BYTES_MAX {
                 // A damaged entry is reported when the log itself is read.
                 let entry = |index| self.shared.wal.entry(self.group, index).ok().flatten();
                 let entry = record.copy.and_then(|copy| {
@@ -231,9 +231,7 @@ impl<'a> Edit<'a> {
         &mut self,
         messages: &[ReceivedMessage],
     ) -> Result<(), StorageError> {
-        let is_packed = |message: &&ReceivedMessage| {
-            self.shared.wal.is_active() && message.key.len() <= run::KEY_BYTES_MAX
-        };
+        let is_packed = |message: &&ReceivedMessage| message.key.len() <= run::KEY_BYTES_MAX;
         let (packed, alone): (Vec<_>, Vec<_>) = messages.iter().partition(is_packed);
         alone
             .iter()

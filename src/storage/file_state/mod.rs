@@ -477,7 +477,7 @@ impl StateStore for FileState {
     }
 
     fn refers_to_log(&self) -> bool {
-        self.shared.wal.is_active()
+        true
     }
 
     fn write_with_new(

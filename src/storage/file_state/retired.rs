@@ -64,9 +64,6 @@ impl FileStates {
         garbage_bytes_max: Option<u64>,
     ) -> Result<(), StorageError> {
         let shared = &self.shared;
-        if !shared.wal.is_active() {
-            return Ok(());
-        }
         let mut unused: Vec<u64> = shared.wal.retired().into_keys().collect();
         if !unused.is_empty() {
             let mut in_use = shared.segments_of_snapshots();

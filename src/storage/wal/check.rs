@@ -24,8 +24,9 @@ pub(crate) struct SegmentCheck {
 impl Wal {
     pub(crate) fn segment_checks(&self) -> Vec<SegmentCheck> {
         let index = self.index.read();
-        let segments = index.segments.iter().filter(|_| self.is_active());
-        segments
+        index
+            .segments
+            .iter()
             .map(|(number, segment)| SegmentCheck {
                 number: *number,
                 offset: 0,

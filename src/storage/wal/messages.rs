@@ -19,7 +19,6 @@ impl Wal {
     /// See `MessageWriter::append`. The segment can be retired at once, so the caller must hold the
     /// lock that delays its release until the state refers to it.
     pub(crate) fn append_messages(&self, bytes: Vec<u8>) -> Result<(u64, u64), StorageError> {
-        assert!(self.is_active(), "messages go only to a complete log");
         let writer = self.message_writer.lock().clone();
         writer.ok_or_else(closed)?.append(bytes)
     }

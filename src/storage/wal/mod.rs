@@ -59,8 +59,6 @@ pub(crate) struct Wal {
     files: Files,
     index: RwLock<Index>,
     segment_bytes: AtomicU64,
-    /// False while the log is only read, or is not complete.
-    is_active: AtomicBool,
     rolled_at: Mutex<Option<Instant>>,
     message_writer: Mutex<Option<Arc<dyn MessageWriter>>>,
     /// The batch that the summary describes.
@@ -90,7 +88,6 @@ impl Wal {
             files: Files::new(data.join(DIRECTORY)),
             index: RwLock::new(Index::new(groups.into())),
             segment_bytes: share.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).into(),
-            is_active: false.into(),
             rolled_at: Mutex::default(),
             message_writer: Mutex::default(),
             summarized: Mutex::default(),
@@ -110,10 +107,6 @@ impl Wal {
 
     pub(crate) fn dir(&self) -> &Path {
         &self.files.dir
-    }
-
-    pub(crate) fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::Acquire)
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {
@@ -138,7 +131,10 @@ impl Wal {
 
     /// Deletes a log that is not complete.
     pub(crate) fn discard(&self) -> Result<(), StorageError> {
-        assert!(!self.is_active(), "the node's log is never discarded");
+        assert!(
+            self.message_writer.lock().is_none(),
+            "the node's log is never discarded"
+        );
         let mut index = self.index.write();
         *index = Index::new(index.groups.len());
         // The file is usually absent, and a new log replaces it soon.

@@ -83,7 +83,7 @@ impl Wal {
     /// Rewrites the summary if the log has changed.
     pub(crate) fn write_summary(&self) {
         let mut summarized = self.summarized.lock();
-        if !self.is_active() || *summarized == Some(self.last_batch()) {
+        if *summarized == Some(self.last_batch()) {
             return;
         }
         let summary = Summary::of(&self.index.read());

@@ -5,7 +5,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::format::{BLOCK_BYTES, Frame, Header, Kind, NO_INDEX, Record};
@@ -77,7 +76,6 @@ impl OpenSegment {
 impl Writer {
     /// Continues a log that was loaded.
     pub(crate) fn resume(wal: Arc<Wal>) -> Self {
-        wal.is_active.store(true, Ordering::Release);
         Self {
             wal,
             open: None,
@@ -107,9 +105,7 @@ impl Writer {
     /// Atomically makes this the node's log. Durable on return.
     pub(crate) fn complete(&mut self) -> Result<(), StorageError> {
         self.is_complete = true;
-        self.roll()?;
-        self.wal.is_active.store(true, Ordering::Release);
-        Ok(())
+        self.roll()
     }
 
     pub(crate) fn stage(&mut self, kind: Kind, group: u16, index: u64, bytes: &[u8]) {
