@@ -7,8 +7,8 @@ use super::faults::{Fault, allow_bad_sectors, find_bytes};
 use super::refill::{REFILLS, restore, snapshot_while_running, trio, wait_for_log};
 use super::repair::{stop_when_all_have_applied, wait_for_metric};
 use super::{drain, payload};
+use crate::cluster::upgrade::storage;
 use crate::harness::client::{Client, Options};
-use crate::harness::config::SHARDS;
 use crate::harness::node::Node;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
@@ -113,19 +113,10 @@ async fn two_running_nodes_replace_their_damaged_journals_before_a_start_needs_t
     drain(trio.mqtt(2), "queue", 0..10, MESSAGE_BYTES).await;
 }
 
-#[tokio::test]
-async fn a_node_says_that_it_holds_acknowledged_data_that_the_cluster_lacks() {
+/// Only the first node keeps `IN_JOURNAL`. After `end` has ended it, the second node returns with an
+/// old volume, and serves with the third.
+async fn diverged_trio(end: impl FnOnce(&mut Trio)) -> Trio {
     let mut trio = trio().await;
-    // The history with the later term becomes the cluster's. So the first node leads until it
-    // crashes, and the others then elect a new leader.
-    for group in (0..SHARDS)
-        .map(|shard| shard.to_string())
-        .chain(["meta".to_owned()])
-    {
-        let moved =
-            trio.nodes[0].admin(&["transfer-leadership", "--to", "node1", "--group", &group]);
-        assert_eq!(moved.code, Some(0), "{moved:?}");
-    }
     trio.nodes[2].kill();
     let copy = snapshot_while_running(&mut trio.nodes[1]);
     wait::until("two nodes serve", SOON, || {
@@ -139,13 +130,70 @@ async fn a_node_says_that_it_holds_acknowledged_data_that_the_cluster_lacks() {
     wait::until("the node has written its state", SOON, || {
         find_bytes(&state, IN_JOURNAL).pop()
     });
-    trio.nodes[..2].iter_mut().for_each(Node::kill);
+    end(&mut trio);
+    trio.nodes[1].kill();
     restore(&trio.nodes[1], &copy);
     trio.nodes[1..].iter_mut().for_each(Node::launch);
     trio.nodes[1..].iter_mut().for_each(Node::wait_ready);
+    let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("publisher")).await;
+    publisher
+        .publish_retained("kept", b"later", QoS::AtLeastOnce)
+        .await;
+    trio
+}
+
+/// Asserts that the launched first node exits with its data, and that the others keep theirs.
+async fn assert_only_the_first_node_exits(trio: &mut Trio) {
     let holder = &mut trio.nodes[0];
-    holder.launch();
     wait_for_log(holder, "this node holds acknowledged data of group");
     assert!(!holder.wait_ended().success());
-    assert!(!find_bytes(&state, IN_JOURNAL).is_empty());
+    assert!(!find_bytes(&holder.data().join("state"), IN_JOURNAL).is_empty());
+    for node in &mut trio.nodes[1..] {
+        assert_serves_the_later_value(node).await;
+    }
+}
+
+async fn assert_serves_the_later_value(node: &mut Node) {
+    node.wait_ready();
+    wait::until("the node serves", SOON, || node.is_up().then_some(()));
+    let mut reader = Client::connect(node.mqtt(), &Options::v5("reader")).await;
+    reader.subscribe("kept", QoS::AtLeastOnce).await;
+    assert_eq!(&reader.message().await.payload[..], b"later");
+}
+
+#[tokio::test]
+async fn a_node_says_that_it_holds_acknowledged_data_that_the_cluster_lacks() {
+    let mut trio = diverged_trio(|trio| trio.nodes[0].kill()).await;
+    trio.nodes[0].launch();
+    assert_only_the_first_node_exits(&mut trio).await;
+    assert_eq!(storage(&["recover", "--yes"], &trio.nodes[0]).code, Some(0));
+    trio.nodes[0].launch();
+    assert_serves_the_later_value(&mut trio.nodes[0]).await;
+}
+
+#[tokio::test]
+async fn a_node_with_such_data_does_not_stop_the_others_after_a_planned_stop() {
+    let mut trio = diverged_trio(|trio| {
+        // Each planned stop hands over the leadership, so this history gets the higher terms.
+        assert!(trio.nodes[1].stop().success());
+        trio.nodes[1].start();
+        assert!(trio.nodes[0].stop().success());
+    })
+    .await;
+    trio.nodes[0].launch();
+    assert_only_the_first_node_exits(&mut trio).await;
+}
+
+#[tokio::test]
+async fn two_nodes_with_diverged_data_wait_for_the_third() {
+    let mut trio = diverged_trio(|trio| assert!(trio.nodes[0].stop().success())).await;
+    for node in &mut trio.nodes[1..] {
+        assert!(node.stop().success());
+    }
+    trio.nodes[..2].iter_mut().for_each(Node::launch);
+    for node in &trio.nodes[..2] {
+        wait_for_log(node, "each hold committed entries that the other lacks");
+    }
+    trio.nodes[2].launch();
+    assert_only_the_first_node_exits(&mut trio).await;
 }

@@ -23,8 +23,8 @@ use crate::leadership::{balancer, congestion, drain, early_election, fast_electi
 use crate::membership::bootstrap::{self, Source};
 use crate::membership::removal::{self, remove_from_led};
 use crate::membership::{
-    self, Empty, addresses, dead_voters, failure_detector, liveness, node_info, refill, stale_data,
-    versions, voters, zones,
+    self, Empty, addresses, dead_voters, divergence, failure_detector, liveness, node_info, refill,
+    stale_data, versions, voters, zones,
 };
 use crate::protocol::codec::encode;
 use crate::protocol::control::{Control, LeaderId, Progress};
@@ -93,6 +93,7 @@ impl ClusterState {
 
         let config = raft_config(&settings)?;
         clear_discarded(&storage).await?;
+        let histories = divergence::load(&storage).await?;
         let data_check = new_data_check(&storage);
         // A replica votes only if it is known to have kept its data. Otherwise its vote could undo
         // commits that it forgot (see `membership`).
@@ -156,6 +157,9 @@ impl ClusterState {
             tokio::spawn(proposing.instrument(group_span(group)));
             groups.push(started);
             proposers.push(proposer);
+        }
+        for (group, earlier) in groups.iter().zip(histories) {
+            group.applied_state().history.lock().prepend(earlier);
         }
         let (controls, control_queue) = mpsc::channel(CONTROLS_MAX);
         let node = Arc::new(Self::new(Parts {
@@ -243,6 +247,7 @@ impl ClusterState {
             self.spawn(node_info::run(Arc::clone(self)));
             self.spawn(refill::run(Arc::clone(self)));
             self.spawn(stale_data::run(Arc::clone(self)));
+            self.spawn(divergence::run(Arc::clone(self)));
             self.spawn(dead_voters::run(Arc::clone(self)));
             self.spawn(zones::run(Arc::clone(self)));
             self.spawn(voters::run(Arc::clone(self)));
@@ -387,6 +392,7 @@ impl Receiver for Inbox {
 
     fn link_up(&self, peer: NodeId) {
         if let Some(node) = self.node.upgrade() {
+            divergence::report(&node, peer);
             stale_data::ask(&node, peer);
             node.shards.iter().for_each(|shard| shard.submitter.wake());
         }
@@ -496,6 +502,7 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
                     .lock()
                     .record_damaged(from, groups, monotonic_ms())
             }
+            Control::Histories(histories) => divergence::on_report(&node, from, &histories),
             Control::DataVersion(version) => stale_data::on_version(&node, from, version),
             Control::AskKnownData { process } => stale_data::on_request(&node, from, process),
             Control::KnownData {

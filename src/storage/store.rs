@@ -2,6 +2,7 @@
 
 mod data_version;
 mod file_check;
+mod history_file;
 mod log_format;
 pub(crate) mod log_repair;
 mod quarantine;
@@ -129,6 +130,7 @@ struct Files {
     /// `DiskSpace::garbage_bytes_max`.
     garbage_bytes_max: Mutex<Option<u64>>,
     identity: IdentityFile,
+    writing_history: Mutex<()>,
     path: PathBuf,
     /// Declared last, so that the lock is released after everything else is closed.
     _directory: Directory,
@@ -785,6 +787,7 @@ impl Files {
                 wal,
                 garbage_bytes_max,
                 identity: file,
+                writing_history: Mutex::default(),
                 path,
                 _directory: directory,
             },

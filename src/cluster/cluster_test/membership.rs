@@ -247,6 +247,14 @@ async fn a_node_that_returns_with_applied_entries_that_were_given_up_fails_and_n
     };
     wait_for("the loss is accepted", accepted, String::new).await;
     stale.ready().await;
+    // The others go past the first node's log and purge theirs, so they can only send snapshots.
+    for i in 0..100 {
+        stale.retain(&format!("later/{i}")).await;
+    }
+    for node in [&stale, &empty] {
+        node.ready().await;
+        super::several::purge(node).await;
+    }
     let returned = plan.start(0).await;
     wait_for(
         "a failure",
@@ -261,7 +269,7 @@ async fn a_node_that_returns_with_applied_entries_that_were_given_up_fails_and_n
             .unwrap()
             .contains("storage recover")
     );
-    assert_eq!(stale.retained(), 0);
+    assert_eq!((returned.retained(), stale.retained()), (40, 100));
 }
 
 /// Every node's data was set aside, so no node knows the members.

@@ -119,24 +119,29 @@ impl Group {
     }
 
     /// Whether a current leader has replaced entries that this replica has applied. The replica
-    /// then reports a failure, which stops the node.
+    /// then fails. `membership::divergence` finds that earlier, unless a node runs an older release.
     pub(super) async fn has_diverged(&self, request: &Request) -> bool {
         if let Request::Append(append) = request
             && self.applied.last_applied().is_some_and(|applied| contradicts(append, applied))
             // A deposed leader may hold entries that were never committed.
             && self.current_vote().await.is_some_and(|vote| vote.leader_id <= append.vote.leader_id)
         {
-            self.divergence.get_or_init(|| {
-                format!(
-                    "this node holds acknowledged data of group {} that the cluster lacks: the other nodes went on without it, \
-                     after one of them returned with older data or an operator accepted a loss; this data directory may be the \
-                     only copy; to rejoin without that data, run `troupemq storage recover --yes` here, which sets it aside, \
-                     and start the node again",
-                    self.name()
-                )
-            });
+            self.fail_as_diverged();
         }
         self.divergence.get().is_some()
+    }
+
+    /// Makes the replica refuse all calls and report a failure, which stops the node.
+    pub(crate) fn fail_as_diverged(&self) {
+        self.divergence.get_or_init(|| {
+            format!(
+                "this node holds acknowledged data of group {} that the cluster lacks: the other nodes went on without it, \
+                 after one of them returned with older data or an operator accepted a loss; this data directory may be the \
+                 only copy; to rejoin without that data, run `troupemq storage recover --yes` here, which sets it aside, \
+                 and start the node again",
+                self.name()
+            )
+        });
     }
 }
 

@@ -495,6 +495,14 @@ impl Group {
         self.read_metrics(|metrics| Arc::clone(&metrics.membership_config))
     }
 
+    /// See `DataCheck::blocks`.
+    pub(crate) fn blocks(&self, from: NodeId, request: &Request) -> bool {
+        self.transport.as_ref().is_some_and(|transport| {
+            self.data_check
+                .blocks(transport, from, request.is_for_election())
+        })
+    }
+
     /// Executes a peer's RPC.
     pub async fn execute(&self, from: NodeId, request: Request) -> Response {
         if let Some(response) = self.answer_inquiry(&request).await {
@@ -505,12 +513,9 @@ impl Group {
                 "this replica is damaged and waits to be refilled".to_owned(),
             );
         }
-        if self.transport.as_ref().is_some_and(|transport| {
-            self.data_check
-                .blocks(transport, from, request.is_for_election())
-        }) {
+        if self.blocks(from, &request) {
             return Response::Refused(
-                "this replica has just restarted, and its peers have not checked its data yet"
+                "the data of this replica is not checked yet, or contradicts that of the caller"
                     .to_owned(),
             );
         }

@@ -5,6 +5,8 @@
 //! (`membership::stale_data`), and it follows a leader only when that leader has. Members that it
 //! cannot reach shortly after its start do not hold it up, because the whole cluster may be
 //! restarting.
+//!
+//! A peer whose history has diverged stays blocked after that (`membership::divergence`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +28,8 @@ pub struct DataCheck {
     members: Vec<NodeId>,
     is_over: AtomicBool,
     responses: Mutex<Responses>,
+    /// The peers whose last reported history contradicts that of this node.
+    diverged: Mutex<BTreeSet<NodeId>>,
 }
 
 #[derive(Default)]
@@ -59,6 +63,7 @@ impl DataCheck {
             members,
             is_over: version.is_none().into(),
             responses: Mutex::default(),
+            diverged: Mutex::default(),
         }
     }
 
@@ -101,10 +106,28 @@ impl DataCheck {
                 .any(|member| responses.awaits(transport, *member))
     }
 
+    /// Returns whether that is a change.
+    pub fn set_diverged(&self, peer: NodeId, has_diverged: bool) -> bool {
+        let mut diverged = self.diverged.lock();
+        if has_diverged {
+            diverged.insert(peer)
+        } else {
+            diverged.remove(&peer)
+        }
+    }
+
+    pub fn has_diverged(&self, peer: NodeId) -> bool {
+        self.diverged.lock().contains(&peer)
+    }
+
     /// Whether a call from or to `peer` must be refused for now.
     pub fn blocks(&self, transport: &Transport, peer: NodeId, is_for_election: bool) -> bool {
+        // A peer that was rolled back cannot report that its data is set aside.
+        let has_diverged = || {
+            self.has_diverged(peer) && !(1..since::DATA_HISTORY).contains(&transport.version(peer))
+        };
         if self.is_over() {
-            return false;
+            return has_diverged();
         }
         let is_early = if is_for_election {
             self.lacks(transport, peer) || self.is_waiting(transport)
@@ -113,6 +136,6 @@ impl DataCheck {
         };
         // Read last, because the response that ends the wait may be the one that finds the data
         // stale.
-        is_early || self.witness().is_some()
+        is_early || self.witness().is_some() || has_diverged()
     }
 }

@@ -37,6 +37,7 @@
 pub mod addresses;
 pub mod bootstrap;
 pub mod dead_voters;
+pub mod divergence;
 pub mod failure_detector;
 mod last_copy;
 pub mod leave;

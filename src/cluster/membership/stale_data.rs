@@ -88,6 +88,8 @@ pub fn on_request(node: &ClusterState, from: NodeId, process: u64) {
     let Some(transport) = &node.transport else {
         return;
     };
+    // The response ends the peer's wait, so this comes first.
+    super::divergence::report(node, from);
     let registered = node.meta.member(from).map(|member| (member.incarnation, 0));
     let version = node
         .peer_data

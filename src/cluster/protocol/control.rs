@@ -10,6 +10,7 @@ use crate::replica::meta::MetaCommand;
 use crate::replica::{Incarnation, NodeId, ShardId, since};
 use crate::storage::identity::DataVersion;
 
+use super::history::History;
 use super::lease::{LeaseReply, LeaseRequest};
 
 /// A control message. The sender repeats it until it sees the effect, so there are no
@@ -113,6 +114,9 @@ pub enum Control {
         version: DataVersion,
         acknowledged: Vec<(u16, LeaderId, u64)>,
     },
+    /// The sender's history of each group. It is sent on a new link, before `KnownData`, and when it
+    /// has new samples.
+    Histories(Vec<History>),
 }
 
 impl Control {
@@ -147,6 +151,7 @@ impl Control {
             | Self::DataVersion(_)
             | Self::AskKnownData { .. }
             | Self::KnownData { .. } => since::REFILLS,
+            Self::Histories(_) => since::DATA_HISTORY,
         }
     }
 }

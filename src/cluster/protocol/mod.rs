@@ -2,6 +2,7 @@
 
 pub mod codec;
 pub mod control;
+pub mod history;
 pub mod ids;
 pub mod lease;
 pub mod peer_message;

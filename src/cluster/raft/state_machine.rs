@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::env::blocking::blocking;
 use crate::protocol::codec::{decode, encode};
 use crate::protocol::control::LeaderId;
+use crate::protocol::history::{History, Sample};
 use crate::replica::{NodeId, Unwritten};
 use crate::storage::state::{Changes, Incoming, NewRecord};
 use crate::storage::{LogStore, StateStore, StorageError};
@@ -91,6 +92,11 @@ impl AppliedMarker {
         }
     }
 
+    /// The index of the last applied entry in the stored form.
+    pub(crate) fn index_in(bytes: &[u8]) -> Option<u64> {
+        Some(Self::decode(bytes).ok()?.0.log_id?.index())
+    }
+
     fn decode(bytes: &[u8]) -> io::Result<(Self, bool)> {
         decode(bytes)
             .map(|marker| (marker, false))
@@ -104,6 +110,13 @@ pub fn purge_mark_of(applied: &[u8]) -> Option<(u64, bytes::Bytes)> {
     let (marker, is_dropped) = AppliedMarker::decode(applied).ok()?;
     let log_id = marker.log_id.filter(|_| !is_dropped)?;
     Some((log_id.index(), encoding::encode(&log_id).ok()?.into()))
+}
+
+fn leader(id: LogId) -> LeaderId {
+    LeaderId {
+        term: id.leader_id.term,
+        node: id.leader_id.node_id,
+    }
 }
 
 /// One group's state machine.
@@ -127,6 +140,7 @@ pub struct AppliedState {
     last_applied: Mutex<Option<LogId>>,
     /// The last change of leader among the applied entries, as (earlier, later).
     succession: Mutex<Option<(LeaderId, LeaderId)>>,
+    pub(crate) history: Mutex<History>,
     /// Set from just before the copy is dropped until a snapshot is installed.
     needs_snapshot: AtomicBool,
     /// Set by a leader's client when a follower answers that it needs a snapshot.
@@ -212,10 +226,6 @@ impl AppliedState {
                     StoredMembership::new(Some(log_id), membership.clone());
             }
         }
-        let leader = |id: LogId| LeaderId {
-            term: id.leader_id.term,
-            node: id.leader_id.node_id,
-        };
         if let Some(previous) = progress
             .applied
             .log_id
@@ -224,9 +234,25 @@ impl AppliedState {
         {
             *self.succession.lock() = Some((leader(previous), leader(log_id)));
         }
-        *self.last_applied.lock() = Some(log_id);
+        let at_ms = if let EntryPayload::Normal(Payload::Shard(proposal)) = &entry.payload {
+            Some(proposal.at_ms)
+        } else {
+            None
+        };
+        self.set_last_applied(Some(log_id), at_ms);
         progress.is_ahead = true;
         progress.is_far_ahead(&*self.machine)
+    }
+
+    fn set_last_applied(&self, log_id: Option<LogId>, at_ms: Option<u64>) {
+        *self.last_applied.lock() = log_id;
+        if let Some(id) = log_id {
+            self.history.lock().record(Sample {
+                index: id.index(),
+                leader: leader(id),
+                at_ms,
+            });
+        }
     }
 
     pub fn last_applied(&self) -> Option<LogId> {
@@ -389,7 +415,7 @@ impl StateMachine {
         blocking(move || flushed.flush())
             .await?
             .map_err(io::Error::other)?;
-        let last_applied = Mutex::new(applied.log_id);
+        let last_applied = applied.log_id;
         let succession = Mutex::default();
         let progress = Mutex::new(Progress {
             applied,
@@ -402,12 +428,14 @@ impl StateMachine {
             log: log.store(),
             log_hold: Arc::default(),
             progress,
-            last_applied,
+            last_applied: Mutex::default(),
+            history: Mutex::default(),
             succession,
             needs_snapshot: is_dropped.into(),
             is_snapshot_wanted: false.into(),
             unreadable_snapshots: Mutex::default(),
         };
+        state.set_last_applied(last_applied, None);
         Ok(Self {
             state: Arc::new(state),
             log,
@@ -531,7 +559,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         blocking(move || {
             let mut progress = state.progress.lock();
             state.machine.install(received.incoming(), marker)?;
-            *state.last_applied.lock() = applied.log_id;
+            state.set_last_applied(applied.log_id, None);
             *progress = Progress {
                 applied,
                 ..Progress::default()

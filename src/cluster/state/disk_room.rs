@@ -44,6 +44,10 @@ impl ClusterState {
     ) -> Response {
         let is_chunk = matches!(request, Request::SnapshotChunk { .. });
         let has_room = match &request {
+            // Making room can drop this replica's copy.
+            Request::SnapshotOffer { .. } if group.blocks(from, &request) => {
+                return Response::Refused("this replica does not follow the caller".to_owned());
+            }
             Request::SnapshotOffer { bytes, last_log_id } => {
                 Box::pin(self.make_room(group, from, *bytes, *last_log_id)).await
             }

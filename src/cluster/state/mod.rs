@@ -26,7 +26,9 @@ use crate::error::ClusterError;
 use crate::group::Group;
 use crate::group::stale_data::DataCheck;
 use crate::hooks::Hooks;
+use crate::protocol::codec::encode;
 use crate::protocol::control::Control;
+use crate::protocol::history::History;
 use crate::protocol::ids::{META_GROUP, group_name};
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::{PeerNode, TypeConfig};
@@ -258,6 +260,30 @@ impl ClusterState {
         let peers = self.peer_data.lock().clone().into_iter().collect();
         if let Ok(Err(error)) = blocking(move || storage.set_peer_data(peers)).await {
             tracing::warn!(%error, "cannot store the versions of the peers' data");
+        }
+        if self.transport.is_some() {
+            self.store_histories().await;
+        }
+    }
+
+    /// By group.
+    pub(crate) fn histories(&self) -> Vec<History> {
+        self.groups
+            .iter()
+            .map(|group| group.applied_state().history.lock().clone())
+            .collect()
+    }
+
+    pub(crate) async fn store_histories(&self) {
+        let storage = Arc::clone(&self.storage);
+        let histories = self.histories();
+        let store = move || {
+            storage
+                .set_history(&encode(&histories)?)
+                .map_err(std::io::Error::other)
+        };
+        if let Ok(Err(error)) = blocking(store).await {
+            tracing::warn!(%error, "cannot store the groups' histories");
         }
     }
 

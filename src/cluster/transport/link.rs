@@ -403,9 +403,7 @@ async fn serve_link(
         encrypted,
         "peer link is up"
     );
-    if class == Class::Messages
-        && let Some(receiver) = transport.receiver.get()
-    {
+    if let Some(receiver) = transport.receiver.get() {
         receiver.link_up(peer.id);
     }
     let (read, write) = stream.into_split();

@@ -89,7 +89,7 @@ pub trait Receiver: Send + Sync + 'static {
     fn pressed(&self) -> bool {
         false
     }
-    /// The message link to the peer is up. Messages sent earlier may be lost.
+    /// One of the links to the peer has come up.
     fn link_up(&self, peer: NodeId);
     /// A link to the peer broke.
     fn link_down(&self, peer: NodeId);

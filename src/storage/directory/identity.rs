@@ -40,7 +40,7 @@ pub struct Identity {
 pub(crate) struct Stored {
     #[serde(flatten)]
     pub(crate) identity: Identity,
-    /// Both databases were once complete, so a missing part is damage and not a first start.
+    /// The log and the state were once complete, so a missing part is damage and not a first start.
     pub(crate) initialised: bool,
     /// The node joined its cluster as an empty replica, and must not vote until it has caught up.
     /// This is stored so that a crash cannot restore its vote.
@@ -56,7 +56,7 @@ pub(crate) struct Stored {
     /// The node left its cluster permanently, so the data is unusable.
     #[serde(default)]
     pub(crate) left: bool,
-    /// The positions of both databases at a clean close, which reveal even a truncation between
+    /// The positions of log and state at a clean close, which reveal even a truncation between
     /// batches. `None` while open and after a crash.
     pub(crate) closed_at: Option<ClosedAt>,
     /// The file `flushed` must exist. False in directories from the earliest versions.

@@ -1,7 +1,7 @@
 //! Replaces the journals of a database with an empty one.
 //!
 //! The engine keeps a journal until it has 64 MB, and has no setting for that. On a small or nearly
-//! full volume the two databases cannot afford it. So this module flushes all memtables, closes the
+//! full volume the node cannot afford it. So this module flushes all memtables, closes the
 //! database, replaces the journals and opens it again. Other threads wait meanwhile.
 
 use std::fs::{self, File};
