@@ -470,7 +470,11 @@ impl Storage {
             *last = garbage_bytes_max;
             files.reclaim_segments(garbage_bytes_max)
         };
-        files.states.reclaim(garbage_bytes_max).and(segments)
+        files
+            .states
+            .reclaim(garbage_bytes_max)
+            .and(segments)
+            .and_then(|()| files.states.pack_after_snapshots(space))
     }
 
     /// Frees all that it can until a snapshot of `bytes` fits. Returns

@@ -5,6 +5,7 @@
 //! database open.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use fjall::PersistMode;
@@ -272,6 +273,9 @@ impl Incoming for FileIncoming {
 
 impl Drop for FileIncoming {
     fn drop(&mut self) {
+        self.shared
+            .dropped_before
+            .fetch_max(self.shared.wal.end().0 + 1, Ordering::Relaxed);
         // If this fails, the next start deletes the generation.
         let deleted = self.shared.engine().and_then(|engine| {
             self.shared

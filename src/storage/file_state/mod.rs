@@ -97,6 +97,8 @@ struct Shared {
     wal: Arc<Wal>,
     /// Set while the retired segments waste much space.
     waste: Mutex<Option<retired::Waste>>,
+    /// The segments before this one may have held a copy of a group that was dropped.
+    dropped_before: AtomicU64,
     /// Held during a compaction, an idle flush or a journal reset.
     maintenance: Mutex<()>,
     /// Read-locked during each scan of a whole keyspace.
@@ -247,6 +249,7 @@ impl FileStates {
                 .map(|_| DamagedKeys::default())
                 .collect(),
             waste: Mutex::default(),
+            dropped_before: 0.into(),
             garbage: engine
                 .groups
                 .iter()

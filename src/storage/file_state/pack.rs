@@ -5,6 +5,7 @@
 //! group has messages, and `retired` leaves a segment alone while half of it is used.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use super::edit::Edit;
 use super::reclaim::Pressure;
@@ -14,7 +15,7 @@ use super::view::{Detail, View};
 use super::{FileStates, Shared};
 use crate::engine;
 use crate::interface::error::{StorageError, closed};
-use crate::interface::space::usable_bytes;
+use crate::interface::space::{DiskSpace, usable_bytes};
 use crate::wal::Position;
 
 /// A segment is packed if at least this part of it is unused. Padding and record headers take less.
@@ -52,6 +53,23 @@ impl FileStates {
         } else {
             Ok(())
         }
+    }
+
+    /// Frees what replaced and abandoned snapshots left in shared segments, if the node is near its
+    /// reserve. A snapshot may use the reserve, and all nodes refuse messages until it is free again.
+    pub(crate) fn pack_after_snapshots(&self, space: &DiskSpace) -> Result<(), StorageError> {
+        let shared = &self.shared;
+        let end = shared.dropped_before.load(Ordering::Relaxed);
+        let wanted_bytes = (space.reserve_bytes / 4).saturating_sub(space.available_bytes);
+        if end > 0
+            && wanted_bytes > 0
+            && !shared.segments_to_pack(end, wanted_bytes).is_empty()
+            && !self.pack_segments(end, wanted_bytes)?
+        {
+            // Damaged messages keep these segments, so another attempt would only read them again.
+            shared.dropped_before.store(0, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Empties the least used retired segments before `end`, until their release will free

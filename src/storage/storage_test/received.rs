@@ -122,3 +122,24 @@ fn making_room_frees_what_a_dropped_copy_took_in_segments_that_it_shared() {
     drop(storage);
     assert!(records(&open(dir.path()).state(1).unwrap()) == expected(0..800));
 }
+
+#[test]
+fn a_node_at_its_reserve_frees_what_a_dropped_copy_took_in_segments_that_it_shared() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open(dir.path());
+    storage.wal().set_segment_bytes(256 * 1024);
+    receive_interleaved(&storage, 800);
+    drop_copy(&storage, 2);
+    let before = retired_bytes(&storage);
+    let mut space = storage.disk_space().unwrap();
+    space.reserve_bytes = 16 << 20;
+    space.available_bytes = space.reserve_bytes;
+    storage.reclaim(&space).unwrap();
+    assert_eq!(retired_bytes(&storage), before, "there is enough space");
+
+    space.available_bytes = 0;
+    storage.reclaim(&space).unwrap();
+    let after = retired_bytes(&storage);
+    assert!(after < 770 * LEN as u64, "{before} {after}");
+    assert!(records(&storage.state(1).unwrap()) == expected(0..800));
+}
