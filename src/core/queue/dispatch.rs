@@ -16,15 +16,17 @@
 
 mod key_order;
 mod keyed;
+mod members;
 mod recall;
 mod recovery;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 #[doc(hidden)]
 pub use key_order::Path;
 use key_order::{KeyOrder, Stage};
+use members::Members;
 use recall::Sending;
 
 /// Identifies a member by its connection: (node id, incarnation, connection number).
@@ -52,8 +54,7 @@ pub struct Dispatcher {
     unread: BTreeSet<u64>,
     /// A member has returned a recalled entry in this interval.
     has_recalled: bool,
-    /// Sorted by key.
-    members: Vec<MemberState>,
+    members: Members,
     /// Calls of `done_together` so far.
     batches: u64,
     /// Entries handed out so far.
@@ -81,6 +82,7 @@ struct MemberState {
     batch: u64,
     batch_len: usize,
     sending: Sending,
+    is_indexed: bool,
 }
 
 /// Orders members by fewest entries in flight, then by longest wait. The last field is the index in
@@ -106,10 +108,11 @@ impl Dispatcher {
         let now: BTreeMap<MemberKey, u32> = members.iter().copied().collect();
         let mut before: BTreeMap<_, _> = self
             .members
-            .drain(..)
+            .edit(std::mem::take)
+            .into_iter()
             .map(|member| (member.key, member))
             .collect();
-        for (key, window) in &now {
+        let kept = now.iter().map(|(key, window)| {
             let mut member = before.remove(key).unwrap_or(MemberState {
                 key: *key,
                 ..MemberState::default()
@@ -118,8 +121,9 @@ impl Dispatcher {
                 member.window = *window;
                 member.limit = *window;
             }
-            self.members.push(member);
-        }
+            member
+        });
+        self.members.edit(|all| all.extend(kept));
         let mut freed = Vec::new();
         if before.values().any(|gone| gone.held > 0) {
             freed.extend(
@@ -173,7 +177,9 @@ impl Dispatcher {
     ///
     /// A member that returned an entry is skipped until it finishes another or `retry` is called.
     pub fn dispatch(&mut self, through: u64) -> Vec<Dispatched> {
-        self.dispatch_if(through, |_, _| true)
+        // Each entry needs at most one more member.
+        let members_max = self.waiting.len() + self.skipped.len();
+        self.dispatch_among(members_max, through, |_, _| true)
     }
 
     /// Like `dispatch`, but an entry goes only to a member that `may_take` accepts. If no such
@@ -182,13 +188,23 @@ impl Dispatcher {
     pub fn dispatch_if(
         &mut self,
         through: u64,
+        may_take: impl FnMut(u64, MemberKey) -> bool,
+    ) -> Vec<Dispatched> {
+        self.dispatch_among(usize::MAX, through, may_take)
+    }
+
+    fn dispatch_among(
+        &mut self,
+        members_max: usize,
+        through: u64,
         mut may_take: impl FnMut(u64, MemberKey) -> bool,
     ) -> Vec<Dispatched> {
         let mut dispatched = Vec::new();
         let Some((first, _)) = self.next_entry(0).filter(|(seq, _)| *seq <= through) else {
             return dispatched;
         };
-        let mut ready = self.ready();
+        // A skipped entry may be for a blocked member alone.
+        let mut ready = self.members.ready(members_max, !self.skipped.is_empty());
         let reserved = usize::try_from(through - first)
             .unwrap_or(usize::MAX)
             .saturating_add(1);
@@ -254,22 +270,6 @@ impl Dispatcher {
             }
         }
         dispatched
-    }
-
-    /// The members that can take an entry, the next one first.
-    fn ready(&self) -> VecDeque<Rank> {
-        // A skipped entry may be for a blocked member alone.
-        let skips_blocked =
-            self.skipped.is_empty() && self.members.iter().any(MemberState::is_available);
-        let mut ready: Vec<Rank> = self
-            .members
-            .iter()
-            .enumerate()
-            .filter(|(_, member)| !(skips_blocked && member.sending.is_blocked))
-            .filter_map(|(index, member)| member.rank(index))
-            .collect();
-        ready.sort_unstable();
-        ready.into()
     }
 
     /// The lowest entry that is waiting, or is skipped and above `after`, with its size.
@@ -377,14 +377,14 @@ impl Dispatcher {
     #[doc(hidden)]
     pub fn skip_nodes(&mut self, mut is_skipped: impl FnMut(u64) -> bool) -> bool {
         let mut any = false;
-        for members in self.members.chunk_by_mut(|a, b| a.key.0 == b.key.0) {
-            if members
-                .first()
-                .is_some_and(|member| is_skipped(member.key.0))
-            {
-                members.iter_mut().for_each(|member| member.refused = true);
+        let mut start = 0;
+        while let Some(node) = self.members.get(start).map(|member| member.key.0) {
+            let end = self.members.partition_point(|member| member.key.0 <= node);
+            if is_skipped(node) {
+                self.members.set_refused(start..end, true);
                 any = true;
             }
+            start = end;
         }
         any
     }
@@ -392,9 +392,7 @@ impl Dispatcher {
     /// Makes members that returned an entry eligible again. Call it after a delay, so that the
     /// entry does not bounce in a tight loop.
     pub fn retry(&mut self) {
-        self.members
-            .iter_mut()
-            .for_each(|member| member.refused = false);
+        self.members.set_refused(0..self.members.len(), false);
     }
 
     /// The member that has an entry in flight.
@@ -443,10 +441,7 @@ impl Dispatcher {
 
     /// Estimated number of further entries that the members can take.
     pub fn free_capacity(&self) -> usize {
-        self.members
-            .iter()
-            .map(MemberState::free)
-            .fold(0, usize::saturating_add)
+        self.members.free_capacity()
     }
 
     /// The `seq` that covers the next `count` undispatched entries, including entries not yet

@@ -33,22 +33,29 @@ impl MemberState {
 #[doc(hidden)]
 impl Dispatcher {
     pub fn begin_interval(&mut self) {
-        for member in &mut self.members {
-            member.sending.had_entries = member.held > 0;
-        }
+        self.members.edit(|members| {
+            for member in members {
+                member.sending.had_entries = member.held > 0;
+            }
+        });
     }
 
     /// Returns the members to ask whether they can send, and for each whether it must also return
     /// its unsent entries. Pass each answer to `set_blocked`.
     pub fn end_interval(&mut self) -> Vec<(MemberKey, bool)> {
-        for member in &mut self.members {
-            member.sending.is_stalled = member.sending.had_entries && member.held > 0;
-        }
-        let available = self.members.iter().filter(|it| it.is_available()).count();
         // Otherwise a recalled entry could visit all blocked members, one in each interval.
         let asks_all = std::mem::take(&mut self.has_recalled);
+        self.members
+            .edit(|members| Self::queries(members, asks_all))
+    }
+
+    fn queries(members: &mut [MemberState], asks_all: bool) -> Vec<(MemberKey, bool)> {
+        for member in &mut *members {
+            member.sending.is_stalled = member.sending.had_entries && member.held > 0;
+        }
+        let available = members.iter().filter(|it| it.is_available()).count();
         let mut queries = Vec::new();
-        for member in self.members.iter_mut().filter(|it| !it.sending.is_asked) {
+        for member in members.iter_mut().filter(|it| !it.sending.is_asked) {
             let recalls = member.sending.is_stalled
                 && member.sending.may_have_unsent
                 && available > usize::from(member.is_available());

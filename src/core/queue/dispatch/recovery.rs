@@ -20,7 +20,7 @@ impl Dispatcher {
                 key: member,
                 ..MemberState::default()
             };
-            self.members.insert(index, state);
+            self.members.edit(|all| all.insert(index, state));
         }
         if let Some(state) = self.members.get_mut(index) {
             state.held += 1;
