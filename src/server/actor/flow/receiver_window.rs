@@ -133,12 +133,17 @@ struct Waiter {
     backlog_len: Arc<AtomicUsize>,
 }
 
+/// The waiting publishers that one reading checks for a closed connection.
+const SWEEP_MAX: usize = 64;
+
 /// A receiver whose queue is being read.
 #[derive(Debug)]
 struct Monitored {
     monitor: Monitor,
     /// Waiting publishers, by `Wait::place`.
     waiting: BTreeMap<u64, Waiter>,
+    /// The place at which `forget_closed` continues.
+    swept: u64,
     /// Other receivers of the waiting messages, each with its handle for `Delayed`.
     delayed: AHashMap<ReceiverKey, Arc<Other>>,
     /// Ends an idle pause of the task that reads the queue.
@@ -146,6 +151,21 @@ struct Monitored {
 }
 
 impl Monitored {
+    /// Removes publishers that no longer wait, from the next part of the list. Each one that is
+    /// removed lets it check another.
+    fn forget_closed(&mut self) {
+        let open = self.waiting.range(self.swept..);
+        let end = open
+            .filter(|(_, it)| !it.turn.is_closed())
+            .nth(SWEEP_MAX)
+            .map(|(place, _)| *place);
+        let part = self.swept..end.unwrap_or(u64::MAX);
+        self.waiting
+            .extract_if(part, |_, it| it.turn.is_closed())
+            .for_each(drop);
+        self.swept = end.unwrap_or(0);
+    }
+
     /// Takes the publishers whose messages fill the turns of a decision. The last turn may have room
     /// for only one message.
     fn take_resumed(&mut self, decision: &Decision) -> Vec<Waiter> {
@@ -157,6 +177,9 @@ impl Monitored {
         while room > 0
             && let Some((_, waiter)) = self.waiting.pop_first()
         {
+            if waiter.turn.is_closed() {
+                continue;
+            }
             room = room.saturating_sub(waiter.backlog_len.load(Ordering::Relaxed).min(turn));
             resumed.push(waiter);
         }
@@ -267,6 +290,7 @@ impl ReceiverWindows {
         let receiver = Monitored {
             monitor,
             waiting: BTreeMap::new(),
+            swept: 0,
             delayed: AHashMap::new(),
             wanted: Arc::clone(&wanted),
         };
@@ -370,9 +394,7 @@ impl ReceiverWindows {
             others.any(|other| other.has_waiting_message() && wants_more(other) && other.exists());
 
         let receiver = monitors.get_mut(&usage.key())?;
-        receiver
-            .waiting
-            .retain(|_, publisher| !publisher.turn.is_closed());
+        receiver.forget_closed();
         receiver
             .delayed
             .retain(|_, other| other.has_waiting_message());

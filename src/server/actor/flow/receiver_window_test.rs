@@ -172,3 +172,22 @@ fn the_count_of_a_stalled_receiver_never_reaches_the_flags() {
     (0..10_000).for_each(|_| Usage(&counter).add(FULL, false));
     assert_eq!(counter.load(Ordering::Relaxed) & !USED, 0);
 }
+
+#[test]
+fn each_reading_checks_a_part_of_the_waiting_publishers_for_closed_connections() {
+    let windows = ReceiverWindows::default();
+    let counter = AtomicU32::new(0);
+    let usage = Usage(&counter);
+    start(&windows, usage, CEILING);
+    let mut waits: Vec<_> = (0..6 * SWEEP_MAX)
+        .map(|_| windows.wait(usage, std::iter::empty(), &[]))
+        .collect();
+    let parts_left_after = |step| {
+        record(&windows, usage, step, Some(CEILING));
+        windows.monitors.lock()[&usage.key()].waiting.len() / SWEEP_MAX
+    };
+    waits.retain(|wait| wait.place % 2 == 0);
+    assert_eq!([1, 2, 3, 4].map(parts_left_after), [5, 4, 3, 3]);
+    drop(waits);
+    assert_eq!([5, 6].map(parts_left_after), [1, 0]);
+}
