@@ -10,6 +10,25 @@ const WINDOW_MAX: u16 = 1000;
 /// a quarter of them or less.
 const FAST_ENTRIES: u16 = 100;
 
+/// Half of the queue stays unprotected, so that `discard-oldest` finds entries to discard.
+fn wide_window(queue_limit: u32) -> u16 {
+    u16::try_from(queue_limit / 2).map_or(WINDOW_MAX, |half| half.min(WINDOW_MAX))
+}
+
+/// The entries that do not count when a node decides whether publishers wait. A fast client has
+/// usually acknowledged them, which no replica shows before the next commit.
+///
+/// If it has not, they take most of the quarter that publishers leave for Wills. So this applies
+/// only to a queue that takes Wills beyond its limit.
+pub(crate) fn uncounted_entries(stored_window: usize, queue_limit: u32) -> u32 {
+    let wide = wide_window(queue_limit);
+    if stored_window == usize::from(wide) {
+        u32::from(wide) * 3 / 8
+    } else {
+        0
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
@@ -47,10 +66,9 @@ impl SendAhead {
         self.sent = self.sent.max(FAST_ENTRIES);
     }
 
-    /// Call this when only the stored window holds an entry back. Half of the queue stays
-    /// unprotected, so that `discard-oldest` finds entries to discard.
+    /// Call this when only the stored window holds an entry back.
     pub(crate) fn widen(&mut self, own: u16, queue_limit: u32) -> Option<u16> {
-        let wide = u16::try_from(queue_limit / 2).map_or(WINDOW_MAX, |half| half.min(WINDOW_MAX));
+        let wide = wide_window(queue_limit);
         (self.phase == Phase::Narrow && self.sent >= FAST_ENTRIES && wide > own).then(|| {
             self.phase = Phase::Changing;
             wide
@@ -106,6 +124,15 @@ mod tests {
             (100, 2000, 1_000_000, None),
         ] {
             assert_eq!(after(sent).widen(own, queue_limit), expected);
+        }
+    }
+
+    #[test]
+    fn less_than_a_quarter_of_a_fast_clients_queue_is_not_counted() {
+        assert_eq!(uncounted_entries(50, 1000), 0);
+        assert_eq!(uncounted_entries(500, 1000), 187);
+        for limit in 1..3_000 {
+            assert!(4 * uncounted_entries(wide_window(limit).into(), limit) < limit);
         }
     }
 

@@ -13,6 +13,7 @@ use troupemq_core::backpressure::fraction;
 
 use crate::actor::context::ServerContext;
 use crate::actor::flow::receiver_window::Usage;
+use crate::actor::flow::send_ahead;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
 use crate::mqtt::{GroupId, QoS};
@@ -230,26 +231,30 @@ fn last_event_for(
 pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueReading> {
     let bytes_max = node.resources().queue_max_bytes;
     let owner = receiver.owner();
-    let reading = |state: &State, queue: &Queue, head: &QueueHead, held: Held, position| {
-        let messages = u32::try_from(queue.entries.len())
-            .unwrap_or(u32::MAX)
-            .saturating_sub(queue.retained_count + held.entries)
-            .saturating_sub(state.exempt_entries(&owner));
-        // Publishers do not wait while a subscriber works off the backlog of its grace period.
-        let fill = match state.catching_up(&owner) {
-            Some((excess, max)) => fraction(u64::from(excess.entries) + 1, max.entries.into())
-                .max(fraction(excess.bytes + 1, max.bytes)),
-            // A hung member's backlog is exempted in steps, for which publishers would wait.
-            None if held.entries >= head.limit && state.may_exceed_limit(&owner) => 0,
-            None => fraction(messages.into(), head.limit.into()),
+    let reading =
+        |state: &State, queue: &Queue, head: &QueueHead, held: Held, uncounted, position| {
+            let messages = u32::try_from(queue.entries.len())
+                .unwrap_or(u32::MAX)
+                .saturating_sub(queue.retained_count + held.entries)
+                .saturating_sub(state.exempt_entries(&owner));
+            // Publishers do not wait while a subscriber works off the backlog of its grace period.
+            let fill = match state.catching_up(&owner) {
+                Some((excess, max)) => fraction(u64::from(excess.entries) + 1, max.entries.into())
+                    .max(fraction(excess.bytes + 1, max.bytes)),
+                // A hung member's backlog is exempted in steps, for which publishers would wait.
+                None if held.entries >= head.limit && state.may_exceed_limit(&owner) => 0,
+                None if uncounted > 0 && state.may_exceed_limit(&owner) => {
+                    fraction(messages.saturating_sub(uncounted).into(), head.limit.into())
+                }
+                None => fraction(messages.into(), head.limit.into()),
+            };
+            let fill = fill.max(fraction(queue.bytes() - held.bytes, bytes_max));
+            QueueReading {
+                fill,
+                messages,
+                position,
+            }
         };
-        let fill = fill.max(fraction(queue.bytes() - held.bytes, bytes_max));
-        QueueReading {
-            fill,
-            messages,
-            position,
-        }
-    };
     let removed = |queue: &Queue, head: &QueueHead| {
         head.next_seq.saturating_sub(1 + queue.entries.len() as u64)
     };
@@ -266,6 +271,7 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
                 queue,
                 head,
                 Held::default(),
+                send_ahead::uncounted_entries(window, head.limit),
                 last.map_or(removed(queue, head) + window as u64, |last| last.seq()),
             )
         }),
@@ -282,6 +288,7 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
                 queue,
                 head,
                 held,
+                0,
                 if head.discard_oldest && is_at_limit {
                     head.sent_seq
                 } else {
