@@ -18,7 +18,7 @@ use crate::rest::api::{Api, answer, refused};
 const HASH: &str = "c2FsdA==:1:m7zfTwsD41jZpvMRqVwp+N8d+sMItbRzS7KlL3Ev0/M4CmSDAavUeWu8hzw8GMLX7lzmiBjR7rYxpZupII6zpQ==";
 const ROWS: usize = 200;
 /// An import runs at a low priority, so it takes long on a busy machine.
-const IMPORTED: Duration = Duration::from_secs(100);
+pub(super) const IMPORTED: Duration = Duration::from_secs(100);
 
 async fn import(api: &Api, file: String) -> (u16, Value) {
     answer(

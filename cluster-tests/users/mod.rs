@@ -4,6 +4,7 @@ mod changes;
 mod client_ids;
 mod diagnosis;
 mod file_wills;
+mod generated;
 mod import;
 pub mod read_check;
 mod stored;

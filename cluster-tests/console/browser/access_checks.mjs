@@ -80,9 +80,9 @@ async function bindClientIds() {
   await sees("${{username}}-*", row);
   await inspect("client-ids");
   await button("Change", row).click();
-  await button("Generate", dialog).click();
-  const password = await dialog.getByLabel("New password").inputValue();
+  await dialog.getByLabel("Generate").check();
   await button("Change", dialog).click();
+  const password = await region("Connect the device").getByText(/^[A-Za-z0-9]{24}$/).innerText();
   await sees(`-u bus-1 -P ${password} -i `, region("Connect the device"));
   await inspect("generated-password");
   await connectAs("bus-1-door");
@@ -119,10 +119,20 @@ async function deleteAbandonedSession() {
   await sees("Deleted 1 session", page.locator("#toast"));
 }
 
+async function importNames() {
+  await open("Users");
+  await button("Import").click();
+  await dialog.getByLabel("Generate").check();
+  const [download] = await Promise.all([page.waitForEvent("download"), importFile("username\ntram-1\n")]);
+  const [, password] = Buffer.concat(await (await download.createReadStream()).toArray()).toString().match(/"tram-1","(\w+)"/);
+  await (await mqtt.connectAsync(brokers[0], { username: "tram-1", password, reconnectPeriod: 0 })).endAsync();
+}
+
 await run(async () => {
   await firstDevice();
   await diagnose();
   await bindClientIds();
   await restoreDeletedUser();
   await deleteAbandonedSession();
+  await importNames();
 });

@@ -34,13 +34,13 @@ impl<'a> Download<'a> {
     pub(super) fn prepare(path: &'a Path) -> Result<Self, Error> {
         if path.symlink_metadata().is_ok() {
             return Err(Error::Usage(format!(
-                "{} exists; give --output the name of a new file",
+                "{} exists; give the name of a new file",
                 path.display()
             )));
         }
         let mut partial = path.as_os_str().to_owned();
         partial.push(format!(".{}.partial", std::process::id()));
-        // The file may hold payloads, so only its owner may read it.
+        // The file may hold payloads or passwords, so only its owner may read it.
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -87,9 +87,7 @@ impl<'a> Download<'a> {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             (self.verify)(&self.partial)?;
-            self.file.sync_all()?;
-            std::fs::rename(&self.partial, self.path)?;
-            File::open(Path::new(".").join(self.path.parent().unwrap_or(self.path)))?.sync_all()?;
+            self.finish()?;
             Ok(bytes)
         });
         saved.map_err(|error| {
@@ -98,6 +96,18 @@ impl<'a> Download<'a> {
                 self.path.display()
             ))
         })
+    }
+
+    /// Saves content that has already arrived.
+    pub(super) fn write(self, content: &str) -> io::Result<()> {
+        io::Write::write_all(&mut &self.file, content.as_bytes())?;
+        self.finish()
+    }
+
+    fn finish(&self) -> io::Result<()> {
+        self.file.sync_all()?;
+        std::fs::rename(&self.partial, self.path)?;
+        File::open(Path::new(".").join(self.path.parent().unwrap_or(self.path)))?.sync_all()
     }
 }
 

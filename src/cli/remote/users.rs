@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, page_size, parse, read_secret, segment};
+use super::download::Download;
 use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
@@ -75,9 +76,18 @@ enum UserCommand {
         /// Set no password, for a user that logs in with a certificate or a token
         #[arg(long)]
         no_password: bool,
+        /// Let the broker generate the password, and print it; such a password makes logins faster
+        #[arg(long, conflicts_with = "no_password")]
+        generate_password: bool,
     },
     /// Set a user's password from the terminal or from standard input, and close its connections
-    SetPassword(Name),
+    SetPassword {
+        #[command(flatten)]
+        user: Name,
+        /// Let the broker generate the password, and print it; such a password makes logins faster
+        #[arg(long)]
+        generate_password: bool,
+    },
     /// Replace a user's roles
     SetRoles {
         #[command(flatten)]
@@ -120,6 +130,13 @@ enum UserCommand {
         /// What a credentials.xml holds as passwords: HASHED or PLAIN; without it, that is detected
         #[arg(long, value_name = "TYPE")]
         password_type: Option<String>,
+        /// Generate a password for each new user that has none in the file, and save these logins
+        /// as a new CSV file
+        #[arg(long, value_name = "OUTPUT")]
+        generate_passwords: Option<PathBuf>,
+        /// Generate a password for every user in the file, even if it has one
+        #[arg(long, requires = "generate_passwords")]
+        replace_passwords: bool,
     },
 }
 
@@ -218,10 +235,11 @@ struct Certificate {
 
 const USER_EXAMPLES: &str = "\
 Examples:
-  troupemq user add car-7 --role device
+  troupemq user add car-7 --role device --generate-password
   echo \"$PASSWORD\" | troupemq user set-password car-7
   troupemq user set-attributes car-7 team=acme
   troupemq user import devices.csv --role device
+  troupemq user import names.csv --role device --generate-passwords logins.csv
 
 --user and --password are the operator's login to the REST API.
 
@@ -299,7 +317,13 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
     let path = |user: &Name| segment(&user.name).map(|name| format!("{USERS}/{name}"));
     let print = |user: Value| {
         output::print(json, &user, || {
-            Ok(table(USER_TITLES, [user_row(parse(&user)?)], ""))
+            let table = table(USER_TITLES, [user_row(parse(&user)?)], "");
+            Ok(match user["generatedPassword"].as_str() {
+                Some(password) => {
+                    format!("{table}\npassword (shown only once): {}", visible(password))
+                }
+                None => table,
+            })
         })
     };
     let put = |user: &Name, body: Value| {
@@ -310,8 +334,13 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
     };
     // A misspelled name must not create a user.
     let find = |user: &Name| api.get(&path(user)?);
-    let password =
-        |user: &Name| read_secret(&format!("New password for {}: ", visible(&user.name)));
+    let password = |user: &Name, is_generated: bool| {
+        if is_generated {
+            return Ok(json!({ "generatePassword": true }));
+        }
+        read_secret(&format!("New password for {}: ", visible(&user.name)))
+            .map(|password| json!({ "password": password }))
+    };
     match &arguments.command {
         UserCommand::List { search, limit } => {
             let found = api.list(
@@ -331,13 +360,19 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             client_ids,
             attributes,
             no_password,
+            generate_password,
         } => match find(user) {
             Ok(_) => Err(Error::Failed(format!(
                 "the user {} exists; see `troupemq user set-password` and `set-roles`",
                 user.name
             ))),
             Err(Error::Refused { status: 404, .. }) => {
-                let mut body = json!({ "roles": roles, "password": (!no_password).then(|| password(user)).transpose()? });
+                let mut body = if *no_password {
+                    json!({})
+                } else {
+                    password(user, *generate_password)?
+                };
+                body["roles"] = json!(roles);
                 // An earlier release refuses these fields.
                 if !client_ids.is_empty() {
                     body["clientIds"] = json!(client_ids);
@@ -349,9 +384,10 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             }
             Err(error) => Err(error),
         },
-        UserCommand::SetPassword(user) => {
-            find(user).and_then(|_| put(user, json!({ "password": password(user)? })))
-        }
+        UserCommand::SetPassword {
+            user,
+            generate_password,
+        } => find(user).and_then(|_| put(user, password(user, *generate_password)?)),
         UserCommand::SetRoles { user, roles } => {
             find(user).and_then(|_| put(user, json!({ "roles": roles })))
         }
@@ -374,10 +410,24 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             file,
             role,
             password_type,
+            generate_passwords,
+            replace_passwords,
         } => import(
             &api,
             file,
-            &[("role", role), ("passwordType", password_type)],
+            &[
+                ("role", role),
+                ("passwordType", password_type),
+                (
+                    "generatePasswords",
+                    &generate_passwords.as_ref().map(|_| "true".to_owned()),
+                ),
+                (
+                    "replacePasswords",
+                    &replace_passwords.then(|| "true".to_owned()),
+                ),
+            ],
+            generate_passwords.as_deref(),
             json,
         ),
     }
@@ -411,6 +461,7 @@ fn import(
     api: &Api,
     file: &Path,
     query: &[(&str, &Option<String>)],
+    logins_path: Option<&Path>,
     json: bool,
 ) -> Result<(), Error> {
     let request = api
@@ -419,6 +470,7 @@ fn import(
         .body(read_file(file)?)
         .timeout(LONG);
     api.check_operator("an import")?;
+    let logins_file = logins_path.map(Download::prepare).transpose()?;
     let (running, ended) = channel::<()>();
     let answer = std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -446,7 +498,7 @@ fn import(
         answer
     });
     // The lines after the first name the file's mistakes.
-    let answer = answer.map_err(|error| match error {
+    let mut answer = answer.map_err(|error| match error {
         Error::Refused { status, message } => {
             message
                 .lines()
@@ -460,12 +512,52 @@ fn import(
         error => error,
     })?;
     warn(&answer);
-    output::print(json, &answer, || {
-        Ok(format!(
-            "imported users: {} ({} existed); roles: {}",
-            answer["users"], answer["updated"], answer["roles"]
+    let mut lines = vec![format!(
+        "imported users: {} ({} existed); roles: {}",
+        answer["users"], answer["updated"], answer["roles"]
+    )];
+    if let Some((file, path)) = logins_file.zip(logins_path) {
+        let count = save_logins(&mut answer, file)?;
+        lines.push(format!(
+            "generated passwords: {count}, saved as {}",
+            path.display()
+        ));
+    }
+    output::print(json, &answer, || Ok(lines.join("\n")))
+}
+
+#[derive(Deserialize)]
+struct Login {
+    name: String,
+    password: String,
+}
+
+/// Moves the generated passwords from the response of an import to a CSV file, and returns their
+/// number.
+fn save_logins(answer: &mut Value, file: Download<'_>) -> Result<usize, Error> {
+    let generated = answer
+        .as_object_mut()
+        .and_then(|it| it.remove("generatedPasswords"));
+    let Some(generated) = generated else {
+        let why = "the users were imported, but this node's release cannot generate passwords; upgrade it";
+        return Err(Error::Failed(why.to_owned()));
+    };
+    let logins: Vec<Login> = parse(&generated)?;
+    let mut csv = "username,password\n".to_owned();
+    for Login { name, password } in &logins {
+        if name.contains([',', '"']) {
+            csv.extend(["\"", &name.replace('"', "\"\""), "\""]);
+        } else {
+            csv.push_str(name);
+        }
+        csv.extend([",", password.as_str(), "\n"]);
+    }
+    file.write(&csv).map_err(|error| {
+        Error::Failed(format!(
+            "the users were imported, but their passwords cannot be saved: {error}; import the new users again with --replace-passwords"
         ))
-    })
+    })?;
+    Ok(logins.len())
 }
 
 fn warn(answer: &Value) {

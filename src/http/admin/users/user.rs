@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use rand::distr::{Alphanumeric, SampleString};
 use troupemq_config::attributes;
 use troupemq_core::replica::{access, since};
 use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client_id_pattern};
@@ -14,7 +15,7 @@ use super::check_name;
 use crate::admin::scan::CHUNK_MAX;
 use crate::admin::{Admin, Cursor, Listing, blocking};
 use crate::rest::ApiError;
-use crate::rest::model::{User, UserRequest};
+use crate::rest::model::{GeneratedPassword, User, UserRequest};
 
 const ROLES_MAX: usize = 64;
 const CLIENT_IDS_MAX: usize = 64;
@@ -28,6 +29,7 @@ pub(super) const NESTED_NAME: &str = "a name with / lies inside the topics of an
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Secret {
     Password(Box<[u8]>),
+    Generated(GeneratedPassword),
     /// In the form of `UserRecord::hashes`.
     Hashes(String),
 }
@@ -46,6 +48,13 @@ impl Secret {
                     "the password hash is invalid; allowed: the output of `troupemq password hash` or of mosquitto_passwd".to_owned()
                 }),
         }
+    }
+
+    /// Letters and digits need no quoting in a shell, a URL or a spreadsheet.
+    pub(super) fn generate() -> (Self, GeneratedPassword) {
+        let password =
+            GeneratedPassword(Alphanumeric.sample_string(&mut rand::rng(), hashes::GENERATED_LEN));
+        (Self::Generated(password.clone()), password)
     }
 
     /// Like `new`, for a row of an import, which may also have a hash of EMQX.
@@ -82,6 +91,9 @@ impl Secret {
     pub(super) fn into_hashes(self, present: Option<&str>, iterations: NonZeroU32) -> String {
         let password = match self {
             Self::Hashes(hashes) => return hashes,
+            Self::Generated(password) => {
+                return hashes::of_generated(password.0.as_bytes(), &rand::random(), iterations);
+            }
             Self::Password(password) => password,
         };
         let has_scram = |hashes: &&str| {
@@ -283,6 +295,7 @@ fn view(name: &str, text: &str) -> User {
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
         warnings: Vec::new(),
+        generated_password: None,
     }
 }
 
@@ -334,8 +347,15 @@ impl Admin {
             request.password_hash.as_deref(),
         )
         .map_err(invalid)?;
+        if request.generate_password && secret.is_some() {
+            return Err(invalid(
+                "there is both a password and generatePassword; give one of them".to_owned(),
+            ));
+        }
+        let (generated, generated_password) =
+            request.generate_password.then(Secret::generate).unzip();
         let change = Change {
-            secret,
+            secret: secret.or(generated),
             roles: request.roles,
             is_enabled: request.enabled,
             client_ids: request.client_ids,
@@ -380,6 +400,7 @@ impl Admin {
         }
         Ok(User {
             warnings: warning.into_iter().collect(),
+            generated_password,
             ..view(name, &text)
         })
     }

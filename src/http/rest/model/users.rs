@@ -1,6 +1,7 @@
 //! Built-in users, roles and revoked certificates.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,27 @@ pub(crate) struct User {
     /// After it was added: what probably does not do what was meant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
+    /// Only in the response to `generatePassword`. It cannot be shown again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub(crate) generated_password: Option<GeneratedPassword>,
+}
+
+/// A password that the broker has generated. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GeneratedPassword(pub(crate) String);
+
+impl fmt::Debug for GeneratedPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("GeneratedPassword").finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct GeneratedLogin {
+    pub(crate) name: String,
+    #[schema(value_type = String)]
+    pub(crate) password: GeneratedPassword,
 }
 
 /// A field that is absent keeps its value. A new user is enabled, and has no roles.
@@ -34,6 +56,9 @@ pub(crate) struct UserRequest {
     pub(crate) password: Option<String>,
     /// Instead of `password`: a hash of File RBAC, or of a Mosquitto password file.
     pub(crate) password_hash: Option<String>,
+    /// Instead of `password`: the broker generates one, which makes logins faster.
+    #[serde(default)]
+    pub(crate) generate_password: bool,
     pub(crate) roles: Option<Vec<String>>,
     pub(crate) enabled: Option<bool>,
     /// The client ids that it may connect with; an empty list allows any. `${{username}}` stands for its name, and a final `*`
@@ -53,6 +78,10 @@ pub(crate) struct UserRequest {
     #[serde(rename = "warnings")]
     #[schema(value_type = Option<Vec<String>>)]
     pub(crate) _warnings: Option<IgnoredAny>,
+    /// Ignored too.
+    #[serde(rename = "generatedPassword")]
+    #[schema(value_type = Option<String>)]
+    pub(crate) _generated_password: Option<IgnoredAny>,
 }
 
 /// As `<permission>` of File RBAC. A field that is absent allows everything.
@@ -123,6 +152,9 @@ pub(crate) struct Import {
     pub(crate) warnings: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fail_reason: Option<String>,
+    /// Only in the response to `generatePasswords`. They cannot be shown again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) generated_passwords: Option<Vec<GeneratedLogin>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

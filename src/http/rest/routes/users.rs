@@ -63,6 +63,10 @@ struct ImportQuery {
     role: Option<String>,
     /// `HASHED` or `PLAIN`: what `<password>` of a `credentials.xml` holds. Without it, that is detected.
     password_type: Option<String>,
+    /// Generates a password for each new user for which the file has none.
+    generate_passwords: Option<bool>,
+    /// With `generatePasswords`: for every user in the file, even if it has a password.
+    replace_passwords: Option<bool>,
 }
 
 type ListQuery = (Params<Search>, Params<Limit>, Params<After>);
@@ -109,7 +113,8 @@ async fn put_user(
     name: Path<String>,
     user: Body<UserRequest>,
 ) -> Answer<User> {
-    let sets_password = user.password.is_some() || user.password_hash.is_some();
+    let sets_password =
+        user.password.is_some() || user.password_hash.is_some() || user.generate_password;
     let mut note = serde_json::json!({ "setsPassword": sets_password, "enabled": user.enabled, "roles": user.roles, "clientIds": user.client_ids });
     if let Some(attributes) = &user.attributes {
         note["attributes"] = serde_json::json!(attributes);
@@ -279,9 +284,19 @@ async fn import_users(
             ));
         }
     };
+    let generates_passwords = query.generate_passwords == Some(true);
+    let replaces_passwords = query.replace_passwords == Some(true);
+    if replaces_passwords && !generates_passwords {
+        return Err(ApiError::invalid_query(
+            "replacePasswords",
+            "it needs generatePasswords=true",
+        ));
+    }
     let options = ImportOptions {
         role: query.0.role.filter(|role| !role.is_empty()),
         password_type,
+        generates_passwords,
+        replaces_passwords,
         users_max: None,
     };
     let file = read_body(&request, body.into_inner(), FILE_BYTES_MAX, UPLOAD_TIMEOUT).await?;

@@ -60,11 +60,15 @@ impl BuiltInAuthenticator {
         let principal = record
             .as_ref()
             .and_then(|record| admit(&self.users, name, &request.client_id, record));
+        if hashes::matches_generated(hashes_of(record.as_deref()), &given)
+            && let Some(principal) = principal
+        {
+            return Answer::accept(principal, None);
+        }
+        // Every failure takes the slow hash, so that its time does not show which users exist.
         let iterations = self.users.iterations;
         Answer::Compute(Box::new(move || {
-            let kept = record
-                .as_deref()
-                .map_or("", |record| UserRecord::decode(record).hashes);
+            let kept = hashes_of(record.as_deref());
             if kept.is_empty() {
                 hashes::dummy_verify(&given, iterations);
             }
@@ -74,6 +78,10 @@ impl BuiltInAuthenticator {
                 .map_or(REFUSED, |principal| Answer::accept(principal, None))
         }))
     }
+}
+
+fn hashes_of(record: Option<&str>) -> &str {
+    record.map_or("", |record| UserRecord::decode(record).hashes)
 }
 
 /// `None` if the user is disabled.

@@ -274,3 +274,45 @@ fn the_stored_form_of_a_hash_of_emqx_does_not_change() {
         );
     }
 }
+
+const GENERATED: &str = "Zq3vT8mK1xWc7RbN5yHd0LfA";
+
+#[test]
+fn a_generated_password_adds_its_digest_to_the_released_forms() {
+    let chosen = hashes::of_password(GENERATED.as_bytes(), &[7; 16], ITERATIONS);
+    let generated = hashes::of_generated(GENERATED.as_bytes(), &[7; 16], ITERATIONS);
+    let form = "generated$TfcqEUfmg8Nnt0KWzNO7QoWPLJsKXeAsDiXCv81PAmo=";
+    assert_eq!(generated, format!("{chosen} {form}"));
+    assert!(hashes::verify(&generated, GENERATED.as_bytes()));
+    for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
+        assert!(hashes::verifier(&generated, mechanism).is_some());
+    }
+    assert_eq!(hashes::of_text(form), None, "a digest cannot be imported");
+}
+
+#[test]
+fn only_an_accepted_generated_password_skips_the_slow_hash() {
+    let node = Node::new(false, false);
+    let generated = hashes::of_generated(GENERATED.as_bytes(), &[7; 16], ITERATIONS);
+    node.set("user/bus", &format!("1\0{generated}"));
+    node.set("user/disabled", &format!("0\0{generated}"));
+    node.set_user(GENERATED, true);
+    for (name, password, is_accepted, is_slow) in [
+        ("bus", GENERATED, true, false),
+        ("car", GENERATED, true, true),
+        ("bus", "Zq3vT8mK1xWc7RbN5yHd0LfB", false, true),
+        ("bus", "", false, true),
+        ("disabled", GENERATED, false, true),
+        ("unknown", GENERATED, false, true),
+    ] {
+        let request = Request {
+            user_name: Some(name.into()),
+            password: Some(password.into()),
+            ..Request::default()
+        };
+        let answer = node.authenticator.begin(&request, &String::new);
+        assert_eq!(matches!(answer, Answer::Compute(_)), is_slow, "{name}");
+        let verdict = node.login(Some(name), password).unwrap();
+        assert_eq!(verdict.is_ok(), is_accepted, "{name}");
+    }
+}

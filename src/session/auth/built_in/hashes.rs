@@ -6,11 +6,15 @@
 //! could log in.
 //!
 //! A hash of EMQX has the form `emqx$`, its salt in Base64, `$` and the hash as EMQX writes it.
+//!
+//! A generated password is too random to be guessed, so it needs no key stretching. Its last form
+//! is `generated$` and its SHA-256 in Base64. Earlier releases ignore that, and use the first form.
 
 use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ring::digest::{SHA256, digest};
 
 use crate::auth::foreign_hash::{self, Pbkdf2};
 use crate::auth::password::{self, PASSWORD_LEN_MAX};
@@ -25,6 +29,9 @@ const GIVEN_BYTES_MAX: usize = 512;
 const EMQX: &str = "emqx$";
 /// EMQX's files do not name the parameters of PBKDF2. This number is part of the stored format.
 const EMQX_ITERATIONS: u32 = 4096;
+const GENERATED: &str = " generated$";
+/// The letters and digits in a generated password, which make 142 bits.
+pub const GENERATED_LEN: usize = 24;
 
 pub fn of_password(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> String {
     FORMS
@@ -35,6 +42,27 @@ pub fn of_password(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> 
             )
         })
         .join(" ")
+}
+
+/// Only for a password that the broker has drawn at random.
+pub fn of_generated(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> String {
+    assert_eq!(password.len(), GENERATED_LEN);
+    of_password(password, salt, iterations) + &generated_form(password)
+}
+
+fn generated_form(password: &[u8]) -> String {
+    [GENERATED, &STANDARD.encode(digest(&SHA256, password))].concat()
+}
+
+/// Whether `given` is the user's generated password. It computes one hash, even if `hashes` is
+/// empty.
+pub(super) fn matches_generated(hashes: &str, given: &[u8]) -> bool {
+    if given.len() != GENERATED_LEN {
+        return false;
+    }
+    let form = generated_form(given);
+    let start = hashes.len().saturating_sub(form.len());
+    scram::equal(&hashes.as_bytes()[start..], form.as_bytes())
 }
 
 pub fn of_verifier(mechanism: Mechanism, verifier: &ScramVerifier) -> String {

@@ -26,6 +26,10 @@ pub(crate) struct ImportOptions {
     pub(crate) role: Option<String>,
     /// What `<password>` of a `credentials.xml` holds. Without it, that is detected.
     pub(crate) password_type: Option<PasswordType>,
+    /// Whether a new user gets a generated password if the file has none for it.
+    pub(crate) generates_passwords: bool,
+    /// Whether every other user of the file gets one too.
+    pub(crate) replaces_passwords: bool,
     /// Reading stops after this many users.
     pub(crate) users_max: Option<usize>,
 }

@@ -33,7 +33,7 @@ use super::user::Secret;
 use crate::admin::Admin;
 use crate::admin::peers::Request;
 use crate::rest::ApiError;
-use crate::rest::model::{Import, ImportState, Timestamp};
+use crate::rest::model::{GeneratedLogin, Import, ImportState, Timestamp};
 
 pub(crate) const FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The most users and bytes of one command.
@@ -62,6 +62,7 @@ struct Plan {
     /// For the new users whose rows name no role.
     default_role: Option<String>,
     warnings: Vec<String>,
+    generated: Option<Vec<GeneratedLogin>>,
 }
 
 impl Planned {
@@ -94,6 +95,40 @@ impl Planned {
         self.base = present;
         Ok(record)
     }
+}
+
+/// Generates a password for each new user without one, or with `replaces` for every user.
+fn generate_passwords(
+    users: &mut [Planned],
+    replaces: bool,
+    problems: &mut Problems,
+) -> Vec<GeneratedLogin> {
+    let mut logins = Vec::new();
+    for Planned { row, base } in users {
+        if !replaces && (row.change.secret.is_some() || base.is_some()) {
+            continue;
+        }
+        // The logins are saved as CSV. With an escaped name, a device could not log in.
+        if may_be_formula(&row.name) {
+            let why = "a spreadsheet would take the name for a formula in the list of passwords; add this user alone";
+            problems.add_for_user(row.line, &row.name, why);
+        }
+        let (secret, password) = Secret::generate();
+        row.change.secret = Some(secret);
+        logins.push(GeneratedLogin {
+            name: row.name.clone(),
+            password,
+        });
+    }
+    logins
+}
+
+/// A spreadsheet that expects another delimiter splits even a quoted cell.
+fn may_be_formula(text: &str) -> bool {
+    text.split([',', ';']).any(|part| {
+        part.trim_start_matches(|c: char| c.is_whitespace() || c == '"')
+            .starts_with(|c: char| "=+-@＝＋－＠".contains(c))
+    })
 }
 
 /// Refuses a name that differs only in case from one that a mount point `needs`. Its user could
@@ -133,6 +168,7 @@ impl Admin {
             roles: 0,
             warnings: Vec::new(),
             fail_reason: None,
+            generated_passwords: None,
         };
         match &mut *self.import.lock() {
             Some(last) if last.state == ImportState::InProgress => return Err(another_import()),
@@ -149,7 +185,11 @@ impl Admin {
             };
             import.fail_reason = result.as_ref().err().map(ApiError::to_string);
             *admin.import.lock() = Some(import.clone());
-            result.map(|()| import)
+            // Only the caller gets the passwords, so the node does not remember them.
+            result.map(|generated_passwords| Import {
+                generated_passwords,
+                ..import
+            })
         });
         task.await
             .map_err(|_| ApiError::unavailable("The node is stopping"))?
@@ -174,7 +214,7 @@ impl Admin {
         file: Vec<u8>,
         options: ImportOptions,
         import: &mut Import,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Option<Vec<GeneratedLogin>>, ApiError> {
         let mut plan = self.read_file_of_users(users, file, options).await?;
         import.users = plan.users.len();
         import.roles = plan.roles.len();
@@ -206,7 +246,7 @@ impl Admin {
         if result.is_ok() && import.updated + import.roles > 0 {
             self.check_offline_sessions().await;
         }
-        result
+        result.map(|()| plan.generated)
     }
 
     async fn read_file_of_users(
@@ -249,13 +289,16 @@ impl Admin {
                     format_args!("there is no role {role:?}; create it first"),
                 );
             }
-            let planned: Vec<_> = rows
+            let mut planned: Vec<_> = rows
                 .into_iter()
                 .map(|row| Planned {
                     base: users.user(&row.name),
                     row,
                 })
                 .collect();
+            let generated = options.generates_passwords.then(|| {
+                generate_passwords(&mut planned, options.replaces_passwords, &mut problems)
+            });
             for Planned {
                 row: Row { line, name, change },
                 base,
@@ -287,6 +330,7 @@ impl Admin {
                     users: planned,
                     roles: new_roles,
                     default_role: options.role,
+                    generated,
                     warnings,
                 }),
             }

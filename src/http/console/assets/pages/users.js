@@ -3,6 +3,7 @@
 import { accessIsOff, loadAccess } from "../access.js";
 import * as api from "../api.js";
 import { howToConnect } from "../connect.js";
+import { saveCsv } from "../csv.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
@@ -29,9 +30,6 @@ import {
 const ROLES_OFFERED = 200;
 const PROGRESS_EVERY_MS = 1000;
 const PASSWORD_CHARS_MIN = 8;
-/** 32 characters that are hard to confuse, so 24 of them have 120 bits. */
-const ALPHABET = "abcdefghijkmnpqrstuvwxyz23456789";
-const GENERATED_CHARS = 24;
 
 /** @typedef {{username: string, password?: string, roles: string[], clientIds: string[]}} Login `password` is set if it was generated. */
 
@@ -266,7 +264,7 @@ function editAction(context, user, ids, then, show) {
       {
         name = user?.name ?? "",
         password,
-        generated,
+        generate,
         clientIds: typedIds,
         attributes: typedAttributes,
       },
@@ -283,19 +281,19 @@ function editAction(context, user, ids, then, show) {
         typedAttributes.replaceAll("\r", "") === shownAttributes
           ? undefined
           : parseAttributes(typedAttributes);
-      await api.send("PUT", path, {
+      const { generatedPassword } = await api.send("PUT", path, {
         body: {
           password: password || undefined,
+          generatePassword: generate ? true : undefined,
           roles: data.getAll("role"),
           clientIds,
           attributes,
         },
       });
-      const isGenerated = password !== "" && password === generated;
-      if (isGenerated || (!user && password)) {
+      if (generatedPassword || (!user && password)) {
         await show({
           username: name,
-          password: isGenerated ? password : undefined,
+          password: generatedPassword,
           roles: data.getAll("role").map(String),
           clientIds: clientIds ?? user?.clientIds ?? [],
         });
@@ -335,7 +333,6 @@ function passwordField(label) {
     spellcheck: "false",
     minlength: PASSWORD_CHARS_MIN,
   });
-  const generated = h("input", { name: "generated", type: "hidden" });
   const toggle = h(
     "button",
     { type: "button", onclick: () => reveal(input.type === "password") },
@@ -346,22 +343,15 @@ function passwordField(label) {
     input.type = isShown ? "text" : "password";
     toggle.textContent = isShown ? "Hide" : "Show";
   }
-  function generate() {
-    input.value = Array.from(
-      crypto.getRandomValues(new Uint8Array(GENERATED_CHARS)),
-      (byte) => ALPHABET[byte % ALPHABET.length],
-    ).join("");
-    generated.value = input.value;
-    reveal(true);
-  }
-  return h(
-    "div",
-    { class: "fields" },
-    h("label", {}, label, input),
-    generated,
-    toggle,
-    h("button", { type: "button", onclick: generate }, "Generate"),
-  );
+  const generate = field("Generate", "generate", {
+    type: "checkbox",
+    onchange: () => {
+      input.disabled = !input.disabled;
+      input.value = "";
+      input.placeholder = input.disabled ? "Shown after saving" : "";
+    },
+  });
+  return h("div", { class: "fields" }, h("label", {}, label, input), toggle, generate);
 }
 
 /**
@@ -476,18 +466,22 @@ function importAction(context, ids, then) {
         ["", "None"],
         ...ids.map((id) => /** @type {[string, string]} */ ([id, format.visible(id)])),
       ]),
+      field("Generate and download passwords for new users without one", "generate", {
+        type: "checkbox",
+      }),
       progress,
     ],
-    run: async ({ role }, data) => {
+    run: async ({ role, generate }, data) => {
       let isRunning = true;
       const show = (/** @type {Import | null} */ last) =>
         patch(progress, isRunning && last?.state === "IN_PROGRESS" && importNotice(last));
       const timer = setInterval(() => findImport().then(show, () => {}), PROGRESS_EVERY_MS);
       try {
-        const { users, updated } = await api.send("POST", "access/import", {
-          query: { role },
+        const { users, updated, generatedPasswords } = await api.send("POST", "access/import", {
+          query: { role, generatePasswords: generate && "true" },
           body: /** @type {File} */ (data.get("file")),
         });
+        if (generatedPasswords?.length > 0) saveLogins(generatedPasswords);
         return `Imported ${format.count(users, "user")}${updated > 0 ? `, of which ${format.number(updated)} existed` : ""}.`;
       } finally {
         isRunning = false;
@@ -497,4 +491,10 @@ function importAction(context, ids, then) {
     },
     then,
   });
+}
+
+/** @param {{name: string, password: string}[]} logins */
+function saveLogins(logins) {
+  const rows = logins.map(({ name, password }) => [name, password]);
+  saveCsv("logins", [["username", "password"], ...rows]);
 }
