@@ -4,6 +4,7 @@
 mod edges;
 pub mod pki;
 pub mod relay;
+mod tickets;
 
 use std::net::SocketAddr;
 use std::time::Duration;

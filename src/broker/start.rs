@@ -36,6 +36,7 @@ use crate::config::settings::{HttpListenerKind, PersistenceMode, SHARDS};
 use crate::config::{Config, Settings};
 use crate::internal_client::InternalClient;
 use crate::listener::open_files::FileBudget;
+use crate::listener::tls::resumption::{NodeTickets, share_keys};
 use crate::replica::ShardId;
 use crate::service::{ServiceContext, StartError};
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
@@ -313,14 +314,25 @@ impl<'a> Startup<'a> {
             );
             broker.http.push(serving.await?);
         }
+        let tickets = NodeTickets::new(&broker.node.metrics)?;
+        let links = self.settings.cluster.tls.clone();
+        let sharing = share_keys(Arc::clone(&broker.node), tickets.clone(), links);
+        // The task ends with the runtime.
+        drop(broker.runtime.spawn(sharing));
         let timeout_ms = self.settings.restrictions.no_connect_idle_timeout_ms;
         for listener in &self.settings.listeners {
             let options = self
                 .config
                 .map(|config| config.listener_options(&listener.name))
                 .unwrap_or_default();
-            broker.listeners.push(crate::listener::start_with(
-                listener, options, arbiters, local, timeout_ms, *files,
+            broker.listeners.push(crate::listener::start_with_tickets(
+                listener,
+                options,
+                arbiters,
+                local,
+                timeout_ms,
+                *files,
+                Some(&tickets),
             )?);
         }
         health.set_listeners(broker.listeners.clone());

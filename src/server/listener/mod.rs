@@ -42,6 +42,7 @@ use connection::{Endpoint, HandshakeFailed, Opened};
 use open_files::FileBudget;
 use pacer::HandshakePacer;
 use tls::reload::{self, Reloader};
+use tls::resumption::NodeTickets;
 
 /// The timeout of each step before MQTT if the configuration sets none.
 const STEP_MAX: Duration = Duration::from_secs(60);
@@ -137,8 +138,33 @@ pub fn start_with(
     no_connect_idle_timeout_ms: u64,
     files: FileBudget,
 ) -> Result<Bound, ListenerError> {
+    start_with_tickets(
+        settings,
+        options,
+        arbiters,
+        local,
+        no_connect_idle_timeout_ms,
+        files,
+        None,
+    )
+}
+
+/// Like [`start_with`]. Without `tickets`, only this listener resumes its TLS sessions.
+///
+/// # Errors
+/// As for [`start`].
+#[doc(hidden)]
+pub fn start_with_tickets(
+    settings: &ListenerSettings,
+    options: ListenerOptions,
+    arbiters: &[ArbiterHandle],
+    local: fn() -> Option<Rc<Local>>,
+    no_connect_idle_timeout_ms: u64,
+    files: FileBudget,
+    tickets: Option<&NodeTickets>,
+) -> Result<Bound, ListenerError> {
     let stop = CancellationToken::new();
-    let tls = start_tls(settings, &options, &stop)?;
+    let tls = start_tls(settings, &options, tickets, &stop)?;
     let wanted = SocketAddr::new(settings.bind_address, settings.port);
     let failed = |address| {
         move |source| ListenerError::Bind {
@@ -214,23 +240,24 @@ pub fn start_with(
 fn start_tls(
     settings: &ListenerSettings,
     options: &ListenerOptions,
+    tickets: Option<&NodeTickets>,
     stop: &CancellationToken,
 ) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else {
         return Ok(None);
     };
     let name = settings.name.clone();
-    let (reloader, mut config) =
-        Reloader::start_with(Arc::clone(tls), options.clone()).map_err(|source| {
-            ListenerError::Tls {
-                name: name.clone(),
-                source,
-            }
+    let keys = tickets.map(|it| Arc::clone(&it.keys)).unwrap_or_default();
+    let (reloader, mut config) = Reloader::start_with(Arc::clone(tls), options.clone(), keys)
+        .map_err(|source| ListenerError::Tls {
+            name: name.clone(),
+            source,
         })?;
     config.max_fragment_size = options
         .tls_record_size_max
         .map(|size| size + TLS_HEADER_LEN);
-    let current = Arc::new(tls::Acceptor::new(config, limit(tls.handshake_timeout_ms)));
+    let acceptor = tls::Acceptor::new(config, limit(tls.handshake_timeout_ms));
+    let current = Arc::new(acceptor.counting(tickets.cloned()));
     actix_rt::spawn(reload::watch(
         name,
         reloader,

@@ -3,6 +3,8 @@
 
 mod certificate;
 pub mod reload;
+#[doc(hidden)]
+pub mod resumption;
 
 use std::io;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use super::handshake_limit::{HANDSHAKES_MAX, HandshakeLimit};
 use super::pacer::HandshakePacer;
 use super::stream::{PrefixedStream, is_closed_by_peer};
 use crate::actor::mailbox::transport::PeerCertificate;
+use resumption::NodeTickets;
 
 #[doc(hidden)]
 pub use crate::compat::Current;
@@ -38,6 +41,7 @@ thread_local! {
 pub struct Acceptor {
     config: RwLock<Arc<ServerConfig>>,
     handshake_timeout: Duration,
+    tickets: Option<NodeTickets>,
 }
 
 impl Acceptor {
@@ -45,7 +49,13 @@ impl Acceptor {
         Self {
             config: RwLock::new(Arc::new(config)),
             handshake_timeout,
+            tickets: None,
         }
+    }
+
+    /// Counts the completed handshakes in `tickets`.
+    pub(super) fn counting(self, tickets: Option<NodeTickets>) -> Self {
+        Self { tickets, ..self }
     }
 
     /// Keeps the record size, which does not come from the files.
@@ -65,6 +75,9 @@ impl Acceptor {
     ) -> io::Result<(TlsStream<PrefixedStream>, Option<PeerCertificate>)> {
         let stream = with_timeout(self.handshake_timeout, self.handshake(stream)).await?;
         let (_, session) = stream.get_ref();
+        if let Some(tickets) = &self.tickets {
+            tickets.count_handshake(session.handshake_kind());
+        }
         let certificate = session
             .peer_certificates()
             .and_then(|chain| chain.first())

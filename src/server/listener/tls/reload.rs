@@ -7,7 +7,8 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
 use super::Acceptor;
-use crate::config::settings::{ClientAuthentication, ListenerOptions, TlsSettings};
+use super::resumption::{Sessions, TicketKeys};
+use crate::config::settings::{ListenerOptions, TlsSettings};
 use crate::config::tls::{self, Files, Material, Resumption, TlsError};
 
 /// The interval between checks, as in HiveMQ.
@@ -19,6 +20,7 @@ pub struct Reloader {
     options: ListenerOptions,
     material: Material,
     resumption: Resumption,
+    keys: Arc<TicketKeys>,
     /// The last fingerprint of their content, or the last read error.
     seen: Result<u128, TlsError>,
 }
@@ -29,28 +31,27 @@ impl Reloader {
     /// # Errors
     /// The files are unreadable or invalid.
     pub fn start(settings: Arc<TlsSettings>) -> Result<(Self, ServerConfig), TlsError> {
-        Self::start_with(settings, ListenerOptions::default())
+        Self::start_with(settings, ListenerOptions::default(), Arc::default())
     }
 
-    /// Like [`Self::start`], with the listener's options for its trust store.
+    /// Like [`Self::start`], with the listener's options for its trust store, and its ticket keys.
     pub(crate) fn start_with(
         settings: Arc<TlsSettings>,
         options: ListenerOptions,
+        keys: Arc<TicketKeys>,
     ) -> Result<(Self, ServerConfig), TlsError> {
         let files = Files::read(&settings)?;
         let material = parse(&files, &settings, &options)?;
-        let resumption = Resumption::new();
-        let config = tls::server_config(&settings, &material, &resumption)?;
-        Ok((
-            Self {
-                settings,
-                options,
-                material,
-                resumption,
-                seen: Ok(files.fingerprint()),
-            },
-            config,
-        ))
+        let reloader = Self {
+            settings,
+            options,
+            material,
+            resumption: Resumption::new(),
+            keys,
+            seen: Ok(files.fingerprint()),
+        };
+        let config = reloader.config(&reloader.material)?;
+        Ok((reloader, config))
     }
 
     /// The contents of the files that were loaded last.
@@ -73,18 +74,18 @@ impl Reloader {
 
     fn build(&mut self, files: &Files) -> Result<ServerConfig, TlsError> {
         let material = parse(files, &self.settings, &self.options)?;
-        // A resumed session presents no certificate. Discard old tickets, so that a client whose
-        // certificate was just revoked cannot resume.
-        let resumption = match self.settings.client_authentication {
-            ClientAuthentication::None => self.resumption.clone(),
-            ClientAuthentication::Optional | ClientAuthentication::Required => Resumption::new(),
-        };
-        let config = tls::server_config(&self.settings, &material, &resumption)?;
+        let config = self.config(&material)?;
         for warning in material.warnings() {
             tracing::warn!("{warning}");
         }
         self.material = material;
-        self.resumption = resumption;
+        Ok(config)
+    }
+
+    fn config(&self, material: &Material) -> Result<ServerConfig, TlsError> {
+        let mut config = tls::server_config(&self.settings, material, &self.resumption)?;
+        let verifier = tls::client_verifier(&self.settings, material)?;
+        Sessions::install(&mut config, Arc::clone(&self.keys), verifier);
         Ok(config)
     }
 }

@@ -6,10 +6,12 @@ use futures_util::FutureExt;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::client::{Resumption, Tls12Resumption};
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName,
+    CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime,
 };
+use tokio_rustls::rustls::time_provider::TimeProvider;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
     ClientConfig, HandshakeKind, ProtocolVersion, RootCertStore, SupportedProtocolVersion,
@@ -17,7 +19,7 @@ use tokio_rustls::rustls::{
 
 use super::reload::{Reloader, watch};
 use super::*;
-use crate::config::settings::{ClientAuthentication, TlsSettings};
+use crate::config::settings::{ClientAuthentication, ListenerOptions, TlsSettings};
 use crate::config::tls::fixture::{Ca, Identity, put, settings, store};
 use crate::config::tls::suites;
 use crate::listener::handshake_limit::HandshakePermit;
@@ -342,6 +344,87 @@ async fn a_revoked_client_cannot_resume_its_tls_session() {
     current.replace(reloader.check().unwrap().unwrap());
     for connector in &returning {
         assert!(connect(&current, connector).await.0.is_err());
+    }
+}
+
+/// A time at which an expired certificate of the fixture was still valid.
+#[derive(Debug)]
+struct Year2017;
+
+impl TimeProvider for Year2017 {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(Duration::from_secs(
+            1_500_000_000,
+        )))
+    }
+}
+
+#[actix_rt::test]
+async fn a_session_does_not_outlive_its_client_certificate() {
+    let rig = Rig::new(ClientAuthentication::Required);
+    let (_, config) = Reloader::start(Arc::new(rig.settings.clone())).unwrap();
+    let mut earlier = config.clone();
+    earlier.time_provider = Arc::new(Year2017);
+    let [earlier, today] = [earlier, config].map(|it| Acceptor::new(it, Duration::from_secs(10)));
+    for (identity, expected) in [
+        (rig.ca.node(&["car"], 1), Some(HandshakeKind::Resumed)),
+        (rig.ca.expired_node(&["car"]), None),
+    ] {
+        for (version, mechanism) in [
+            (&TLS12, Tls12Resumption::SessionIdOnly),
+            (&TLS12, Tls12Resumption::SessionIdOrTickets),
+            (&TLS13, Tls12Resumption::Disabled),
+        ] {
+            let client = connector(&rig.ca, Some(&identity), &[version]);
+            let mut config = ClientConfig::clone(client.config());
+            config.resumption = Resumption::default().tls12_resumption(mechanism);
+            let client = TlsConnector::from(Arc::new(config));
+            assert!(handshake(&earlier, &client).await.is_some());
+            assert_eq!(handshake(&today, &client).await, expected, "{mechanism:?}");
+        }
+    }
+}
+
+/// `None` if the client is refused.
+async fn handshake(acceptor: &Acceptor, client: &TlsConnector) -> Option<HandshakeKind> {
+    let (accepted, _) = connect(acceptor, client).await;
+    accepted.ok()?.0.get_ref().1.handshake_kind()
+}
+
+#[actix_rt::test]
+async fn a_ticket_does_not_bypass_the_client_authentication_of_another_listener() {
+    use ClientAuthentication::{None as Off, Optional, Required};
+    use HandshakeKind::{Full, Resumed};
+    let rig = Rig::new(Off);
+    let other = Rig::new(Off);
+    let keys = Arc::default();
+    let listener = |mode, trusted: &Rig| {
+        let mut settings = rig.settings.clone();
+        settings.client_authentication = mode;
+        settings.truststore.clone_from(&trusted.settings.truststore);
+        let options = ListenerOptions::default();
+        let (_, config) =
+            Reloader::start_with(Arc::new(settings), options, Arc::clone(&keys)).unwrap();
+        Acceptor::new(config, Duration::from_secs(10))
+    };
+    let car = rig.ca.client(Some("car"), &[], 1);
+    for (identity, first, second, trusted, expected) in [
+        (None, Off, Off, &rig, Some(Resumed)),
+        (None, Optional, Optional, &rig, Some(Resumed)),
+        (None, Off, Required, &rig, None),
+        (None, Optional, Required, &rig, None),
+        (Some(&car), Required, Required, &rig, Some(Resumed)),
+        (Some(&car), Required, Required, &other, None),
+        (Some(&car), Optional, Optional, &other, None),
+        (Some(&car), Off, Optional, &rig, Some(Full)),
+        (Some(&car), Required, Off, &rig, Some(Full)),
+    ] {
+        for version in [&TLS12, &TLS13] {
+            let client = connector(&rig.ca, identity, &[version]);
+            assert_eq!(handshake(&listener(first, &rig), &client).await, Some(Full));
+            let kind = handshake(&listener(second, trusted), &client).await;
+            assert_eq!(kind, expected, "{first:?}, then {second:?}, {version:?}");
+        }
     }
 }
 
