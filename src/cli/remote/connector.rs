@@ -30,6 +30,9 @@ enum ConnectorCommand {
         /// The connector's name
         #[arg(value_name = "NAME")]
         name: String,
+        /// Show its dead letters instead
+        #[arg(long)]
+        dead_letters: bool,
         #[command(flatten)]
         peek: Peek,
     },
@@ -38,11 +41,14 @@ enum ConnectorCommand {
         /// The connector's name
         #[arg(value_name = "NAME")]
         name: String,
+        /// Delete its dead letters instead
+        #[arg(long)]
+        dead_letters: bool,
     },
-    /// Write the dead letters of a PostgreSQL or MongoDB sink again
+    /// Send a connector's dead letters again
     ///
-    /// Correct the cause first. A dead letter is deleted once it is stored, and stays if the
-    /// database refuses it again. The exit status is 1 if any stay.
+    /// Correct the cause first. A dead letter is deleted once the other system has accepted it, and
+    /// stays if it is refused again. The exit status is 1 if any stay.
     Replay {
         /// The connector's name
         #[arg(value_name = "NAME")]
@@ -54,16 +60,25 @@ const EXAMPLES: &str = "\
 Examples:
   troupemq connector list
   troupemq connector peek webhook-orders --limit 5
-  troupemq connector replay postgresql-readings
+  troupemq connector peek webhook-orders --dead-letters
+  troupemq connector replay webhook-orders
 
 Exit status: 0 success, 1 refused or no response, 2 usage error.";
 
 pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
-    let path = |name: &str| segment(name).map(|name| format!("connectors/{name}/queue"));
+    let path = |name: &str, dead_letters: bool| {
+        let queue = if dead_letters {
+            "dead-letters"
+        } else {
+            "queue"
+        };
+        segment(name).map(|name| format!("connectors/{name}/{queue}"))
+    };
     match &arguments.command {
         ConnectorCommand::List => {
-            let row = |it: Connector| {
+            let row = |listed: Listed| {
+                let it = listed.status;
                 let [backlog, delivered] =
                     [it.backlog, it.delivered].map(|count| count.to_string());
                 [
@@ -72,6 +87,9 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
                     it.node,
                     backlog,
                     delivered,
+                    listed
+                        .dead_letters
+                        .map_or_else(|| "-".to_owned(), |count| count.to_string()),
                     it.last_error.unwrap_or_default(),
                 ]
             };
@@ -81,6 +99,7 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
                 "NODE",
                 ">BACKLOG",
                 ">DELIVERED",
+                ">DEAD LETTERS",
                 "LAST ERROR",
             ];
             output::print_list(
@@ -91,10 +110,24 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
                 "no connectors",
             )
         }
-        ConnectorCommand::Peek { name, peek } => peek.run(&api, &path(name)?, json),
-        ConnectorCommand::Purge { name } => queue::purge(&api, &path(name)?, json),
+        ConnectorCommand::Peek {
+            name,
+            dead_letters,
+            peek,
+        } => peek.run(&api, &path(name, *dead_letters)?, json),
+        ConnectorCommand::Purge { name, dead_letters } => {
+            queue::purge(&api, &path(name, *dead_letters)?, json)
+        }
         ConnectorCommand::Replay { name } => replay(&api, name, json),
     }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Listed {
+    #[serde(flatten)]
+    status: Connector,
+    dead_letters: Option<u64>,
 }
 
 #[derive(Default, Deserialize)]

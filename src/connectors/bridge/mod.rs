@@ -68,6 +68,7 @@ impl Running {
         spec.queue_messages_max = bridge.max_queue_size;
         // A failover sends the current batch again.
         spec.batch_messages_max = 500;
+        spec.keeps_dead_letters = true;
         spec.retry_pause.1 = Duration::from_secs(3);
         // The queue of a single node without persistence ends with the node, so its bridge sends
         // for as long as it can.

@@ -22,7 +22,7 @@ use troupemq_server::internal_client::InternalClient;
 use super::connect::connect;
 use super::exchanges::Shared;
 use super::forwarding::{Forwarding, Held};
-use super::job::Job;
+use super::job::{Job, Outcome};
 use super::link::{Link, State};
 use super::outage::Outage;
 use super::refusal::Discouraged;
@@ -78,6 +78,34 @@ struct Running {
     /// The wall clock when the attempt to connect began.
     opened_ms: u64,
     _task: AbortOnDropHandle<()>,
+}
+
+impl Running {
+    /// Sends messages that are not in the queue. Returns `None` if the link has ended.
+    async fn send_unqueued(&self, batch: &[Arc<Message>]) -> Option<(Outcome, Vec<Skipped>)> {
+        let mut packets = VecDeque::new();
+        let mut verdicts = Vec::with_capacity(batch.len());
+        let now_ms = clock::wall_ms();
+        let mut skipped = Vec::new();
+        for (index, message) in batch.iter().enumerate() {
+            verdicts.push(match self.forwarding.outbound(message, now_ms) {
+                Ok(packet) => {
+                    packets.push_back((index, packet));
+                    Verdict::Retry
+                }
+                Err(Held::InvalidTopic) => invalid_topic(),
+                Err(held) => {
+                    let (reason, detail) = held.explain();
+                    skipped.push((index, reason, detail));
+                    Verdict::Done
+                }
+            });
+        }
+        let (reply, outcome) = oneshot::channel();
+        let job = Job::new(packets, Vec::new(), verdicts, reply);
+        _ = self.jobs.send(job).await;
+        Some((outcome.await.ok()?, skipped))
+    }
 }
 
 impl BridgeSink {
@@ -260,30 +288,13 @@ impl BridgeSink {
                 .next_batch(&source, link.opened_ms, self.written_through)
                 .await
         {
-            let mut packets = VecDeque::new();
-            let mut verdicts = Vec::with_capacity(batch.len());
-            let now_ms = clock::wall_ms();
-            let mut left_out = Vec::new();
-            for (index, message) in batch.iter().enumerate() {
-                verdicts.push(match link.forwarding.outbound(message, now_ms) {
-                    Ok(packet) => {
-                        packets.push_back((index, packet));
-                        Verdict::Retry
-                    }
-                    Err(Held::InvalidTopic) => invalid_topic(),
-                    Err(held) => {
-                        let (reason, detail) = held.explain();
-                        left_out.push((reason, format!("{detail} (topic {:?})", message.topic)));
-                        Verdict::Done
-                    }
-                });
-            }
-            let (reply, outcome) = oneshot::channel();
-            _ = link
-                .jobs
-                .send(Job::new(packets, Vec::new(), verdicts, reply))
-                .await;
-            let Ok(outcome) = outcome.await else { return };
+            let Some((outcome, skipped)) = link.send_unqueued(&batch).await else {
+                return;
+            };
+            let describe = |(index, reason, detail): Skipped| {
+                (reason, format!("{detail} (topic {:?})", batch[index].topic))
+            };
+            let mut left_out: Vec<_> = skipped.into_iter().map(describe).collect();
             let has_ended =
                 outcome.failure.is_some() && matches!(*link.state.borrow(), State::Ended(_));
             let delivered = outcome
@@ -312,6 +323,22 @@ impl BridgeSink {
                 return;
             }
         }
+    }
+
+    /// Clears RETAIN if the topic has another value by now, which the remote broker must keep.
+    fn without_outdated_retain(&self, message: &Message) -> Arc<Message> {
+        let node = self.client.node();
+        let current = || {
+            node.cluster()?
+                .read(node.shard_of(&message.topic), |state| {
+                    let value = state.retained_message(&message.topic, clock::wall_ms());
+                    value.map_or_else(Bytes::new, |value| value.payload.clone())
+                })
+        };
+        Arc::new(Message {
+            retain: message.retain && current().as_ref() == Some(&message.payload),
+            ..message.clone()
+        })
     }
 
     /// Forgets the QoS 2 exchanges of the messages that have left the queue.
@@ -463,6 +490,28 @@ impl Sink for BridgeSink {
                 .max(self.written_through);
             Box::pin(self.resend_retained(RESEND_WITHIN)).await;
         }
+        Written {
+            verdicts: outcome.verdicts,
+            failure: failure.map(Failure::new),
+        }
+    }
+
+    /// The rules for old messages do not apply, because an operator has asked for these.
+    async fn write_dead_letters(&mut self, batch: &[Item]) -> Written {
+        let batch: Vec<_> = batch
+            .iter()
+            .map(|item| self.without_outdated_retain(&item.message))
+            .collect();
+        let sent = match self.link().await {
+            Ok(link) => link.send_unqueued(&batch).await,
+            Err(failure) => return Written::failed(failure),
+        };
+        let Some((outcome, skipped)) = sent else {
+            return Written::failed(Failure::new(ENDED));
+        };
+        let (cause, failure) = outcome.failure.unzip();
+        self.cause = cause;
+        self.skipped = skipped;
         Written {
             verdicts: outcome.verdicts,
             failure: failure.map(Failure::new),

@@ -54,6 +54,7 @@ impl Mappings {
         spec.no_local = true;
         spec.queue_messages_max = mapping.max_queue_size;
         spec.batch_bytes_max = ROUND_BYTES_MAX;
+        spec.keeps_dead_letters = true;
         spec.retry_pause.1 = Duration::from_secs(2);
         let destination = format!(
             "{}, topic {}",

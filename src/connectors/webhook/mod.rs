@@ -34,6 +34,7 @@ pub fn start(context: &ServiceContext, settings: &WebhookSettings) -> Result<(),
         spec.batch_messages_max = webhook.batch_messages_max;
         spec.batch_bytes_max = webhook.batch_bytes_max;
         spec.linger = webhook.linger;
+        spec.keeps_dead_letters = true;
         spec.retry_pause = webhook.retry_pause;
         // The path and the query may contain a token.
         let destination = webhook.url.origin().ascii_serialization();

@@ -1,7 +1,9 @@
 //! The status, the queues and the dead letters of connectors.
 
+use std::collections::BTreeMap;
+
 use troupemq_core::replica::consumer;
-use troupemq_server::consumer::{ConnectorStatus, Description, Replayed};
+use troupemq_server::consumer::{ConnectorStatus, Description, Replayed, dead_letter_queue};
 
 use super::{Admin, Cursor, Listing, QueueOwner};
 use crate::rest::ApiError;
@@ -36,18 +38,43 @@ impl Admin {
         self.client.describe_connector(name)
     }
 
+    /// The connectors that keep dead letters in the broker, and how many each has.
+    pub(crate) fn dead_letter_counts(&self) -> BTreeMap<String, u64> {
+        let count = |status: ConnectorStatus| Some((status.name, status.dead_letters?));
+        self.client
+            .connectors()
+            .into_iter()
+            .filter_map(count)
+            .collect()
+    }
+
+    /// The queue of a connector's dead letters, unless it is empty.
+    pub(crate) fn dead_letters_of(&self, name: &str) -> Result<Option<String>, ApiError> {
+        self.check_current()?;
+        match self.dead_letter_counts().get(name) {
+            Some(count) => Ok((*count > 0).then(|| dead_letter_queue(name))),
+            None if self.describe_connector(name).is_none() => Err(ApiError::not_found(name)),
+            None => Err(ApiError::invalid_path(
+                "name",
+                "this connector keeps no dead letters in the broker",
+            )),
+        }
+    }
+
     pub(crate) async fn replay_dead_letters(
         &self,
         name: &str,
         after: Option<u64>,
     ) -> Result<Replayed, ApiError> {
-        let description = self
-            .describe_connector(name)
-            .ok_or_else(|| ApiError::not_found(name))?;
-        let why = "only PostgreSQL and MongoDB sinks keep dead letters; other connectors report refused messages on $dropped";
-        let dead_letters = description
-            .dead_letters
-            .ok_or_else(|| ApiError::invalid_path("name", why))?;
+        let Some(description) = self.describe_connector(name) else {
+            self.dead_letters_of(name)?;
+            let why =
+                "the connector is not configured; configure it again to replay its dead letters";
+            return Err(ApiError::invalid_path("name", why));
+        };
+        let dead_letters = description.dead_letters.ok_or_else(|| {
+            ApiError::invalid_path("name", "this connector keeps no dead letters")
+        })?;
         dead_letters
             .replay(after)
             .await
@@ -86,6 +113,7 @@ impl Admin {
             .client
             .purge_consumer(name)
             .await?
+            .or_else(|| self.dead_letter_counts().contains_key(name).then_some(0))
             .ok_or_else(|| ApiError::not_found(name))?;
         Ok(usize::try_from(removed).unwrap_or(usize::MAX))
     }

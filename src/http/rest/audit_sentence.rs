@@ -115,6 +115,12 @@ const ACTIONS: &[[&str; 4]] = &[
         "the queue of the connector {0}",
     ],
     [
+        "DELETE connectors/*/dead-letters",
+        "purge",
+        "purged",
+        "the dead letters of the connector {0}",
+    ],
+    [
         "POST connectors/*/dead-letters/replay",
         "replay",
         "replayed",

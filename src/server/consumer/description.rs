@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 use super::sink::Failure;
 
@@ -17,14 +18,14 @@ pub struct Description {
     pub dead_letters: Option<Arc<dyn DeadLetters>>,
 }
 
-/// The refused messages that a sink keeps in its external system. Any node can replay them.
+/// The refused messages that a connector keeps. Any node can replay them.
 pub trait DeadLetters: Send + Sync {
     /// Writes some or all dead letters again, and deletes those that are accepted. `after` is the
     /// previous [`Replayed::next`]. Cancelling it loses no message.
     fn replay(&self, after: Option<u64>) -> BoxFuture<'_, Result<Replayed, Failure>>;
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Replayed {
     pub stored: u64,

@@ -6,10 +6,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytestring::ByteString;
-use tokio::sync::Notify;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::dead_letters::Moves;
+use super::replay::{self, QueuedLetters};
 use super::runner::Runner;
 use super::sink::Sink;
 use super::status::{ConnectorState, Reporter};
@@ -60,6 +63,9 @@ pub struct ConsumerSpec {
     pub linger: Duration,
     /// The pause after a failure doubles from the first value to the second.
     pub retry_pause: (Duration, Duration),
+    /// Refused messages move to a second queue, from which an operator can replay them.
+    #[doc(hidden)]
+    pub keeps_dead_letters: bool,
 }
 
 /// Why a [`ConsumerSpec`] is invalid.
@@ -94,6 +100,7 @@ impl ConsumerSpec {
             batch_bytes_max: 4 << 20,
             linger: Duration::ZERO,
             retry_pause: (Duration::from_millis(100), Duration::from_secs(5)),
+            keeps_dead_letters: false,
         }
     }
 
@@ -136,6 +143,8 @@ pub(super) struct Control {
     pub(super) queued: Notify,
     pub(super) leadership: Notify,
     pub(super) stop: CancellationToken,
+    /// It is closed while this node does not run the consumer.
+    pub(super) replays: Mutex<Option<mpsc::Sender<replay::Request>>>,
     stopped: CancellationToken,
     declared: CancellationToken,
     is_retired: AtomicBool,
@@ -217,6 +226,13 @@ impl InternalClient {
             .iter()
             .map(ToString::to_string)
             .collect();
+        if spec.keeps_dead_letters {
+            reporter.0.lock().status.dead_letters = Some(0);
+            reporter.set_dead_letters(Arc::new(QueuedLetters {
+                node: Arc::clone(node),
+                connector: spec.name.clone(),
+            }));
+        }
         let hold = (!self.registry.is_complete.load(Ordering::Acquire)).then(|| {
             node.undeclared_consumers.fetch_add(1, Ordering::AcqRel);
             StartHold(Arc::clone(node))
@@ -322,6 +338,8 @@ impl Task {
                     spec: &self.spec,
                     control: &self.control,
                     reporter: &self.reporter,
+                    limits: &self.declaration,
+                    moves: Moves::default(),
                 };
                 tokio::select! {
                     () = runner.run(make_sink()) => {}
@@ -346,7 +364,8 @@ impl Task {
                 let can_set_expiry = cluster.cluster_version() >= since::CHECKPOINTS;
                 let is_known = read(cluster, &self.spec.name)
                     .is_some_and(|queue| queue.declaration == self.declaration);
-                if (!can_set_expiry || self.set_expiry(cluster).await)
+                if (!can_set_expiry
+                    || set_expiry(cluster, &self.spec.name, self.spec.keep_expired).await)
                     && (is_known || self.submit_declaration(cluster).await)
                 {
                     return can_set_expiry;
@@ -376,24 +395,6 @@ impl Task {
         .is_ok()
     }
 
-    /// Stores `keep_expired` in the queue's shard. Returns whether it is in effect.
-    async fn set_expiry(&self, cluster: &Cluster) -> bool {
-        let name = self.spec.name.as_str();
-        let shard = shard_of(cluster, &self.spec.name);
-        let Some(change) = cluster.read(shard, |state| {
-            state.keep_expired_command(name, self.spec.keep_expired)
-        }) else {
-            return false;
-        };
-        let Some(command) = change else { return true };
-        matches!(
-            cluster
-                .submit_everywhere(shard, Command::Consumer(Box::new(command)))
-                .await,
-            Ok(Outcome::Done)
-        )
-    }
-
     /// Keeps the declaration in line with the configuration. Ends when a retired consumer is gone.
     async fn maintain(&self, cluster: &Cluster, mut has_set_expiry: bool) {
         let name = self.spec.name.as_str();
@@ -406,7 +407,7 @@ impl Task {
             }
             // Only once, so that nodes with different settings do not change it in turn.
             if !has_set_expiry && cluster.cluster_version() >= since::CHECKPOINTS {
-                has_set_expiry = self.set_expiry(cluster).await;
+                has_set_expiry = set_expiry(cluster, &self.spec.name, self.spec.keep_expired).await;
             }
             let queue = read(cluster, name);
             if self.control.is_retired.load(Ordering::Acquire) {
@@ -471,6 +472,19 @@ pub(super) fn submit_to(
     } else {
         Box::pin(cluster.submit(shard, command))
     }
+}
+
+/// Stores `keep_expired` in the queue's shard. Returns whether it is in effect.
+pub(super) async fn set_expiry(cluster: &Cluster, name: &str, keep_expired: bool) -> bool {
+    let shard = shard_of(cluster, name);
+    let Some(change) = cluster.read(shard, |state| {
+        state.keep_expired_command(name, keep_expired)
+    }) else {
+        return false;
+    };
+    let Some(command) = change else { return true };
+    let outcome = cluster.submit_everywhere(shard, Command::Consumer(Box::new(command)));
+    matches!(outcome.await, Ok(Outcome::Done))
 }
 
 /// Returns whether the consumer now has no filters.

@@ -71,7 +71,7 @@ impl Finished {
 
 /// Cuts a text, and replaces the characters for which a receiver may close its connection (MQTT 5
 /// section 1.5.4).
-fn publishable(text: &str) -> String {
+pub(super) fn publishable(text: &str) -> String {
     let kept = text
         .char_indices()
         .take_while(|(at, char)| at + char.len_utf8() <= DETAIL_BYTES_MAX);

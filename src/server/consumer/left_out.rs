@@ -35,10 +35,12 @@ pub enum LeftOut {
     Excluded,
     /// The external system had confirmed the message, and no longer has it.
     Lost,
+    /// A refused message, which is counted as that too, did not fit into the dead letters.
+    DeadLettersFull,
 }
 
 impl LeftOut {
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 16] = [
         Self::Refused,
         Self::TooLarge,
         Self::Invalid,
@@ -54,6 +56,7 @@ impl LeftOut {
         Self::HopLimit,
         Self::Excluded,
         Self::Lost,
+        Self::DeadLettersFull,
     ];
 
     pub fn label(self) -> &'static str {
@@ -73,6 +76,7 @@ impl LeftOut {
             Self::HopLimit => "hop_limit",
             Self::Excluded => "excluded",
             Self::Lost => "lost",
+            Self::DeadLettersFull => "dead_letters_full",
         }
     }
 

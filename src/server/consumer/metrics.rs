@@ -11,7 +11,7 @@ const LABELS: [&str; 2] = ["connector", "kind"];
 
 type Metric = (&'static str, &'static str, fn(&ConnectorStatus) -> u64);
 
-const GAUGES: [Metric; 6] = [
+const GAUGES: [Metric; 7] = [
     (
         "troupemq_connector_running",
         "1 if this node runs the connector and it works",
@@ -41,6 +41,11 @@ const GAUGES: [Metric; 6] = [
         "troupemq_connector_oldest_message_age_seconds",
         "Age of the oldest queued message",
         |status| status.oldest_age_ms.unwrap_or(0) / 1000,
+    ),
+    (
+        "troupemq_connector_dead_letters",
+        "Dead letters that the broker holds for the connector",
+        |status| status.dead_letters.unwrap_or(0),
     ),
 ];
 const COUNTERS: [Metric; 3] = [

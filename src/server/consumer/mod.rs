@@ -10,6 +10,7 @@ mod aside;
 mod backlog;
 mod batch_size;
 mod checkpoint;
+mod dead_letters;
 mod deadline;
 mod description;
 mod durable;
@@ -27,12 +28,15 @@ mod properties;
 mod publisher;
 mod reader;
 mod registry;
+mod replay;
 mod resemblance;
 mod runner;
 mod sink;
 mod status;
 mod writes;
 
+#[doc(hidden)]
+pub use dead_letters::dead_letter_queue;
 #[doc(hidden)]
 pub use description::{DeadLetters, Description, Replayed};
 pub use durable::{Consumer, ConsumerSpec, SpecError};

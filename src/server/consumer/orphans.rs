@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::dead_letters::connector_of;
 use super::durable::{self, submit};
 use super::status::ConnectorState;
 use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
-use crate::replica::ShardId;
 use crate::replica::consumer::{ConsumerAction, ConsumerState};
+use crate::replica::{ShardId, State};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -25,6 +26,9 @@ pub(super) async fn run(client: InternalClient) {
             continue;
         };
         client.remove_stale_live_filters();
+        for queue in empty_dead_letters(cluster) {
+            let _ = submit(cluster, &queue, ConsumerAction::RemoveIfUnused).await;
+        }
         let unconfigured = unconfigured_here(&client, cluster);
         logged.retain(|name| unconfigured.iter().any(|(other, _)| other == name));
         if unconfigured.is_empty() {
@@ -67,6 +71,22 @@ pub(super) async fn run(client: InternalClient) {
             }
         }
     }
+}
+
+/// The empty queues of dead letters in the shards that this node leads.
+fn empty_dead_letters(cluster: &Cluster) -> Vec<String> {
+    let empty = |state: &State| {
+        let names = state.consumer_names().filter(|name| {
+            connector_of(name).is_some() && state.consumer(name).is_some_and(|it| it.messages == 0)
+        });
+        names.map(str::to_owned).collect::<Vec<_>>()
+    };
+    let led = (0..cluster.shards())
+        .map(ShardId)
+        .filter(|shard| cluster.leads(*shard));
+    led.filter_map(|shard| cluster.read(shard, empty))
+        .flatten()
+        .collect()
 }
 
 /// The consumers in the shards that this node leads, for which it has no configuration.

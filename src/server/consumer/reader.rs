@@ -62,6 +62,10 @@ impl<'a> Reader<'a> {
         }
     }
 
+    pub(super) fn starting_after(self, after: u64) -> Self {
+        Self { after, ..self }
+    }
+
     pub(super) fn items(&self) -> &[Item] {
         &self.items
     }

@@ -9,11 +9,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
+use super::dead_letters::connector_of;
 use super::description::Description;
 use super::durable::Control;
 use super::left_out::LeftOut;
 use super::live::LiveSession;
 use super::metrics::{ConnectorMetrics, Sample};
+use super::replay;
 use super::status::{ConnectorState, ConnectorStatus, Reported, Reporter};
 use crate::actor::context::ServerContext;
 use crate::actor::context::observers::{Observer, Seen};
@@ -51,6 +53,10 @@ impl Registry {
         {
             consumers.remove(name);
         }
+    }
+
+    pub(super) fn control(&self, name: &str) -> Option<Arc<Control>> {
+        self.consumers.lock().get(name).cloned()
     }
 
     fn wake_all(&self) {
@@ -150,10 +156,19 @@ impl Registry {
                 .consumer_names()
                 .filter_map(|name| Some((name, state.consumer(name)?)))
             {
+                let connector = connector_of(name).filter(|_| queue.declaration.filters.is_empty());
+                if connector.is_some() && queue.messages == 0 {
+                    continue;
+                }
+                let name = connector.unwrap_or(name);
                 let status = found.entry(name.to_owned());
                 let status = status.or_insert_with(|| {
                     ConnectorStatus::new(name, "", ConnectorState::Unconfigured)
                 });
+                if connector.is_some() {
+                    status.dead_letters = Some(queue.messages as u64);
+                    continue;
+                }
                 status.backlog = queue.messages as u64;
                 status.backlog_bytes = queue.bytes;
                 status.backlog_max = queue.declaration.messages_max.into();
@@ -279,6 +294,8 @@ impl InternalClient {
             .connectors()
             .into_iter()
             .chain(of_peers.into_iter().flatten().flatten())
+            // A node of an older release lists dead letters as a connector.
+            .filter(|status| !status.kind.is_empty() || connector_of(&status.name).is_none())
         {
             if let Some(mut known) = merged.remove(&status.name) {
                 if known.state >= status.state {
@@ -330,6 +347,10 @@ impl InternalClient {
                     .map(Bytes::from)
                     .map_err(|error| error.to_string()),
             )
+        });
+        let registry = Arc::clone(&self.registry);
+        self.node().serve_calls(replay::SERVICE, move |_, body| {
+            replay::serve(Arc::clone(&registry), body)
         });
         super::orphans::run(self.clone())
     }

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::dead_letters::Moves;
 use super::durable::{self, ConsumerSpec, Control};
 use super::finished::Finished;
 use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried, Writes};
@@ -25,14 +27,14 @@ use crate::actor::mailbox::clock;
 use crate::cluster::{Cluster, SubmitError};
 use crate::replica::Outcome;
 use crate::replica::command::QueueStep;
-use crate::replica::consumer::{ConsumerAction, ConsumerCommand};
+use crate::replica::consumer::{ConsumerAction, ConsumerCommand, Declaration};
 use crate::signal::DropReason;
 
 /// An idle sink is checked this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause that an external system can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
-const RESUBMIT_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const RESUBMIT_PAUSE: Duration = Duration::from_millis(50);
 /// The small writes of a search may have this many acknowledgements under way, for one batch in
 /// all.
 const ACKNOWLEDGEMENTS_MAX: usize = 16;
@@ -45,10 +47,12 @@ pub(super) struct Runner<'a> {
     pub(super) spec: &'a ConsumerSpec,
     pub(super) control: &'a Control,
     pub(super) reporter: &'a Reporter,
+    pub(super) limits: &'a Declaration,
+    pub(super) moves: Moves,
 }
 
 /// A command that was submitted, and is repeated if it fails. Consumer commands are idempotent.
-struct Submitted(
+pub(super) struct Submitted(
     ConsumerCommand,
     BoxFuture<'static, Result<Outcome, SubmitError>>,
 );
@@ -80,7 +84,7 @@ enum Kind {
 }
 
 /// Why the runner stops writing.
-enum Interruption {
+pub(super) enum Interruption {
     Failed(Failure),
     /// The consumer is stopped, or its queue was removed.
     Ended,
@@ -88,12 +92,13 @@ enum Interruption {
 
 impl Runner<'_> {
     /// Returns when the consumer is stopped, or its queue was removed.
-    pub(super) async fn run(&self, mut sink: impl Sink) {
+    pub(super) async fn run(&self, sink: impl Sink) {
         let Some(epoch) = durable::read(self.cluster, &self.spec.name).map(|queue| queue.epoch)
         else {
             return sleep(Duration::from_millis(500)).await;
         };
-        let writes = match sink.concurrent() {
+        let second_sink = sink.concurrent().map(Mutex::new);
+        let writes = match second_sink {
             _ if sink.answers_in_order() => Writes::AnsweredInOrder,
             Some(_) => Writes::Concurrent,
             None => Writes::OneAtATime,
@@ -106,16 +111,19 @@ impl Runner<'_> {
             concurrent: Concurrent::default(),
             acknowledging: VecDeque::new(),
         };
+        let sink = Mutex::new(sink);
         tokio::select! {
             biased;
-            _ = self.write_with_pauses(&mut sink, &mut progress) => {}
+            () = self.serve_replays(second_sink.as_ref().unwrap_or(&sink)) => {}
+            _ = Box::pin(self.move_dead_letters(epoch)) => {}
+            _ = self.write_with_pauses(&sink, &mut progress) => {}
             () = self.watch_backlog() => {}
         }
     }
 
     async fn write_with_pauses(
         &self,
-        sink: &mut impl Sink,
+        sink: &Mutex<impl Sink>,
         progress: &mut Progress<'_>,
     ) -> Result<(), Interruption> {
         loop {
@@ -158,9 +166,10 @@ impl Runner<'_> {
 
     async fn check(
         &self,
-        sink: &mut impl Sink,
+        sink: &Mutex<impl Sink>,
         progress: &mut Progress<'_>,
     ) -> Result<(), Interruption> {
+        let mut sink = self.unless_stopped(sink.lock()).await?;
         let checked = self.unless_stopped(sink.check()).await?;
         if let Some(Err(failure)) = checked {
             progress.isolation.outage();
@@ -188,7 +197,7 @@ impl Runner<'_> {
     /// Writes until it is interrupted.
     async fn write_all(
         &self,
-        sink: &mut impl Sink,
+        sink: &Mutex<impl Sink>,
         progress: &mut Progress<'_>,
     ) -> Result<(), Interruption> {
         // This also follows all acknowledgements of a former leader.
@@ -241,7 +250,7 @@ impl Runner<'_> {
     }
 
     /// Waits until there is something to write, or for `CHECK_INTERVAL`.
-    async fn next_work(&self, sink: &mut impl Sink, progress: &mut Progress<'_>) -> Work {
+    async fn next_work(&self, sink: &Mutex<impl Sink>, progress: &mut Progress<'_>) -> Work {
         let check_at = Instant::now() + CHECK_INTERVAL;
         let mut linger_until = None;
         loop {
@@ -273,6 +282,7 @@ impl Runner<'_> {
             });
             match isolation.next(ready.map(|first| first.id.position), now) {
                 Step::Write { messages, through } => {
+                    let sink = sink.lock().await;
                     let head = reader.head(messages, through);
                     let messages = sink.fitting(head).clamp(1, resemblance.fitting(head));
                     return Work::New(reader.take(messages));
@@ -313,7 +323,7 @@ impl Runner<'_> {
 
     async fn write(
         &self,
-        sink: &mut impl Sink,
+        sink: &Mutex<impl Sink>,
         progress: &mut Progress<'_>,
         mut batch: Vec<Item>,
         kind: Kind,
@@ -326,7 +336,7 @@ impl Runner<'_> {
             .isolation
             .deadline(kind == Kind::Retry, Instant::now());
         let (ended, ()) = tokio::join!(
-            writes::write(sink, batch, deadline),
+            async { writes::write(&mut *sink.lock().await, batch, deadline).await },
             progress.reader.fill(progress.isolation.aside())
         );
         self.conclude(progress, ended, kind, steps).await
@@ -334,7 +344,7 @@ impl Runner<'_> {
 
     async fn begin_postponed(
         &self,
-        sink: &mut impl Sink,
+        sink: &Mutex<impl Sink>,
         progress: &mut Progress<'_>,
         position: u64,
     ) -> Result<(), Interruption> {
@@ -342,11 +352,8 @@ impl Runner<'_> {
         let steps = self.prepare(progress, &mut batch).await?;
         if let Some(item) = batch.pop() {
             let deadline = progress.isolation.begin_postponed(position, Instant::now());
-            progress.concurrent.begin(
-                sink.concurrent().ok_or(Interruption::Ended)?,
-                item,
-                deadline,
-            );
+            let sink = sink.lock().await.concurrent().ok_or(Interruption::Ended)?;
+            progress.concurrent.begin(sink, item, deadline);
         }
         self.acknowledge(progress, steps).await
     }
@@ -483,7 +490,7 @@ impl Runner<'_> {
                     item.message.topic
                 );
                 self.reporter.left_out(LeftOut::Refused, 1, detail);
-                steps.refuse(item.id.position, DropReason::InternalError, cause);
+                self.refuse(item, DropReason::InternalError, cause, steps);
             }
             (Decision::Report, Some(failure), _) => {
                 self.reporter.failing(&failure.text);
@@ -491,6 +498,19 @@ impl Runner<'_> {
             _ if has_progress => self.reporter.running(),
             _ => {}
         }
+    }
+
+    fn refuse(&self, item: &Item, reason: DropReason, detail: &str, steps: &mut Finished) {
+        if self.spec.keeps_dead_letters {
+            self.moves.push(item, reason, detail);
+        } else {
+            steps.refuse(item.id.position, reason, detail);
+        }
+    }
+
+    pub(super) fn submit_steps(&self, epoch: u64, steps: Finished) -> Vec<Submitted> {
+        let commands = steps.into_commands(&self.spec.name, epoch, self.cluster.cluster_version());
+        commands.map(|command| self.submit(command)).collect()
     }
 
     /// Submits the steps, and waits for earlier ones, which limits what a failover repeats.
@@ -502,16 +522,9 @@ impl Runner<'_> {
         let pending = &mut progress.acknowledging;
         let messages = steps.len();
         if messages > 0 {
-            let commands = steps.into_commands(
-                &self.spec.name,
-                progress.epoch,
-                self.cluster.cluster_version(),
-            );
-            pending.push_back((
-                commands.map(|command| self.submit(command)).collect(),
-                messages,
-            ));
+            pending.push_back((self.submit_steps(progress.epoch, steps), messages));
         }
+        self.moves.wait_for_room().await;
         let max = if progress.isolation.expects_refusals(Instant::now()) {
             ACKNOWLEDGEMENTS_MAX
         } else {
@@ -531,6 +544,7 @@ impl Runner<'_> {
         &self,
         progress: &mut Progress<'_>,
     ) -> Result<(), Interruption> {
+        self.moves.wait_for_all().await;
         while let Some((oldest, _)) = progress.acknowledging.pop_front() {
             self.all_applied(oldest).await?;
         }
@@ -624,7 +638,7 @@ impl Runner<'_> {
                         .map_or(Fate::Passed, |&(reason, detail)| left_out(reason, detail))
                 }
                 Some(Verdict::Rejected { reason, detail }) => {
-                    steps.refuse(position, *reason, detail);
+                    self.refuse(item, *reason, detail, steps);
                     left_out(LeftOut::of_rejection(*reason), detail)
                 }
                 Some(Verdict::Retry) | None => Fate::Unfinished,
@@ -648,7 +662,7 @@ impl Runner<'_> {
         Submitted(command, outcome)
     }
 
-    async fn all_applied(&self, commands: Vec<Submitted>) -> Result<(), Interruption> {
+    pub(super) async fn all_applied(&self, commands: Vec<Submitted>) -> Result<(), Interruption> {
         for submitted in commands {
             self.applied(submitted).await?;
         }

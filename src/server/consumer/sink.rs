@@ -26,6 +26,12 @@ pub trait Sink: Send + 'static {
         std::future::ready(None)
     }
 
+    /// Writes dead letters. They have their former ids, whose positions may be of another queue.
+    #[doc(hidden)]
+    fn write_dead_letters(&mut self, batch: &[Item]) -> impl Future<Output = Written> + Send {
+        self.write(batch)
+    }
+
     /// The messages that the last write did not pass on, although their verdict is `Done`.
     #[doc(hidden)]
     fn take_skipped(&mut self) -> Vec<Skipped> {

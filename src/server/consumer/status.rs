@@ -86,6 +86,9 @@ pub struct ConnectorStatus {
     pub rejected: u64,
     /// Failed attempts.
     pub failures: u64,
+    /// `None` if the connector keeps no dead letters in the broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters: Option<u64>,
 }
 
 pub(super) struct Reported {
@@ -143,6 +146,7 @@ impl ConnectorStatus {
             delivered: 0,
             rejected: 0,
             failures: 0,
+            dead_letters: None,
         }
     }
 
@@ -414,6 +418,11 @@ impl Reporter {
     pub(super) fn awaits_replay(&self) -> bool {
         let reported = self.0.lock();
         reported.refusals.failing_since_ms.is_some() && !reported.refusals.has_dropped
+    }
+
+    /// The external system has accepted a dead letter, so it does not refuse every message.
+    pub(super) fn accepted(&self) {
+        self.0.lock().refusals = Refusals::default();
     }
 
     /// No dead letter remains.

@@ -17,6 +17,8 @@ pub(super) fn routes() -> Module {
         list_connectors,
         peek_connector,
         purge_connector,
+        peek_dead_letters,
+        purge_dead_letters,
         replay_dead_letters
     )
 }
@@ -33,6 +35,8 @@ struct DescribedConnector {
     topics: Vec<String>,
     /// Whether it keeps dead letters.
     can_replay: bool,
+    /// Null if it keeps no dead letters in the broker.
+    dead_letters: Option<u64>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -59,9 +63,11 @@ struct ReplayResult {
 #[utoipa::path(tag = "Connectors", responses((status = 200, description = "Ordered by name.", body = Page<DescribedConnector>)))]
 #[get("/api/v1/connectors")]
 async fn list_connectors(admin: Data<Admin>) -> Json<Page<DescribedConnector>> {
+    let dead_letters = admin.dead_letter_counts();
     let describe = |status: Connector| {
         let it = admin.describe_connector(&status.name).unwrap_or_default();
         DescribedConnector {
+            dead_letters: dead_letters.get(&status.name).copied(),
             status,
             destination: it.destination,
             topics: it.topics,
@@ -113,9 +119,50 @@ async fn purge_connector(
     Ok(removed(&caller, admin.purge_connector(&name).await?))
 }
 
+/// Show a connector's dead letters
+#[utoipa::path(
+    tag = "Connectors",
+    params(Limit, After, Preview),
+    responses((status = 200, description = "Oldest first. The last user property has the cause.", body = Page<MessageView>))
+)]
+#[get("/api/v1/connectors/{name}/dead-letters")]
+async fn peek_dead_letters(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    name: Path<String>,
+    query: PeekQuery,
+) -> Answer<Page<MessageView>> {
+    let (limit, after, preview) = query;
+    let limit = limit.get()?;
+    let after = after.get()?;
+    let preview = preview.get()?;
+    let Some(queue) = admin.dead_letters_of(&name)? else {
+        return Ok(Json(Page::of(Vec::new())));
+    };
+    let listing = admin.peek_connector(&queue, after.as_ref(), limit, preview);
+    Ok(page(&request, limit, listing.await?))
+}
+
+/// Purge a connector's dead letters
+///
+/// The messages are reported on `$dropped`.
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[delete("/api/v1/connectors/{name}/dead-letters")]
+async fn purge_dead_letters(
+    admin: Data<Admin>,
+    caller: Caller,
+    name: Path<String>,
+) -> Answer<Removed> {
+    let messages = match admin.dead_letters_of(&name)? {
+        Some(queue) => admin.purge_connector(&queue).await?,
+        None => 0,
+    };
+    Ok(removed(&caller, messages))
+}
+
 /// Replay a connector's dead letters
 ///
-/// Writes them to the database again, and deletes those that it accepts. Repeat the request with the `cursor` of the response
+/// Writes them to the other system again, and deletes those that it accepts. Repeat the request with the `cursor` of the response
 /// until that is null.
 #[utoipa::path(
     tag = "Connectors",

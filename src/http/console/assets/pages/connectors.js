@@ -32,6 +32,8 @@ export default function connectors(context) {
   if (name) return backlog(context, name);
   const messages = (/** @type {string} */ name) =>
     h("a", { class: "button", href: href("connectors", { name }) }, "Messages");
+  const deadLetters = (/** @type {string} */ name) =>
+    h("a", { class: "button", href: href("connectors", { name, dead: "1" }) }, "Dead letters");
   /** @returns {unknown} */
   const then = () => region.refresh();
   const purge = (/** @type {string} */ name) =>
@@ -53,7 +55,7 @@ export default function connectors(context) {
         h(
           "p",
           {},
-          "The messages that the database refused are written again. Those that it still refuses stay dead letters.",
+          "The messages that the other system refused are written again. Those that it still refuses stay dead letters.",
         ),
       run: () => replayAll(name, context.signal),
       then,
@@ -62,7 +64,8 @@ export default function connectors(context) {
     card(
       it.name,
       details(it),
-      it.canReplay && replay(it.name),
+      Boolean(it.deadLetters) && deadLetters(it.name),
+      it.canReplay && it.deadLetters !== 0 && replay(it.name),
       it.backlog > 0 && [messages(it.name), purge(it.name)],
       badge(TONES[it.state] ?? "plain", format.words(it.state)),
     );
@@ -117,7 +120,7 @@ async function replayAll(name, signal) {
   const done = `Replayed ${format.count(replayed, "dead letter")}${cursor ? ", and stopped before the end" : ""}.`;
   if (refused > 0)
     throw new Error(
-      `${done} The database refused ${format.number(refused)} again: ${format.visible(lastError)}`,
+      `${done} The other system refused ${format.number(refused)} again: ${format.visible(lastError)}`,
     );
   return done;
 }
@@ -127,26 +130,29 @@ async function replayAll(name, signal) {
  * @param {string} name
  */
 function backlog(context, name) {
-  const path = api.path`connectors/${name}/queue`;
+  const isDead = context.query.has("dead");
+  const path = api.path`connectors/${name}/${isDead ? "dead-letters" : "queue"}`;
+  const owner = isDead ? `${name} (dead letters)` : name;
   /** @returns {unknown} */
   const then = () => region.refresh();
   /** @returns {Promise<[List<Connector>, List<Message> | null]>} */
   const load = () => Promise.all([api.get("connectors"), loadQueue(context, path)]);
   const region = live(context, load, ([{ items }, list]) => {
     if (!list) return notice("plain", "No connector of this name has a queue.");
-    const length = items.find((connector) => connector.name === name)?.backlog ?? 0;
+    const connector = items.find((it) => it.name === name);
+    const length = (isDead ? connector?.deadLetters : connector?.backlog) ?? 0;
     return queueCard(context, {
       page: "connectors",
       path,
-      owner: name,
+      owner,
       length,
       list,
-      ifEmpty: "No messages are waiting.",
+      ifEmpty: isDead ? "There are no dead letters." : "No messages are waiting.",
       then,
     });
   });
   return [
-    heading(code(name), h("a", { href: href("connectors") }, "All connectors")),
+    heading(code(owner), h("a", { href: href("connectors") }, "All connectors")),
     region.element,
   ];
 }
@@ -167,6 +173,7 @@ function details({
   delivered,
   rejected,
   failures,
+  deadLetters,
 }) {
   const error = lastError && format.visible(lastError);
   return h(
@@ -176,7 +183,7 @@ function details({
     state === "UNCONFIGURED" &&
       notice(
         "warn",
-        "This queue has no configuration. Configure the connector again, or purge the queue.",
+        "This queue has no configuration. Configure the connector again, or purge its queue and its dead letters.",
       ),
     h(
       "div",
@@ -204,6 +211,7 @@ function details({
       backlog > 0 && oldestAgeMs != null && ["Oldest message", format.duration(oldestAgeMs)],
       ["Delivered", format.number(delivered)],
       ["Rejected", format.number(rejected)],
+      deadLetters != null && ["Dead letters", format.number(deadLetters)],
       ["Failed attempts", format.number(failures)],
     ]),
     state !== "FAILING" && error && h("p", { class: "dim" }, `Last error: ${error}`),
