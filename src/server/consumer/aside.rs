@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::evidence::Score;
+use super::attempts::Attempts;
 
 /// No new message is written while this many are aside.
 const MESSAGES_MAX: usize = 50_000;
@@ -29,9 +29,7 @@ pub(super) struct Entry {
     pub(super) since: Option<Instant>,
     /// The last pause before a retry.
     pub(super) pause: Duration,
-    pub(super) score: Score,
-    /// The last deadline that it missed, if it has failed in no other way.
-    pub(super) missed: Option<Duration>,
+    pub(super) attempts: Attempts,
 }
 
 #[derive(Default)]
@@ -82,12 +80,6 @@ impl Aside {
         Some((turn, entry))
     }
 
-    pub(super) fn score(&mut self, position: u64) -> Option<&mut Score> {
-        self.entries
-            .get_mut(&position)
-            .map(|(_, entry)| &mut entry.score)
-    }
-
     /// The first message with `Turn::AfterSuccess` above a position.
     pub(super) fn unexplained_after(&self, position: u64) -> Option<u64> {
         self.unexplained.range(position + 1..).next().copied()
@@ -118,8 +110,7 @@ impl Aside {
     /// Removes the messages whose failures an outage explains. Returns whether there were any.
     pub(super) fn release(&mut self) -> bool {
         let stays = |(turn, entry): &(Turn, Entry)| {
-            matches!(turn, Turn::Together(_) | Turn::Postponed)
-                || entry.score.failed_between_successes()
+            matches!(turn, Turn::Together(_) | Turn::Postponed) || entry.attempts.is_singled_out
         };
         let released: Vec<u64> = self
             .entries

@@ -2,7 +2,7 @@
 //!
 //! A failed write is repeated, and then split until one message fails alone. That message goes
 //! aside, and the next ones are written singly as *probes*. If a probe passes, the message is
-//! retried between other writes until it passes or is found at fault. If the probes fail too, they
+//! retried between other writes until it passes or is a dead letter. If the probes fail too, they
 //! continue in rounds with back-off. Each round begins with the oldest message, so the end of an
 //! outage normally keeps the order.
 //!
@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::aside::{Aside, Entry, Turn};
+use super::attempts::Results;
 use super::batch_size::BatchSize;
 use super::deadline::Deadline;
-use super::evidence::{Evidence, Finding};
 use super::postponed::{Others, Postponed};
 use super::sink::Cause;
 
@@ -42,9 +42,6 @@ const ASIDE_PAUSE_MAX: Duration = Duration::from_secs(30);
 const HANG_MIN: Duration = Duration::from_millis(100);
 /// A probe that waits for this part of the timeout interrupts the retries of postponed messages.
 const STALL_PART: u32 = 64;
-/// With this many postponed messages, deadlines are short and are sometimes missed by chance. If
-/// the system were flapping, one of these messages would pass.
-const POSTPONED_MANY: usize = 4;
 
 /// How a sink's writes relate to each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -98,7 +95,7 @@ pub(super) enum Decision {
     Report,
     /// Report the failure, and write nothing for [`Isolation::back_off`].
     Pause,
-    /// The write's only message is at fault.
+    /// The write's only message is a dead letter.
     Drop,
     /// Messages are no longer aside, so read the queue from its head.
     Rewind,
@@ -134,15 +131,13 @@ pub(super) struct Isolation {
     deadline: Deadline,
     aside: Aside,
     postponed: Postponed,
-    evidence: Evidence,
+    results: Results,
     search: Option<Search>,
     /// Repetitions since the last success outside a search.
     repeats: u32,
     /// When the first of them was decided.
     repeating_since: Option<Instant>,
     rounds: Rounds,
-    /// The messages that have failed since the last new message, which passed.
-    contrasted: Vec<u64>,
     refused_at: Option<Instant>,
     /// When a retry may next delay new messages. `None` until one of those was written.
     retry_at: Option<Instant>,
@@ -162,12 +157,11 @@ impl Isolation {
             deadline: Deadline::default(),
             aside: Aside::default(),
             postponed: Postponed::default(),
-            evidence: Evidence::default(),
+            results: Results::default(),
             search: None,
             repeats: 0,
             repeating_since: None,
             rounds: Rounds::default(),
-            contrasted: Vec::new(),
             refused_at: None,
             retry_at: None,
         }
@@ -204,7 +198,7 @@ impl Isolation {
     pub(super) fn deadline(&self, is_retry: bool, now: Instant) -> Option<Duration> {
         self.deadline
             .get(now)
-            .filter(|_| self.writes == Writes::Concurrent && (!is_retry || self.evidence.is_up()))
+            .filter(|_| self.writes == Writes::Concurrent && (!is_retry || self.results.is_up))
     }
 
     /// The postponed message whose retry may begin now. None begins during the first probes, which
@@ -237,8 +231,7 @@ impl Isolation {
 
     /// The external system is unusable, whatever the message.
     pub(super) fn outage(&mut self) {
-        self.evidence.outage();
-        self.contrasted.clear();
+        self.results.is_up = false;
         self.rounds.has_tried_oldest = false;
         self.retry_at = None;
     }
@@ -347,7 +340,7 @@ impl Isolation {
                     .insert(tried.position, Turn::AfterSuccess, tried.entry(now));
             }
             self.search = None;
-            self.success(now);
+            self.success();
             return Decision::Continue;
         }
         self.search = Some(Search {
@@ -411,13 +404,13 @@ impl Isolation {
                 self.search = Some(search);
             } else if search.cause != Cause::Outage {
                 self.size.found_none();
-                if search.cause.may_be_the_message() {
-                    self.recovery(search.is_only_late, now);
+                if search.cause.may_be_the_message() && !search.is_only_late {
+                    self.recovery();
                 }
             }
         }
         if has_passed {
-            self.success(now);
+            self.success();
         }
     }
 
@@ -460,22 +453,14 @@ impl Isolation {
                 .insert(tried.position, Turn::Alone(now), tried.entry(now));
             return Decision::Continue;
         }
-        self.evidence.failure();
-        self.contrasted.clear();
+        self.results.is_up = false;
         if repeats {
             return self.repeat(now);
         }
         self.search = None;
         self.size.found();
         let entry = tried.entry(self.repeating_since.unwrap_or(now));
-        self.aside.insert(
-            tried.position,
-            Turn::AfterSuccess,
-            Entry {
-                missed: attempt.missed(),
-                ..entry
-            },
-        );
+        self.aside.insert(tried.position, Turn::AfterSuccess, entry);
         if is_probe {
             if attempt.is_abandoned {
                 self.deadline.missed_probe();
@@ -517,10 +502,10 @@ impl Isolation {
             }
             match (tried.fate, attempt.cause) {
                 (Fate::Passed, _) if !is_deferred => {
-                    self.recovery(entry.missed.is_some(), now);
-                    self.success(now);
+                    self.recovery();
+                    self.success();
                     // The end of a refusal of this one message says nothing about the others.
-                    if !entry.score.failed_between_successes() && self.aside.release() {
+                    if !entry.attempts.is_singled_out && self.aside.release() {
                         self.search = None;
                         decision = Decision::Rewind;
                     }
@@ -572,16 +557,14 @@ impl Isolation {
         };
         if attempt.has_hung() {
             self.deadline.timed_out(attempt.took, now);
-            entry.missed = None;
         }
         let (goes_first, decision) = match (fate, attempt.cause) {
             (Fate::Passed, _) => {
-                // A message that needs longer than its deadline is slow, so its misses were not
-                // transient failures.
-                if entry.missed.is_none_or(|deadline| attempt.took <= deadline) {
-                    self.recovery(false, now);
+                // A message that has only missed deadlines may just be slow.
+                if entry.attempts.count > 0 {
+                    self.recovery();
                 }
-                self.success(now);
+                self.success();
                 self.deadline.postponed_passed(self.postponed.len() == 0);
                 return Decision::Continue;
             }
@@ -594,7 +577,11 @@ impl Isolation {
                 (false, Decision::Continue)
             }
             _ if attempt.has_hung() && others == Others::Passed => {
-                if self.evidence.weigh_concurrent(&mut entry.score) {
+                self.results.count(&mut entry.attempts, true);
+                if self
+                    .results
+                    .is_dead_letter(&entry.attempts, Cause::TimedOut)
+                {
                     return Decision::Drop;
                 }
                 (true, Decision::Continue)
@@ -617,8 +604,7 @@ impl Isolation {
         now: Instant,
     ) -> Decision {
         let (turn, mut entry) = aside;
-        entry.missed = None;
-        if turn == Turn::AfterSuccess && !self.evidence.is_up() {
+        if turn == Turn::AfterSuccess && !self.results.is_up {
             self.aside.insert(position, turn, entry);
             if self.aside.unexplained_after(0) != Some(position) {
                 return Decision::Continue;
@@ -631,16 +617,19 @@ impl Isolation {
             return Decision::Report;
         }
         let others_fail = self.repeats > 0 || self.aside.unexplained_after(0).is_some();
-        let finding = self.evidence.weigh(&mut entry.score, cause, others_fail);
-        match finding {
-            Finding::AtFault => return Decision::Drop,
-            Finding::Contrast => {
-                self.refused_at = Some(now);
-                self.contrasted.push(position);
-            }
-            Finding::Nothing | Finding::Repeated => {}
+        let follows_success = self.results.is_up && self.results.has_passed_since(&entry.attempts);
+        if follows_success {
+            self.refused_at = Some(now);
         }
-        let backs_off = finding == Finding::Nothing || cause == Cause::Busy;
+        let counts = self
+            .results
+            .count(&mut entry.attempts, cause == Cause::Likely && !others_fail);
+        if cause == Cause::Busy {
+            entry.attempts.count = 0;
+        } else if counts && self.results.is_dead_letter(&entry.attempts, cause) {
+            return Decision::Drop;
+        }
+        let backs_off = !counts || cause == Cause::Busy;
         entry.pause = if backs_off {
             self.longer(entry.pause)
         } else {
@@ -653,10 +642,10 @@ impl Isolation {
             self.aside
                 .insert(position, Turn::Alone(now + entry.pause), entry);
         }
-        if finding == Finding::Nothing {
-            Decision::Report
-        } else {
+        if follows_success || !backs_off {
             Decision::Continue
+        } else {
+            Decision::Report
         }
     }
 
@@ -680,13 +669,8 @@ impl Isolation {
         }
     }
 
-    fn success(&mut self, now: Instant) {
-        self.evidence.success(now);
-        for position in self.contrasted.drain(..) {
-            if let Some(score) = self.aside.score(position) {
-                score.add_failure_between_successes();
-            }
-        }
+    fn success(&mut self) {
+        self.results.success();
         self.pause = self.pause_range.0;
         self.rounds = Rounds::default();
         if self.search.is_none() {
@@ -695,12 +679,8 @@ impl Isolation {
         }
     }
 
-    fn recovery(&mut self, is_only_late: bool, now: Instant) {
-        if is_only_late && self.postponed.len() >= POSTPONED_MANY {
-            return;
-        }
-        self.evidence.recovery(now);
-        self.contrasted.clear();
+    fn recovery(&mut self) {
+        self.results.recovery();
         self.refused_at = None;
     }
 
@@ -718,11 +698,6 @@ impl Isolation {
 }
 
 impl Attempt {
-    /// The deadline that the write has missed.
-    fn missed(&self) -> Option<Duration> {
-        self.is_abandoned.then_some(self.took)
-    }
-
     /// The write has waited for the sink's whole timeout.
     fn has_hung(&self) -> bool {
         self.cause == Some(Cause::TimedOut) && !self.is_abandoned && self.took >= HANG_MIN

@@ -565,3 +565,11 @@ fn a_message_that_is_set_aside_after_repeated_writes_has_been_failing_since_the_
     assert!((1..100).contains(&(0..100).take_while(is_repeated).count()));
     assert_eq!(isolation.aside().since(), Some(start));
 }
+
+#[test]
+fn a_bad_last_message_does_not_keep_the_earlier_ones_queued() {
+    let run = run(100, 0, |batch, _| {
+        fails(Cause::Unclear, batch.iter().any(|n| n % 10 == 0))
+    });
+    assert_eq!(run.dropped, (1..10).map(|n| n * 10).collect());
+}

@@ -7,6 +7,7 @@
 //! All three are created through [`crate::internal_client::InternalClient`].
 
 mod aside;
+mod attempts;
 mod backlog;
 mod batch_size;
 mod checkpoint;
@@ -14,7 +15,6 @@ mod dead_letters;
 mod deadline;
 mod description;
 mod durable;
-mod evidence;
 mod finished;
 mod isolation;
 #[cfg(test)]

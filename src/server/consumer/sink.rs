@@ -94,7 +94,7 @@ pub enum Cause {
     Slow,
     /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`.
     TimedOut,
-    /// A message or an outage. A message that keeps failing while others pass is dropped.
+    /// A message or an outage. A message that keeps failing while others pass is a dead letter.
     Unclear,
     /// Like `Unclear`, but the message is known to be one that such systems refuse in this way.
     Likely,
