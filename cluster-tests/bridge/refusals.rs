@@ -7,13 +7,16 @@ use std::process::Command;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::mosquitto::Mosquitto;
-use super::{CONNECTOR, start, topic};
+use super::{CONNECTOR, extension, start, topic};
 use crate::harness::client::{publish, user_property};
+use crate::harness::config::Config;
 use crate::harness::{SOON, script, wait};
 use crate::kafka::support::{
     connect, connector_metric, count_in_order, subscriber, wait_drained, wait_left_out,
     wait_running,
 };
+use crate::mongodb::connector::replay;
+use crate::rest::api;
 
 #[tokio::test]
 async fn a_line_feed_or_an_unlisted_reason_code_costs_only_its_message() {
@@ -185,5 +188,46 @@ async fn an_unclear_refusal_drops_a_message_only_if_the_others_pass() {
                     .then_some(())
             });
         }
+    }
+}
+
+#[tokio::test]
+async fn a_replay_does_not_replace_a_newer_retained_value() {
+    let strict = Mosquitto::new("message_size_limit 10", "");
+    let topics = topic("t/#", "PUB", "<preserve-retained>true</preserve-retained>");
+    let first = extension(strict.port(), "", &topics, "");
+    let mut node = first.start(Config {
+        more: api::xml(""),
+        ..Config::default()
+    });
+    let mut near = connect(node.mqtt(), "near").await;
+    for (topic, payload) in [("t/a", "long and outdated"), ("t/b", "long and current")] {
+        near.publish_retained(topic, payload.as_bytes(), AtLeastOnce)
+            .await;
+    }
+    wait_drained(&node, CONNECTOR);
+    let (_, output) = replay(&node, CONNECTOR);
+    assert!(output.contains("0 replayed, 2 remain"), "{output}");
+
+    node.kill();
+    let remote = Mosquitto::new("", "");
+    let second = extension(remote.port(), "", &topics, "");
+    second.attach(&mut node);
+    node.start();
+    let mut near = connect(node.mqtt(), "near").await;
+    near.publish_retained("t/a", b"new", AtLeastOnce).await;
+    wait_drained(&node, CONNECTOR);
+    let mut far = subscriber(remote.address, "t/a").await;
+    assert_eq!(far.text().await, "new");
+    assert_eq!(
+        replay(&node, CONNECTOR),
+        (0, "2 replayed, 0 remain\n".to_owned())
+    );
+    assert_eq!(far.text().await, "long and outdated");
+    for (topic, payload) in [("t/a", "new"), ("t/b", "long and current")] {
+        assert_eq!(
+            subscriber(remote.address, topic).await.text().await,
+            payload
+        );
     }
 }

@@ -14,10 +14,13 @@ use super::support::{
     Counter, connect, connector_metric, failures_logged, subscriber, wait_drained, wait_failing,
     wait_running,
 };
-use super::{from_kafka, kafka_file, start, to_kafka};
+use super::{extension, from_kafka, kafka_file, start, to_kafka};
 use crate::harness::client::{publish, user_property};
+use crate::harness::config::Config;
 use crate::harness::script::interop_skipped;
 use crate::harness::{SOON, ports, wait};
+use crate::mongodb::connector::replay;
+use crate::rest::api;
 
 #[test]
 fn kafka_may_be_away_at_the_start_and_under_load_and_the_counters_add_up() {
@@ -117,6 +120,36 @@ async fn one_large_message_among_small_ones_is_dropped_alone() {
         node.metric("troupemq_kafka_failed_total{mapping=\"out\",reason=\"too_large\"}"),
         3.0
     );
+}
+
+#[tokio::test]
+async fn a_record_that_was_too_large_is_replayed_once_the_limit_is_raised() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[("out", 1)]);
+    let front = Front::new(&mock);
+    let reader = Reader::new(&mock.servers, "out");
+    front.state().limit = Some((10_000, RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE));
+    let mapping = to_kafka("out", &["n"], "out", "");
+    let extension = extension(&kafka_file(&front.servers, "", &mapping, ""));
+    let node = extension.start(Config {
+        more: api::xml(""),
+        ..Config::default()
+    });
+    let mut client = connect(node.mqtt(), "sensor").await;
+    client.publish("n", &[b'x'; 12_000], AtLeastOnce).await;
+    wait_drained(&node, "kafka/out");
+    let (_, output) = replay(&node, "kafka/out");
+    assert!(output.contains("0 replayed, 1 remain"), "{output}");
+    front.state().limit = None;
+    assert_eq!(
+        replay(&node, "kafka/out"),
+        (0, "1 replayed, 0 remain\n".to_owned())
+    );
+    reader.until("Kafka has the record", |records| {
+        records.iter().any(|record| record.text().len() == 12_000)
+    });
 }
 
 #[tokio::test]

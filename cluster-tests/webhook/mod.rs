@@ -1,5 +1,6 @@
 //! Webhooks against an HTTP server on loopback.
 
+mod dead_letters;
 mod failover;
 pub mod receiver;
 mod refusals;

@@ -126,7 +126,7 @@ impl CustomSection for WebhookSettings {
                 .default(10_000),
                 Rule::text(
                     "webhook/drop-statuses",
-                    "A message that alone gets one of these statuses is dropped at once. With `none`, no refused message is ever dropped.",
+                    "A message that alone gets one of these statuses is a dead letter at once. With `none`, refused messages stay queued.",
                 )
                 .format("statuses from 400 to 599, or `none`")
                 .default(413),
