@@ -185,12 +185,15 @@ export function queueCard(context, { page, path, owner, length, list, ifEmpty, t
  * @param {number} total
  */
 function messageTable(messages, ifEmpty, path, total) {
+  const cause = (/** @type {Message} */ { userProperties = [] }) =>
+    userProperties.filter(({ name }) => name === "troupemq-drop-detail").pop()?.value ?? "";
   return table(
     messages,
     (message, index) => `${message.receivedAt} ${index}`,
     [
       ["Topic", (message) => code(message.topic)],
       ["Payload", payload, "wide"],
+      messages.some(cause) && ["Cause", (message) => format.visible(cause(message)), "wide"],
       ["Size", (message) => size(message.payloadBytes), "number"],
       ["QoS", (message) => message.qos, "number"],
       ["Received", (message) => time(message.receivedAt)],

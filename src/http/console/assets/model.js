@@ -97,7 +97,7 @@
 /**
  * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,
  *   backlogMax: number, oldestAgeMs?: number, lastError?: string, delivered: number, rejected: number, failures: number,
- *   destination?: string | null, topics?: string[], canReplay?: boolean}} Connector
+ *   destination?: string | null, topics?: string[], canReplay?: boolean, deadLetters?: number | null}} Connector
  */
 /**
  * @typedef {{type: string, name: string, active: boolean, lastActivityAt: string, incomingMessages: number,
