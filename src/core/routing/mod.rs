@@ -13,6 +13,7 @@ mod filter_node;
 mod last_members;
 mod route;
 mod small_set;
+mod sorted_filters;
 pub mod table;
 mod trie;
 
@@ -24,4 +25,6 @@ pub use connected::ConnectedMembers;
 #[doc(hidden)]
 pub use filter_index::FilterIndex;
 pub use route::{ClientRoute, RouteState};
+#[doc(hidden)]
+pub use sorted_filters::matching_filters;
 pub use table::{Member, Table};

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use troupemq_core::routing::matching_filters;
 
 use super::{Grammar, Pattern, Subscribed};
 use crate::interface::effect::Subscription;
@@ -111,9 +112,8 @@ impl Subscriptions {
 
     /// The subscriptions that receive a message with this canonical topic or reply topic.
     pub fn matching<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Subscribed> {
-        let wildcard = self
-            .wildcard
-            .values()
+        let wildcard = matching_filters(&self.wildcard, topic)
+            .map(|(_, spellings)| spellings)
             .filter(|spellings| spellings.all.first().is_some_and(|one| one.matches(topic)));
         self.exact
             .get(topic)

@@ -5,14 +5,16 @@
 //! made or removed that. The filters have the mount point, and no `$share/<group>/`.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
-use ahash::{AHashMap, AHashSet};
+use ahash::AHashSet;
 use bytestring::ByteString;
 
 use crate::actor::auth::authorizer::{Question, ServiceAnswer};
 use crate::actor::client::Client;
 use crate::mqtt::{SubscriptionFilter, topic_filter};
 use crate::replica::session::Session;
+use crate::routing::matching_filters;
 use crate::session::Subscription;
 use crate::session::authorization::Decision;
 
@@ -23,8 +25,7 @@ const GRANT_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Grants {
-    /// By `literal_levels`, so that a topic is compared with few filters.
-    by_start: AHashMap<Box<str>, AHashMap<ByteString, Grant>>,
+    by_filter: BTreeMap<ByteString, Grant>,
     /// The filter with the answer `allow` that matched last.
     last: RefCell<Option<ByteString>>,
     /// The bytes of all insertions so far. It orders the grants.
@@ -39,14 +40,6 @@ struct Grant {
     /// After `ignore`, the client's own permissions decide about each message.
     answer: ServiceAnswer,
     position: usize,
-}
-
-/// The levels of a filter before its first wildcard.
-fn literal_levels(filter: &str) -> &str {
-    filter
-        .find(['+', '#'])
-        .and_then(|at| filter.get(..at.saturating_sub(1)))
-        .unwrap_or(filter)
 }
 
 /// Like `topic_filter::matches`, but faster for a filter without `+`.
@@ -65,10 +58,7 @@ impl Grants {
             position: self.position,
         };
         self.position += filter.len() + GRANT_BYTES;
-        self.by_start
-            .entry(literal_levels(&filter).into())
-            .or_default()
-            .insert(filter, grant);
+        self.by_filter.insert(filter, grant);
         self.last.take();
     }
 
@@ -78,17 +68,13 @@ impl Grants {
 
     /// Removes the grants from before `position`, except for the `kept` filters.
     pub(super) fn remove_before(&mut self, position: usize, kept: &AHashSet<ByteString>) {
-        self.by_start.retain(|_, grants| {
-            grants.retain(|filter, grant| grant.position >= position || kept.contains(filter));
-            !grants.is_empty()
-        });
+        self.by_filter
+            .retain(|filter, grant| grant.position >= position || kept.contains(filter));
         self.last.take();
     }
 
     pub(super) fn contains(&self, filter: &ByteString) -> bool {
-        self.by_start
-            .get(literal_levels(filter))
-            .is_some_and(|grants| grants.contains_key(filter))
+        self.by_filter.contains_key(filter)
     }
 
     /// Whether any filter matches, whatever its answer was.
@@ -105,16 +91,8 @@ impl Grants {
         {
             return true;
         }
-        let parents = topic
-            .match_indices('/')
-            .filter_map(|(at, _)| topic.get(..at));
-        let candidates = [topic, ""]
-            .into_iter()
-            .chain(parents)
-            .filter_map(|start| self.by_start.get(start))
-            .flatten();
         let mut is_matched = false;
-        for (filter, grant) in candidates.filter(|(filter, _)| matches(filter, topic)) {
+        for (filter, grant) in matching_filters(&self.by_filter, topic) {
             if grant.answer == ServiceAnswer::Allow {
                 self.last.replace(Some(filter.clone()));
                 return true;
@@ -283,7 +261,7 @@ mod tests {
                 grants.prune(&stored);
             }
             assert!(grants.contains(&filter) && grants.contains(&"0".into()));
-            assert!(grants.by_start.len() <= 2 * PRUNE_BYTES_MIN / GRANT_BYTES + 1);
+            assert!(grants.by_filter.len() <= 2 * PRUNE_BYTES_MIN / GRANT_BYTES + 1);
         }
     }
 }

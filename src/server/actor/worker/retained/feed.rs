@@ -1,7 +1,7 @@
 //! The retained messages that one connection has yet to receive, and their order against live
 //! messages.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ahash::{AHashSet, RandomState};
@@ -13,6 +13,7 @@ use crate::cluster::random;
 use crate::mqtt::{Delivery, Message, QoS, topic_filter};
 use crate::replica::retained_cursor::{RetainedCursor, RetainedEntry, RetainedPage};
 use crate::replica::{ConnectionRef, ShardId};
+use crate::routing::matching_filters;
 
 /// Limits of one page. The message that reaches the byte limit is included.
 const PAGE_MESSAGES: usize = 256;
@@ -96,9 +97,84 @@ impl Scan {
         self.cursor.shard.0 >= self.end
     }
 
-    fn is_before(&self, topic: &str, source: &impl RetainedSource) -> bool {
-        topic_filter::matches(&self.wanted.filter, topic)
-            && self.cursor.is_before(source.shard_of(topic), topic)
+    /// Adds the cursor to the page, if the shard stores it.
+    fn record_progress(&mut self, page: &mut Page) {
+        let cursor = (!self.is_complete()).then(|| self.cursor.clone());
+        if self.wanted.is_durable && (cursor.is_some() || self.is_stored) {
+            page.cursors.push((self.wanted.filter.clone(), cursor));
+            self.is_stored = true;
+        }
+    }
+}
+
+/// A queue of scans that can be searched by filter and by topic.
+#[derive(Debug, Default)]
+struct Scans {
+    in_order: BTreeMap<i64, Scan>,
+    /// The keys of `in_order`.
+    by_filter: BTreeMap<ByteString, i64>,
+    /// The skipped topics of all scans.
+    skipped: usize,
+}
+
+impl Scans {
+    fn is_empty(&self) -> bool {
+        self.in_order.is_empty()
+    }
+
+    fn front(&self) -> Option<&Scan> {
+        self.in_order.values().next()
+    }
+
+    fn push_front(&mut self, scan: Scan) {
+        self.insert(
+            self.in_order
+                .first_key_value()
+                .map_or(0, |(first, _)| first - 1),
+            scan,
+        );
+    }
+
+    fn push_back(&mut self, scan: Scan) {
+        self.insert(
+            self.in_order
+                .last_key_value()
+                .map_or(0, |(last, _)| last + 1),
+            scan,
+        );
+    }
+
+    fn insert(&mut self, position: i64, scan: Scan) {
+        self.skipped += scan.skipped.len();
+        self.by_filter.insert(scan.wanted.filter.clone(), position);
+        self.in_order.insert(position, scan);
+        debug_assert_eq!(self.by_filter.len(), self.in_order.len());
+    }
+
+    fn pop_front(&mut self) -> Option<Scan> {
+        let filter = self.front()?.wanted.filter.clone();
+        self.remove(&filter)
+    }
+
+    fn remove(&mut self, filter: &str) -> Option<Scan> {
+        let scan = self.in_order.remove(&self.by_filter.remove(filter)?)?;
+        self.skipped -= scan.skipped.len();
+        Some(scan)
+    }
+
+    /// Visits the scans whose filter matches a topic, in their order.
+    fn for_each_matching(&mut self, topic: &str, mut visit: impl FnMut(&mut Scan)) {
+        let mut positions: Vec<i64> = matching_filters(&self.by_filter, topic)
+            .map(|(_, position)| *position)
+            .collect();
+        positions.sort_unstable();
+        for position in positions {
+            if let Some(scan) = self.in_order.get_mut(&position) {
+                self.skipped -= scan.skipped.len();
+                visit(scan);
+                self.skipped += scan.skipped.len();
+            }
+        }
     }
 }
 
@@ -165,9 +241,7 @@ pub(crate) struct RetainedFeed {
     /// The feed has yielded since its last page.
     has_turn: bool,
     /// Incomplete scans, in the order of their subscriptions.
-    scans: VecDeque<Scan>,
-    /// The filters of `scans`.
-    filters: AHashSet<ByteString>,
+    scans: Scans,
     /// Messages that are sent from memory.
     ready: VecDeque<Delivery>,
     /// Messages that are not ready until some live ones are sent.
@@ -196,8 +270,7 @@ pub(crate) struct RetainedFeed {
 impl RetainedFeed {
     pub(crate) fn new(live_from_seq: u64) -> Self {
         Self {
-            scans: VecDeque::new(),
-            filters: AHashSet::new(),
+            scans: Scans::default(),
             ready: VecDeque::new(),
             updated: Vec::new(),
             stored: VecDeque::new(),
@@ -232,10 +305,9 @@ impl RetainedFeed {
 
     /// Approximate bytes in memory.
     pub(crate) fn size_bytes(&self) -> usize {
-        let skipped: usize = self.scans.iter().map(|scan| scan.skipped.len()).sum();
-        (self.scans.len() + self.ready.len() + self.updated.len() + self.stored.len())
+        (self.scans.in_order.len() + self.ready.len() + self.updated.len() + self.stored.len())
             * DELIVERY_BYTES
-            + skipped * SKIPPED_BYTES
+            + self.scans.skipped * SKIPPED_BYTES
     }
 
     /// Starts a subscription, and adds its first messages to `page` if there is room. `seen` has
@@ -283,7 +355,10 @@ impl RetainedFeed {
         if self.ready.len() + self.stored.len() <= UNSENT_MAX {
             self.advance(&mut scan, page, source);
         }
-        self.keep(scan, page);
+        scan.record_progress(page);
+        if !scan.is_complete() {
+            self.scans.push_back(scan);
+        }
     }
 
     /// Continues from a cursor that an earlier connection left.
@@ -293,7 +368,7 @@ impl RetainedFeed {
         cursor: RetainedCursor,
         source: &impl RetainedSource,
     ) {
-        if self.filters.insert(wanted.filter.clone()) {
+        if !self.scans.by_filter.contains_key(&wanted.filter) {
             self.scans
                 .push_back(Scan::new(wanted, Some(cursor), source));
             self.live_from_seq = 0;
@@ -302,12 +377,7 @@ impl RetainedFeed {
 
     /// Ends the scan of a subscription. Returns whether there was one.
     pub(crate) fn cancel(&mut self, filter: &str) -> bool {
-        let at = self.filters.take(filter).and_then(|filter| {
-            self.scans
-                .iter()
-                .position(|scan| scan.wanted.filter == filter)
-        });
-        at.and_then(|at| self.scans.remove(at)).is_some()
+        self.scans.remove(filter).is_some()
     }
 
     /// Ends the wait after a long search.
@@ -347,9 +417,9 @@ impl RetainedFeed {
         scan.wanted.identifier = identifier;
         self.advance(&mut scan, page, source);
         let is_complete = scan.is_complete();
-        self.keep(scan, page);
+        scan.record_progress(page);
         if !is_complete {
-            self.scans.rotate_right(1);
+            self.scans.push_front(scan);
         }
         is_complete && !page.is_full()
     }
@@ -403,21 +473,6 @@ impl RetainedFeed {
             self.stored.push_back(delivery);
         } else {
             self.ready.push_back(delivery);
-        }
-    }
-
-    /// Puts an incomplete scan at the end of the list, and records its progress in the page.
-    fn keep(&mut self, mut scan: Scan, page: &mut Page) {
-        let cursor = (!scan.is_complete()).then(|| scan.cursor.clone());
-        if scan.wanted.is_durable && (cursor.is_some() || scan.is_stored) {
-            page.cursors.push((scan.wanted.filter.clone(), cursor));
-            scan.is_stored = true;
-        }
-        if scan.is_complete() {
-            self.filters.remove(&scan.wanted.filter);
-        } else {
-            self.filters.insert(scan.wanted.filter.clone());
-            self.scans.push_back(scan);
         }
     }
 
@@ -522,14 +577,14 @@ impl RetainedFeed {
     /// Handles a live message's topic now in every scan that has not reached it.
     pub(crate) fn on_live(&mut self, live: &Message, source: &impl RetainedSource) {
         let mut stored = None;
-        for scan in self
-            .scans
-            .iter_mut()
-            .filter(|scan| scan.is_before(&live.topic, source))
-        {
+        self.scans.for_each_matching(&live.topic, |scan| {
             let hash = self.hasher.hash_one(&*live.topic);
-            if scan.skipped.contains(&hash) {
-                continue;
+            if !scan
+                .cursor
+                .is_before(source.shard_of(&live.topic), &live.topic)
+                || scan.skipped.contains(&hash)
+            {
+                return;
             }
             let stored = stored.get_or_insert_with(|| source.get(&live.topic));
             if stored.is_some() || live.retain {
@@ -539,7 +594,7 @@ impl RetainedFeed {
             self.ready.extend(
                 delivery.and_then(|delivery| ahead_of(live, delivery, scan.wanted.is_durable)),
             );
-        }
+        });
     }
 
     /// Like `on_live`, for the entry at `seq` of the replicated queue, which cannot wait. Returns

@@ -319,3 +319,21 @@ fn filters_that_search_in_vain_are_spread_over_pages() {
     }
     assert_eq!(drain(&mut feed, &store).len(), 10);
 }
+
+#[test]
+fn a_live_message_changes_only_its_own_of_many_scans() {
+    let store = Store::of(1000, QOS1);
+    let mut feed = RetainedFeed::new(0);
+    for number in 0..1000 {
+        let wanted = Wanted {
+            filter: format!("+/{number}").into(),
+            ..wanted(QOS1, false)
+        };
+        feed.resume(wanted, RetainedCursor::start_of(ShardId(0)), &store);
+    }
+    feed.on_live(&message("t/700", QOS1, 2, false), &store);
+    assert_eq!(feed.size_bytes(), 1001 * DELIVERY_BYTES + SKIPPED_BYTES);
+    assert!(feed.cancel("+/700") && feed.cancel("+/0"));
+    assert_eq!(feed.size_bytes(), 999 * DELIVERY_BYTES);
+    assert_eq!(feed.due().unwrap(), "+/1");
+}
