@@ -12,7 +12,8 @@ use crate::mqtt::topic_filter;
 pub struct FilterIndex {
     /// Positions in the list. A level with a placeholder is stored as `+`.
     by_filter: Trie<Vec<usize>>,
-    with_placeholder: Vec<usize>,
+    /// The most placeholders in one level.
+    placeholders_max: usize,
     /// The filters that the trie cannot represent.
     unindexed: Vec<usize>,
 }
@@ -32,8 +33,9 @@ impl FilterIndex {
                 .map(|level| if varies(level) { "+" } else { level })
                 .collect();
             let widest = levels.join("/");
-            if varies(filter) {
-                index.with_placeholder.push(at);
+            for level in filter.split('/') {
+                let count = placeholder.map_or(0, |it| level.matches(it).count());
+                index.placeholders_max = index.placeholders_max.max(count);
             }
             // A `+` cannot stand for a first level with `$` [MQTT-4.7.2-1].
             if topic_filter::is_valid(&widest) && widest.starts_with('$') == filter.starts_with('$')
@@ -50,14 +52,37 @@ impl FilterIndex {
     /// filter `asked`. The caller checks each. `names` are the values of the placeholders, which
     /// must neither add a wildcard nor start a `$` topic.
     pub fn candidates(&self, asked: &str, names: [&str; 2]) -> SmallVec<[usize; 8]> {
+        if self.placeholders_max > 0 && names.iter().any(|name| name.contains('/')) {
+            return self.overlapping(asked, names);
+        }
         let mut lists = SmallVec::new();
         self.by_filter.matching(asked, &mut lists);
-        lists.push(&self.unindexed);
-        if !self.with_placeholder.is_empty() && names.iter().any(|name| name.contains('/')) {
-            lists.push(&self.with_placeholder);
+        self.positions(&lists)
+    }
+
+    /// Like [`Self::candidates`], for every filter that shares a topic with the filter `asked`.
+    pub fn overlapping(&self, asked: &str, names: [&str; 2]) -> SmallVec<[usize; 8]> {
+        // Each `/` in a name makes the level of its placeholder one level wider.
+        let [first, second] = names.map(|name| name.matches('/').count());
+        let mut widths: SmallVec<[usize; 8]> = SmallVec::new();
+        for count in 0..=self.placeholders_max {
+            widths.extend((0..=count).map(|firsts| 1 + firsts * first + (count - firsts) * second));
         }
-        let mut found: SmallVec<[usize; 8]> = lists.into_iter().flatten().copied().collect();
+        let mut lists = SmallVec::new();
+        self.by_filter.overlapping(asked, &widths, &mut lists);
+        self.positions(&lists)
+    }
+
+    fn positions(&self, lists: &[&Vec<usize>]) -> SmallVec<[usize; 8]> {
+        let mut found: SmallVec<[usize; 8]> = lists
+            .iter()
+            .copied()
+            .flatten()
+            .chain(&self.unindexed)
+            .copied()
+            .collect();
         found.sort_unstable();
+        found.dedup();
         found
     }
 }
@@ -74,24 +99,38 @@ mod tests {
             let filters = (0..1000).map(|number| shape.replace('N', &number.to_string()));
             let index = FilterIndex::new(filters, Some('%'));
             assert_eq!(*index.candidates("dev/c/700", ["c", ""]), [700], "{shape}");
+            assert_eq!(
+                *index.overlapping("dev/+/700/#", ["c", ""]),
+                [700],
+                "{shape}"
+            );
         }
+    }
+
+    #[test]
+    fn a_name_with_levels_has_one_candidate_among_a_thousand_rules() {
+        let index = FilterIndex::new((0..1000).map(|number| format!("dev/%/{number}")), Some('%'));
+        assert_eq!(*index.candidates("dev/a/b/c/700", ["a/b/c", "u/v"]), [700]);
     }
 
     proptest! {
         #[test]
         fn no_rule_that_applies_is_left_out(
-            filters in prop::collection::vec("((a|b|[$]a|[$]%|%|a%|[+]|)/){0,2}(a|%|[+]|#|)", 60),
+            filters in prop::collection::vec("((a|b|[$]a|[$]%|%|a%|%%|[+]|)/){0,2}(a|%|[+]|#|)", 60),
             asked in prop::collection::vec("((a|b|aa|[$]a|[+]|)/){0,3}(a|b|[+]|#|)", 20),
-            name in "a|b|a/b|",
+            name in "a|b|a/b|a/|/|",
         ) {
             let index = FilterIndex::new(filters.iter(), Some('%'));
             for asked in &asked {
                 let found = index.candidates(asked, [&name, ""]);
+                let overlapping = index.overlapping(asked, ["", &name]);
                 prop_assert!(found.is_sorted());
                 for (at, filter) in filters.iter().enumerate() {
                     let own = filter.replace('%', &name);
                     let applies = topic_filter::matches(&own, asked) || topic_filter::covers(&own, asked);
                     prop_assert!(!applies || found.contains(&at), "{} {}", filter, asked);
+                    let overlaps = applies || topic_filter::overlap(&own, asked);
+                    prop_assert!(!overlaps || overlapping.contains(&at), "{} {}", filter, asked);
                 }
             }
         }

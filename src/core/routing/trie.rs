@@ -5,6 +5,7 @@
 //! reused, and the vector is rebuilt when most are free.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -121,6 +122,41 @@ impl<T: Default> Trie<T> {
             }
             if let Some(edge) = node.children.get(level) {
                 stack.push((edge.child, next));
+            }
+        }
+    }
+
+    /// Adds to `found` at least the filters that share a topic with the filter `asked`, some of
+    /// them repeatedly. A stored `+` stands for any number of levels that is in `widths`.
+    pub(super) fn overlapping<'a>(
+        &'a self,
+        asked: &str,
+        widths: &[usize],
+        found: &mut SmallVec<[&'a T; 8]>,
+    ) {
+        let (path, is_hash) = levels(asked);
+        let path: SmallVec<[&str; 16]> = path.collect();
+        // Nodes to visit, each with the number of the levels of `path` that lead to it.
+        let mut stack: SmallVec<[(u32, usize); 32]> = SmallVec::new();
+        let mut visited = BTreeSet::new();
+        stack.push((ROOT, 0));
+        while let Some((at, depth)) = stack.pop() {
+            if (depth > path.len() && !is_hash) || !visited.insert((at, depth.min(path.len()))) {
+                continue;
+            }
+            let node = self.node(at);
+            found.extend(node.hash.as_ref().map(|terminal| &terminal.node));
+            if depth >= path.len() {
+                found.extend(node.here.as_ref().map(|terminal| &terminal.node));
+            }
+            let next = |edge: &Edge| (edge.child, depth + 1);
+            match path.get(depth).copied() {
+                None if !is_hash => continue,
+                None | Some("+") => stack.extend(node.children.iter().map(next)),
+                Some(level) => stack.extend(node.children.get(level).map(next)),
+            }
+            if node.plus != NIL {
+                stack.extend(widths.iter().map(|width| (node.plus, depth + width)));
             }
         }
     }

@@ -49,7 +49,7 @@ impl AclGrant {
         self.subject().decide(
             &self.policy,
             Access::Read,
-            None,
+            Search::Overlapping(asked),
             |access, filter| match access {
                 Access::Deny => topic_filter::overlap(filter, asked),
                 _ => topic_filter::covers(filter, asked),
@@ -60,10 +60,12 @@ impl AclGrant {
     /// Whether the first rule that covers all of `asked` allows reading. Narrower `deny` rules are
     /// left to the check of each message.
     pub(crate) fn covers(&self, asked: &str) -> bool {
-        self.subject()
-            .decide(&self.policy, Access::Read, Some(asked), |_, filter| {
-                topic_filter::covers(filter, asked)
-            })
+        self.subject().decide(
+            &self.policy,
+            Access::Read,
+            Search::Covering(asked),
+            |_, filter| topic_filter::covers(filter, asked),
+        )
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -74,6 +76,15 @@ impl AclGrant {
     }
 }
 
+/// The rules that can apply to a topic or filter.
+#[derive(Clone, Copy)]
+enum Search<'a> {
+    /// Those that match all of it.
+    Covering(&'a str),
+    /// Those that match any part of it.
+    Overlapping(&'a str),
+}
+
 /// The names that select and fill the rules.
 pub(super) struct Subject<'a> {
     pub(super) user_name: Option<&'a str>,
@@ -82,23 +93,28 @@ pub(super) struct Subject<'a> {
 
 impl Subject<'_> {
     pub(super) fn may_read(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
-        self.decide(policy, Access::Read, Some(topic), |_, filter| {
-            topic_filter::matches(filter, topic)
-        })
+        self.decide(
+            policy,
+            Access::Read,
+            Search::Covering(topic),
+            |_, filter| topic_filter::matches(filter, topic),
+        )
     }
 
     pub(super) fn may_write(&self, policy: &MosquittoPolicy, topic: &str) -> bool {
-        self.decide(policy, Access::Write, Some(topic), |_, filter| {
-            topic_filter::matches(filter, topic)
-        })
+        self.decide(
+            policy,
+            Access::Write,
+            Search::Covering(topic),
+            |_, filter| topic_filter::matches(filter, topic),
+        )
     }
 
-    /// With `asked`, only the rules whose filter matches or covers it can apply.
     fn decide(
         &self,
         policy: &MosquittoPolicy,
         wanted: Access,
-        asked: Option<&str>,
+        search: Search<'_>,
         applies: impl Fn(Access, &str) -> bool,
     ) -> bool {
         let files = policy.0.files.read();
@@ -113,7 +129,7 @@ impl Subject<'_> {
         let relevant =
             |rule: &&AclRule| [wanted, Access::ReadWrite, Access::Deny].contains(&rule.access);
         if let Some(rule) = self
-            .candidates(own, index.zip(asked))
+            .candidates(own, index, search)
             .filter(relevant)
             .find(|rule| applies(rule.access, &rule.filter))
         {
@@ -129,7 +145,7 @@ impl Subject<'_> {
             return false;
         }
         let mut patterns = self
-            .candidates(&acl.patterns, files.patterns.as_ref().zip(asked))
+            .candidates(&acl.patterns, files.patterns.as_ref(), search)
             .filter(relevant);
         let rule = patterns.find(|rule| {
             self.fill(&rule.filter)
@@ -142,12 +158,14 @@ impl Subject<'_> {
     fn candidates<'a>(
         &self,
         rules: &'a [AclRule],
-        search: Option<(&FilterIndex, &str)>,
+        index: Option<&FilterIndex>,
+        search: Search<'_>,
     ) -> impl Iterator<Item = &'a AclRule> {
         let names = [self.client_id, self.user_name.unwrap_or_default()];
-        let (found, scanned) = match search {
-            Some((index, asked)) => (index.candidates(asked, names), &[][..]),
-            None => (Default::default(), rules),
+        let (found, scanned) = match (index, search) {
+            (Some(index), Search::Covering(asked)) => (index.candidates(asked, names), &[][..]),
+            (Some(index), Search::Overlapping(asked)) => (index.overlapping(asked, names), &[][..]),
+            (None, _) => (Default::default(), rules),
         };
         found
             .into_iter()
