@@ -275,7 +275,7 @@ impl State {
         };
         for SubscriptionRecord {
             filter, options, ..
-        } in session.subscriptions.values()
+        } in session.shared_subscriptions()
         {
             let Some(share) = filter
                 .share

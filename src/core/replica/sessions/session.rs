@@ -86,6 +86,29 @@ impl Session {
         self.facts.mount_point()
     }
 
+    /// The shared subscriptions. They sort after all others, which are not visited.
+    pub(crate) fn shared_subscriptions(&self) -> impl Iterator<Item = &SubscriptionRecord> {
+        let first = SubscriptionFilter {
+            share: Some(ByteString::new()),
+            filter: ByteString::new(),
+        };
+        self.subscriptions.range(first..).map(|(_, record)| record)
+    }
+
+    /// The filters that begin with `prefix` and are not shared. No others are visited.
+    #[doc(hidden)]
+    pub fn filters_starting_with(&self, prefix: &'static str) -> impl Iterator<Item = &ByteString> {
+        let first = SubscriptionFilter {
+            share: None,
+            filter: ByteString::from_static(prefix),
+        };
+        self.subscriptions
+            .range(first..)
+            .map(|(key, _)| key)
+            .take_while(move |key| key.share.is_none() && key.filter.starts_with(prefix))
+            .map(|key| &key.filter)
+    }
+
     /// Whether the session outlives its connection.
     pub fn is_persistent(&self) -> bool {
         self.session_expiry_interval_s > 0

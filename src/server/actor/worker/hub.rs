@@ -211,11 +211,8 @@ impl Local {
             let filters = state
                 .session(grant.client())
                 .into_iter()
-                .flat_map(|session| session.subscriptions.keys());
-            filters
-                .filter(|it| it.share.is_none() && is_presence(&it.filter))
-                .map(|it| it.filter.clone())
-                .collect()
+                .flat_map(|session| session.filters_starting_with("$presence"));
+            filters.filter(|it| is_presence(it)).cloned().collect()
         };
         let cluster = self
             .node
