@@ -52,7 +52,7 @@ impl Admin {
     ) -> Result<Listing<MessageView>, ApiError> {
         self.check_current()?;
         let after = cursor
-            .map(|cursor| cursor.key(|start| self.topics_from(filter, start)))
+            .map(|cursor| cursor.key(|start| self.topics_from(start)))
             .transpose()?;
         let view = |message: Arc<Message>| {
             let view = MessageView::of(&message, payload_bytes_max);
@@ -64,19 +64,12 @@ impl Admin {
             .await
     }
 
-    fn topics_from(&self, filter: &str, start: &str) -> Vec<ByteString> {
-        let read = |state: &State| {
-            state
-                .retained_range(filter, Some(start), CANDIDATES_MAX, 0)
-                .messages
-        };
-        let messages = self
-            .shards()
+    /// It ignores the filter, because a long search may end its page at any topic.
+    fn topics_from(&self, start: &str) -> Vec<ByteString> {
+        let read = |state: &State| state.retained_topics_from(start, CANDIDATES_MAX);
+        self.shards()
             .filter_map(|shard| self.cluster.read(shard, read))
-            .flatten();
-        messages
-            .map(|message| message.topic.clone())
-            .filter(|topic| topic.starts_with(start))
+            .flatten()
             .collect()
     }
 
@@ -130,7 +123,7 @@ impl Admin {
                 .to_owned()
         };
         let candidates = |start: &str| {
-            self.topics_from(&filter, start)
+            self.topics_from(start)
                 .iter()
                 .map(|topic| ByteString::from(format!("{prefix}{}", level_of(topic))))
                 .collect()

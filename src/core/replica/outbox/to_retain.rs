@@ -9,6 +9,7 @@ use bytestring::ByteString;
 use crate::mqtt::Message;
 use crate::replica::records::Position;
 use crate::replica::retained::RetainedTree;
+use crate::replica::retained::cursor::{RetainedRange, topic_order};
 
 #[derive(Debug, Default)]
 pub(crate) struct ToRetain {
@@ -45,6 +46,39 @@ impl ToRetain {
                     message,
                 ))
             })
+    }
+
+    /// Like `RetainedTree::search`, for the topics after `after` and up to `through`. A message that
+    /// is not wanted counts as a miss. The range ends early with the first message beyond `max`.
+    pub(crate) fn search(
+        &self,
+        filter: &str,
+        (after, through): (Option<&str>, Option<&str>),
+        max: usize,
+        misses_max: usize,
+        is_wanted: impl Fn(Position, &Message) -> bool,
+    ) -> (RetainedRange, usize) {
+        let position = |message: &Message| self.position(message.publisher()?, &message.topic);
+        let mut matching = self.by_topic.matching_after(filter, after);
+        let mut range = RetainedRange {
+            messages: Vec::new(),
+            through: None,
+        };
+        let mut misses = 0;
+        while let Some((message, is_match)) = matching.visit()
+            && through.is_none_or(|through| topic_order(&message.topic, through).is_le())
+        {
+            if is_match && position(message).is_some_and(|at| is_wanted(at, message)) {
+                range.messages.push(Arc::clone(message));
+            } else {
+                misses += 1;
+            }
+            if range.messages.len() > max || misses >= misses_max {
+                range.through = Some(ByteString::from(&*message.topic));
+                break;
+            }
+        }
+        (range, misses)
     }
 
     pub(crate) fn position(&self, publisher: &ByteString, topic: &ByteString) -> Option<Position> {
@@ -107,9 +141,49 @@ mod tests {
     use crate::mqtt::{Origin, QoS};
     use crate::replica::message::unreadable_message;
 
+    fn at(index: u64) -> Position {
+        Position { index, ordinal: 1 }
+    }
+
+    fn retained(publisher: &str, topic: &str) -> Arc<Message> {
+        Arc::new(Message {
+            topic: topic.into(),
+            retain: true,
+            origin: Origin::Client(publisher.into()),
+            ..Message::clone(&unreadable_message(QoS::AtLeastOnce, 0))
+        })
+    }
+
+    #[test]
+    fn a_search_ends_at_its_limits_and_continues_there() {
+        let mut all = ToRetain::default();
+        for index in 100..1000 {
+            all.push(at(index), &retained("a", &format!("{index}/state")));
+        }
+        // The filter, its bounds and the first wanted index; then the messages, misses and end.
+        for (filter, bounds, first, expected) in [
+            ("+/x", (None, None), 0, (0, 10, Some("109/state"))),
+            (
+                "+/x",
+                (Some("109/state"), None),
+                0,
+                (0, 10, Some("119/state")),
+            ),
+            ("+/x", (None, Some("102/state")), 0, (0, 3, None)),
+            ("#", (None, None), 500, (0, 10, Some("109/state"))),
+            ("#", (None, None), 102, (4, 2, Some("105/state"))),
+            ("#", (Some("997/state"), None), 0, (2, 0, None)),
+        ] {
+            let (range, misses) = all.search(filter, bounds, 3, 10, |at, _| at.index >= first);
+            assert_eq!(
+                (range.messages.len(), misses, range.through.as_deref()),
+                expected
+            );
+        }
+    }
+
     #[test]
     fn each_index_has_the_last_message_until_that_is_trimmed() {
-        let at = |index| Position { index, ordinal: 1 };
         let mut all = ToRetain::default();
         for (index, publisher, topic) in [
             (1, "a", "s/2"),
@@ -117,13 +191,7 @@ mod tests {
             (3, "a", "s/1"),
             (4, "ab", "s/2"),
         ] {
-            let message = Message {
-                topic: topic.into(),
-                retain: true,
-                origin: Origin::Client(publisher.into()),
-                ..Message::clone(&unreadable_message(QoS::AtLeastOnce, 0))
-            };
-            all.push(at(index), &Arc::new(message));
+            all.push(at(index), &retained(publisher, topic));
         }
         for (through, by_topic, of_a) in [
             (0, vec![3, 4], vec![3, 1]),

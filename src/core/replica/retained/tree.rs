@@ -110,6 +110,16 @@ impl RetainedTree {
         (RetainedRange { messages, through }, misses)
     }
 
+    /// The topics that begin with a text, in order.
+    pub(crate) fn topics_starting_with<'a>(
+        &'a self,
+        start: &'a str,
+    ) -> impl Iterator<Item = &'a ByteString> {
+        self.from(start)
+            .map(|entry| &entry.0.topic)
+            .take_while(move |topic| topic.starts_with(start))
+    }
+
     /// All messages in order of their topics.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Message>> {
         self.messages.iter().map(|entry| &entry.0)
@@ -146,7 +156,7 @@ pub struct Matching<'a> {
 
 impl<'a> Matching<'a> {
     /// The next message that may match, and whether it does.
-    fn visit(&mut self) -> Option<(&'a Arc<Message>, bool)> {
+    pub(crate) fn visit(&mut self) -> Option<(&'a Arc<Message>, bool)> {
         let Entry(message) = if std::mem::take(&mut self.is_seeking) {
             self.seek()?
         } else {

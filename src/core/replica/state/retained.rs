@@ -1,7 +1,11 @@
 //! Searches the retained messages in steps, so that no search holds its shard's lock for long.
 
+use bytestring::ByteString;
+
 use super::State;
+use crate::mqtt::Message;
 use crate::replica::message::shift;
+use crate::replica::records::Position;
 use crate::replica::retained::cursor::RetainedRange;
 
 /// The most topics that one step visits without a match.
@@ -20,6 +24,37 @@ impl State {
     ) -> (RetainedRange, usize) {
         let (range, misses) = self.retained.tree.search(filter, after, max, MISSES_MAX);
         (self.unexpired(range, now_ms), misses)
+    }
+
+    /// Like `search_retained`, for the outbox's wanted messages with RETAIN, including deletions and
+    /// expired ones. It searches after the first of `bounds`, up to and including the second.
+    #[doc(hidden)]
+    pub fn search_to_retain(
+        &self,
+        filter: &str,
+        bounds: (Option<&str>, Option<&str>),
+        max: usize,
+        is_wanted: impl Fn(Position, &Message) -> bool,
+    ) -> (RetainedRange, usize) {
+        let (mut range, misses) = self
+            .outbox
+            .to_retain()
+            .search(filter, bounds, max, MISSES_MAX, is_wanted);
+        for message in &mut range.messages {
+            *message = self.in_local_time(message);
+        }
+        (range, misses)
+    }
+
+    /// The first `max` topics with a retained message that begin with `start`.
+    #[doc(hidden)]
+    pub fn retained_topics_from(&self, start: &str, max: usize) -> Vec<ByteString> {
+        self.retained
+            .tree
+            .topics_starting_with(start)
+            .take(max)
+            .cloned()
+            .collect()
     }
 
     /// Removes the expired messages, and gives the others local times.

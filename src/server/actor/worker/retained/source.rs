@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use bytestring::ByteString;
-
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::mqtt::Message;
@@ -69,29 +67,25 @@ impl RetainedSource for ServerContext {
                 taken,
             )
         };
-        let ((mut range, misses), taken) = cluster.read(shard, read)?;
+        let ((mut range, mut misses), taken) = cluster.read(shard, read)?;
         for (source, taken) in sources().zip(taken) {
-            let read = |state: &State| -> Vec<_> {
-                state
-                    .to_retain_matching(filter, cursor.after.as_deref())
-                    .take_while(|(_, message)| is_within(&range, message))
-                    .filter(|(position, message)| {
-                        *position > taken && Self::shard_of(self, &message.topic) == shard
-                    })
-                    .take(max.saturating_add(1))
-                    .map(|(_, message)| state.in_local_time(message))
-                    .collect()
+            let read = |state: &State| {
+                let bounds = (cursor.after.as_deref(), range.through.as_deref());
+                state.search_to_retain(filter, bounds, max, |position, message| {
+                    position > taken && Self::shard_of(self, &message.topic) == shard
+                })
             };
-            let waiting = cluster.read(source, read)?;
+            let (waiting, outbox_misses) = cluster.read(source, read)?;
+            misses += outbox_misses;
             // The outbox may have more, so the range ends here.
-            if let Some(last) = waiting.get(max) {
-                range.through = Some(ByteString::from(&*last.topic));
+            if waiting.through.is_some() {
+                range.through = waiting.through;
                 let within = range
                     .messages
                     .partition_point(|message| is_within(&range, message));
                 range.messages.truncate(within);
             }
-            for message in waiting {
+            for message in waiting.messages {
                 put(&mut range.messages, message, now_ms);
             }
         }
