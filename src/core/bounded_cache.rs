@@ -49,7 +49,7 @@ impl<K: Clone + Eq + Hash, V> BoundedCache<K, V> {
 
     /// Removes the expired entries, and returns the key's value.
     pub fn get(&mut self, key: &K, now_ms: u64) -> Option<&V> {
-        self.evict(now_ms, 0, 0);
+        self.evict(now_ms, 0, 0, drop);
         self.peek::<K>(key)
     }
 
@@ -77,11 +77,24 @@ impl<K: Clone + Eq + Hash, V> BoundedCache<K, V> {
     /// Replaces the key's entry. If the value cannot fit or `ttl_ms` is 0, the key is left without
     /// one.
     pub fn insert(&mut self, key: K, value: V, bytes: usize, now_ms: u64, ttl_ms: u64) {
+        self.insert_evicting(key, value, bytes, (now_ms, ttl_ms), drop);
+    }
+
+    /// Like `insert`, and passes each key that is left without an entry to `evicted`.
+    #[doc(hidden)]
+    pub fn insert_evicting(
+        &mut self,
+        key: K,
+        value: V,
+        bytes: usize,
+        (now_ms, ttl_ms): (u64, u64),
+        mut evicted: impl FnMut(K),
+    ) {
         self.remove::<K>(&key);
         if self.len_max == 0 || bytes > self.bytes_max || ttl_ms == 0 {
-            return;
+            return evicted(key);
         }
-        self.evict(now_ms, 1, bytes);
+        self.evict(now_ms, 1, bytes, evicted);
         self.turn += 1;
         self.bytes += bytes;
         let rank = (now_ms.saturating_add(ttl_ms), self.turn);
@@ -104,16 +117,15 @@ impl<K: Clone + Eq + Hash, V> BoundedCache<K, V> {
     }
 
     /// Removes the expired entries, and more until `len` entries with `bytes` fit.
-    fn evict(&mut self, now_ms: u64, len: usize, bytes: usize) {
+    fn evict(&mut self, now_ms: u64, len: usize, bytes: usize, mut evicted: impl FnMut(K)) {
         while let Some(first) = self.by_rank.first_entry()
             && (first.key().0 <= now_ms
                 || self.entries.len() + len > self.len_max
                 || self.bytes > self.bytes_max - bytes)
         {
-            self.bytes -= self
-                .entries
-                .remove(&first.remove())
-                .map_or(0, |entry| entry.bytes);
+            let key = first.remove();
+            self.bytes -= self.entries.remove(&key).map_or(0, |entry| entry.bytes);
+            evicted(key);
         }
     }
 }

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_core::bounded_cache::BoundedCache;
-use troupemq_mqtt::topic_filter;
+use troupemq_core::replica::retained::RetainedTree;
 
 use super::event::Event;
 
 pub(super) struct Cache {
     entries: BoundedCache<ByteString, Entry>,
+    /// The messages of `entries`, for searches with wildcards.
+    by_topic: RetainedTree,
     turn: u64,
 }
 
@@ -24,6 +26,7 @@ impl Cache {
     pub(super) fn new(len_max: usize, bytes_max: usize) -> Self {
         Self {
             entries: BoundedCache::new(len_max, bytes_max),
+            by_topic: RetainedTree::new(),
             turn: 0,
         }
     }
@@ -58,22 +61,26 @@ impl Cache {
             event: Arc::clone(event),
             stored_turn: self.turn,
         };
+        self.by_topic.insert(Arc::clone(&event.message));
         // No entry expires, so they are evicted in the order of their use.
-        self.entries.insert(
+        self.entries.insert_evicting(
             event.message.topic.clone(),
             entry,
             event.size_bytes(),
-            0,
-            u64::MAX,
+            (0, u64::MAX),
+            |topic| drop(self.by_topic.remove(&topic)),
         );
+        debug_assert_eq!(self.by_topic.len(), self.len());
     }
 
     pub(super) fn clear(&mut self) {
         self.entries.clear();
+        self.by_topic = RetainedTree::new();
     }
 
     pub(super) fn remove(&mut self, topic: &str) {
         self.entries.remove(topic);
+        self.by_topic.remove(topic);
     }
 
     /// The topic's entry, without counting as a use.
@@ -89,13 +96,10 @@ impl Cache {
 
     /// The entries that match a filter, oldest first.
     pub(super) fn matching(&self, filter: &str) -> Vec<Arc<Event>> {
-        if !filter.contains(['+', '#']) {
-            return self.peek(filter).cloned().into_iter().collect();
-        }
         let mut found: Vec<_> = self
-            .entries
-            .values()
-            .filter(|e| topic_filter::matches(filter, &e.event.message.topic))
+            .by_topic
+            .matching(filter)
+            .filter_map(|message| self.entries.peek(&*message.topic))
             .collect();
         found.sort_unstable_by_key(|entry| (entry.event.message.received_at_ms, entry.stored_turn));
         found
