@@ -10,6 +10,7 @@ mod collect;
 mod connected;
 mod filter_index;
 mod filter_node;
+mod group_list;
 mod last_members;
 mod route;
 mod small_set;

@@ -6,9 +6,10 @@
 //!
 //! The lock order is clients, summaries, filters, groups. A writer holds one filter lock at a time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::hash::Hash;
 use std::num::NonZeroU32;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -21,6 +22,7 @@ use super::client_filters::{FilterKey, FilterSummary};
 use super::collect::{MatchedNodes, Matches, collect};
 use super::connected::ConnectedMembers;
 use super::filter_node::{FilterNode, Group, Inserted, Keeper, Removed, Subscriber};
+use super::group_list::GroupList;
 use super::last_members::LastMembers;
 use super::route::{ClientRoute, RouteKey, RouteState};
 use super::small_set::SmallSet;
@@ -50,8 +52,7 @@ pub struct Table {
     wildcards: RwLock<Trie>,
     /// Number of filters in `wildcards`. While it is 0, matching skips that lock.
     wildcard_filters: AtomicUsize,
-    /// With the `generation` at which each was added.
-    groups: RwLock<BTreeMap<GroupId, u64>>,
+    groups: RwLock<GroupList>,
     last_members: RwLock<LastMembers>,
     subscriptions: AtomicUsize,
     /// Number of subscriptions and declared groups whose filter may match an add-on topic.
@@ -383,9 +384,7 @@ impl Table {
             let exists = node.set_keeper(share, filter, keeper, keeps);
             let mut groups = self.groups.write();
             if exists {
-                groups
-                    .entry(group.clone())
-                    .or_insert_with(|| self.generation());
+                groups.insert(group, self.generation());
             } else {
                 groups.remove(group);
             }
@@ -440,21 +439,46 @@ impl Table {
 
     /// Whether the shared subscription has a member, is declared or waits for members.
     pub fn group_exists(&self, group: &GroupId) -> bool {
-        self.groups.read().contains_key(group)
+        self.groups.read().by_id.contains_key(group)
     }
 
     /// A number that changes when the shared subscription ends and begins again. It differs between
     /// nodes.
     #[doc(hidden)]
     pub fn group_generation(&self, group: &GroupId) -> Option<u64> {
-        self.groups.read().get(group).copied()
+        self.groups.read().by_id.get(group).copied()
     }
 
     /// Visits, in order, every shared subscription that has a member or is declared. It iterates
     /// over a copy, so `visit` may use the table.
     pub fn for_each_group(&self, visit: impl FnMut(&GroupId)) {
-        let groups: Vec<GroupId> = self.groups.read().keys().cloned().collect();
+        let groups: Vec<GroupId> = self.groups.read().by_id.keys().cloned().collect();
         groups.iter().for_each(visit);
+    }
+
+    /// The first `max` wanted shared subscriptions whose full names follow `after`, with those names.
+    /// `is_wanted` must not use the table.
+    #[doc(hidden)]
+    pub fn groups_after(
+        &self,
+        after: &str,
+        max: usize,
+        is_wanted: impl Fn(&GroupId) -> bool,
+    ) -> Vec<(ByteString, GroupId)> {
+        self.groups
+            .read()
+            .by_name
+            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
+            .filter(|(_, id)| is_wanted(id))
+            .take(max)
+            .map(|(name, id)| (name.clone(), id.clone()))
+            .collect()
+    }
+
+    /// The shared subscriptions whose filter starts with `$presence`.
+    #[doc(hidden)]
+    pub fn presence_groups(&self) -> Vec<GroupId> {
+        self.groups.read().of_presence.iter().cloned().collect()
     }
 
     /// Whether any filter may match an add-on topic, which starts with `$`. A wildcard at the first
@@ -527,7 +551,7 @@ impl Table {
 
     fn note_made(&self, inserted: &Inserted) {
         if let Some(group) = &inserted.group_made {
-            self.groups.write().insert(group.clone(), self.generation());
+            self.groups.write().insert(group, self.generation());
         }
     }
 

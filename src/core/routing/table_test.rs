@@ -496,7 +496,38 @@ fn assert_no_garbage(table: &Table) {
         ),
         (0, 0, 0)
     );
-    assert!(table.groups.read().is_empty());
+    let groups = table.groups.read();
+    assert!(groups.by_id.is_empty() && groups.by_name.is_empty());
+}
+
+#[test]
+fn a_page_of_groups_and_the_groups_of_presence_visit_no_others() {
+    let table = Table::new();
+    for number in 0..1000 {
+        table.set_declared(&group(&format!("a-{number}"), "t"), true);
+    }
+    table.subscribe(
+        0,
+        &"c".into(),
+        &shared("a", "$presence/#"),
+        options(1),
+        None,
+    );
+    table.set_declared(&group("b", "t"), true);
+    let visits = std::cell::Cell::new(0);
+    let page = table.groups_after("$share/a-998/t", 2, |_| {
+        visits.update(|count| count + 1);
+        true
+    });
+    assert!(
+        page.iter()
+            .map(|(name, _)| &**name)
+            .eq(["$share/a-999/t", "$share/a/$presence/#"])
+    );
+    assert_eq!(visits.get(), 2);
+    assert_eq!(table.presence_groups(), [group("a", "$presence/#")]);
+    table.remove_client(&"c".into());
+    assert_eq!(table.presence_groups(), []);
 }
 
 /// Matching as the specification words it, with no regard to cost.

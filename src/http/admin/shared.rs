@@ -4,7 +4,7 @@ use bytestring::ByteString;
 use troupemq_core::replica::{ShardId, State};
 use troupemq_mqtt::GroupId;
 
-use super::clients::is_internal;
+use super::clients::{CANDIDATES_MAX, is_internal};
 use super::scan::PAGE_BYTES_MAX;
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
@@ -15,24 +15,30 @@ const MEMBERS_LISTED_MAX: usize = 1_000;
 impl Admin {
     /// All shared subscriptions with their full names, ordered by those.
     pub(super) fn groups(&self) -> Vec<(ByteString, GroupId)> {
-        let mut groups = Vec::new();
-        self.node.routing.for_each_group(|group| {
-            groups.extend((!is_internal(&group.share)).then(|| (group.full(), group.clone())))
-        });
+        self.groups_after("", usize::MAX)
+    }
+
+    /// The first `max` of [`Self::groups`] after a name.
+    fn groups_after(&self, after: &str, max: usize) -> Vec<(ByteString, GroupId)> {
+        let mut groups = self
+            .node
+            .routing
+            .groups_after(after, max, |group| !is_internal(&group.share));
         // The routing table has no entry for a restored queue that waits for its first member.
         for shard in self.shards() {
             let waiting = |state: &State| {
                 groups.extend(
                     state
-                        .groups()
-                        .filter(|(id, _)| state.waits_for_member(id))
-                        .map(|(id, _)| (id.full(), id.clone())),
+                        .groups_waiting_for_member()
+                        .map(|id| (id.full(), id.clone()))
+                        .filter(|(name, _)| &**name > after),
                 );
             };
             self.cluster.read(shard, waiting);
         }
         groups.sort_unstable();
         groups.dedup();
+        groups.truncate(max);
         groups
     }
 
@@ -55,22 +61,16 @@ impl Admin {
     ) -> Result<Listing<SharedSubscription>, ApiError> {
         self.catch_up(self.shards().filter(|_| cursor.is_none()))
             .await?;
-        let groups = self.groups();
         let candidates = |start: &str| {
-            groups
-                .iter()
+            self.groups_after(start, CANDIDATES_MAX)
+                .into_iter()
                 .map(|(name, _)| name)
-                .filter(|name| name.starts_with(start))
-                .cloned()
                 .collect()
         };
         let after = cursor.map(|cursor| cursor.key(candidates)).transpose()?;
         let mut items = Vec::<SharedSubscription>::new();
         let mut bytes = 0;
-        for (name, id) in groups
-            .iter()
-            .filter(|(name, _)| after.as_ref().is_none_or(|after| name > after))
-        {
+        for (name, id) in &self.groups_after(&after.unwrap_or_default(), limit + 1) {
             if items.len() >= limit || bytes >= PAGE_BYTES_MAX {
                 return Ok(Listing {
                     next: items.last().map(|last| Cursor::after(&last.id)),

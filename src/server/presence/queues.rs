@@ -166,11 +166,11 @@ impl Leader<'_> {
                 );
             }
         });
-        self.node.routing.for_each_group(|group| {
+        for group in &self.node.routing.presence_groups() {
             let clients =
                 clients_of(&group.filter).filter(|_| self.node.shard_of_group(group) == self.shard);
             wanted.extend(clients.map(|clients| (Owner::Group(group.clone()), clients)));
-        });
+        }
         if wanted.len() > FEEDS_MAX {
             crate::warn_limited!(
                 TOO_MANY,

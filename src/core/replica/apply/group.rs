@@ -46,7 +46,7 @@ impl State {
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
-        group.queue_head.limit = limit;
+        let former_limit = std::mem::replace(&mut group.queue_head.limit, limit);
         group.queue_head.discard_oldest = discard_oldest;
         let owner = || QueueOwner::Group(id.clone());
         let pushed = if bounds.may_overflow(&group.queue, &group.queue_head) {
@@ -55,6 +55,9 @@ impl State {
             let queue = (&mut group.queue, &mut group.queue_head);
             self.queues.push(queue, entry, bounds, owner, &mut self.due)
         };
+        if limit != former_limit {
+            self.groups.index_limit(id, limit);
+        }
         scope.refused |= pushed == Pushed::Refused;
         self.dirty.group_queue(id);
         if pushed != Pushed::Refused {
@@ -254,6 +257,7 @@ impl State {
                     .returned
                     .note(id, &group.queue, next_seq, message);
             }
+            self.groups.index_limit(id, limit);
         }
     }
 

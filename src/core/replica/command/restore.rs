@@ -67,7 +67,7 @@ impl Restore {
     /// next message that is published to such a queue replaces the limit, and so ends the wait. The
     /// value is part of the data format.
     #[doc(hidden)]
-    pub const WAITING_LIMIT: u32 = u32::MAX - 1;
+    pub const WAITING_LIMIT: u32 = crate::replica::queues::Groups::WAITING_LIMIT;
 
     /// The approximate encoded size.
     pub fn size_bytes(&self) -> usize {

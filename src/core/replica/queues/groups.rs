@@ -43,9 +43,23 @@ pub(crate) struct Groups {
     /// version 8, a queue got one only from its first `Extension::DiscardDamaged`.
     pub epochs: BTreeMap<GroupId, u64>,
     pub returned: ReturnedEntries,
+    /// An index of the queues whose limit is `WAITING_LIMIT`.
+    pub restored: BTreeSet<GroupId>,
 }
 
 impl Groups {
+    /// See `Restore::WAITING_LIMIT`.
+    pub(crate) const WAITING_LIMIT: u32 = u32::MAX - 1;
+
+    /// Call it when a queue is added or gets another limit.
+    pub(crate) fn index_limit(&mut self, id: &GroupId, limit: u32) {
+        if limit == Self::WAITING_LIMIT {
+            self.restored.insert(id.clone());
+        } else {
+            self.restored.remove(id);
+        }
+    }
+
     pub(crate) fn get(&self, id: &GroupId) -> Option<&Group> {
         self.by_id.get(id)
     }
@@ -74,6 +88,7 @@ impl Groups {
                     },
                 },
             );
+            self.index_limit(id, head.limit);
             dirty.created(RecordKey::Group(id.clone()));
         }
         is_missing
@@ -213,6 +228,7 @@ impl Groups {
             dirty.mark(RecordKey::GroupEpoch(id.clone()));
         }
         self.returned.remove(id);
+        self.restored.remove(id);
         dirty.group_gone(id);
         self.by_id.remove(id)
     }

@@ -197,6 +197,15 @@ impl State {
         })
     }
 
+    /// The shared subscriptions for which `waits_for_member` holds.
+    #[doc(hidden)]
+    pub fn groups_waiting_for_member(&self) -> impl Iterator<Item = &GroupId> {
+        self.groups
+            .restored
+            .iter()
+            .filter(|id| self.waits_for_member(id))
+    }
+
     /// How many more entries of retained origin a session's queue takes.
     #[doc(hidden)]
     pub fn retained_room(&self, client: &str) -> usize {

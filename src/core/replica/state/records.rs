@@ -351,6 +351,7 @@ impl State {
                     reserved_seq: group.queue_head.sent_seq,
                     ..Queue::default()
                 };
+                self.groups.index_limit(&id, group.queue_head.limit);
                 self.groups.by_id.insert(id, Group { queue, ..group });
             }
             RecordKey::Entry(QueueOwner::Group(id), seq) => {
