@@ -145,3 +145,55 @@ pub struct SubscriptionRecord {
     pub options: SubscriptionOptions,
     pub identifier: Option<u32>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mqtt::QoS;
+    use crate::mqtt::packet::RetainHandling;
+    use crate::replica::testing::facts;
+
+    #[test]
+    fn a_range_of_subscriptions_leaves_out_a_thousand_others() {
+        let mut session = Session::offline(facts("c"), 1, QueueHead::new(1, false));
+        let options = SubscriptionOptions {
+            qos: QoS::AtLeastOnce,
+            no_local: false,
+            retain_as_published: false,
+            retain_handling: RetainHandling::Send,
+        };
+        let special = [
+            "#",
+            "$presence/a",
+            "$presence-sync",
+            "$share/!/$presence/b",
+            "$share/g/t",
+        ];
+        for text in (0..1000)
+            .map(|number| format!("t/{number}"))
+            .chain(special.map(str::to_owned))
+        {
+            let filter = SubscriptionFilter::parse(&text.into()).unwrap();
+            session.subscriptions.insert(
+                filter.clone(),
+                SubscriptionRecord {
+                    filter,
+                    options,
+                    identifier: None,
+                },
+            );
+        }
+        assert!(
+            session
+                .shared_subscriptions()
+                .map(|it| &*it.filter.filter)
+                .eq(["$presence/b", "t"])
+        );
+        assert!(
+            session
+                .filters_starting_with("$presence")
+                .map(|it| &**it)
+                .eq(["$presence-sync", "$presence/a"])
+        );
+    }
+}
