@@ -212,3 +212,36 @@ fn the_grace_period_joins_the_extra_configuration_unless_that_limits_the_queues(
         );
     }
 }
+
+#[test]
+fn the_threads_join_the_resources_of_the_extra_configuration() {
+    let Some(tools) = tools("threads") else {
+        return;
+    };
+    let _permit = acquire(Weight::Node);
+    let cases = [
+        "",
+        "<!-- <resources> -->",
+        "<resources/>",
+        "<resources><disk-reserve>0</disk-reserve></resources>",
+    ]
+    .map(|extra| format!("{{threads: 4, extraConfig: '{extra}'}}"));
+    let rendered = upgrades(
+        &tools,
+        &cases.each_ref().map(|values| (&[][..], values.as_str())),
+    );
+    for (values, manifest) in cases.iter().zip(&rendered) {
+        let config = manifest.config();
+        let counts = [
+            "<resources><threads>4</threads>",
+            "</resources>",
+            "<resources/>",
+        ]
+        .map(|text| config.matches(text).count());
+        assert_eq!(counts, [1, 1, 0], "{values}");
+        assert_eq!(
+            config.contains("<disk-reserve>"),
+            values.contains("<disk-reserve>")
+        );
+    }
+}

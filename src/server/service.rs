@@ -103,7 +103,7 @@ impl ServiceContext {
     /// A multi-threaded runtime for the services, apart from the arbiters and from consensus.
     pub fn runtime(&self) -> Handle {
         let runtime = self.0.runtime.get_or_init(|| {
-            start_runtime()
+            start_runtime(self.node().resources().threads())
                 .inspect_err(
                     |error| tracing::error!(%error, "cannot start threads for the services"),
                 )
@@ -172,12 +172,9 @@ impl ServiceContext {
     }
 }
 
-fn start_runtime() -> io::Result<Runtime> {
-    let threads = std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .clamp(2, 16);
+fn start_runtime(threads: usize) -> io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
+        .worker_threads(threads.clamp(2, 16))
         .thread_name("services")
         .enable_all()
         .build()

@@ -532,6 +532,9 @@ resources:
     memory: 512Mi
   limits:
     memory: 1Gi
+# -- The threads that serve clients, up to 64. With 0, a node has one for each core of its machine,
+# as far as its memory limit allows: 8 with 1Gi. See docs/sizing.md.
+threads: 0
 
 podDisruptionBudget:
   # -- Stops evictions from removing more pods than the cluster can tolerate.

@@ -1,4 +1,4 @@
-//! `<resources>`: the memory budget, the disk reserve and the byte limits of queues.
+//! `<resources>`: the memory budget, the threads, the disk reserve and the byte limits of queues.
 //!
 //! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
@@ -17,6 +17,8 @@ const QUEUE_BYTES_DEFAULT: u64 = 1024 * MIB;
 #[non_exhaustive]
 pub struct ResourceSettings {
     pub memory_budget: Option<u64>,
+    #[doc(hidden)]
+    pub threads: Option<u16>,
     pub disk_reserve: Option<u64>,
     /// For each stored queue.
     pub queue_max_bytes: u64,
@@ -40,6 +42,10 @@ pub struct ResourceSettings {
 }
 
 impl ResourceSettings {
+    /// An arbiter index must fit into the lowest byte of a connection number.
+    #[doc(hidden)]
+    pub const THREADS_MAX: u16 = 64;
+
     /// Adds the values of `<mqtt>` that `Settings` has no field for.
     pub(crate) fn with_queue_settings(self, mqtt: &View<'_>) -> Self {
         Self {
@@ -57,6 +63,7 @@ impl Default for ResourceSettings {
     fn default() -> Self {
         Self {
             memory_budget: None,
+            threads: None,
             disk_reserve: None,
             queue_max_bytes: QUEUE_BYTES_DEFAULT,
             stored_max_bytes: None,
@@ -79,6 +86,7 @@ impl CustomSection for ResourceSettings {
                 "The memory that the node plans with. Its other memory limits derive from it.",
             )
             .if_absent("three quarters of the cgroup limit, or of the machine's memory"),
+Rule::number("threads", 1..=i64::from(Self::THREADS_MAX), "The threads that serve clients. Replication, services and password checks each get about as many, or fewer.").if_absent("one for each core; beyond two, at most one for each 96 MiB of the memory budget"),
             Rule::bytes(
                 "disk-reserve",
                 0,
@@ -112,6 +120,7 @@ impl CustomSection for ResourceSettings {
     fn read(resources: &View<'_>) -> Self {
         let settings = Self {
             memory_budget: resources.optional("memory-budget"),
+            threads: resources.optional("threads"),
             disk_reserve: resources.optional("disk-reserve"),
             queue_max_bytes: resources.get("queue-max-bytes"),
             stored_max_bytes: resources.optional("stored-max-bytes"),
@@ -134,7 +143,7 @@ impl CustomSection for ResourceSettings {
     }
 }
 
-const INTRO: &str = "Limits in bytes. A size is a number of bytes, or a number with a unit: `kB`, `MB`, `GB` and `TB` are powers \
+const INTRO: &str = "Limits of one node. A size is a number of bytes, or a number with a unit: `kB`, `MB`, `GB` and `TB` are powers \
 of 1000, and `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024. The `B` is optional, as in Kubernetes. [Limits](limits.md) \
 describes what happens at each limit.";
 
@@ -174,11 +183,12 @@ mod tests {
     fn each_element_sets_its_own_limit() {
         let found = read(
             "<memory-budget>1GiB</memory-budget><disk-reserve>0</disk-reserve><queue-max-bytes>2MiB</queue-max-bytes>\
-             <stored-max-bytes>3MiB</stored-max-bytes><memory-queue-max-bytes>4MiB</memory-queue-max-bytes>",
+             <stored-max-bytes>3MiB</stored-max-bytes><memory-queue-max-bytes>4MiB</memory-queue-max-bytes><threads>5</threads>",
         );
         let expected = ResourceSettings {
             memory_budget: Some(1024 * MIB),
             disk_reserve: Some(0),
+            threads: Some(5),
             queue_max_bytes: 2 * MIB,
             stored_max_bytes: Some(3 * MIB),
             memory_queue_max_bytes: Some(4 * MIB),

@@ -3,6 +3,7 @@
 //!
 //! Slow handshakes have a separate limit, so that stalled clients do not keep others out.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,32 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// The most new handshakes, and also the most slow ones.
+use crate::actor::context::resources::Resources;
+
+/// The most new handshakes of an arbiter, and also the most slow ones.
 pub(super) const HANDSHAKES_MAX: usize = 1024;
+/// A node's limit is this many for each arbiter that its memory budget is enough for. New and slow
+/// handshakes together then buffer at most a sixth of the budget.
+const BUDGETED_HANDSHAKES: usize = 128;
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// If both limits are reached, a new handshake fails after this long. Those that count as slow keep
 /// their whole timeout, so a storm of slow devices still makes progress.
 const EVICT_AFTER: Duration = Duration::from_secs(3);
+
+thread_local! {
+    static SHARE: Cell<usize> = const { Cell::new(HANDSHAKES_MAX) };
+}
+
+/// Gives this arbiter its share of the node's limit. Call it before the first handshake.
+pub(super) fn set_share(resources: &Resources, arbiters: usize) {
+    let of_node = BUDGETED_HANDSHAKES.saturating_mul(resources.budgeted_arbiters());
+    SHARE.set((of_node / arbiters.max(1)).clamp(1, HANDSHAKES_MAX));
+}
+
+/// The most new handshakes of one kind on this arbiter.
+pub(super) fn share() -> usize {
+    SHARE.get()
+}
 
 /// The limit for one kind of handshake on one arbiter.
 #[derive(Clone)]
@@ -31,7 +52,9 @@ pub(super) struct HandshakePermit {
 }
 
 impl HandshakeLimit {
+    /// Allows `max` handshakes, or this arbiter's share if that is lower.
     pub(super) fn new(max: usize) -> Self {
+        let max = max.min(share());
         Self {
             new: Arc::new(Semaphore::new(max)),
             slow: Arc::new(Semaphore::new(max)),
@@ -74,7 +97,6 @@ impl HandshakePermit {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
     use std::pin::pin;
 
     use futures_util::future::join_all;
@@ -116,5 +138,16 @@ mod tests {
         let (ends, most) = run_all(&[60, 60, 60, 60, 60, 0]).await;
         assert_eq!(ends, [Some(60), Some(60), None, None, Some(64), Some(4)]);
         assert_eq!(most, 2 * MAX);
+    }
+
+    #[test]
+    fn the_handshakes_of_a_pod_take_128_mib_with_any_number_of_arbiters() {
+        let resources = Resources::for_memory_limit(&Default::default(), 1 << 30);
+        for arbiters in [64, 32, 8, 1] {
+            set_share(&resources, arbiters);
+            let HandshakeLimit { new, slow } = HandshakeLimit::new(HANDSHAKES_MAX);
+            let each = new.available_permits() + slow.available_permits();
+            assert_eq!(arbiters * each * 64 * 1024, 128 << 20);
+        }
     }
 }

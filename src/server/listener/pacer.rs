@@ -87,7 +87,9 @@ impl HandshakePacer {
 
     /// If too many handshakes wait, returns after they have had their turn.
     pub(super) async fn wait_for_capacity(self: &Rc<Self>) {
-        if self.waiting.borrow().len() >= WAITING_MAX {
+        // Handshakes beyond the limit wait elsewhere, so a higher number would never be reached.
+        let waiting_max = WAITING_MAX.min(super::handshake_limit::share().div_ceil(2));
+        if self.waiting.borrow().len() >= waiting_max {
             let mut ticket = self.ticket();
             poll_fn(|cx| ticket.poll_turn(cx)).await;
         }

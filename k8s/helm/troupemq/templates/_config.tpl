@@ -90,9 +90,25 @@ with your own users or authenticators, so those get the minimum.
 {{- regexReplaceAll `(?s)<!--.*?-->` (.Values.extraConfig | default "") "" -}}
 {{- end -}}
 
+{{/* A file can have only one <resources>. So that of extraConfig gets the threads. */}}
+{{- define "troupemq.extraWithThreads" -}}
+{{- $text := .Values.extraConfig | default "" -}}
+{{- $resources := regexFind `(?s)<resources\s*(/>|>.*?</resources)` (include "troupemq.extraElements" .) -}}
+{{- $start := printf "<resources><threads>%d</threads>" (int .Values.threads) -}}
+{{- if not .Values.threads -}}
+{{- $text -}}
+{{- else if contains "<threads" $resources -}}
+{{- fail "threads and <resources><threads> in extraConfig are mutually exclusive: set only one" -}}
+{{- else if hasSuffix "</resources" $resources -}}
+{{- regexReplaceAll `<resources\s*>` $text $start -}}
+{{- else -}}
+{{- printf "%s</resources>\n%s" $start (regexReplaceAll `<resources\s*/>` $text "") -}}
+{{- end -}}
+{{- end -}}
+
 {{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one or a queue length. */}}
 {{- define "troupemq.extraConfig" -}}
-{{- $text := .Values.extraConfig | default "" -}}
+{{- $text := include "troupemq.extraWithThreads" . -}}
 {{- $queues := regexFind `(?s)<queued-messages\s*(/>|>.*?</queued-messages)` (include "troupemq.extraElements" .) -}}
 {{- $grace := "<grace-period>300</grace-period>" -}}
 {{- if regexMatch `<(grace-period|max-queue-size)\b` $queues -}}

@@ -165,10 +165,20 @@ pub struct AuthService {
 
 impl AuthService {
     pub fn new(chain: Chain, metrics: Arc<Metrics>) -> std::io::Result<Self> {
+        Self::with_threads(chain, metrics, usize::MAX)
+    }
+
+    /// Hashes passwords on at most `threads_max` threads.
+    #[doc(hidden)]
+    pub fn with_threads(
+        chain: Chain,
+        metrics: Arc<Metrics>,
+        threads_max: usize,
+    ) -> std::io::Result<Self> {
         Ok(Self {
             remotes: Vec::new(),
             chain: Arc::new(chain),
-            pool: Pool::start()?,
+            pool: Pool::start(threads_max)?,
             in_progress: AtomicUsize::new(0),
             failures: Mutex::default(),
             keys: RandomState::new(),

@@ -44,7 +44,7 @@ pub(super) struct Pool(Shared);
 
 impl Pool {
     /// Starts the threads at a low priority, so that connected clients get the CPU first.
-    pub(super) fn start() -> std::io::Result<Self> {
+    pub(super) fn start(threads_max: usize) -> std::io::Result<Self> {
         let queue = JobQueue {
             jobs: LoginQueue::new(QUEUED_MAX, QUEUED_BYTES_MAX),
             closed: false,
@@ -52,7 +52,7 @@ impl Pool {
         let shared = Arc::new((Mutex::new(queue), Condvar::new()));
         let pool = Self(Arc::clone(&shared));
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        for number in 0..thread_count(cores, has_cpu_quota(cores)) {
+        for number in 0..thread_count(cores, has_cpu_quota(cores)).min(threads_max) {
             let shared = Arc::clone(&shared);
             thread::Builder::new()
                 .name(format!("login-{number}"))
@@ -227,7 +227,7 @@ mod tests {
             sender.send(niceness()).unwrap();
             refuse()
         };
-        let pool = Pool::start().unwrap();
+        let pool = Pool::start(usize::MAX).unwrap();
         let _queued = pool.run(None, 0, Box::new(computation));
         assert_eq!(
             (receiver.await.unwrap(), niceness()),
@@ -257,7 +257,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_computation_that_panics_costs_its_own_answer() {
-        let pool = Pool::start().unwrap();
+        let pool = Pool::start(usize::MAX).unwrap();
         let threads = thread::available_parallelism().map_or(1, usize::from);
         for _ in 0..threads * 2 {
             assert!(

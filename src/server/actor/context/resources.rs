@@ -1,5 +1,5 @@
-//! The byte limits of a node: `<resources>` with its defaults filled in, and the shares of the
-//! memory budget.
+//! The byte limits and threads of a node: `<resources>` with its defaults filled in, and the shares
+//! of the memory budget.
 
 use crate::config::{Backpressure, ResourceSettings};
 use crate::telemetry::memory_limit_bytes;
@@ -9,6 +9,11 @@ const MIB: u64 = 1024 * 1024;
 const MEMORY_LIMIT_FALLBACK: u64 = 1024 * MIB;
 /// The default limit of one in-memory queue stops growing with the budget here.
 const MEMORY_QUEUE_DEFAULT_MAX: u64 = 64 * MIB;
+/// The budget for each arbiter. Its inbox, caches and handshakes can take about half as much, and
+/// so can the Argon2 hash of the login thread that comes with it.
+const ARBITER_BUDGET: u64 = 96 * MIB;
+/// Any budget allows this many arbiters.
+const BUDGETED_ARBITERS_MIN: usize = 2;
 
 /// The byte limits of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +36,7 @@ pub struct Resources {
     pub(crate) max_in_flight: Option<u16>,
     pub(crate) member_wait_s: u32,
     pub(crate) grace_period_s: u32,
+    threads: Option<u16>,
 }
 
 impl Default for Resources {
@@ -61,6 +67,7 @@ impl Resources {
             max_in_flight: settings.max_in_flight,
             member_wait_s: settings.member_wait_s,
             grace_period_s: settings.grace_period_s,
+            threads: settings.threads,
             stored_max_bytes: settings.stored_max_bytes,
             memory_queue_max_bytes: settings
                 .memory_queue_max_bytes
@@ -77,6 +84,39 @@ impl Resources {
                 "<resources><memory-budget> is {budget_mib} MiB, but the process may use only {limit_mib} MiB and can be \
                  killed before the budget applies; lower it to three quarters of that, or remove it"
             ))
+    }
+
+    /// The number of arbiters. The other thread pools derive from it.
+    #[doc(hidden)]
+    pub fn threads(&self) -> usize {
+        self.threads_on(std::thread::available_parallelism().map_or(1, usize::from))
+    }
+
+    fn threads_on(&self, cores: usize) -> usize {
+        self.threads
+            .map_or_else(|| cores.min(self.budgeted_arbiters()), usize::from)
+            .clamp(1, ResourceSettings::THREADS_MAX.into())
+    }
+
+    /// The most threads that hash passwords. A hash cannot do with less memory, so the budget
+    /// limits them even if more threads are configured.
+    #[doc(hidden)]
+    pub fn hash_threads(&self) -> usize {
+        self.threads().min(self.budgeted_arbiters())
+    }
+
+    /// The number of arbiters that the memory budget is enough for.
+    pub(crate) fn budgeted_arbiters(&self) -> usize {
+        self.budget_share(ARBITER_BUDGET).max(BUDGETED_ARBITERS_MIN)
+    }
+
+    /// One arbiter's share of a limit, at most `full`. The node's limit is `full` for each budgeted
+    /// arbiter, so further threads take no further memory.
+    pub(crate) fn arbiter_share(&self, full: usize) -> usize {
+        let of_node = full.saturating_mul(self.budgeted_arbiters());
+        self.threads.map_or(full, |threads| {
+            full.min(of_node / usize::from(threads).max(1))
+        })
     }
 
     /// One of `parts` equal parts of the memory budget, in bytes.
@@ -164,5 +204,27 @@ mod tests {
             ),
             (6 * MIB, 32 << 20)
         );
+    }
+
+    #[test]
+    fn the_threads_fit_the_budget_or_share_its_limits() {
+        // The memory limit, the cores and the setting; then the threads and each one's share of 1,000.
+        for (limit_mib, cores, threads, expected) in [
+            (1024, 32, None, (8, 1000)),
+            (1024, 4, None, (4, 1000)),
+            (64, 32, None, (2, 1000)),
+            (64, 1, None, (1, 1000)),
+            (65_536, 192, None, (64, 1000)),
+            (1024, 32, Some(1), (1, 1000)),
+            (1024, 2, Some(32), (32, 250)),
+        ] {
+            let mut settings = ResourceSettings::default();
+            settings.threads = threads;
+            let resources = Resources::for_memory_limit(&settings, limit_mib * MIB);
+            assert_eq!(
+                (resources.threads_on(cores), resources.arbiter_share(1000)),
+                expected
+            );
+        }
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! | Resource | Limit | Effect at the limit |
 //! | --- | --- | --- |
-//! | Items waiting for one arbiter | 20,000 | Reads pause |
+//! | Items waiting for one arbiter | Up to 20,000 | Reads pause |
 //! | Commands waiting for one shard | The submitter's count and byte limits | Commands are refused |
 //! | Events in outboxes | 200,000 | Reads pause |
 //! | Signals waiting for the add-ons | 100,000, or an eighth of the memory budget up to 64 MiB | Local signals are dropped; reads pause at 100,000 |
@@ -123,7 +123,10 @@ fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
     );
     let queues = share(node.memory().queued_bytes(), node.memory().limits.node);
     [
-        (Resource::Arbiter, share(arbiter, HUB_ITEMS_MAX)),
+        (
+            Resource::Arbiter,
+            share(arbiter, node.resources().arbiter_share(HUB_ITEMS_MAX)),
+        ),
         (
             Resource::Commands,
             cluster.map_or(0.0, crate::cluster::Cluster::backlog),

@@ -112,13 +112,14 @@ pub struct Local {
 impl Local {
     pub fn new(node: Arc<ServerContext>, arbiter: usize) -> Rc<Self> {
         let clients = RefCell::new(AHashMap::with_hasher(random::hasher()));
+        let match_cache = RefCell::new(MatchCache::new(node.resources()));
         Rc::new(Self {
             node,
             arbiter,
             clients,
             timers: RefCell::default(),
             ticking: RefCell::default(),
-            match_cache: RefCell::default(),
+            match_cache,
             ledger: Ledger::default(),
             retained_watches: Watches::default(),
             corrections: RefCell::default(),

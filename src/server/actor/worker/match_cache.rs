@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use bytestring::ByteString;
 
+use crate::actor::context::resources::Resources;
 use crate::routing::{Matches, Table};
 
-/// A prime, because the numbers of an arbiter's connections are evenly spaced.
 const SLOTS: usize = 1021;
 /// Limits on an entry: the bytes of its topic and client id, and its clients and groups. They keep
 /// a full cache below 3 MiB.
@@ -17,8 +17,9 @@ const KEY_BYTES_MAX: usize = 256;
 const RECEIVERS_MAX: usize = 16;
 
 /// Owns no memory until the first message.
-#[derive(Default)]
 pub(crate) struct MatchCache {
+    /// Odd, because the numbers of an arbiter's connections are a power of two apart.
+    slot_count: usize,
     slots: Vec<Option<Box<Entry>>>,
 }
 
@@ -33,6 +34,13 @@ struct Entry {
 }
 
 impl MatchCache {
+    pub(super) fn new(resources: &Resources) -> Self {
+        Self {
+            slot_count: resources.arbiter_share(SLOTS) | 1,
+            slots: Vec::new(),
+        }
+    }
+
     /// Returns the same as `Table::matches`. `connection` only chooses the slot.
     pub(crate) fn matches(
         &mut self,
@@ -42,9 +50,10 @@ impl MatchCache {
         publisher: &ByteString,
     ) -> Rc<Matches> {
         if self.slots.is_empty() {
-            self.slots.resize_with(SLOTS, || None);
+            self.slots.resize_with(self.slot_count, || None);
         }
-        let slot = &mut self.slots[usize::try_from(connection % SLOTS as u64).unwrap_or(0)];
+        let slot =
+            &mut self.slots[usize::try_from(connection % self.slot_count as u64).unwrap_or(0)];
         let generation = table.generation();
         let client: &str = publisher;
         if let Some(entry) = slot.as_deref()
@@ -128,7 +137,7 @@ mod tests {
 
     #[test]
     fn an_entry_serves_only_its_topic_and_publisher_until_the_table_changes() {
-        let mut cache = MatchCache::default();
+        let mut cache = MatchCache::new(&Resources::default());
         let table = Table::new();
         assert_eq!(receivers(&mut cache, &table, "t", "p"), "");
         subscribe(&table, "a", "t");
@@ -150,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_cache_is_bounded_and_frees_outdated_entries() {
-        let mut cache = MatchCache::default();
+        let mut cache = MatchCache::new(&Resources::default());
         let table = Table::new();
         for client in 0..=RECEIVERS_MAX {
             subscribe(&table, &client.to_string(), "many");
