@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION, WithZones};
+use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION, WithDetails};
 use super::socket;
 
 /// Why a command failed. Each message says what to do.
@@ -49,15 +49,15 @@ pub fn call(
     command: Command,
     progress: impl FnMut(&str),
 ) -> Result<Answer, CallError> {
-    call_with_zones(directory, command, progress).map(|answer| answer.inner)
+    call_with_details(directory, command, progress).map(|answer| answer.inner)
 }
 
-/// Like [`call`], and also returns the zones of a status.
-pub(crate) fn call_with_zones(
+/// Like [`call`], and also returns the details of a status.
+pub(crate) fn call_with_details(
     directory: &Path,
     command: Command,
     mut progress: impl FnMut(&str),
-) -> Result<WithZones<Answer>, CallError> {
+) -> Result<WithDetails<Answer>, CallError> {
     let path = directory.join(socket::FILE_NAME);
     let failed = |source: io::Error| io_error(directory, &path, source);
     let mut stream = socket::connect(directory).map_err(failed)?;
@@ -79,14 +79,19 @@ pub(crate) fn call_with_zones(
         if read == 0 || line.last() != Some(&b'\n') {
             return Err(CallError::Ended);
         }
-        let WithZones { inner, zones } = serde_json::from_slice(&line)
+        let WithDetails {
+            inner,
+            zones,
+            flushes,
+        } = serde_json::from_slice(&line)
             .map_err(|error| CallError::Protocol(error.to_string()))?;
         match inner {
             Line::Progress { text } => progress(&text),
             Line::Done { answer } => {
-                return Ok(WithZones {
+                return Ok(WithDetails {
                     inner: answer,
                     zones,
+                    flushes,
                 });
             }
             Line::Failed { error } => return Err(CallError::Failed(error)),

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::protocol::{Answer, Command, TEXT_BYTES_MAX};
 use super::report::StatusReport;
+use crate::edge::rest::model::Flushes;
 
 /// The result of a command: a message for the operator, or an error that says what to do.
 pub type Outcome = Result<String, String>;
@@ -20,6 +21,11 @@ pub trait Handler: Send + Sync + 'static {
     /// The zone of each member that has one, by the member's name. Part of the status.
     #[doc(hidden)]
     fn zones(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+    /// Likewise for the flush times.
+    #[doc(hidden)]
+    fn flushes(&self) -> BTreeMap<String, Flushes> {
         BTreeMap::new()
     }
     /// Resolves when the node has no clients and leads no group that another node could lead.

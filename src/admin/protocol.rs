@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
+use crate::edge::rest::model::Flushes;
 
 /// The protocol version. Client and node are usually the same binary, but may be different
 /// releases.
@@ -79,21 +80,25 @@ pub enum Line {
     },
 }
 
-/// A [`Line`] or an [`Answer`], with the zones that a [`StatusReport`] has no field for.
+/// A [`Line`] or an [`Answer`], with the details that a [`StatusReport`] has no field for.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct WithZones<T> {
+pub(crate) struct WithDetails<T> {
     #[serde(flatten)]
     pub(crate) inner: T,
     /// The zone of each member that has one, by the member's name. Empty unless this is a status.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) zones: BTreeMap<String, String>,
+    /// Likewise for the flush times.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) flushes: BTreeMap<String, Flushes>,
 }
 
-impl<T> From<T> for WithZones<T> {
+impl<T> From<T> for WithDetails<T> {
     fn from(inner: T) -> Self {
         Self {
             inner,
             zones: BTreeMap::new(),
+            flushes: BTreeMap::new(),
         }
     }
 }

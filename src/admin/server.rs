@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::handler::{self, Handler, Progress};
-use super::protocol::{Command, Line, REQUEST_BYTES_MAX, Request, VERSION, WithZones};
+use super::protocol::{Command, Line, REQUEST_BYTES_MAX, Request, VERSION, WithDetails};
 use super::socket;
 
 /// Maximum concurrent connections. Further ones wait to be accepted.
@@ -100,10 +100,10 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
-    let zones = if command == Command::Status {
-        handler.zones()
+    let (zones, flushes) = if command == Command::Status {
+        (handler.zones(), handler.flushes())
     } else {
-        BTreeMap::new()
+        (BTreeMap::new(), BTreeMap::new())
     };
     let (progress, mut progress_lines) = Progress::new();
     // A separate task, so that a client disconnect does not cancel the command.
@@ -119,7 +119,15 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
             error: format!("the command was aborted ({error}); see the node's log"),
         },
     };
-    send(&mut write, &WithZones { inner: last, zones }).await
+    send(
+        &mut write,
+        &WithDetails {
+            inner: last,
+            zones,
+            flushes,
+        },
+    )
+    .await
 }
 
 fn parse_request(line: &[u8]) -> Result<Request, String> {

@@ -12,12 +12,13 @@ use tokio::time::Instant;
 
 use crate::actor::ServerContext;
 use crate::actor::control::drain::{self, Selection};
+use crate::actor::control::flush_times;
 use crate::actor::mailbox::clock::wall_ms;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
 use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
 use crate::edge::admin::{Admin, BanTarget};
-use crate::edge::rest::model::Timestamp;
+use crate::edge::rest::model::{Flushes, Timestamp};
 
 use super::POLL;
 use super::health::NodeHealth;
@@ -139,12 +140,21 @@ impl Handler for NodeAdmin {
                     changing: group.changing,
                 })
                 .collect(),
-            warnings: self.cluster.warnings(),
+            warnings: self
+                .cluster
+                .warnings()
+                .into_iter()
+                .chain(flush_times::warnings(&self.node))
+                .collect(),
         }
     }
 
     fn zones(&self) -> BTreeMap<String, String> {
         self.cluster.zones()
+    }
+
+    fn flushes(&self) -> BTreeMap<String, Flushes> {
+        Flushes::by_member(&self.node)
     }
 
     fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome> {

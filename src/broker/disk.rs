@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::actor::ServerContext;
+use crate::actor::control::flush_times;
 use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
@@ -48,10 +49,17 @@ impl DiskMonitor {
 
     /// Samples until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        loop {
-            sleep_aligned(SAMPLE_INTERVAL).await;
-            self.sample().await;
-        }
+        let space = async {
+            loop {
+                sleep_aligned(SAMPLE_INTERVAL).await;
+                self.sample().await;
+            }
+        };
+        let flushes = flush_times::run(&self.node, || {
+            let stats = self.storage.stats();
+            (stats.flushes, stats.flush_seconds_total)
+        });
+        tokio::join!(space, flushes);
     }
 
     pub(crate) async fn sample(&self) {

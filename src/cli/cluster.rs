@@ -1,6 +1,6 @@
 //! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::admin::client::call_with_zones;
-use crate::admin::protocol::WithZones;
+use crate::admin::client::call_with_details;
+use crate::admin::protocol::WithDetails;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
@@ -134,8 +134,8 @@ Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for st
 /// Runs a command. Progress goes to standard error.
 pub fn run(arguments: ClusterArgs) -> ExitCode {
     let ClusterArgs { data, command } = arguments;
-    run_with_zones(command, |command, progress| {
-        call_with_zones(&data, command, progress).map_err(|error| with_hint(&error, &data))
+    run_with_details(command, |command, progress| {
+        call_with_details(&data, command, progress).map_err(|error| with_hint(&error, &data))
     })
 }
 
@@ -165,9 +165,9 @@ fn with_hint(error: &CallError, data: &Path) -> String {
 }
 
 /// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
-pub(super) fn run_with_zones(
+pub(super) fn run_with_details(
     chosen: ClusterCommand,
-    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<WithZones<Answer>, String>,
+    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<WithDetails<Answer>, String>,
 ) -> ExitCode {
     let json = chosen == ClusterCommand::Status { json: true };
     let is_status = matches!(chosen, ClusterCommand::Status { .. });
@@ -178,23 +178,25 @@ pub(super) fn run_with_zones(
     match call(command(chosen), &mut |text| {
         write_line(&mut io::stderr(), text)
     }) {
-        Ok(WithZones {
+        Ok(WithDetails {
             inner: Answer::Status(report),
             zones,
+            flushes,
         }) => {
+            let status = ClusterWithZones::new(*report, zones).with_flushes(flushes);
             let text = if json {
-                to_json(&report, zones)
+                serde_json::to_string_pretty(&status).unwrap_or_default()
             } else {
-                table(&report, &zones)
+                table(&status)
             };
             write_line(&mut io::stdout(), text.trim_end());
-            if report.ready {
+            if status.cluster.report.ready {
                 ExitCode::SUCCESS
             } else {
                 ExitCode::FAILURE
             }
         }
-        Ok(WithZones {
+        Ok(WithDetails {
             inner: Answer::Text(text),
             ..
         }) => {
@@ -241,16 +243,13 @@ fn confirm_leave() -> bool {
         && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }
 
-fn to_json(report: &StatusReport, zones: BTreeMap<String, String>) -> String {
-    serde_json::to_string_pretty(&ClusterWithZones::new(report.clone(), zones)).unwrap_or_default()
-}
-
 /// Formats the report as text tables.
-fn table(report: &StatusReport, zones: &BTreeMap<String, String>) -> String {
+fn table(status: &ClusterWithZones) -> String {
+    let report = &status.cluster.report;
     let mut out = String::new();
     write_summary(&mut out, report);
     out.push('\n');
-    write_members(&mut out, report, zones);
+    write_members(&mut out, status);
     out.push('\n');
     write_groups(&mut out, report);
     out
@@ -298,14 +297,15 @@ fn write_summary(out: &mut String, report: &StatusReport) {
         .for_each(|warning| _ = writeln!(out, "warning  {warning}"));
 }
 
-fn write_members(out: &mut String, report: &StatusReport, zones: &BTreeMap<String, String>) {
+fn write_members(out: &mut String, status: &ClusterWithZones) {
+    let zones = &status.zones;
     // The last column stays blank in a cluster without zones.
     let (zone_head, no_zone) = if zones.is_empty() {
         ("", "")
     } else {
         ("ZONE", "-")
     };
-    let members = report.members.iter().map(|member| {
+    let members = status.cluster.report.members.iter().map(|member| {
         [
             member.name.clone(),
             if member.address.is_empty() {
@@ -319,6 +319,10 @@ fn write_members(out: &mut String, report: &StatusReport, zones: &BTreeMap<Strin
                 .protocol
                 .map_or_else(|| "-".to_owned(), |(min, max)| format!("{min}..{max}")),
             member.incarnation.to_string(),
+            status
+                .flushes
+                .get(&member.name)
+                .map_or_else(|| "-".to_owned(), |it| format!("{:.1}ms", it.milliseconds)),
             zones
                 .get(&member.name)
                 .map_or(no_zone, String::as_str)
@@ -334,6 +338,7 @@ fn write_members(out: &mut String, report: &StatusReport, zones: &BTreeMap<Strin
             "VERSION",
             "PROTOCOL",
             "INCARNATION",
+            "FLUSH",
             zone_head,
         ],
         members,
@@ -524,26 +529,32 @@ mod tests {
             warnings: vec!["settings differ".to_owned()],
             ..StatusReport::default()
         };
-        let zoned = table(&report, &[("node1".to_owned(), "a".to_owned())].into());
+        let plain = ClusterWithZones::new(report, [].into());
+        let flushes = r#"{"node1": {"milliseconds": 4.21, "utilization": 9, "saturated": false}}"#;
+        let mut detailed = plain
+            .clone()
+            .with_flushes(serde_json::from_str(flushes).unwrap());
+        detailed.zones.insert("node1".to_owned(), "a".to_owned());
+        let zoned = table(&detailed);
         for end in [
-            "INCARNATION  ZONE",
-            "2..3      0            a",
-            "-         0            -",
+            "INCARNATION  FLUSH  ZONE",
+            "2..3      0            4.2ms  a",
+            "-         0            -      -",
         ] {
             assert!(
                 zoned.lines().any(|line| line.ends_with(end)),
                 "no {end:?} in\n{zoned}"
             );
         }
-        let text = table(&report, &BTreeMap::new());
+        let text = table(&plain);
         for line in [
             "cluster  none yet",
             "ready    no, for 61 s: waiting for a leader of group 0",
             "quorum   1 of 2 voters reachable, margin -1",
             "warning  a cluster of two nodes tolerates no failure; add a third node",
             "warning  settings differ",
-            "node1          node1:7000          alive  1.2.3    2..3      0",
-            "a-longer-name  a-longer-name:7000  dead   -        -         0",
+            "node1          node1:7000          alive  1.2.3    2..3      0            -",
+            "a-longer-name  a-longer-name:7000  dead   -        -         0            -",
             "meta   none    0     node1,node2 (node6)  0    0        0",
         ] {
             assert!(

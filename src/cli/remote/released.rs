@@ -14,7 +14,7 @@ use serde_json::json;
 use super::api::{Api, ApiArgs, LONG, parse};
 use super::output::{self, or_dash, time};
 use super::{Error, RemoteCommand, exit_code};
-use crate::admin::protocol::WithZones;
+use crate::admin::protocol::WithDetails;
 use crate::admin::{self, Answer, listing};
 use crate::cli::Command;
 use crate::cli::cluster::{self, ClusterCommand};
@@ -172,11 +172,13 @@ pub(super) fn run(WithUrl { api, task }: WithUrl) -> ExitCode {
         ))));
     }
     match task {
-        Task::Cluster { command, node } => cluster::run_with_zones(command, |command, progress| {
-            let answer = Api::connect(&api)
-                .and_then(|api| call_cluster(&api, command, node.as_deref(), progress));
-            answer.map_err(|error| output::visible(&error.to_string()))
-        }),
+        Task::Cluster { command, node } => {
+            cluster::run_with_details(command, |command, progress| {
+                let answer = Api::connect(&api)
+                    .and_then(|api| call_cluster(&api, command, node.as_deref(), progress));
+                answer.map_err(|error| output::visible(&error.to_string()))
+            })
+        }
         Task::Ban { command, json } => {
             exit_code(Api::connect(&api).and_then(|api| ban(&api, &command, json)))
         }
@@ -194,15 +196,21 @@ fn call_cluster(
     command: admin::Command,
     node: Option<&str>,
     progress: &mut dyn FnMut(&str),
-) -> Result<WithZones<Answer>, Error> {
+) -> Result<WithDetails<Answer>, Error> {
     let confirmed = || vec![("confirm", Some("true".to_owned()))];
     let (name, query) = match command {
         admin::Command::Status => {
             let report = api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?;
-            let ClusterWithZones { cluster, zones, .. } = parse(&report)?;
-            return Ok(WithZones {
+            let ClusterWithZones {
+                cluster,
+                zones,
+                flushes,
+                ..
+            } = parse(&report)?;
+            return Ok(WithDetails {
                 inner: Answer::Status(Box::new(cluster.report)),
                 zones,
+                flushes,
             });
         }
         admin::Command::Drain => ("drain", Vec::new()),

@@ -10,7 +10,7 @@ use troupemq_telemetry::logging;
 use super::Admin;
 use super::peers::{Request, TIMEOUT};
 use crate::rest::ApiError;
-use crate::rest::model::{CommandResponse, LogLevel, NodeItem, Page, StatusReport};
+use crate::rest::model::{CommandResponse, Flushes, LogLevel, NodeItem, Page, StatusReport};
 
 /// A drain of many clients takes minutes. The command continues after this time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -62,6 +62,10 @@ impl Admin {
     /// The zone of each member that has one, by the member's name.
     pub(crate) fn zones(&self) -> BTreeMap<String, String> {
         self.cluster.zones()
+    }
+
+    pub(crate) fn flushes(&self) -> BTreeMap<String, Flushes> {
+        Flushes::by_member(&self.node)
     }
 
     pub fn nodes(&self) -> Vec<NodeItem> {

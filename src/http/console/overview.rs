@@ -7,6 +7,7 @@ use actix_web::web::{Data, Json};
 use serde::{Deserialize, Serialize};
 use troupemq_cluster::{Cluster, GroupStatus, MemberStatus};
 use troupemq_core::replica::{NodeId, ShardId, State};
+use troupemq_server::actor::control::flush_times;
 use troupemq_server::actor::flow::credits::LEVEL_MIN;
 use troupemq_server::actor::mailbox::clock;
 use utoipa::ToSchema;
@@ -17,6 +18,7 @@ use super::record::timeline::{Failover, FailoverCause};
 use super::record::{Recorder, connections_by_node};
 use crate::admin::Admin;
 use crate::rest::ApiError;
+use crate::rest::model::Flushes;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -44,6 +46,8 @@ pub(super) struct OverviewResponse {
     attention: Vec<Attention>,
     /// The CPU use of each node that reports it. 100 is one core.
     cpu_percent: BTreeMap<String, u64>,
+    /// The flush time of each node that reports it.
+    flushes: BTreeMap<String, Flushes>,
     /// Nodes that have not reported recently. Rates, in-memory queues and `attention` lack their part.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     missing_nodes: Vec<String>,
@@ -213,6 +217,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let nodes: Vec<OverviewNode> = members.iter().zip(connections).map(node).collect();
     drop(samples);
     warnings.extend(nodes.iter().flat_map(node_warnings));
+    warnings.extend(flush_times::warnings(recorder.context.node()));
     let (health, summary) = assess(
         &nodes,
         &groups,
@@ -237,6 +242,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
             .iter()
             .filter_map(|(name, it)| Some(((*name).to_owned(), it.cpu_percent?)))
             .collect(),
+        flushes: Flushes::by_member(recorder.context.node()),
         missing_nodes: nodes
             .iter()
             .filter(|node| node.reading.is_none())

@@ -99,9 +99,11 @@ impl NodeControl for Control {
     }
 
     fn diagnostics(&self) -> Vec<(String, String)> {
-        let status =
-            serde_json::to_string_pretty(&ClusterWithZones::new(self.status(), self.admin.zones()))
-                .unwrap_or_default();
+        let status = serde_json::to_string_pretty(
+            &ClusterWithZones::new(self.status(), self.admin.zones())
+                .with_flushes(self.admin.flushes()),
+        )
+        .unwrap_or_default();
         let warnings: Vec<String> = self
             .config
             .iter()

@@ -101,6 +101,21 @@ export function cpu({ cpuPercent = {} }, node) {
     : dim("unknown");
 }
 
+/**
+ * @param {Overview} overview
+ * @param {string} node
+ */
+export function flushTime({ flushes = {} }, node) {
+  const found = Object.hasOwn(flushes, node) && flushes[node];
+  if (!found) return dim("–");
+  const text = `${found.milliseconds.toFixed(1)} ms`;
+  return h(
+    "data",
+    { value: found.milliseconds, title: `Flushing ${found.utilization} % of the time` },
+    found.saturated ? badge("warn", text) : text,
+  );
+}
+
 /** @param {string} warning It may begin with a node's name, and has commands in backticks. */
 function sentence(warning) {
   const parts = warning.replace(/^(setting|traffic)\b/, format.words).split("`");
@@ -150,6 +165,7 @@ export function nodeTable(overview, ...more) {
       measured((reading) => (reading.diskSizeBytes ? size(reading.diskFreeBytes) : "–")),
       "number",
     ],
+    ["Flush", (node) => flushTime(overview, node.name), "number"],
     [
       "Uptime",
       measured((reading) =>

@@ -17,6 +17,7 @@
  * @property {string[]} [missingNodes]
  * @property {Record<"connections" | "sessions" | "subscriptions" | "retained" | "queued", number>} totals
  * @property {Record<string, number>} [cpuPercent]
+ * @property {Record<string, {milliseconds: number, utilization: number, saturated: boolean}>} [flushes]
  * @property {Rates} perSecond
  * @property {ClusterNode[]} nodes
  * @property {Group[]} groups

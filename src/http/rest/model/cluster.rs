@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use troupemq_cluster::Quorum;
+use troupemq_server::actor::context::ServerContext;
+use troupemq_server::actor::control::flush_times;
 use utoipa::ToSchema;
 
 /// The cluster as one node sees it.
@@ -144,7 +146,7 @@ pub struct NodeItem {
     pub leads: Vec<String>,
 }
 
-/// The cluster as one node sees it, with the members' zones.
+/// The cluster as one node sees it, with the members' zones and flush times.
 #[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -154,6 +156,9 @@ pub struct ClusterWithZones {
     /// The zone of each member that has one, by the member's name.
     #[serde(default)]
     pub zones: BTreeMap<String, String>,
+    /// By the member's name. It lacks members that are unreachable, store nothing on disk or run an older release.
+    #[serde(default)]
+    pub flushes: BTreeMap<String, Flushes>,
 }
 
 impl ClusterWithZones {
@@ -161,17 +166,53 @@ impl ClusterWithZones {
         Self {
             cluster: report.into(),
             zones,
+            flushes: BTreeMap::new(),
         }
+    }
+
+    #[must_use]
+    pub fn with_flushes(self, flushes: BTreeMap<String, Flushes>) -> Self {
+        Self { flushes, ..self }
     }
 }
 
-/// A member with its zone.
+/// The flushes of a node's data volume in the last ten seconds.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Flushes {
+    /// The mean time of a flush. An idle node keeps its last value.
+    pub milliseconds: f64,
+    /// The percentage of the time that the node spent in flushes.
+    pub utilization: f64,
+    /// Whether the volume limits the speed of stored messages.
+    pub saturated: bool,
+}
+
+impl Flushes {
+    pub fn by_member(node: &ServerContext) -> BTreeMap<String, Self> {
+        flush_times::of_members(node)
+            .map(|(name, time)| {
+                let flushes = Self {
+                    milliseconds: time.milliseconds,
+                    utilization: time.utilization,
+                    saturated: time.saturated,
+                };
+                (name, flushes)
+            })
+            .collect()
+    }
+}
+
+/// A member with its zone and flush time.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub(crate) struct NodeWithZone {
     #[serde(flatten)]
     pub(crate) node: NodeItem,
     /// Null if the member has no zone.
     pub(crate) zone: Option<String>,
+    /// Null if the member does not report them.
+    pub(crate) flushes: Option<Flushes>,
 }
 
 /// A cluster command that has finished.

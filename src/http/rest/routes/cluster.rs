@@ -89,10 +89,10 @@ struct TransferQuery {
 )]
 #[get("/api/v1/cluster")]
 async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<ClusterWithZones> {
-    Ok(Json(ClusterWithZones::new(
-        admin.status_of(query.node.as_deref()).await?,
-        admin.zones(),
-    )))
+    Ok(Json(
+        ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())
+            .with_flushes(admin.flushes()),
+    ))
 }
 
 /// List the members with their clients and leaderships
@@ -100,8 +100,10 @@ async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<Clu
 #[get("/api/v1/cluster/nodes")]
 async fn list_nodes(admin: Data<Admin>) -> Json<Page<NodeWithZone>> {
     let mut zones = admin.zones();
+    let mut flushes = admin.flushes();
     let with_zone = |node: NodeItem| NodeWithZone {
         zone: zones.remove(&node.member.name),
+        flushes: flushes.remove(&node.member.name),
         node,
     };
     Json(Page::of(admin.nodes().into_iter().map(with_zone).collect()))

@@ -2,5 +2,7 @@
 
 pub mod cluster_events;
 pub mod drain;
+#[doc(hidden)]
+pub mod flush_times;
 pub mod overload;
 mod skipped_events;

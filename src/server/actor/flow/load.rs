@@ -5,6 +5,7 @@
 use parking_lot::Mutex;
 
 use super::credits::Credits;
+use super::flush_time::FlushReports;
 use super::loop_lag::LoopLags;
 
 /// The highest level.
@@ -130,6 +131,8 @@ impl Meter {
 pub struct Load {
     pub lags: LoopLags,
     pub credits: Credits,
+    #[doc(hidden)]
+    pub flushes: FlushReports,
     pub(crate) meter: Mutex<Meter>,
 }
 

@@ -3,6 +3,8 @@
 
 pub mod credits;
 pub mod disk_budget;
+#[doc(hidden)]
+pub mod flush_time;
 pub mod load;
 pub mod loop_lag;
 pub(crate) mod payloads;

@@ -4,7 +4,7 @@ import * as api from "../api.js";
 import { PROTOCOLS, listenerUrl } from "../connect.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { cpu } from "../health.js";
+import { cpu, flushTime } from "../health.js";
 import { table } from "../table.js";
 import { card, code, dim, empty, heading, href, live, tiles } from "../widgets.js";
 
@@ -35,6 +35,7 @@ export default function node(context) {
         diskSizeBytes
           ? ["Disk free", format.bytes(diskFreeBytes), `Of ${format.bytes(diskSizeBytes)}`]
           : ["Disk free", "–"],
+        ["Flush time", flushTime(overview, name), "Mean of 10 seconds"],
         ["Overload level", `${overloadLevel} of 9`, "Limits begin at 6"],
       ]);
     },

@@ -1,0 +1,150 @@
+//! The time that each node's data volume takes to flush the log. This module is pure.
+//!
+//! One thread flushes the log. If it hardly pauses, each write first waits for the previous flush,
+//! so the volume sets the speed of stored messages.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::replica::NodeId;
+
+/// The figures cover this time. A node's report is ignored after as long.
+const WINDOW_MS: u64 = 10_000;
+/// A volume is saturated from the first utilization, until it falls below the second.
+const SATURATED_PERCENT: f64 = 80.0;
+const RECOVERED_PERCENT: f64 = 50.0;
+
+/// The recent flushes of one node. Nodes send it to each other as JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FlushTime {
+    /// The mean. An idle node keeps its last value.
+    pub milliseconds: f64,
+    /// The percentage of the time that the node spent in flushes.
+    pub utilization: f64,
+    pub saturated: bool,
+}
+
+impl FlushTime {
+    /// What an operator should know about a saturated volume.
+    pub fn warning(&self, node: &str) -> Option<String> {
+        self.saturated.then(|| format!(
+            "{node} is limited by its data volume, which is flushing {:.0} % of the time at {:.1} ms per flush: \
+             if stored messages are too slow, use a faster volume",
+            self.utilization, self.milliseconds
+        ))
+    }
+}
+
+/// Computes a [`FlushTime`] from samples of the storage's counters.
+#[derive(Debug, Default)]
+pub struct FlushMeter {
+    /// The monotonic time in ms, the number of flushes and their seconds. Oldest first.
+    samples: VecDeque<(u64, u64, f64)>,
+    last: Option<FlushTime>,
+}
+
+impl FlushMeter {
+    /// Takes the totals since the start. Returns `None` until the first flush.
+    pub fn sample(&mut self, mono_ms: u64, flushes: u64, seconds: f64) -> Option<FlushTime> {
+        while self
+            .samples
+            .get(1)
+            .is_some_and(|(at_ms, ..)| at_ms + WINDOW_MS <= mono_ms)
+        {
+            self.samples.pop_front();
+        }
+        let (from_ms, flushes_before, seconds_before) =
+            self.samples.front().copied().unwrap_or((mono_ms, 0, 0.0));
+        self.samples.push_back((mono_ms, flushes, seconds));
+        let busy_ms = (seconds - seconds_before) * 1000.0;
+        let milliseconds = match flushes.saturating_sub(flushes_before) {
+            0 => self.last?.milliseconds,
+            count => (busy_ms / count as f64 * 100.0).round() / 100.0,
+        };
+        let elapsed_ms = mono_ms.saturating_sub(from_ms).max(WINDOW_MS);
+        let utilization = (busy_ms * 100.0 / elapsed_ms as f64).round().min(100.0);
+        let threshold = if self.is_saturated() {
+            RECOVERED_PERCENT
+        } else {
+            SATURATED_PERCENT
+        };
+        self.last = Some(FlushTime {
+            milliseconds,
+            utilization,
+            saturated: utilization >= threshold,
+        });
+        self.last
+    }
+
+    pub fn is_saturated(&self) -> bool {
+        self.last.is_some_and(|last| last.saturated)
+    }
+}
+
+/// The last report of each node, including this one, with the monotonic time of its arrival.
+#[derive(Debug, Default)]
+pub struct FlushReports(Mutex<BTreeMap<NodeId, (FlushTime, u64)>>);
+
+impl FlushReports {
+    pub fn insert(&self, node: NodeId, time: FlushTime, mono_ms: u64) {
+        let mut reports = self.0.lock();
+        reports.retain(|_, (_, at_ms)| mono_ms < *at_ms + WINDOW_MS);
+        reports.insert(node, (time, mono_ms));
+    }
+
+    /// `None` if the node has not reported recently.
+    pub fn get(&self, node: NodeId, mono_ms: u64) -> Option<FlushTime> {
+        let (time, at_ms) = *self.0.lock().get(&node)?;
+        (mono_ms < at_ms + WINDOW_MS).then_some(time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_volume_that_stays_busy_is_saturated() {
+        let mut meter = FlushMeter::default();
+        assert_eq!(meter.sample(0, 0, 0.0), None);
+        let (mut mono_ms, mut flushes) = (0, 0);
+        // Phases of some seconds, with a rate of flushes that take 4 ms each.
+        for (seconds, rate, utilization, saturated) in [
+            (2, 250, 20.0, false),
+            (10, 150, 60.0, false),
+            (10, 225, 90.0, true),
+            (10, 150, 60.0, true),
+            (60, 0, 0.0, false),
+        ] {
+            for _ in 0..seconds {
+                mono_ms += 1000;
+                flushes += rate;
+                meter.sample(mono_ms, flushes, flushes as f64 * 0.004);
+            }
+            assert_eq!(
+                meter.last,
+                Some(FlushTime {
+                    milliseconds: 4.0,
+                    utilization,
+                    saturated
+                })
+            );
+            assert!(meter.samples.len() <= 11);
+        }
+    }
+
+    #[test]
+    fn a_report_keeps_its_encoding_and_expires() {
+        const JSON: &str = r#"{"milliseconds":4.25,"utilization":93.0,"saturated":true}"#;
+        let reports = FlushReports::default();
+        reports.insert(1, serde_json::from_str(JSON).unwrap(), 0);
+        assert_eq!(
+            serde_json::to_string(&reports.get(1, WINDOW_MS - 1)).unwrap(),
+            JSON
+        );
+        assert_eq!(reports.get(1, WINDOW_MS), None);
+    }
+}
