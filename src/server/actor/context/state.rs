@@ -35,6 +35,12 @@ pub struct Groups {
 }
 
 impl Groups {
+    /// Chooses the arbiter of a group's dispatcher. A hash keeps a group's successive dispatchers
+    /// on one thread. It is independent of the shard, because a node leads only some shards.
+    pub(crate) fn arbiter_number(group: &GroupId) -> usize {
+        (xxhash_rust::xxh3::xxh3_64_with_seed(group.full().as_bytes(), 1) >> 32) as usize
+    }
+
     pub fn get(&self, group: &GroupId) -> Option<GroupMailbox> {
         self.actors.lock().get(group).cloned()
     }
@@ -165,5 +171,29 @@ impl Drop for Reserved {
             .messages
             .fetch_sub(self.messages, Ordering::AcqRel);
         self.counts.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_dispatchers_of_one_shard_spread_over_all_arbiters() {
+        for arbiters in [2, 3, 12, 32] {
+            let mut counts = vec![0; arbiters];
+            (0..)
+                .map(|number| GroupId {
+                    share: "workers".into(),
+                    filter: format!("jobs/{number}").into(),
+                })
+                .filter(|group| ShardId::of(&group.full(), 3) == ShardId(0))
+                .take(100 * arbiters)
+                .for_each(|group| counts[Groups::arbiter_number(&group) % arbiters] += 1);
+            assert!(
+                counts.iter().all(|count| (50..150).contains(count)),
+                "{counts:?}"
+            );
+        }
     }
 }
