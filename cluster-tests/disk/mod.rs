@@ -3,6 +3,7 @@
 mod catch_up;
 mod every_file;
 mod faults;
+mod flush_time;
 mod headroom;
 mod last_copy;
 mod lost_tail;

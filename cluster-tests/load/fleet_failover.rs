@@ -1,6 +1,7 @@
 //! A fleet loses nothing when a node of `config/cluster` is killed, frozen, restarted or upgraded.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -14,6 +15,7 @@ use crate::harness::script::{Running, start};
 use crate::harness::trio::Trio;
 use crate::harness::{ports, repository, wait};
 use crate::stories::local_cluster::{PORTS, with_ports};
+use crate::transports::pki::Pki;
 
 const WITHIN: Duration = Duration::from_secs(120);
 const DASHBOARDS: u32 = 6;
@@ -26,6 +28,8 @@ struct Fleet {
     /// Several backends form a shared subscription.
     backends: u32,
     options: &'static str,
+    /// The TLS listeners, if the clients use them.
+    tls: Option<[SocketAddr; 3]>,
 }
 
 /// While its backend is on a frozen node, it sends more readings than a default queue holds.
@@ -34,6 +38,7 @@ const SMALL: Fleet = Fleet {
     rate: 300,
     backends: 1,
     options: "--keep-alive 4 --pause 1",
+    tls: None,
 };
 
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +64,19 @@ fn a_fleet_with_a_group_loses_nothing() {
     );
 }
 
+#[test]
+fn pods_with_32_threads_serve_a_fleet_over_tls() {
+    let fleet = Fleet {
+        rate: 150,
+        backends: 2,
+        options: "--keep-alive 60",
+        ..SMALL
+    };
+    let result = run_in_pods(Weight::Cluster, fleet, &[]);
+    assert_eq!(result["ok"], true, "{}", result["faults"]);
+    assert!(figure(&result, "readings") > 0.0);
+}
+
 /// After `make build`, run these with `TROUPEMQ_BIN=$PWD/target/release/troupemq cargo test
 /// --workspace --test cluster-tests -- --ignored --nocapture fleet_failover::slow`.
 mod slow {
@@ -69,7 +87,18 @@ mod slow {
         rate: 2000,
         backends: 1,
         options: "",
+        tls: None,
     };
+
+    #[test]
+    #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
+    fn pods_with_32_threads_serve_nine_thousand_devices_over_tls() {
+        let fleet = Fleet {
+            backends: 3,
+            ..FULL
+        };
+        fleet.assert_complete(&run_in_pods(Weight::Whole, fleet, &[Fault::Kill]));
+    }
 
     #[test]
     #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
@@ -132,6 +161,39 @@ fn survives_each_fault(weight: Weight, fleet: Fleet) {
     results
         .iter()
         .for_each(|result| fleet.assert_complete(result));
+}
+
+/// Runs a fleet over TLS on nodes with 32 arbiters and the memory budget of a pod of 1 GiB. Checks
+/// that their peak memory stays within that budget.
+fn run_in_pods(weight: Weight, mut fleet: Fleet, faults: &[Fault]) -> Value {
+    const BUDGET_MIB: usize = 768;
+    let mut trio = shipped_cluster(weight);
+    let pki = Pki::new();
+    let addresses = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], ports::reserve())));
+    for (node, address) in trio.nodes.iter_mut().zip(addresses) {
+        let added = format!(
+            "<tls-tcp-listener><port>{}</port><bind-address>127.0.0.1</bind-address>\
+             <tls><keystore><path>{}/server.pem</path></keystore></tls></tls-tcp-listener></listeners>\
+             <resources><threads>32</threads><memory-budget>{BUDGET_MIB}MiB</memory-budget></resources>",
+            address.port(),
+            pki.path().display(),
+        );
+        let files = node.config.files.as_mut().expect("the node's files");
+        files.config = files.config.replacen("</listeners>", &added, 1);
+    }
+    trio.start_all();
+    fleet.tls = Some(addresses);
+    let result = fleet.run(&mut trio, |trio| {
+        faults.iter().for_each(|fault| fleet.inflict(*fault, trio))
+    });
+    for node in &trio.nodes {
+        let is_last_arbiter = |name: &String| name.contains("loop_lag") && name.contains("=\"31\"");
+        assert!(node.metrics().keys().any(is_last_arbiter));
+        let peak_mib = node.memory_bytes().0 >> 20;
+        println!("{}: peak of {peak_mib} MiB", node.name);
+        assert!(peak_mib < BUDGET_MIB);
+    }
+    result
 }
 
 /// The nodes of `config/cluster` on free ports, not started.
@@ -207,15 +269,16 @@ impl Fleet {
             rate,
             backends,
             options,
+            tls,
         } = self;
+        let [first, second, third] = tls.unwrap_or_else(|| [0, 1, 2].map(|index| trio.mqtt(index)));
+        let tls = tls.map_or("", |_| "--tls --insecure");
         let shared = if backends > 1 { "--shared" } else { "" };
         let arguments = format!(
             "fleet --devices {devices} --rate {rate} --backends {backends} {shared} \
-             --dashboards {DASHBOARDS} --duration 20m {options} {} {}",
-            trio.mqtt(0),
-            trio.mqtt(1),
+             --dashboards {DASHBOARDS} --duration 20m {options} {tls} {first} {second}"
         );
-        start(&mut bench(trio.mqtt(2), &arguments))
+        start(&mut bench(third, &arguments))
     }
 
     /// Waits for the readings of one second beyond `published` messages.
