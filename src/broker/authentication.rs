@@ -145,6 +145,7 @@ pub(super) fn build(
     data: &Path,
     metrics: &Arc<Metrics>,
     events: &EventLog,
+    hash_threads: usize,
 ) -> std::io::Result<Authentication> {
     let settings = &all.security.authentication;
     let policies = Policies::load(config.and_then(Config::section));
@@ -213,7 +214,7 @@ pub(super) fn build(
             || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name))
             || config.is_some_and(|config| config.listener_options(name).mount_point.is_some())
     });
-    let gate = AuthService::new(chain, Arc::clone(metrics))?
+    let gate = AuthService::with_threads(chain, Arc::clone(metrics), hash_threads)?
         .with_events(events.clone())
         .with_rbac(rbac);
     let gate = gate

@@ -42,8 +42,6 @@ use crate::service::{ServiceContext, StartError};
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
 use crate::telemetry::Metrics;
 
-/// An arbiter index must fit into the lowest byte of a connection number.
-const ARBITERS_MAX: usize = 64;
 /// The released target of this module's log events.
 const LOG_TARGET: &str = "troupemq::broker";
 
@@ -86,17 +84,18 @@ impl<'a> Startup<'a> {
 
     pub(super) async fn run(self) -> Result<Broker, BrokerError> {
         let http_listeners = self.settings.http.len() + usize::from(self.console.is_some());
-        let files = FileBudget::of_this_process(arbiter_count(), http_listeners)?;
+        let threads = self.resources.threads();
+        let files = FileBudget::of_this_process(threads, http_listeners)?;
         let storage = Arc::new(open_storage(self.settings, self.data)?);
         storage.set_disk_reserve(self.resources.disk_reserve_bytes);
         warn_of_oversized(&self.resources, &storage);
 
         let (node, renderer, authentication) = self.build_context()?;
-        let arbiters: Vec<Arbiter> = (0..arbiter_count()).map(|_| Arbiter::new()).collect();
+        let arbiters: Vec<Arbiter> = (0..threads).map(|_| Arbiter::new()).collect();
         let handles: Vec<ArbiterHandle> = arbiters.iter().map(Arbiter::handle).collect();
         let client = start_actors(&node, &handles, renderer, storage.identity().shards).await?;
 
-        let runtime = cluster_runtime()?;
+        let runtime = cluster_runtime(threads)?;
         let cluster = self.start_cluster(&node, &storage, &runtime).await?;
         let disk = start_disk_monitor(&node, &storage, &runtime).await;
         let health = Arc::new(NodeHealth::new(client.clone(), cluster.clone(), disk));
@@ -162,13 +161,26 @@ impl<'a> Startup<'a> {
         } = *self;
         let sections = self.config.map(Arc::as_ref);
         let metrics = Arc::new(Metrics::new()?);
+        let cores_used = &metrics.hivemq.cpu_cores_used;
+        cores_used.set(
+            cores_used
+                .get()
+                .min(resources.threads().try_into().unwrap_or(i64::MAX)),
+        );
         let events = settings::event_log(&settings.event_log, data, &metrics)
             .map_err(BrokerError::Runtime)?;
         let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
         let renderer =
             Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
-        let mut authentication = authentication::build(settings, sections, data, &metrics, &events)
-            .map_err(BrokerError::Runtime)?;
+        let mut authentication = authentication::build(
+            settings,
+            sections,
+            data,
+            &metrics,
+            &events,
+            resources.hash_threads(),
+        )
+        .map_err(BrokerError::Runtime)?;
         let node = ServerContext::new(
             settings::node_within(settings, &resources),
             metrics,
@@ -456,15 +468,9 @@ fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, StorageErro
     )
 }
 
-fn arbiter_count() -> usize {
-    std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .clamp(1, ARBITERS_MAX)
-}
-
-fn cluster_runtime() -> Result<ClusterRuntime, BrokerError> {
+fn cluster_runtime(threads: usize) -> Result<ClusterRuntime, BrokerError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(arbiter_count().max(2))
+        .worker_threads(threads.max(2))
         .thread_name("cluster")
         .enable_all()
         .build()

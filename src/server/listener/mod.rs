@@ -224,6 +224,7 @@ pub fn start_with_tickets(
         let stop = stop.clone();
         arbiter.spawn_fn(move || {
             let Some(local) = local() else { return };
+            handshake_limit::set_share(local.node().resources(), local.node().hubs().len());
             actix_rt::spawn(accept(socket, local, stop, listener, admission, files));
         });
     }

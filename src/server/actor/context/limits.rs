@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
 use crate::replica::session::Held;
 
-/// Reads pause when more items than this wait for one arbiter.
+/// Reads pause when more items than this wait for one arbiter, or more than its share.
 pub(crate) const HUB_ITEMS_MAX: usize = 20_000;
 /// Reads pause when more events than this wait in all outboxes. It is a few seconds' worth at the
 /// highest rate.
@@ -42,7 +42,7 @@ impl NodeLimits {
             memory: Memory::new(settings, &resources),
             windows: ReceiverWindows::default(),
             tenant_pending: TenantPending::default(),
-            hub_pressure: Arc::new(InboxPressure::new(HUB_ITEMS_MAX)),
+            hub_pressure: Arc::new(InboxPressure::new(resources.arbiter_share(HUB_ITEMS_MAX))),
             fetches: Arc::new(Semaphore::new(FETCHES_MAX)),
         }
     }

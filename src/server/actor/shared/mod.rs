@@ -173,7 +173,7 @@ impl SharedSubscription {
     fn start_for(node: &Arc<ServerContext>, group: GroupId) -> GroupMailbox {
         let inbox = Arc::new(Inbox::default());
         let shard = node.shard_of_group(&group);
-        let arbiter = node.arbiter(usize::from(shard.0));
+        let arbiter = node.arbiter(Groups::arbiter_number(&group));
         // Every delivery clones the id. A copy keeps those counter updates apart from the
         // publishers'.
         let group = GroupId {

@@ -371,7 +371,8 @@ impl Admin {
             let began = Instant::now();
             let len = chunk_len.min(rest.len());
             let (chunk, later) = std::mem::take(&mut rest).split_at_mut(len);
-            let hashes = hash_all(users, chunk, users.iterations).await?;
+            let threads = self.node.resources().hash_threads();
+            let hashes = hash_all(users, chunk, users.iterations, threads).await?;
             rest = later;
             chunk_len = if began.elapsed() < CHUNK_TIME {
                 CHUNK_USERS_MAX.min(chunk_len * 2)
@@ -510,13 +511,13 @@ fn stalled() -> ApiError {
     ApiError::unavailable("Nothing was imported: the import was stalled for a minute")
 }
 
-/// Returns the hashes of each row's secret, computed on all cores.
+/// Returns the hashes of each row's secret, computed in parallel.
 async fn hash_all(
     users: &BuiltInUsers,
     rows: &[Planned],
     iterations: NonZeroU32,
+    threads: usize,
 ) -> Result<Vec<Option<String>>, ApiError> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let start = |rows: &[Planned]| {
         let given: Vec<_> = rows
             .iter()
