@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
 use crate::config::settings::MembershipPolicy;
@@ -32,6 +33,7 @@ use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::PeerNode;
+use crate::raft::rounds::Rounds;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedMarker, Machine};
 use crate::replica::{Incarnation, NodeId, ShardId};
@@ -99,6 +101,7 @@ impl ClusterState {
         // commits that it forgot (see `membership`).
         let was_there = |group| identity.cluster_id.is_some() && storage.votes_in(group);
         let may_vote = |group| Arc::new(AtomicBool::new(was_there(group) || transport.is_none()));
+        let rounds = Arc::new(Rounds::default());
         let network = |group| Network {
             transport: transport.clone(),
             node: id,
@@ -106,6 +109,7 @@ impl ClusterState {
             may_vote: may_vote(group),
             longer_log: Arc::default(),
             data_check: Arc::clone(&data_check),
+            rounds: Arc::clone(&rounds),
             is_quarantined: storage
                 .quarantined()
                 .is_some_and(|damage| damage.affects(group)),
@@ -152,6 +156,8 @@ impl ClusterState {
                 started.raft.clone(),
                 Arc::clone(&shard.clock),
                 Arc::clone(&expected),
+                Arc::clone(&rounds),
+                group,
                 batches,
             );
             tokio::spawn(proposing.instrument(group_span(group)));
@@ -178,19 +184,20 @@ impl ClusterState {
             controls,
             data_check,
         }));
-        node.spawn_tasks(control_queue);
+        node.spawn_tasks(control_queue, &rounds);
         if let Some(listener) = listener {
-            node.start_transport(listener);
+            node.start_transport(listener, rounds);
         }
         Ok(node)
     }
 
-    fn start_transport(self: &Arc<Self>, listener: Listener) {
+    fn start_transport(self: &Arc<Self>, listener: Listener, rounds: Arc<Rounds>) {
         let Some(transport) = &self.transport else {
             return;
         };
         let inbox = Arc::new(Inbox {
             node: Arc::downgrade(self),
+            rounds,
         });
         self.data_check.begin();
         transport.start(
@@ -201,7 +208,11 @@ impl ClusterState {
         );
     }
 
-    fn spawn_tasks(self: &Arc<Self>, controls: mpsc::Receiver<(NodeId, Control)>) {
+    fn spawn_tasks(
+        self: &Arc<Self>,
+        controls: mpsc::Receiver<(NodeId, Control)>,
+        rounds: &Arc<Rounds>,
+    ) {
         for group in &self.groups {
             let shard = group.shard().and_then(|shard| self.shard(shard)).cloned();
             let on_change = move |leads| {
@@ -222,6 +233,7 @@ impl ClusterState {
             let run = Arc::clone(&shard.submitter).run(
                 group.watch(),
                 proposer.clone(),
+                Arc::clone(rounds),
                 self.transport.clone(),
             );
             self.spawn(run.instrument(group_span(group.index)));
@@ -333,6 +345,7 @@ async fn listen(settings: &ClusterSettings) -> Result<Option<Listener>, ClusterE
 /// Receives traffic from peers. Holds the state weakly, because the state owns the transport.
 struct Inbox {
     node: Weak<ClusterState>,
+    rounds: Arc<Rounds>,
 }
 
 impl Receiver for Inbox {
@@ -340,6 +353,10 @@ impl Receiver for Inbox {
         let request = match (request, self.node.upgrade()) {
             (Request::ReadCopies(wanted), Some(node)) => {
                 return async move { node.read_copies(group, wanted).await }.boxed();
+            }
+            (Request::RoundAppend(append), _) => {
+                self.rounds.join(group, Instant::now());
+                Request::Append(append)
             }
             (request, _) => request,
         };

@@ -22,6 +22,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use crate::env::blocking::blocking;
 use crate::env::random;
 use crate::protocol::ids::group_name;
+use crate::raft::rounds::{self, Rounds};
 use crate::raft::rpc::{Request, Response};
 use crate::raft::snapshot::{ChunkReader, SnapshotData};
 use crate::raft::state_machine::AppliedState;
@@ -57,6 +58,7 @@ pub struct Network {
     pub may_vote: Arc<AtomicBool>,
     pub longer_log: Arc<LongerLog>,
     pub data_check: Arc<DataCheck>,
+    pub rounds: Arc<Rounds>,
     /// The stored replica is damaged, and an empty one stands in for it (`membership::refill`).
     pub is_quarantined: bool,
     /// Set by `Group::start`.
@@ -79,6 +81,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             may_vote,
             longer_log: Arc::clone(&self.longer_log),
             data_check: Arc::clone(&self.data_check),
+            rounds: Arc::clone(&self.rounds),
             applied: self.applied.clone(),
         }
     }
@@ -93,6 +96,7 @@ pub struct Caller {
     may_vote: Arc<AtomicBool>,
     longer_log: Arc<LongerLog>,
     data_check: Arc<DataCheck>,
+    rounds: Arc<Rounds>,
     applied: Option<Arc<AppliedState>>,
 }
 
@@ -169,15 +173,22 @@ impl Caller {
             .entries
             .last()
             .map_or(prev, |entry| Some(entry.log_id()));
+        let peer_has = |version| {
+            self.transport
+                .as_ref()
+                .is_some_and(|transport| transport.version(self.target) >= version)
+        };
         // openraft awaits the first request of a stream before it starts another stream. So only an
         // update that directly follows entries may get a late response.
-        let takes_updates =
-            |transport: &Transport| transport.version(self.target) >= since::COMMIT_UPDATES;
         let request = if follows_entries
             && rpc.entries.is_empty()
-            && self.transport.as_deref().is_some_and(takes_updates)
+            && peer_has(since::COMMIT_UPDATES)
         {
             Request::CommitUpdate(rpc)
+        } else if matches!(&rpc.entries[..], [entry] if self.rounds.includes(self.group, entry.index()))
+            && peer_has(rounds::SINCE)
+        {
+            Request::RoundAppend(rpc)
         } else {
             Request::Append(rpc)
         };

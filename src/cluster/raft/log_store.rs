@@ -5,6 +5,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
@@ -12,13 +13,16 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::env::blocking::blocking;
+use crate::replica::Command;
 use crate::storage::LogStore;
 
 use super::encoding::{decode, decode_header, encode};
 use super::entry_cache::EntryCache;
 use super::flush_delay::FlushDelay;
+use super::rounds::Rounds;
 use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote, header};
 
 /// Maximum entry bytes in one replication request. At least one entry is sent.
@@ -35,6 +39,8 @@ pub struct RaftLog {
     appended_bytes: Arc<AtomicU64>,
     membership: Arc<Mutex<Membership>>,
     pub flush_delay: FlushDelay,
+    /// The node's rounds, and this log's group.
+    rounds: Option<(Arc<Rounds>, u16)>,
 }
 
 /// Tracks whether any other node replicates this log.
@@ -71,7 +77,24 @@ impl RaftLog {
             appended_bytes: Arc::default(),
             membership: Arc::default(),
             flush_delay: FlushDelay::default(),
+            rounds: None,
         }
+    }
+
+    /// Lets the entries of `group` share flushes with those of other groups.
+    pub fn with_rounds(self, rounds: Arc<Rounds>, group: u16) -> Self {
+        Self {
+            rounds: Some((rounds, group)),
+            ..self
+        }
+    }
+
+    /// Reports an append to the rounds, and returns how long its flush should wait.
+    fn report_append(&self, last_index: u64, messages: usize) -> Option<Duration> {
+        let (rounds, group) = self.rounds.as_ref()?;
+        let now = Instant::now();
+        rounds.count_messages(messages, now);
+        rounds.appended(*group, last_index, now)
     }
 
     /// Sets the entry since which this node is the only member. Volatile entries are then
@@ -295,6 +318,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let may_wait = self.membership.lock().follow(&entries) && entries.iter().all(is_volatile);
+        let messages = entries.iter().map(message_count).sum();
         let mut encoded = Vec::with_capacity(entries.len());
         let mut decoded = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -315,8 +339,13 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
                 cache.push(entry, size);
             }
         }
+        let delay = encoded
+            .last()
+            .and_then(|(index, _)| self.report_append(*index, messages));
         if may_wait {
             self.store.append_soon(encoded, flushed)
+        } else if let Some(delay) = delay {
+            self.store.append_within(encoded, flushed, delay)
         } else {
             self.store.append(encoded, flushed)
         }
@@ -348,6 +377,18 @@ fn is_volatile(entry: &Entry) -> bool {
         | EntryPayload::Blank
         | EntryPayload::Membership(_) => false,
     }
+}
+
+fn message_count(entry: &Entry) -> usize {
+    let EntryPayload::Normal(Payload::Shard(proposal)) = &entry.payload else {
+        return 0;
+    };
+    proposal
+        .batches
+        .iter()
+        .flat_map(|batch| batch.commands.iter())
+        .filter(|command| matches!(command, Command::Enqueue { .. } | Command::Retain { .. }))
+        .count()
 }
 
 /// Converts a range to a start and an exclusive end.

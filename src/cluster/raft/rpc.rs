@@ -54,6 +54,9 @@ pub enum Request {
     /// that response may wait for the next one. The receiving transport passes it on as `Append`.
     /// Needs protocol `since::COMMIT_UPDATES`.
     CommitUpdate(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
+    /// An append whose entry is part of a round (see `rounds`). The receiver passes it on as
+    /// `Append`. Needs protocol `rounds::SINCE`.
+    RoundAppend(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
 }
 
 /// See `Request::ReadCopies`.
@@ -149,7 +152,7 @@ pub async fn execute(
     request: Request,
 ) -> Response {
     match request {
-        Request::Append(rpc) | Request::CommitUpdate(rpc) => raft
+        Request::Append(rpc) | Request::CommitUpdate(rpc) | Request::RoundAppend(rpc) => raft
             .append_entries(rpc)
             .await
             .map_or_else(refused, |result| Response::Append(result.into())),
@@ -271,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_update_has_the_bytes_of_an_append_and_its_own_number() {
+    fn each_kind_of_append_has_the_same_bytes_and_its_own_number() {
         let append = AppendEntriesRequest {
             vote: Vote::new(3, 7),
             prev_log_id: None,
@@ -280,7 +283,12 @@ mod tests {
         };
         let mut expected = encode(&Request::Append(append.clone())).unwrap();
         expected[1] = 8;
-        assert_eq!(encode(&Request::CommitUpdate(append)).unwrap(), expected);
+        assert_eq!(
+            encode(&Request::CommitUpdate(append.clone())).unwrap(),
+            expected
+        );
+        expected[1] = 9;
+        assert_eq!(encode(&Request::RoundAppend(append)).unwrap(), expected);
     }
 
     #[test]

@@ -85,7 +85,7 @@ impl Answers {
             Request::CommitUpdate(append) => (Request::Append(append), true),
             request => (request, false),
         };
-        let is_append = matches!(request, Request::Append(_));
+        let is_append = matches!(request, Request::Append(_) | Request::RoundAppend(_));
         let mut response = execute(request);
         // The first poll queues the call in its group, which keeps pipelined appends in order.
         let response = match unconstrained(&mut response).now_or_never() {

@@ -6,6 +6,9 @@
 mod cluster;
 mod device;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
 use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 
 use cluster::Counted;
@@ -20,6 +23,12 @@ const STORM_CLIENTS: usize = 960;
 const STORM_HANDSHAKES: usize = 96;
 const ORDINARY_DEVICES: usize = 90;
 const ORDINARY_MESSAGES: usize = 900;
+const LIGHT_MESSAGES: usize = 200;
+const FILL_PUBLISHERS: usize = 10;
+const FILL_SESSIONS: usize = 50;
+const FILL_WINDOW: usize = 16;
+/// The messages of each publisher.
+const FILL_MESSAGES: usize = 400;
 const IDLE_SECONDS: usize = 10;
 
 /// Runs scenarios, and compares their counts with `limits.txt`.
@@ -216,41 +225,102 @@ fn a_storm_on_three_nodes_costs_its_recorded_counts() {
     });
 }
 
-/// A thousand messages a second. Each device publishes in turn to the next, on another node.
+fn device_topic(number: usize) -> String {
+    format!("commands/{number}")
+}
+
+/// Persistent subscribers on three nodes, each with its own topic.
+fn fleet(cluster: &mut Counted, size: usize) -> Vec<Device> {
+    let connect = |number: usize| {
+        Device::connect(
+            cluster.accept(number % 3),
+            &format!("device-{number}"),
+            Session::Persistent,
+            Some(&device_topic(number)),
+        )
+    };
+    let mut devices: Vec<_> = (0..size).map(connect).collect();
+    cluster.run_until(|| devices.iter_mut().all(|device| device.poll().is_ready()));
+    devices
+}
+
+/// Each device publishes in turn to the next, on another node. `share` of the milliseconds have a
+/// message. The recorded `milliseconds` are the mean latency.
+fn exchange(cluster: &mut Counted, scenario: &'static str, messages: usize, share: f64) {
+    let mut devices = fleet(cluster, ORDINARY_DEVICES);
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut waited_ms = 0;
+    let mut counts = cluster.count(|cluster| {
+        let mut sent = 0;
+        let mut received = 0;
+        while received < messages {
+            if sent < messages && rng.random_bool(share) {
+                let topic = device_topic((sent + 1) % ORDINARY_DEVICES);
+                devices[sent % ORDINARY_DEVICES].publish(1, &topic, AtLeastOnce, false);
+                sent += 1;
+            }
+            cluster.run_for(1);
+            waited_ms += (sent - received) as u64;
+            received = devices
+                .iter_mut()
+                .map(|device| device.poll().received)
+                .sum();
+        }
+    });
+    counts.insert("milliseconds", waited_ms);
+    cluster.record(scenario, messages, counts);
+}
+
+#[test]
+fn light_load_on_three_nodes_costs_its_recorded_counts() {
+    check(3, |cluster| {
+        exchange(cluster, "light-message", LIGHT_MESSAGES, 0.2)
+    });
+}
+
 #[test]
 fn ordinary_load_on_three_nodes_costs_its_recorded_counts() {
     check(3, |cluster| {
-        let topic = |number: usize| format!("commands/{}", number % ORDINARY_DEVICES);
-        let mut devices = Vec::new();
-        for number in 0..ORDINARY_DEVICES {
-            devices.push(Device::connect(
+        exchange(cluster, "ordinary-message", ORDINARY_MESSAGES, 1.0)
+    });
+}
+
+#[test]
+fn an_offline_fill_on_three_nodes_costs_its_recorded_counts() {
+    check(3, |cluster| {
+        drop(fleet(cluster, FILL_SESSIONS));
+        let connect = |number: usize| {
+            Device::connect(
                 cluster.accept(number % 3),
-                &format!("device-{number}"),
-                Session::Persistent,
-                Some(&topic(number)),
-            ));
-        }
-        cluster.run_until(|| devices.iter_mut().all(|device| device.poll().is_ready()));
-        let receive = |devices: &mut [Device]| -> usize {
-            devices
-                .iter_mut()
-                .map(|device| device.poll().received)
-                .sum()
+                &format!("publisher-{number}"),
+                Session::Clean,
+                None,
+            )
         };
+        let mut publishers: Vec<_> = (0..FILL_PUBLISHERS).map(connect).collect();
+        cluster.run_until(|| publishers.iter_mut().all(|device| device.poll().is_ready()));
+        let mut sent = [0; FILL_PUBLISHERS];
         let counts = cluster.count(|cluster| {
-            for number in 0..ORDINARY_MESSAGES {
-                devices[number % ORDINARY_DEVICES].publish(
-                    1,
-                    &topic(number + 1),
-                    AtLeastOnce,
-                    false,
-                );
-                cluster.run_for(1);
-                receive(&mut devices);
-            }
-            cluster.run_until(|| receive(&mut devices) == ORDINARY_MESSAGES);
+            cluster.run_until(|| {
+                for (number, publisher) in publishers.iter_mut().enumerate() {
+                    let end = FILL_MESSAGES.min(publisher.poll().acknowledged + FILL_WINDOW);
+                    for message in std::mem::replace(&mut sent[number], end)..end {
+                        let topic =
+                            device_topic((number + message * FILL_PUBLISHERS) % FILL_SESSIONS);
+                        publisher.publish(
+                            u16::try_from(message + 1).unwrap(),
+                            &topic,
+                            AtLeastOnce,
+                            false,
+                        );
+                    }
+                }
+                publishers
+                    .iter()
+                    .all(|publisher| publisher.acknowledged == FILL_MESSAGES)
+            });
         });
-        cluster.record("ordinary-message", ORDINARY_MESSAGES, counts);
+        cluster.record("offline-fill", FILL_PUBLISHERS * FILL_MESSAGES, counts);
     });
 }
 

@@ -1,5 +1,6 @@
 //! Command submission: sends this node's commands to the shard's leader and returns their outcomes.
 
+mod hold;
 mod notify;
 pub mod pacing;
 pub mod pending;

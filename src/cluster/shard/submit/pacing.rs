@@ -1,8 +1,8 @@
 //! Decides when a leader writes its next log entry.
 //!
-//! While several clients are sending, a leader collects their commands for up to one `TICK`, so
-//! that they share an entry. It stops waiting as soon as the clients that it has just answered have
-//! sent again, so one message at a time never waits.
+//! While the cluster is busy, a leader collects commands until the next round (see `raft::rounds`),
+//! so that they share an entry. It stops waiting as soon as the clients that it has just answered
+//! have sent again, so one message at a time never waits.
 //!
 //! An entry costs three nodes as much CPU as dozens of commands. Nothing here affects order or
 //! durability.
@@ -14,17 +14,19 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::raft::rounds::{INTERVAL, Rounds};
 use crate::replica::{Batch, Command};
 
-/// The longest wait. Ticks are multiples of this on the wall clock, so the entries of all leaders
-/// share flushes. Clocks that differ only lose that saving.
-const TICK: Duration = Duration::from_millis(10);
+/// The longest wait for expected commands.
+const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A publisher is active if its last message is at most this much older than one commit.
 const ACTIVE: Duration = Duration::from_millis(25);
 /// Several clients count as sending for this long after the messages of two were pending together.
 const SEVERAL: Duration = Duration::from_millis(100);
 /// Fewer commands than this are not worth a wait.
 const EXPECTED_MIN: usize = 4;
+/// An entry with fewer commands of active clients does not wait for the entries of other shards.
+const ROUND_ACTIVE_MIN: usize = 8;
 /// The publishers that one shard remembers. If more are active, entries fill without a wait.
 const PUBLISHERS_MAX: usize = 512;
 /// The seeds are fixed for the simulator. A collision only changes a wait.
@@ -37,7 +39,7 @@ enum Wait {
     /// It has commands of active clients, which a longer wait would slow down.
     Expected,
     /// It has only messages of publishers that send now and then.
-    Tick,
+    Round,
 }
 
 /// What the pacer knows of one or more batches.
@@ -45,8 +47,8 @@ enum Wait {
 pub(super) struct Pace {
     wait: Wait,
     arrived: Instant,
-    /// The first tick after `arrived`.
-    tick: Instant,
+    /// See `Rounds::next_start`, at the time of arrival.
+    next_round: Option<Instant>,
     /// The commands that are likely to be followed by another once they are answered.
     active: usize,
     pub has_messages: bool,
@@ -57,7 +59,7 @@ impl Pace {
         Self {
             wait: self.wait.min(other.wait),
             arrived: self.arrived.min(other.arrived),
-            tick: self.tick.min(other.tick),
+            next_round: self.next_round.min(other.next_round),
             active: self.active + other.active,
             has_messages: self.has_messages || other.has_messages,
         }
@@ -112,6 +114,8 @@ struct Publisher {
 /// The pacing of one shard.
 pub(super) struct Pacer<'a> {
     expected: &'a Expected,
+    rounds: &'a Rounds,
+    group: u16,
     /// Indexed by the hash of the client id.
     publishers: Vec<Option<Publisher>>,
     last_publisher: u64,
@@ -121,10 +125,12 @@ pub(super) struct Pacer<'a> {
 }
 
 impl<'a> Pacer<'a> {
-    pub fn new(expected: &'a Expected) -> Self {
+    pub fn new(expected: &'a Expected, rounds: &'a Rounds, group: u16) -> Self {
         let publishers = vec![None; PUBLISHERS_MAX];
         Self {
             expected,
+            rounds,
+            group,
             publishers,
             last_publisher: 0,
             several_until: None,
@@ -135,15 +141,7 @@ impl<'a> Pacer<'a> {
 
     /// Classifies a new batch. `messages_are_pending` says whether earlier ones still wait for
     /// their commit.
-    pub fn arrived(
-        &mut self,
-        batch: &Batch,
-        messages_are_pending: bool,
-        now: Instant,
-        wall: Duration,
-    ) -> Pace {
-        let since_tick = u64::try_from(wall.as_nanos() % TICK.as_nanos()).unwrap_or(0);
-        let tick = now + TICK.saturating_sub(Duration::from_nanos(since_tick));
+    pub fn arrived(&mut self, batch: &Batch, messages_are_pending: bool, now: Instant) -> Pace {
         let mut active = 0;
         let mut has_messages = false;
         let mut has_others = false;
@@ -171,12 +169,12 @@ impl<'a> Pacer<'a> {
         } else if active > 0 {
             Wait::Expected
         } else {
-            Wait::Tick
+            Wait::Round
         };
         Pace {
             wait,
             arrived: now,
-            tick,
+            next_round: self.rounds.next_start(now),
             active,
             has_messages,
         }
@@ -200,18 +198,41 @@ impl<'a> Pacer<'a> {
 
     /// Until when batches wait for more, or `None` if they are due.
     pub fn wait_until(&self, waiting: Pace, now: Instant) -> Option<Instant> {
+        if self.joins_open_round(waiting, now) {
+            return None;
+        }
         let until = match waiting.wait {
             Wait::Nothing => None,
             Wait::Expected => self
                 .expected
                 .until()
-                .map(|until| until.min(waiting.arrived + TICK)),
-            Wait::Tick => self.several_until.map(|until| until.min(waiting.tick)),
+                .map(|until| until.min(waiting.arrived + WAIT_MAX)),
+            Wait::Round => self.several_until.min(waiting.next_round),
         };
         until.filter(|until| *until > now)
     }
 
-    pub fn proposed(&mut self, now: Instant) {
+    /// Whether an entry of these batches is part of a round.
+    fn is_for_round(&self, entry: Pace, now: Instant) -> bool {
+        match entry.wait {
+            Wait::Nothing => false,
+            Wait::Expected => entry.has_messages && entry.active >= ROUND_ACTIVE_MIN,
+            Wait::Round => entry.next_round.is_some() && self.several_until > Some(now),
+        }
+    }
+
+    fn joins_open_round(&self, waiting: Pace, now: Instant) -> bool {
+        // The active clients of another shard can start rounds far more often than this one needs.
+        let is_early =
+            waiting.wait == Wait::Round && self.proposed.is_some_and(|at| now < at + INTERVAL / 2);
+        !is_early && self.is_for_round(waiting, now) && self.rounds.is_open_for(self.group, now)
+    }
+
+    /// Call this before the entry is appended. A large entry is worth a flush of its own.
+    pub fn proposing(&mut self, entry: Pace, is_large: bool, now: Instant) {
+        if !is_large && self.is_for_round(entry, now) {
+            self.rounds.join(self.group, now);
+        }
         self.proposed = Some(now);
     }
 
@@ -221,12 +242,13 @@ impl<'a> Pacer<'a> {
         self.commit = took;
         if entry.active > 0 {
             self.expected
-                .add(entry.active, now + (took * 2).min(TICK), now);
+                .add(entry.active, now + (took * 2).min(WAIT_MAX), now);
         }
     }
 }
 
-fn publisher(command: &Command) -> Option<&str> {
+/// The publisher of a command that only stores a message.
+pub(super) fn publisher(command: &Command) -> Option<&str> {
     match command {
         Command::Enqueue { message, .. } | Command::Retain { message } => {
             message.publisher().map(|id| &**id)

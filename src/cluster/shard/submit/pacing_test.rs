@@ -38,7 +38,32 @@ fn acknowledgement() -> Command {
     }
 }
 
-/// A shard's leader. Times are ms since a tick.
+struct Node {
+    expected: Expected,
+    rounds: Rounds,
+    start: Instant,
+}
+
+impl Node {
+    fn quiet() -> Self {
+        Self {
+            expected: Expected::default(),
+            rounds: Rounds::default(),
+            start: Instant::now(),
+        }
+    }
+
+    /// A node that stays busy, and whose next round is due at 9 ms.
+    fn busy() -> Self {
+        let node = Self::quiet();
+        node.rounds
+            .count_messages(1_000, node.start + Duration::from_secs(10));
+        node.rounds.join(1, node.start);
+        node
+    }
+}
+
+/// A shard's leader. Times are ms since the node's start.
 struct Leader<'a> {
     pacer: Pacer<'a>,
     start: Instant,
@@ -46,10 +71,10 @@ struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    fn new(expected: &'a Expected, start: Instant) -> Self {
+    fn new(node: &'a Node, group: u16) -> Self {
         Self {
-            pacer: Pacer::new(expected),
-            start,
+            pacer: Pacer::new(&node.expected, &node.rounds, group),
+            start: node.start,
             waiting: None,
         }
     }
@@ -68,9 +93,7 @@ impl<'a> Leader<'a> {
             is_volatile: false,
         };
         let are_pending = self.waiting.is_some_and(|pace| pace.has_messages);
-        let pace = self
-            .pacer
-            .arrived(&batch, are_pending, self.at(ms), Duration::from_millis(ms));
+        let pace = self.pacer.arrived(&batch, are_pending, self.at(ms));
         self.waiting = Some(self.waiting.map_or(pace, |waiting| waiting.join(pace)));
         self.due(ms)
     }
@@ -81,8 +104,8 @@ impl<'a> Leader<'a> {
     }
 
     fn commit(&mut self, from_ms: u64, to_ms: u64) {
-        self.pacer.proposed(self.at(from_ms));
         let entry = self.waiting.take().unwrap();
+        self.pacer.proposing(entry, false, self.at(from_ms));
         self.pacer.committed(
             entry,
             Duration::from_millis(to_ms - from_ms),
@@ -100,8 +123,8 @@ fn one_command_at_a_time_never_waits() {
         |_| acknowledgement(),
     ];
     for command in loads {
-        let expected = Expected::default();
-        let mut leader = Leader::new(&expected, Instant::now());
+        let node = Node::busy();
+        let mut leader = Leader::new(&node, 1);
         for ms in (0..300).step_by(3) {
             assert_eq!(leader.receive(ms, vec![command(ms)]), ms);
             leader.commit(ms, ms + 2);
@@ -110,13 +133,13 @@ fn one_command_at_a_time_never_waits() {
 }
 
 #[test]
-fn occasional_messages_wait_for_the_tick_while_several_clients_are_sending() {
-    let expected = Expected::default();
-    let mut leader = Leader::new(&expected, Instant::now());
-    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 10);
-    assert_eq!(leader.receive(9, vec![acknowledgement(), message(3)]), 10);
+fn occasional_messages_wait_for_the_next_round_while_several_clients_are_sending() {
+    let node = Node::busy();
+    let mut leader = Leader::new(&node, 1);
+    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 9);
+    assert_eq!(leader.receive(8, vec![acknowledgement(), message(3)]), 9);
     leader.commit(10, 12);
-    assert_eq!(leader.receive(13, vec![message(4)]), 20);
+    assert_eq!(leader.receive(13, vec![message(4)]), 19);
     leader.commit(20, 22);
     assert_eq!(
         leader.receive(1_001, vec![message(1)]),
@@ -126,27 +149,27 @@ fn occasional_messages_wait_for_the_tick_while_several_clients_are_sending() {
 }
 
 #[test]
-fn nothing_else_waits_for_the_tick() {
+fn nothing_else_waits_for_the_next_round() {
     for command in [
         message(2),
         handshake(),
         acknowledgement(),
         Command::Expire { limit: 1 },
     ] {
-        let expected = Expected::default();
-        let mut leader = Leader::new(&expected, Instant::now());
+        let node = Node::busy();
+        let mut leader = Leader::new(&node, 1);
         leader.receive(1, vec![message(1), message(2)]);
         leader.commit(10, 12);
-        assert_eq!(leader.receive(13, vec![message(3)]), 20);
+        assert_eq!(leader.receive(13, vec![message(3)]), 19);
         assert_eq!(leader.receive(14, vec![command]), 14);
     }
 }
 
 #[test]
 fn the_wait_ends_when_the_answered_clients_have_sent_to_any_shard() {
-    let expected = Expected::default();
-    let mut leader = Leader::new(&expected, Instant::now());
-    let mut other = Leader::new(&expected, leader.start);
+    let node = Node::busy();
+    let mut leader = Leader::new(&node, 1);
+    let mut other = Leader::new(&node, 2);
     assert_eq!(leader.receive(0, vec![handshake(); 20]), 0);
     leader.commit(0, 3);
     assert_eq!(
@@ -154,21 +177,59 @@ fn the_wait_ends_when_the_answered_clients_have_sent_to_any_shard() {
         9,
         "twice the commit time"
     );
-    let arrived = expected.arrived.notified();
+    let arrived = node.expected.arrived.notified();
     assert_eq!(other.receive(5, vec![handshake(); 10]), 5);
     assert!(arrived.now_or_never().is_some());
     assert_eq!(leader.due(5), 5);
 }
 
 #[test]
-fn a_slow_shard_delays_another_by_one_tick_at_most() {
-    let expected = Expected::default();
-    let mut slow = Leader::new(&expected, Instant::now());
-    let mut other = Leader::new(&expected, slow.start);
+fn a_slow_shard_delays_another_by_ten_milliseconds_at_most() {
+    let node = Node::busy();
+    let mut slow = Leader::new(&node, 1);
+    let mut other = Leader::new(&node, 2);
     slow.receive(0, vec![handshake(); 20]);
     slow.commit(0, 900);
     assert_eq!(other.receive(901, vec![handshake()]), 910);
     slow.receive(902, vec![handshake(); 5]);
     slow.commit(902, 909);
     assert_eq!(other.due(909), 911);
+}
+
+#[test]
+fn no_message_waits_in_a_quiet_cluster() {
+    let node = Node::quiet();
+    let mut leader = Leader::new(&node, 1);
+    for ms in (0..300).step_by(4) {
+        assert_eq!(leader.receive(ms, vec![message(ms), message(ms + 1)]), ms);
+        leader.commit(ms, ms + 2);
+        assert!(!node.rounds.is_open_for(2, leader.at(ms)));
+    }
+}
+
+#[test]
+fn waiting_messages_join_the_round_of_another_shard_unless_they_just_had_one() {
+    let node = Node::busy();
+    let mut leader = Leader::new(&node, 1);
+    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 9);
+    node.rounds.join(2, leader.at(1));
+    node.rounds.join(2, leader.at(7));
+    assert_eq!(leader.due(7), 7);
+    leader.commit(7, 8);
+    assert_eq!(leader.receive(9, vec![message(3)]), 16);
+    node.rounds.join(2, leader.at(10));
+    assert_eq!(leader.due(10), 16);
+}
+
+#[test]
+fn an_active_publisher_starts_a_round_only_with_many_messages() {
+    for (messages, starts) in [(ROUND_ACTIVE_MIN - 1, false), (ROUND_ACTIVE_MIN, true)] {
+        let node = Node::busy();
+        let mut leader = Leader::new(&node, 1);
+        for ms in [20, 23] {
+            assert_eq!(leader.receive(ms, vec![message(1); messages]), ms);
+            leader.commit(ms, ms + 2);
+        }
+        assert_eq!(node.rounds.is_open_for(2, leader.at(23)), starts);
+    }
 }

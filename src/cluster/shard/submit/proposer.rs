@@ -10,8 +10,8 @@ use openraft::raft::responder::ProgressResponder;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::env::clock::wall_ns;
 use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
+use crate::raft::rounds::Rounds;
 use crate::raft::{Payload, Raft, TypeConfig};
 use crate::replica::{Batch, Proposal};
 use crate::shard::clock::ShardClock;
@@ -85,11 +85,13 @@ pub async fn run(
     raft: Raft,
     clock: Arc<ShardClock>,
     expected: Arc<Expected>,
+    rounds: Arc<Rounds>,
+    group: u16,
     mut queue: mpsc::Receiver<Batch>,
 ) {
     let mut waiting: VecDeque<Waiting> = VecDeque::new();
     let mut in_flight: VecDeque<InFlight> = VecDeque::new();
-    let mut pacer = Pacer::new(&expected);
+    let mut pacer = Pacer::new(&expected, &rounds, group);
     let mut received = None;
     loop {
         while waiting.len() < QUEUE_BATCHES_MAX
@@ -100,12 +102,7 @@ pub async fn run(
                 .map(|entry| entry.pace)
                 .chain(waiting.iter().map(|batch| batch.pace));
             let messages_are_pending = pending.any(|pace| pace.has_messages);
-            let pace = pacer.arrived(
-                &batch,
-                messages_are_pending,
-                Instant::now(),
-                Duration::from_nanos(wall_ns()),
-            );
+            let pace = pacer.arrived(&batch, messages_are_pending, Instant::now());
             waiting.push_back(Waiting::new(batch, pace));
         }
         if !waiting.is_empty() && !leads(&raft).await {
@@ -119,21 +116,24 @@ pub async fn run(
             tokio::time::sleep(CLOCK_POLL_INTERVAL).await;
             continue;
         }
-        // Created before the decision, so that it misses no arrival at another shard.
+        // Created before the decision, so that they miss nothing that happens at another shard.
         let expected_arrived = expected.arrived.notified();
+        let round_started = rounds.started.notified();
         let pace = waiting
             .iter()
             .map(|batch| batch.pace)
             .reduce(Pace::join)
             .filter(|_| in_flight.is_empty());
         let paced_until = pace.and_then(|pace| pacer.wait_until(pace, Instant::now()));
-        if is_due(&waiting, in_flight.len(), paced_until.is_some())
-            && let Some((proposal, pace)) = pack(&mut waiting, clock.now_ms())
-        {
+        if is_due(&waiting, in_flight.len(), paced_until.is_some()) {
+            let is_large = is_much(&waiting);
+            let Some((proposal, pace)) = pack(&mut waiting, clock.now_ms()) else {
+                continue;
+            };
+            pacer.proposing(pace, is_large, Instant::now());
             let Some(next) = propose(&raft, Arc::new(proposal), pace).await else {
                 return;
             };
-            pacer.proposed(next.started);
             in_flight.push_back(next);
             continue;
         }
@@ -167,6 +167,7 @@ pub async fn run(
                 None => return,
             },
             () = expected_arrived, if paced_until.is_some() => {}
+            () = round_started, if paced_until.is_some() => {}
             Some(()) = OptionFuture::from(paced_until.map(tokio::time::sleep_until)) => {}
         }
     }
@@ -184,16 +185,15 @@ async fn leads(raft: &Raft) -> bool {
 
 /// Whether to propose the waiting batches now, given the number of proposals in flight.
 fn is_due(waiting: &VecDeque<Waiting>, in_flight: usize, is_paced: bool) -> bool {
-    let is_much = || {
-        waiting
-            .iter()
-            .map(|waiting| waiting.batch.commands.len())
-            .sum::<usize>()
-            >= COMMANDS_MAX / PARALLEL_FRACTION
-            || waiting.iter().map(|waiting| waiting.bytes).sum::<usize>()
-                >= BYTES_MAX / PARALLEL_FRACTION
-    };
-    !waiting.is_empty() && in_flight < IN_FLIGHT_MAX && ((in_flight == 0 && !is_paced) || is_much())
+    !waiting.is_empty()
+        && in_flight < IN_FLIGHT_MAX
+        && ((in_flight == 0 && !is_paced) || is_much(waiting))
+}
+
+fn is_much(waiting: &VecDeque<Waiting>) -> bool {
+    let sum = |of: fn(&Waiting) -> usize| waiting.iter().map(of).sum::<usize>();
+    sum(|waiting| waiting.batch.commands.len()) >= COMMANDS_MAX / PARALLEL_FRACTION
+        || sum(|waiting| waiting.bytes) >= BYTES_MAX / PARALLEL_FRACTION
 }
 
 /// Returns `None` if the group has stopped.
@@ -281,15 +281,11 @@ mod tests {
 
     fn waiting(batches: &[Batch]) -> VecDeque<Waiting> {
         let expected = Expected::default();
-        let mut pacer = Pacer::new(&expected);
+        let rounds = Rounds::default();
+        let mut pacer = Pacer::new(&expected, &rounds, 1);
         batches
             .iter()
-            .map(|batch| {
-                Waiting::new(
-                    batch.clone(),
-                    pacer.arrived(batch, false, Instant::now(), Duration::ZERO),
-                )
-            })
+            .map(|batch| Waiting::new(batch.clone(), pacer.arrived(batch, false, Instant::now())))
             .collect()
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -15,6 +16,7 @@ use crate::group::LeaderView;
 use crate::mqtt::ReasonCode;
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::estimate::{COMMAND_BYTES_MAX, command_bytes};
+use crate::raft::rounds::Rounds;
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{self, Cut};
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
@@ -31,8 +33,10 @@ use super::{Proposer, PublishSequence};
 /// New commands are refused at once after this long without a leader.
 const LEADERLESS_MS: u64 = 5_000;
 /// The interval of link and timeout checks and, below, the delay before a refused send is retried.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_MS: u64 = 100;
 const RETRY: Duration = Duration::from_millis(10);
+/// Held messages are sent this long before the next round, so that they reach the leader in time.
+const ROUND_LEAD: Duration = Duration::from_millis(3);
 
 static TOO_LARGE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -106,12 +110,8 @@ impl Submitter {
             .map_err(|error| self.failures.count(error, commands))?;
         let (answer, waiting) = oneshot::channel();
         let waiter = Waiter::of_run(answer, commands.saturating_sub(1), sequence);
-        let mut pending = self.pending.lock();
-        pending
-            .push_run(run, waiter, monotonic_ms())
-            .map_err(|error| self.failures.count(error, commands))?;
-        let must_wake = pending.has_next();
-        drop(pending);
+        let pushed = self.pending.lock().push_run(run, waiter, monotonic_ms());
+        let must_wake = pushed.map_err(|error| self.failures.count(error, commands))?;
         if must_wake {
             self.notifier.wake_deferred();
         }
@@ -274,14 +274,17 @@ impl Submitter {
         self: Arc<Self>,
         mut leader: watch::Receiver<LeaderView>,
         proposer: Proposer,
+        rounds: Arc<Rounds>,
         transport: Option<Arc<Transport>>,
     ) {
         let mut route = None;
         let mut resend = ResendTimer::default();
         let mut checked = Instant::now();
+        let mut collects_until = None;
         loop {
+            let round_started = rounds.started.notified();
             let view = *leader.borrow_and_update();
-            if checked.elapsed() >= TICK {
+            if checked.elapsed() >= Duration::from_millis(TICK_MS) {
                 checked = Instant::now();
                 let link = transport
                     .as_ref()
@@ -301,25 +304,47 @@ impl Submitter {
                 route = now_route;
                 self.pending.lock().rewind();
             }
-            let held_ms = self.pending.lock().release_due(monotonic_ms());
+            let now = Instant::now();
+            // A further round does not postpone the messages that are held.
+            collects_until = collects_until
+                .or_else(|| rounds.next_start(now)?.checked_sub(ROUND_LEAD))
+                .filter(|until| *until > now);
+            self.pending
+                .lock()
+                .hold
+                .release_due(collects_until.is_some(), monotonic_ms());
             let sent_all = match view.leader.filter(|_| view.reachable) {
                 Some(node) => self.send_all(node, &proposer, transport.as_deref()),
                 None => true,
             };
             let pause = if sent_all {
-                held_ms.map_or(TICK, Duration::from_millis)
+                self.start_timer()
             } else {
-                RETRY
+                Some(RETRY)
             };
-            // The first command wakes this loop.
-            let is_idle = self.pending.lock().is_empty();
+            let wakes_at = pause
+                .map(|pause| now + pause)
+                .into_iter()
+                .chain(collects_until)
+                .min();
             tokio::select! {
                 biased;
                 () = self.notifier.notified(), if sent_all => {}
                 changed = leader.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause), if !(is_idle && sent_all) => {}
+                () = round_started, if sent_all && collects_until.is_none() => {}
+                Some(()) = OptionFuture::from(wakes_at.map(tokio::time::sleep_until)) => {}
             }
         }
+    }
+
+    /// How long the sender may sleep. Without pending commands, it sleeps until the first one.
+    fn start_timer(&self) -> Option<Duration> {
+        let mut pending = self.pending.lock();
+        let ms_max = (!pending.is_empty()).then_some(TICK_MS);
+        pending
+            .hold
+            .start_timer(ms_max, monotonic_ms())
+            .map(Duration::from_millis)
     }
 
     /// Sends all batches that are ready. Returns false if one was refused.

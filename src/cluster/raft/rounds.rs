@@ -1,0 +1,218 @@
+//! Group commit across shards: entries that are written at the same time share one flush.
+//!
+//! A *round* has at most one entry of each shard. The first leader whose collected commands are due
+//! starts it. The other leaders follow when that entry reaches their nodes, so no clocks need to
+//! agree. Each node delays its flush briefly, until it has as many entries as the last rounds had.
+//!
+//! An entry outside a round is flushed at once. No entry is acknowledged before its flush.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use troupemq_core::token_bucket::TokenBucket;
+
+/// The node protocol that has `Request::RoundAppend`.
+pub const SINCE: u16 = 9;
+/// The time from one round to the next, unless clients are waiting. Timers add about 1 ms.
+pub const INTERVAL: Duration = Duration::from_millis(9);
+/// A round is open for this part of the time since the previous one, up to the limit.
+const OPEN_FRACTION: u32 = 3;
+const OPEN_MAX: Duration = Duration::from_millis(3);
+/// Up to this rate in all shards together, a wait would put few messages into one entry.
+const QUIET_MESSAGES_PER_SECOND: f64 = 300.0;
+const QUIET_BURST_MESSAGES: f64 = 30.0;
+/// The cluster counts as busy for this long after it exceeded that rate.
+const BUSY: Duration = Duration::from_millis(100);
+
+/// One node's view of the rounds.
+#[derive(Default)]
+pub struct Rounds {
+    state: Mutex<State>,
+    pub started: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    round: Option<Round>,
+    /// By group, the index of its last entry that was part of a round.
+    last_indexes: BTreeMap<u16, u64>,
+    rate: MessageRate,
+}
+
+struct Round {
+    started: Instant,
+    open_until: Instant,
+    /// The groups that have joined, and whether their entries are appended.
+    groups: BTreeMap<u16, bool>,
+    /// The entries that were appended while this round was open, and likewise in the last two.
+    entries: usize,
+    earlier_entries: [usize; 2],
+}
+
+struct MessageRate {
+    origin: Instant,
+    bucket: TokenBucket,
+    busy_until: Option<Instant>,
+}
+
+impl Default for MessageRate {
+    fn default() -> Self {
+        Self {
+            origin: Instant::now(),
+            bucket: TokenBucket::new(QUIET_MESSAGES_PER_SECOND, QUIET_BURST_MESSAGES),
+            busy_until: None,
+        }
+    }
+}
+
+impl Rounds {
+    /// Makes the group's next append part of the current round, or of a new one.
+    pub fn join(&self, group: u16, now: Instant) {
+        let mut state = self.state.lock();
+        if let Some(round) = &mut state.round
+            && now < round.started + INTERVAL
+            && !round.groups.contains_key(&group)
+        {
+            round.groups.insert(group, false);
+            return;
+        }
+        let (open, earlier_entries) = state.round.as_ref().map_or((OPEN_MAX, [0; 2]), |last| {
+            (
+                OPEN_MAX.min((now - last.started) / OPEN_FRACTION),
+                [last.entries, last.earlier_entries[0]],
+            )
+        });
+        state.round = Some(Round {
+            started: now,
+            open_until: now + open,
+            groups: BTreeMap::from([(group, false)]),
+            entries: 0,
+            earlier_entries,
+        });
+        drop(state);
+        self.started.notify_waiters();
+    }
+
+    /// Records an append that ends at `index`. Returns how long its flush should wait for the other
+    /// entries of its round.
+    pub fn appended(&self, group: u16, index: u64, now: Instant) -> Option<Duration> {
+        let state = &mut *self.state.lock();
+        let round = state.round.as_mut()?;
+        if std::mem::replace(round.groups.get_mut(&group)?, true) {
+            return None;
+        }
+        state.last_indexes.insert(group, index);
+        let left = round.open_until.checked_duration_since(now)?;
+        round.entries += 1;
+        let [last, before_last] = round.earlier_entries;
+        (round.entries < last.min(before_last)).then_some(left)
+    }
+
+    /// Whether this is the group's newest entry that was part of a round.
+    pub fn includes(&self, group: u16, index: u64) -> bool {
+        self.state.lock().last_indexes.get(&group) == Some(&index)
+    }
+
+    /// Whether an entry of the group can still share the flush of the current round.
+    pub fn is_open_for(&self, group: u16, now: Instant) -> bool {
+        let is_open = |round: &Round| now < round.open_until && !round.groups.contains_key(&group);
+        self.state.lock().round.as_ref().is_some_and(is_open)
+    }
+
+    /// Counts the messages of appended entries.
+    pub fn count_messages(&self, messages: usize, now: Instant) {
+        let rate = &mut self.state.lock().rate;
+        let now_ms = u64::try_from((now - rate.origin).as_millis()).unwrap_or(u64::MAX);
+        if rate.bucket.take_up_to(messages, now_ms) < messages {
+            rate.busy_until = Some(now + BUSY);
+        }
+    }
+
+    /// When the next round is due, which may have passed. `None` if the cluster is not busy.
+    pub fn next_start(&self, now: Instant) -> Option<Instant> {
+        let state = self.state.lock();
+        let due = |round: &Round| round.started + INTERVAL;
+        (state.rate.busy_until > Some(now)).then(|| state.round.as_ref().map_or(now, due))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    /// Appends one entry for each of the first groups, and returns the delays of their flushes.
+    fn round(rounds: &Rounds, groups: u16, now: Instant) -> Vec<Option<Duration>> {
+        let append = |group| {
+            rounds.join(group, now);
+            rounds.appended(group, 7, now)
+        };
+        (1..=groups).map(append).collect()
+    }
+
+    #[test]
+    fn a_flush_waits_for_as_many_entries_as_both_of_the_last_rounds_had() {
+        let rounds = Rounds::default();
+        let start = Instant::now();
+        let wait = Some(OPEN_MAX);
+        for (at, delays) in [
+            (0, &[None, None, None][..]),
+            (10, &[None, None, None]),
+            (20, &[wait, wait, None]),
+            (23, &[Some(ms(1)), Some(ms(1)), None]),
+            (40, &[wait]),
+            (50, &[None, None]),
+        ] {
+            let groups = delays.len() as u16;
+            assert_eq!(round(&rounds, groups, start + ms(at)), delays, "at {at}");
+        }
+    }
+
+    #[test]
+    fn an_entry_outside_the_round_is_flushed_at_once() {
+        let rounds = Rounds::default();
+        let start = Instant::now();
+        round(&rounds, 3, start);
+        round(&rounds, 3, start + ms(10));
+        let now = start + ms(20);
+        assert_eq!(round(&rounds, 1, now), [Some(OPEN_MAX)]);
+        for group in [1, 2] {
+            assert_eq!(rounds.appended(group, 8, now), None);
+            assert!(rounds.includes(group, 7) && !rounds.includes(group, 8));
+        }
+    }
+
+    #[test]
+    fn a_distant_leader_is_not_awaited_and_starts_no_further_round() {
+        let rounds = Rounds::default();
+        let start = Instant::now();
+        for now in [0, 10, 20, 30].map(|at| start + ms(at)) {
+            assert_eq!(round(&rounds, 1, now), [None]);
+            assert!(rounds.is_open_for(2, now) && !rounds.is_open_for(1, now));
+            let late = now + ms(6);
+            rounds.join(2, late);
+            assert_eq!(rounds.appended(2, 7, late), None);
+            assert!(!rounds.is_open_for(1, late) && !rounds.is_open_for(3, late));
+        }
+    }
+
+    #[test]
+    fn the_cluster_is_busy_only_while_it_exceeds_the_quiet_rate() {
+        for (apart_ms, is_busy) in [(5, false), (2, true)] {
+            let rounds = Rounds::default();
+            let mut now = Instant::now();
+            for number in 0..1_000 {
+                now += ms(apart_ms);
+                rounds.count_messages(1, now);
+                assert!(number < 100 || rounds.next_start(now).is_some() == is_busy);
+            }
+            assert_eq!(rounds.next_start(now + BUSY), None);
+        }
+    }
+}
