@@ -111,6 +111,8 @@ struct Log {
     now: LogContent,
     unsynced: VecDeque<LogChange>,
     waiting: Vec<Flushed>,
+    /// The syncs that `waiting` may still skip.
+    delay_syncs: u128,
     /// Whether a call waits for the unsynced changes.
     is_awaited: bool,
 }
@@ -301,7 +303,17 @@ impl Disk {
     }
 
     /// Syncs all changes to the logs, runs their flush callbacks and resumes the blocked calls.
+    /// It does nothing while all changes are appends that may still wait.
     pub fn sync(&self) {
+        let mut is_due = !self.stall.lock().blocked.is_empty();
+        for log in &self.logs {
+            let mut log = log.lock();
+            is_due |= log.is_awaited || (!log.waiting.is_empty() && log.delay_syncs == 0);
+            log.delay_syncs = log.delay_syncs.saturating_sub(1);
+        }
+        if !is_due {
+            return;
+        }
         self.written.lock().flushes +=
             u64::from(self.logs.iter().any(|log| !log.lock().waiting.is_empty()));
         for log in &self.logs {
@@ -481,6 +493,15 @@ impl LogHandle {
 
 impl LogStore for LogHandle {
     fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
+        self.append_within(entries, flushed, std::time::Duration::ZERO)
+    }
+
+    fn append_within(
+        &self,
+        entries: Vec<(u64, Bytes)>,
+        flushed: Flushed,
+        delay: std::time::Duration,
+    ) -> Result<(), StorageError> {
         self.guard.check()?;
         let mut log = self.log.lock();
         if let (Some((&last, _)), Some((first, _))) =
@@ -496,6 +517,9 @@ impl LogStore for LogHandle {
             .map(|(_, entry)| entry.len() as u64)
             .sum::<u64>();
         log.change(LogChange::Append(entries));
+        if log.waiting.is_empty() || delay.as_millis() < log.delay_syncs {
+            log.delay_syncs = delay.as_millis();
+        }
         log.waiting.push(flushed);
         Ok(())
     }

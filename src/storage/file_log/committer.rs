@@ -93,6 +93,8 @@ pub(crate) enum Urgency {
     Now,
     /// With the next urgent change, or after `SOON` at the latest.
     Soon,
+    /// With the next urgent change, or after this time. Its caller waits for the flush.
+    Within(Duration),
 }
 
 #[derive(Default)]
@@ -114,6 +116,9 @@ impl Pending {
         }
     }
 }
+
+/// The committer is not woken for a deadline that is earlier by less than this.
+const DUE_SLACK: Duration = Duration::from_micros(200);
 
 /// The changes for one write.
 struct Taken {
@@ -166,12 +171,22 @@ impl Shared {
         if pending.stopped {
             return Err(closed());
         }
-        let must_wake = !pending.is_urgent && (urgency == Urgency::Now || pending.due.is_none());
-        if urgency == Urgency::Soon {
-            pending.due.get_or_insert_with(|| Instant::now() + SOON);
-            self.soon.fetch_add(1, Ordering::Release);
-        } else {
-            pending.is_urgent = true;
+        let now = Instant::now();
+        let due = match urgency {
+            Urgency::Now => None,
+            Urgency::Soon => {
+                self.soon.fetch_add(1, Ordering::Release);
+                Some(now + SOON)
+            }
+            Urgency::Within(delay) => Some(now + delay),
+        };
+        let is_sooner = due
+            .zip(pending.due)
+            .is_none_or(|(due, before)| due + DUE_SLACK < before);
+        let must_wake = !pending.is_urgent && is_sooner;
+        pending.is_urgent |= due.is_none();
+        if is_sooner {
+            pending.due = due;
         }
         pending.changes.push((group.clone(), change));
         if must_wake {
