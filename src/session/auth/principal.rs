@@ -428,11 +428,9 @@ impl Principal {
             return self.rules().find(applies);
         }
         let values = [names.client_id, names.user_name.unwrap_or_default()];
-        roles.iter().zip(indexes).find_map(|(role, index)| {
+        indexes.iter().enumerate().find_map(|(first, index)| {
             index
-                .candidates(asked, values)
-                .into_iter()
-                .filter_map(|at| Some((&**role, role.permissions.get(at)?)))
+                .candidates(roles.get(first..)?, asked, values)
                 .find(applies)
         })
     }

@@ -202,3 +202,29 @@ fn a_changed_role_gets_a_new_index() {
     };
     assert_eq!(allowed(&after), [false, true]);
 }
+
+#[test]
+fn many_roles_take_one_search_unless_their_merged_index_is_too_large() {
+    for (count, rules, searches) in [(3, 10, 3), (64, 10, 1), (9, 20_000, 9)] {
+        let role = |number| {
+            // The second role is empty.
+            let mut permissions =
+                vec![permission(&format!("t/{number}")); if number == 1 { 0 } else { rules }];
+            if number > 1 {
+                permissions.push(permission("common"));
+            }
+            Arc::new(Role {
+                id: format!("r{number}").into(),
+                permissions,
+            })
+        };
+        let roles: Arc<[Arc<Role>]> = (0..count).map(role).collect();
+        let who = Principal::with_roles("u".into(), "c".into(), Arc::clone(&roles));
+        assert_eq!(who.indexes.of(&roles).len(), searches);
+        assert_eq!(
+            ["t/0", "t/1", "t/2", "common"]
+                .map(|topic| Some(&*who.rule_to_publish(topic, Q[0], false)?.0.id)),
+            [Some("r0"), None, Some("r2"), Some("r2")]
+        );
+    }
+}
