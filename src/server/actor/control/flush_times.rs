@@ -29,7 +29,8 @@ pub async fn run(node: &Arc<ServerContext>, totals: impl Fn() -> (u64, f64)) {
         let (flushes, seconds) = totals();
         let mono_ms = clock::now().mono_ms;
         let was_saturated = meter.is_saturated();
-        if let Some(time) = meter.sample(mono_ms, flushes, seconds) {
+        let holds_back = node.metrics.hivemq.backpressure_active.get() > 0;
+        if let Some(time) = meter.sample(mono_ms, flushes, seconds, holds_back) {
             match (was_saturated, time.warning("this node")) {
                 (false, Some(warning)) => tracing::warn!("{warning}"),
                 (true, None) => tracing::info!("this node is no longer limited by its data volume"),

@@ -1,7 +1,8 @@
 //! The time that each node's data volume takes to flush the log. This module is pure.
 //!
-//! One thread flushes the log. If it hardly pauses, each write first waits for the previous flush,
-//! so the volume sets the speed of stored messages.
+//! One flush covers all writes that wait, so a volume can be flushing all the time at a small part
+//! of its highest rate. A busy volume therefore counts as saturated only if it is also slow, or if
+//! publishers are held back.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,9 +13,10 @@ use crate::replica::NodeId;
 
 /// The figures cover this time. A node's report is ignored after as long.
 const WINDOW_MS: u64 = 10_000;
-/// A volume is saturated from the first utilization, until it falls below the second.
-const SATURATED_PERCENT: f64 = 80.0;
-const RECOVERED_PERCENT: f64 = 50.0;
+/// The nodes take turns in a commit, so even a volume that limits it pauses.
+const BUSY_PERCENT: f64 = 50.0;
+/// Network SSDs are faster than this, unless they are throttled.
+const SLOW_MS: f64 = 10.0;
 
 /// The recent flushes of one node. Nodes send it to each other as JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -44,11 +46,20 @@ pub struct FlushMeter {
     /// The monotonic time in ms, the number of flushes and their seconds. Oldest first.
     samples: VecDeque<(u64, u64, f64)>,
     last: Option<FlushTime>,
+    /// The state lasts for a window, so that it does not change with each sample.
+    saturated_until_ms: u64,
 }
 
 impl FlushMeter {
-    /// Takes the totals since the start. Returns `None` until the first flush.
-    pub fn sample(&mut self, mono_ms: u64, flushes: u64, seconds: f64) -> Option<FlushTime> {
+    /// Takes the totals since the start, and whether the node holds back publishers.
+    /// Returns `None` until the first flush.
+    pub fn sample(
+        &mut self,
+        mono_ms: u64,
+        flushes: u64,
+        seconds: f64,
+        holds_back: bool,
+    ) -> Option<FlushTime> {
         while self
             .samples
             .get(1)
@@ -66,15 +77,13 @@ impl FlushMeter {
         };
         let elapsed_ms = mono_ms.saturating_sub(from_ms).max(WINDOW_MS);
         let utilization = (busy_ms * 100.0 / elapsed_ms as f64).round().min(100.0);
-        let threshold = if self.is_saturated() {
-            RECOVERED_PERCENT
-        } else {
-            SATURATED_PERCENT
-        };
+        if utilization >= BUSY_PERCENT && (holds_back || milliseconds >= SLOW_MS) {
+            self.saturated_until_ms = mono_ms + WINDOW_MS;
+        }
         self.last = Some(FlushTime {
             milliseconds,
             utilization,
-            saturated: utilization >= threshold,
+            saturated: mono_ms < self.saturated_until_ms,
         });
         self.last
     }
@@ -107,27 +116,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_volume_that_stays_busy_is_saturated() {
+    fn a_busy_volume_is_saturated_if_it_is_slow_or_publishers_are_held_back() {
         let mut meter = FlushMeter::default();
-        assert_eq!(meter.sample(0, 0, 0.0), None);
-        let (mut mono_ms, mut flushes) = (0, 0);
-        // Phases of some seconds, with a rate of flushes that take 4 ms each.
-        for (seconds, rate, utilization, saturated) in [
-            (2, 250, 20.0, false),
-            (10, 150, 60.0, false),
-            (10, 225, 90.0, true),
-            (10, 150, 60.0, true),
-            (60, 0, 0.0, false),
+        assert_eq!(meter.sample(0, 0, 0.0, false), None);
+        let (mut mono_ms, mut flushes, mut busy_s) = (0, 0, 0.0);
+        // Phases of some seconds, each with a rate of flushes.
+        for (seconds, rate, milliseconds, holds_back, utilization, saturated) in [
+            (2, 250, 4.0, true, 20.0, false),
+            (10, 225, 4.0, false, 90.0, false),
+            (1, 225, 4.0, true, 90.0, true),
+            (9, 225, 4.0, false, 90.0, true),
+            (20, 0, 4.0, false, 0.0, false),
+            (10, 5, 20.0, false, 10.0, false),
+            (10, 40, 20.0, false, 80.0, true),
         ] {
             for _ in 0..seconds {
                 mono_ms += 1000;
                 flushes += rate;
-                meter.sample(mono_ms, flushes, flushes as f64 * 0.004);
+                busy_s += rate as f64 * milliseconds / 1000.0;
+                meter.sample(mono_ms, flushes, busy_s, holds_back);
             }
             assert_eq!(
                 meter.last,
                 Some(FlushTime {
-                    milliseconds: 4.0,
+                    milliseconds,
                     utilization,
                     saturated
                 })
