@@ -116,8 +116,9 @@ pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 /// Counts the messages of each feature on a broker of its own.
 fn features(stage: &Stage<'_>, runtime: &Runtime) -> Result<Vec<(Figure, f64)>, Failure> {
     let service = runtime.block_on(AllowAll::start())?;
+    // Under callgrind, the first requests can take longer than the default timeout.
     let authorize = format!(
-        "<authorize><url>{}</url><cache-ttl>3600</cache-ttl></authorize>",
+        "<authorize><url>{}</url><cache-ttl>3600</cache-ttl><timeout-ms>25000</timeout-ms></authorize>",
         service.url
     );
     let security =
