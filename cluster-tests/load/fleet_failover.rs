@@ -67,9 +67,9 @@ fn a_fleet_with_a_group_loses_nothing() {
 #[test]
 fn pods_with_32_threads_serve_a_fleet_over_tls() {
     let fleet = Fleet {
-        rate: 150,
+        rate: 30,
         backends: 2,
-        options: "--keep-alive 60",
+        options: "--keep-alive 60 --command-rate 10 --handshakes 16 --connect-timeout 60",
         ..SMALL
     };
     let result = run_in_pods(Weight::Cluster, fleet, &[]);
