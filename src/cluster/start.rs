@@ -184,7 +184,7 @@ impl ClusterState {
             controls,
             data_check,
         }));
-        node.spawn_tasks(control_queue, &rounds);
+        node.spawn_tasks(control_queue);
         if let Some(listener) = listener {
             node.start_transport(listener, rounds);
         }
@@ -208,11 +208,7 @@ impl ClusterState {
         );
     }
 
-    fn spawn_tasks(
-        self: &Arc<Self>,
-        controls: mpsc::Receiver<(NodeId, Control)>,
-        rounds: &Arc<Rounds>,
-    ) {
+    fn spawn_tasks(self: &Arc<Self>, controls: mpsc::Receiver<(NodeId, Control)>) {
         for group in &self.groups {
             let shard = group.shard().and_then(|shard| self.shard(shard)).cloned();
             let on_change = move |leads| {
@@ -233,7 +229,6 @@ impl ClusterState {
             let run = Arc::clone(&shard.submitter).run(
                 group.watch(),
                 proposer.clone(),
-                Arc::clone(rounds),
                 self.transport.clone(),
             );
             self.spawn(run.instrument(group_span(group.index)));

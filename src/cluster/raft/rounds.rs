@@ -17,7 +17,10 @@ use troupemq_core::token_bucket::TokenBucket;
 /// The node protocol that has `Request::RoundAppend`.
 pub const SINCE: u16 = 9;
 /// The time from one round to the next, unless clients are waiting. Timers add about 1 ms.
-pub const INTERVAL: Duration = Duration::from_millis(9);
+const INTERVAL: Duration = Duration::from_millis(9);
+/// Waiting clients can start rounds far more often. A shard without such clients joins none for
+/// this long after its last entry.
+pub const JOIN_PAUSE: Duration = Duration::from_millis(5);
 /// A round is open for this part of the time since the previous one, up to the limit.
 const OPEN_FRACTION: u32 = 3;
 const OPEN_MAX: Duration = Duration::from_millis(3);
@@ -47,9 +50,11 @@ struct Round {
     open_until: Instant,
     /// The groups that have joined, and whether their entries are appended.
     groups: BTreeMap<u16, bool>,
-    /// The entries that were appended while this round was open, and likewise in the last two.
+    /// The entries that were appended while this round was open, and likewise in the previous one.
     entries: usize,
-    earlier_entries: [usize; 2],
+    previous_entries: usize,
+    /// The flush waits for this many entries.
+    awaited: usize,
 }
 
 struct MessageRate {
@@ -79,18 +84,23 @@ impl Rounds {
             round.groups.insert(group, false);
             return;
         }
-        let (open, earlier_entries) = state.round.as_ref().map_or((OPEN_MAX, [0; 2]), |last| {
-            (
-                OPEN_MAX.min((now - last.started) / OPEN_FRACTION),
-                [last.entries, last.earlier_entries[0]],
-            )
-        });
+        let (pause, previous_entries, earlier_entries) =
+            state.round.as_ref().map_or((INTERVAL, 0, 0), |last| {
+                (now - last.started, last.entries, last.previous_entries)
+            });
+        // After a short pause, only the shards that join every round can be expected.
+        let awaited = if pause < JOIN_PAUSE {
+            previous_entries.min(earlier_entries)
+        } else {
+            previous_entries.max(earlier_entries)
+        };
         state.round = Some(Round {
             started: now,
-            open_until: now + open,
+            open_until: now + OPEN_MAX.min(pause / OPEN_FRACTION),
             groups: BTreeMap::from([(group, false)]),
             entries: 0,
-            earlier_entries,
+            previous_entries,
+            awaited,
         });
         drop(state);
         self.started.notify_waiters();
@@ -107,8 +117,7 @@ impl Rounds {
         state.last_indexes.insert(group, index);
         let left = round.open_until.checked_duration_since(now)?;
         round.entries += 1;
-        let [last, before_last] = round.earlier_entries;
-        (round.entries < last.min(before_last)).then_some(left)
+        (round.entries < round.awaited).then_some(left)
     }
 
     /// Whether this is the group's newest entry that was part of a round.
@@ -157,17 +166,19 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_waits_for_as_many_entries_as_both_of_the_last_rounds_had() {
+    fn a_flush_waits_for_as_many_entries_as_recent_rounds_had() {
         let rounds = Rounds::default();
         let start = Instant::now();
         let wait = Some(OPEN_MAX);
         for (at, delays) in [
             (0, &[None, None, None][..]),
-            (10, &[None, None, None]),
+            (10, &[wait, wait, None]),
             (20, &[wait, wait, None]),
-            (23, &[Some(ms(1)), Some(ms(1)), None]),
+            (23, &[Some(ms(1))]),
+            (26, &[None, None]),
             (40, &[wait]),
-            (50, &[None, None]),
+            (50, &[wait]),
+            (60, &[None, None]),
         ] {
             let groups = delays.len() as u16;
             assert_eq!(round(&rounds, groups, start + ms(at)), delays, "at {at}");

@@ -1,6 +1,5 @@
 //! Command submission: sends this node's commands to the shard's leader and returns their outcomes.
 
-mod hold;
 mod notify;
 pub mod pacing;
 pub mod pending;

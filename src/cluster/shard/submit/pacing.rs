@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::raft::rounds::{INTERVAL, Rounds};
+use crate::raft::rounds::{JOIN_PAUSE, Rounds};
 use crate::replica::{Batch, Command};
 
 /// The longest wait for expected commands.
@@ -222,9 +222,8 @@ impl<'a> Pacer<'a> {
     }
 
     fn joins_open_round(&self, waiting: Pace, now: Instant) -> bool {
-        // The active clients of another shard can start rounds far more often than this one needs.
         let is_early =
-            waiting.wait == Wait::Round && self.proposed.is_some_and(|at| now < at + INTERVAL / 2);
+            waiting.wait == Wait::Round && self.proposed.is_some_and(|at| now < at + JOIN_PAUSE);
         !is_early && self.is_for_round(waiting, now) && self.rounds.is_open_for(self.group, now)
     }
 
@@ -247,8 +246,7 @@ impl<'a> Pacer<'a> {
     }
 }
 
-/// The publisher of a command that only stores a message.
-pub(super) fn publisher(command: &Command) -> Option<&str> {
+fn publisher(command: &Command) -> Option<&str> {
     match command {
         Command::Enqueue { message, .. } | Command::Retain { message } => {
             message.publisher().map(|id| &**id)

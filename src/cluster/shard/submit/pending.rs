@@ -11,6 +11,7 @@
 //!
 //! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
 //! when they are applied, so behind a backlog of publishes it would get less the more is published.
+//! An acknowledgement that nothing waits for is held for the next batch, to save an entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,8 +28,6 @@ use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{Cut, PART_BYTES};
 use crate::replica::{Batch, Command, ConnectionRef, Incarnation, NodeId};
 
-use super::hold::{Delay, Hold};
-use super::pacing;
 use super::run::{CommandRun, RUN_COMMANDS_MAX};
 use super::waiter::{Completed, Replies, Waiter};
 
@@ -46,8 +45,6 @@ pub const WINDOW_BATCHES: usize = 16;
 pub const WINDOW_LARGE_BATCHES: usize = 4;
 /// A waiter fails after this long without an outcome or progress.
 pub const GIVE_UP_MS: u64 = 10_000;
-/// With more pending commands, messages share batches without being held.
-const COLLECT_COMMANDS_MAX: usize = 32;
 
 /// The queue of one shard.
 pub struct Pending {
@@ -60,10 +57,10 @@ pub struct Pending {
     unsent: VecDeque<Unsent>,
     /// This many commands at the front of `unsent` are acknowledgements.
     ahead: usize,
-    pub(super) hold: Hold,
-    /// The next batch has only the acknowledgements. With held messages in it, the leader would
-    /// keep it for the next round.
-    sends_ahead_alone: bool,
+    /// Set while all unsent commands are held: when they must be sent.
+    held_until_ms: Option<u64>,
+    /// When the sender wakes by itself.
+    timer_ms: Option<u64>,
     bulk: VecDeque<Bulk>,
     /// The number of commands in `bulk` per publisher.
     bulk_publishers: AHashMap<ByteString, usize>,
@@ -93,16 +90,6 @@ struct Unsent {
 impl Unsent {
     fn len(&self) -> usize {
         self.earlier.len() + 1
-    }
-
-    /// Whether this is a message of a publisher that sends now and then. Call it only once.
-    fn is_occasional_message(&self) -> bool {
-        let sequence = self
-            .waiter
-            .as_ref()
-            .and_then(|waiter| waiter.sequence.as_ref());
-        pacing::publisher(&self.command).is_some()
-            && sequence.is_some_and(|sequence| sequence.follows_pause(self.submitted_ms))
     }
 
     /// Appends the commands to a batch.
@@ -161,8 +148,8 @@ impl Pending {
             resend: 0,
             unsent: VecDeque::new(),
             ahead: 0,
-            hold: Hold::default(),
-            sends_ahead_alone: false,
+            held_until_ms: None,
+            timer_ms: None,
             bulk: VecDeque::new(),
             bulk_publishers: AHashMap::new(),
             commands: 0,
@@ -210,16 +197,12 @@ impl Pending {
     /// bounded by the connections, and losing one would leave a session connected.
     ///
     /// A command whose publish sequence is broken is refused.
-    ///
-    /// The command waits up to `hold_ms` for the next batch. Returns whether the sender must wake,
-    /// to send or to set its timer.
-    pub(super) fn push_held(
+    pub fn push(
         &mut self,
         command: Cut,
         waiter: Option<Waiter>,
-        hold_ms: u64,
         now_ms: u64,
-    ) -> Result<bool, SubmitError> {
+    ) -> Result<(), SubmitError> {
         let (command, body) = match command {
             Cut::Small(command) => (command, Bytes::new()),
             Cut::Large { command, body } => (command, body),
@@ -234,17 +217,16 @@ impl Pending {
                 submitted_ms: now_ms,
             },
             body,
-            hold_ms,
         )
     }
 
-    /// Like `push_held`, for a run that is not empty.
+    /// Like `push`, for a run that is not empty.
     pub(super) fn push_run(
         &mut self,
         run: CommandRun,
         waiter: Waiter,
         now_ms: u64,
-    ) -> Result<bool, SubmitError> {
+    ) -> Result<(), SubmitError> {
         let CommandRun {
             commands: mut earlier,
             bytes,
@@ -261,8 +243,43 @@ impl Pending {
                 submitted_ms: now_ms,
             },
             Bytes::new(),
-            0,
         )
+    }
+
+    /// Like `push`, but the command waits up to `hold_ms` for the next batch. Returns whether the
+    /// sender must wake, to send or to set its timer.
+    pub(super) fn push_held(
+        &mut self,
+        command: Cut,
+        waiter: Option<Waiter>,
+        hold_ms: u64,
+        now_ms: u64,
+    ) -> Result<bool, SubmitError> {
+        let before_ms = if self.unsent.is_empty() {
+            Some(u64::MAX)
+        } else {
+            self.held_until_ms
+        };
+        self.push(command, waiter, now_ms)?;
+        if hold_ms > 0 && self.unsent.len() < COMMANDS_MAX {
+            self.held_until_ms = before_ms.map(|until_ms| until_ms.min(now_ms + hold_ms));
+        }
+        let is_before_timer = |until_ms| self.timer_ms.is_none_or(|timer_ms| until_ms < timer_ms);
+        let needs_timer =
+            self.held_until_ms != before_ms && self.held_until_ms.is_some_and(is_before_timer);
+        Ok(needs_timer || self.has_next())
+    }
+
+    /// Releases the held commands if they are due.
+    pub(super) fn release_due(&mut self, now_ms: u64) {
+        self.held_until_ms = self.held_until_ms.filter(|until_ms| *until_ms > now_ms);
+    }
+
+    /// Returns how long the sender may sleep, up to `ms_max`. With `None`, the next command wakes it.
+    pub(super) fn start_timer(&mut self, ms_max: u64, now_ms: u64) -> Option<u64> {
+        let at_ms = self.held_until_ms.unwrap_or(u64::MAX).min(now_ms + ms_max);
+        self.timer_ms = (!self.is_empty()).then_some(at_ms);
+        self.timer_ms.map(|at_ms| at_ms.saturating_sub(now_ms))
     }
 
     /// The fill ratio of the resource that is closest to its limit.
@@ -295,7 +312,7 @@ impl Pending {
         Ok(())
     }
 
-    fn enqueue(&mut self, unsent: Unsent, body: Bytes, hold_ms: u64) -> Result<bool, SubmitError> {
+    fn enqueue(&mut self, unsent: Unsent, body: Bytes) -> Result<(), SubmitError> {
         if let Err(error) = self.check_admission(&unsent, !body.is_empty()) {
             unsent
                 .waiter
@@ -306,36 +323,20 @@ impl Pending {
         if self.is_empty() {
             self.progress_ms = unsent.submitted_ms;
         }
-        let delay = if hold_ms > 0 && self.unsent.len() + 1 < COMMANDS_MAX {
-            Delay::NextCommand { ms_max: hold_ms }
-        } else if unsent.is_occasional_message() && self.commands < COLLECT_COMMANDS_MAX {
-            Delay::NextRound
-        } else {
-            Delay::None
-        };
-        self.sends_ahead_alone |=
-            delay == Delay::None && self.hold.has_messages() && is_acknowledgement(&unsent.command);
-        let needs_timer = self
-            .hold
-            .add(delay, self.unsent.is_empty(), unsent.submitted_ms);
-        self.insert(unsent, body);
-        Ok(needs_timer || self.has_next())
-    }
-
-    fn insert(&mut self, unsent: Unsent, body: Bytes) {
         let is_behind_bulk = !self.bulk.is_empty()
             && publisher(&unsent.command)
                 .is_some_and(|publisher| self.bulk_publishers.contains_key(publisher));
         self.commands += unsent.len();
         self.bytes += unsent.bytes;
+        self.held_until_ms = None;
         if is_acknowledgement(&unsent.command) {
             self.unsent.insert(self.ahead, unsent);
             self.ahead += 1;
-            return;
+            return Ok(());
         }
         if body.is_empty() && !is_behind_bulk {
             self.unsent.push_back(unsent);
-            return;
+            return Ok(());
         }
         self.bulk_bytes += body.len();
         let publisher = publisher(&unsent.command).cloned();
@@ -349,11 +350,13 @@ impl Pending {
             sent: 0,
             begun: false,
         });
+        Ok(())
     }
 
     /// Whether a batch can be sent now, without waiting for an outcome.
     pub fn has_next(&self) -> bool {
-        let has_due = !self.bulk.is_empty() || (!self.unsent.is_empty() && !self.hold.is_active());
+        let has_due =
+            !self.bulk.is_empty() || (!self.unsent.is_empty() && self.held_until_ms.is_none());
         self.resend < self.sent.len() || (has_due && self.has_capacity())
     }
 
@@ -389,9 +392,7 @@ impl Pending {
     }
 
     fn number_batch(&mut self) -> Sent {
-        self.hold.end();
-        let is_ahead_alone =
-            std::mem::take(&mut self.sends_ahead_alone) && self.ahead > 0 && self.bulk.is_empty();
+        self.held_until_ms = None;
         let mut commands = Vec::with_capacity(
             self.unsent
                 .iter()
@@ -406,7 +407,6 @@ impl Pending {
         while let Some(next) = self.unsent.front() {
             if commands.len() + next.len() > COMMANDS_MAX
                 || (!commands.is_empty() && bytes + next.bytes > BYTES_MAX)
-                || (is_ahead_alone && self.ahead == 0)
             {
                 break;
             }

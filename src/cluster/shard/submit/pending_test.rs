@@ -11,23 +11,6 @@ use crate::shard::submit::waiter::{RunResult, send_replies};
 
 type Waiting = Receiver<Result<Completed, SubmitError>>;
 
-impl Pending {
-    fn push(
-        &mut self,
-        command: Cut,
-        waiter: Option<Waiter>,
-        now_ms: u64,
-    ) -> Result<(), SubmitError> {
-        self.push_held(command, waiter, 0, now_ms).map(drop)
-    }
-
-    /// Returns the time until the held commands are due, if they stay held.
-    fn release_due(&mut self, now_ms: u64) -> Option<u64> {
-        self.hold.release_due(false, now_ms);
-        self.hold.start_timer(None, now_ms)
-    }
-}
-
 fn command() -> Command {
     Command::Expire { limit: 1 }
 }
@@ -545,89 +528,32 @@ fn held_commands_go_with_the_next_command_or_when_the_first_is_due() {
         [hold(&mut pending, 0), hold(&mut pending, 15)],
         [true, false]
     );
-    assert_eq!(
-        (pending.release_due(19), send(&mut pending)),
-        (Some(1), None)
-    );
-    assert_eq!(
-        (pending.release_due(20), send(&mut pending)),
-        (None, Some((1, 2)))
-    );
+    pending.release_due(19);
+    assert_eq!(send(&mut pending), None);
+    pending.release_due(20);
+    assert_eq!(send(&mut pending), Some((1, 2)));
 
     assert!(hold(&mut pending, 30));
     let _urgent = push(&mut pending, 31);
     assert!(hold(&mut pending, 32), "it is sent at once");
-    assert_eq!(
-        (pending.release_due(32), send(&mut pending)),
-        (None, Some((3, 3)))
-    );
+    pending.release_due(32);
+    assert_eq!(send(&mut pending), Some((3, 3)));
 }
 
 #[test]
 fn a_held_command_wakes_the_sender_only_if_its_timer_is_too_late() {
-    for (timer_ms, wakes) in [(Some(25), false), (Some(26), true), (None, true)] {
+    for (timer_ms, wakes) in [(25, false), (26, true)] {
         let mut pending = pending();
-        pending.hold.start_timer(timer_ms, 0);
+        assert_eq!(pending.start_timer(timer_ms, 0), None);
+        let _sent = push(&mut pending, 0);
+        send(&mut pending);
+        assert_eq!(pending.start_timer(timer_ms, 0), Some(timer_ms));
         assert_eq!(
             pending.push_held(Cut::Small(command()), None, 20, 5),
             Ok(wakes)
         );
-        assert_eq!(pending.release_due(6), Some(19));
+        assert_eq!(pending.start_timer(100, 6), Some(19));
     }
-}
-
-/// A queue that holds one message of `sequence` for the next round.
-fn collecting(sequence: &Arc<PublishSequence>) -> Pending {
-    let mut pending = pending();
-    pending.hold.release_due(true, 0);
-    let waiter = Waiter::new(oneshot::channel().0, Some(Arc::clone(sequence)));
-    assert_eq!(
-        pending.push_held(message("p"), Some(waiter), 0, 1),
-        Ok(false)
-    );
-    pending
-}
-
-#[test]
-fn occasional_messages_are_held_until_the_sender_stops_collecting() {
-    let mut pending = collecting(&Arc::default());
-    let _run = push_run(&mut pending, 2, &Arc::default(), 2);
-    pending.hold.release_due(true, 3);
-    assert_eq!(send(&mut pending), None);
-    pending.hold.release_due(false, 4);
-    assert_eq!(send(&mut pending), Some((1, 3)));
-    let _late = push_run(&mut pending, 1, &Arc::default(), 5);
-    assert_eq!(send(&mut pending), Some((4, 1)));
-}
-
-#[test]
-fn an_active_publisher_or_any_other_command_releases_held_messages() {
-    for (next, is_same_client) in [(message("p"), true), (Cut::Small(command()), false)] {
-        let first = Arc::default();
-        let mut pending = collecting(&first);
-        let sequence = if is_same_client {
-            first
-        } else {
-            Arc::default()
-        };
-        let _next = push_in(&mut pending, next, &sequence, 2).unwrap();
-        assert_eq!(send(&mut pending), Some((1, 2)));
-    }
-}
-
-#[test]
-fn a_due_acknowledgement_shares_no_batch_with_held_messages() {
-    let mut pending = collecting(&Arc::default());
-    let acknowledge = Command::Acknowledge {
-        client: "c".into(),
-        connection: ConnectionRef::OPERATOR,
-        steps: Vec::new(),
-    };
-    pending.push(Cut::Small(acknowledge), None, 2).unwrap();
-    assert_eq!(
-        [send(&mut pending), send(&mut pending)],
-        [Some((1, 1)), Some((2, 1))]
-    );
 }
 
 fn run_of(publisher: &str, commands: usize) -> CommandRun {

@@ -12,9 +12,6 @@ use futures_util::task::AtomicWaker;
 
 use crate::replica::ShardId;
 
-/// A connection that publishes again within this time may be waiting for each response.
-const ACTIVE_MS: u64 = 40;
-
 /// The publish sequence of one connection.
 #[derive(Debug, Default)]
 pub struct PublishSequence {
@@ -22,8 +19,6 @@ pub struct PublishSequence {
     waker: AtomicWaker,
     /// One bit for each shard in which the connection has claimed its client id.
     claimed: AtomicU64,
-    /// Until when the connection counts as active.
-    active_until_ms: AtomicU64,
 }
 
 impl PublishSequence {
@@ -44,13 +39,6 @@ impl PublishSequence {
         1_u64
             .checked_shl(shard.0.into())
             .is_none_or(|bit| self.claimed.fetch_or(bit, Ordering::Relaxed) & bit == 0)
-    }
-
-    /// Records a message, and returns whether the connection had paused before it.
-    pub(super) fn follows_pause(&self, now_ms: u64) -> bool {
-        self.active_until_ms
-            .swap(now_ms + ACTIVE_MS, Ordering::Relaxed)
-            <= now_ms
     }
 
     /// Registers the task to wake when the sequence breaks. Check `is_broken` afterwards.

@@ -16,7 +16,6 @@ use crate::group::LeaderView;
 use crate::mqtt::ReasonCode;
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::estimate::{COMMAND_BYTES_MAX, command_bytes};
-use crate::raft::rounds::Rounds;
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{self, Cut};
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
@@ -35,8 +34,6 @@ const LEADERLESS_MS: u64 = 5_000;
 /// The interval of link and timeout checks and, below, the delay before a refused send is retried.
 const TICK_MS: u64 = 100;
 const RETRY: Duration = Duration::from_millis(10);
-/// Held messages are sent this long before the next round, so that they reach the leader in time.
-const ROUND_LEAD: Duration = Duration::from_millis(3);
 
 static TOO_LARGE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -110,8 +107,12 @@ impl Submitter {
             .map_err(|error| self.failures.count(error, commands))?;
         let (answer, waiting) = oneshot::channel();
         let waiter = Waiter::of_run(answer, commands.saturating_sub(1), sequence);
-        let pushed = self.pending.lock().push_run(run, waiter, monotonic_ms());
-        let must_wake = pushed.map_err(|error| self.failures.count(error, commands))?;
+        let mut pending = self.pending.lock();
+        pending
+            .push_run(run, waiter, monotonic_ms())
+            .map_err(|error| self.failures.count(error, commands))?;
+        let must_wake = pending.has_next();
+        drop(pending);
         if must_wake {
             self.notifier.wake_deferred();
         }
@@ -274,15 +275,12 @@ impl Submitter {
         self: Arc<Self>,
         mut leader: watch::Receiver<LeaderView>,
         proposer: Proposer,
-        rounds: Arc<Rounds>,
         transport: Option<Arc<Transport>>,
     ) {
         let mut route = None;
         let mut resend = ResendTimer::default();
         let mut checked = Instant::now();
-        let mut collects_until = None;
         loop {
-            let round_started = rounds.started.notified();
             let view = *leader.borrow_and_update();
             if checked.elapsed() >= Duration::from_millis(TICK_MS) {
                 checked = Instant::now();
@@ -304,47 +302,24 @@ impl Submitter {
                 route = now_route;
                 self.pending.lock().rewind();
             }
-            let now = Instant::now();
-            // A further round does not postpone the messages that are held.
-            collects_until = collects_until
-                .or_else(|| rounds.next_start(now)?.checked_sub(ROUND_LEAD))
-                .filter(|until| *until > now);
-            self.pending
-                .lock()
-                .hold
-                .release_due(collects_until.is_some(), monotonic_ms());
+            self.pending.lock().release_due(monotonic_ms());
             let sent_all = match view.leader.filter(|_| view.reachable) {
                 Some(node) => self.send_all(node, &proposer, transport.as_deref()),
                 None => true,
             };
             let pause = if sent_all {
-                self.start_timer()
+                let pause_ms = self.pending.lock().start_timer(TICK_MS, monotonic_ms());
+                pause_ms.map(Duration::from_millis)
             } else {
                 Some(RETRY)
             };
-            let wakes_at = pause
-                .map(|pause| now + pause)
-                .into_iter()
-                .chain(collects_until)
-                .min();
             tokio::select! {
                 biased;
                 () = self.notifier.notified(), if sent_all => {}
                 changed = leader.changed() => if changed.is_err() { return },
-                () = round_started, if sent_all && collects_until.is_none() => {}
-                Some(()) = OptionFuture::from(wakes_at.map(tokio::time::sleep_until)) => {}
+                Some(()) = OptionFuture::from(pause.map(tokio::time::sleep)) => {}
             }
         }
-    }
-
-    /// How long the sender may sleep. Without pending commands, it sleeps until the first one.
-    fn start_timer(&self) -> Option<Duration> {
-        let mut pending = self.pending.lock();
-        let ms_max = (!pending.is_empty()).then_some(TICK_MS);
-        pending
-            .hold
-            .start_timer(ms_max, monotonic_ms())
-            .map(Duration::from_millis)
     }
 
     /// Sends all batches that are ready. Returns false if one was refused.

@@ -78,7 +78,7 @@ async fn a_dropped_batch_is_resent_although_the_submitter_is_woken_all_the_time(
     let submitter = Arc::new(Submitter::new(ShardId(0), 1, 100));
     let (_leader, view) = watch::channel(leader());
     let (proposer, mut batches) = Proposer::new();
-    tokio::spawn(Arc::clone(&submitter).run(view, proposer, Arc::default(), None));
+    tokio::spawn(Arc::clone(&submitter).run(view, proposer, None));
     submitter.submit_nowait(command()).unwrap();
     assert_eq!(batches.recv().await.unwrap().first_seq, 1);
     tokio::spawn(async move {
