@@ -151,6 +151,8 @@ impl Directory for ScramUsers {
         *self.challenged.lock() = record;
         known.unwrap_or_else(|| ScramVerifier {
             iterations: self.users.iterations.get(),
+            // A real user has one salt for both mechanisms.
+            salt: self.files.decoy(Mechanism::Sha256, user).salt,
             ..self.files.decoy(mechanism, user)
         })
     }

@@ -316,3 +316,22 @@ fn only_an_accepted_generated_password_skips_the_slow_hash() {
         assert_eq!(verdict.is_ok(), is_accepted, "{name}");
     }
 }
+
+#[test]
+fn known_and_unknown_users_have_one_salt_for_both_scram_mechanisms() {
+    let node = Node::new(false, false);
+    for name in ["car", "unknown"] {
+        let [one, other] = ["SCRAM-SHA-256", "SCRAM-SHA-512"].map(|method| {
+            let request = Request {
+                method: Some(method.into()),
+                data: Some(format!("n,,n={name},r=rOprNGfwEbeRWgbNEkqO").into()),
+                ..Request::default()
+            };
+            match node.authenticator.begin(&request, &|| "n".repeat(24)) {
+                Answer::Challenge { data, .. } => data.unwrap(),
+                other => panic!("{other:?}"),
+            }
+        });
+        assert_eq!(one, other, "{name}");
+    }
+}
