@@ -121,7 +121,13 @@ jobs:
   simulator:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        # The plans that the seeds draw, and the fixed scenarios.
+        plans: ["--scenario mixed", "--all-scenarios --chaos-s 60"]
     env:
+      PLANS: ${{ matrix.plans }}
       # Memory grows with each seed, so one process runs only a few hundred.
       SEEDS: "300"
     steps:
@@ -132,7 +138,7 @@ jobs:
       - name: Simulate new seeds
         run: |
           first=$((GITHUB_RUN_NUMBER * SEEDS))
-          make sim ARGS="--seeds $first..$((first + SEEDS))"
+          make sim ARGS="$PLANS --keep-going --seeds $first..$((first + SEEDS))"
 
   fuzz:
     runs-on: ubuntu-24.04

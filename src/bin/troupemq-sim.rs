@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use troupemq::sim::{self, Coverage, Options, Report, Scenario};
 use troupemq_core::fault_injection::{
     ChannelFault, InjectedFault, QueueFault, RoutingFault, ServingFault, inject_channel_fault,
@@ -22,6 +22,9 @@ struct Arguments {
     /// The clients and faults to simulate.
     #[arg(long, value_enum, default_value_t)]
     scenario: Scenario,
+    /// Take the scenarios in turn, each for six seeds.
+    #[arg(long, conflicts_with = "scenario")]
+    all_scenarios: bool,
     /// Number of nodes. By default the seed chooses 3, 5 or 7.
     #[arg(long, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(2..=32))]
     nodes: Option<usize>,
@@ -98,6 +101,12 @@ fn seeds(text: &str) -> Option<std::ops::Range<u64>> {
     Some(first.parse().ok()?..end.parse().ok()?)
 }
 
+/// Six seeds in a row cover every number of nodes.
+fn scenario_for(seed: u64) -> Scenario {
+    let all = Scenario::value_variants();
+    all[usize::try_from(seed / 6).unwrap_or(0) % all.len()]
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let seeds = match (arguments.replay, seeds(&arguments.seeds)) {
@@ -141,7 +150,12 @@ fn main() -> ExitCode {
             plant: arguments.plant,
             aloud: arguments.replay.is_some(),
         };
-        let outcome = sim::run_scenario(seed, arguments.scenario, &options);
+        let scenario = if arguments.all_scenarios {
+            scenario_for(seed)
+        } else {
+            arguments.scenario
+        };
+        let outcome = sim::run_scenario(seed, scenario, &options);
         simulated_ms += outcome.simulated_ms;
         run += 1;
         coverage.merge(&outcome.coverage);
@@ -155,7 +169,7 @@ fn main() -> ExitCode {
                     options: &options,
                     lines
                 }
-                .of_scenario(arguments.scenario)
+                .of_scenario(scenario)
             );
             if !arguments.keep_going {
                 break;

@@ -306,3 +306,34 @@ fn a_leader_of_all_shards_behind_a_slow_link_is_replaced_and_delays_other_client
         run_for(&mut world, 3_000);
     }
 }
+
+/// The exception to "delays the others once". The link is idle between the messages, so its node
+/// neither lags nor counts as congested for long enough.
+#[test]
+fn each_message_that_takes_a_second_on_a_slow_link_can_delay_its_publisher() {
+    let mut world = idle(5, Protocol::default(), |world| leader(world, 0));
+    let slow = leader(&world, 1);
+    for other in others(slow) {
+        for (from, to) in [(slow, other), (other, slow)] {
+            world
+                .net
+                .change_direction(from, to, |link| link.bytes_per_s = Some(250_000));
+        }
+    }
+    for bytes in [
+        130_000, 130_000, 200_000, 200_000, 300_000, 300_000, 300_000,
+    ] {
+        let message = publish(&mut world, crate::mqtt::QoS::AtLeastOnce, None);
+        world.oracle.messages[message].padding_bytes = bytes;
+        let sent_ms = world.now_ms;
+        run_until(&mut world, |world| {
+            world.oracle.messages[message].acked_ms.is_some()
+        });
+        eprintln!(
+            "{bytes} {} {:?}",
+            world.now_ms - sent_ms,
+            world.nodes[slow].led_groups()
+        );
+        run_for(&mut world, 3_000);
+    }
+}

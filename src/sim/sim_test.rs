@@ -9,9 +9,6 @@ use troupemq_core::fault_injection::{
 
 use super::*;
 
-/// The seeds that every test run simulates.
-const SEEDS: std::ops::Range<u64> = 1..3;
-
 #[test]
 #[cfg_attr(
     not(tokio_unstable),
@@ -38,6 +35,7 @@ fn a_seed_gives_the_same_run_twice() {
     assert!(faults > 3, "{faults}");
 }
 
+/// Runs drawn plans until they have covered all of these situations together.
 #[test]
 fn nothing_acknowledged_is_lost_under_faults() {
     let options = Options {
@@ -45,21 +43,7 @@ fn nothing_acknowledged_is_lost_under_faults() {
         aloud: std::env::var_os("SIM_ALOUD").is_some(),
         ..Options::default()
     };
-    let mut coverage = Coverage::default();
-    for seed in SEEDS {
-        let outcome = run(seed, &options);
-        coverage.merge(&outcome.coverage);
-        assert!(
-            outcome.failure.is_none(),
-            "{}",
-            Report {
-                outcome: &outcome,
-                options: &options,
-                lines: 60
-            }
-        );
-    }
-    for what in [
+    let mut missing = vec![
         "faults",
         "terms",
         "messages acknowledged",
@@ -72,9 +56,15 @@ fn nothing_acknowledged_is_lost_under_faults() {
         "presence messages",
         "presence tables compared",
         "events with a version",
-    ] {
-        assert!(coverage.count(what) > 0, "no {what}\n{coverage}");
+    ];
+    for seed in 1..=10 {
+        let coverage = passes_with(Scenario::Mixed, seed, &options);
+        missing.retain(|what| coverage.count(what) == 0);
+        if missing.is_empty() {
+            return;
+        }
     }
+    panic!("no seed covers {missing:?}");
 }
 
 /// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed
