@@ -426,6 +426,7 @@ fn a_node_with_a_stalled_disk_delays_others_once_and_closes_its_clients() {
 
 #[test]
 fn a_node_behind_a_slow_link_delays_others_once_and_closes_its_clients() {
+    passes_with(Scenario::SlowLink, 5, &one_slow_node());
     covers_with(
         Scenario::SlowLink,
         &one_slow_node(),
