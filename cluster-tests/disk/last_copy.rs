@@ -9,6 +9,7 @@ use super::repair::{stop_when_all_have_applied, wait_for_metric};
 use super::{drain, payload};
 use crate::cluster::upgrade::storage;
 use crate::harness::client::{Client, Options};
+use crate::harness::config::SHARDS;
 use crate::harness::node::Node;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
@@ -174,9 +175,24 @@ async fn a_node_says_that_it_holds_acknowledged_data_that_the_cluster_lacks() {
 #[tokio::test]
 async fn a_node_with_such_data_does_not_stop_the_others_after_a_planned_stop() {
     let mut trio = diverged_trio(|trio| {
-        // Each planned stop hands over the leadership, so this history gets the higher terms.
-        assert!(trio.nodes[1].stop().success());
-        trio.nodes[1].start();
+        // This history gets the higher term in every group, so it would win each election.
+        for to in ["node2", "node1"].repeat(3) {
+            for group in (0..SHARDS)
+                .map(|shard| shard.to_string())
+                .chain(["meta".to_owned()])
+            {
+                wait::until("the leadership moves", SOON, || {
+                    let moved = trio.nodes[0].admin(&[
+                        "transfer-leadership",
+                        "--to",
+                        to,
+                        "--group",
+                        &group,
+                    ]);
+                    (moved.code == Some(0)).then_some(())
+                });
+            }
+        }
         assert!(trio.nodes[0].stop().success());
     })
     .await;
