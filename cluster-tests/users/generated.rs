@@ -83,7 +83,9 @@ async fn an_import_saves_the_passwords_of_new_users_and_replaces_others_only_if_
 
     let grown = "username\ncar\nbus\n\"a,\"\"b\"\n";
     assert_eq!(import(grown, &["1.csv"]).code, Some(2), "the file exists");
-    assert_eq!(import(grown, &["2.csv"]).code, Some(0));
+    let again = import(grown, &["2.csv"]);
+    assert_eq!(again.code, Some(0));
+    assert!(again.stderr.contains("2 of the users existed"), "{again:?}");
     let quoted = only_password("2.csv", "\"a,\"\"b\"");
     for (name, password) in [("bus", "pw"), ("car", &car), ("a,\"b", &quoted)] {
         assert_eq!(connack(node.mqtt(), &login(name, password)).await, Success);

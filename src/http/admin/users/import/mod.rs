@@ -279,7 +279,7 @@ impl Admin {
             let Contents {
                 rows,
                 roles: new_roles,
-                warnings,
+                mut warnings,
                 ..
             } = contents;
             let is_role = |id: &str| roles.contains(id) || new_roles.contains_key(id);
@@ -299,6 +299,16 @@ impl Admin {
             let generated = options.generates_passwords.then(|| {
                 generate_passwords(&mut planned, options.replaces_passwords, &mut problems)
             });
+            let kept = planned
+                .iter()
+                .filter(|it| it.row.change.secret.is_none())
+                .count();
+            if generated.is_some() && kept > 0 {
+                warnings.push(format!(
+                    "{kept} of the users existed and got no new password; if theirs were lost in an interrupted import, \
+                     run `troupemq user import` for them with --replace-passwords"
+                ));
+            }
             for Planned {
                 row: Row { line, name, change },
                 base,
