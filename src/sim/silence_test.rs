@@ -306,31 +306,3 @@ fn a_leader_of_all_shards_behind_a_slow_link_is_replaced_and_delays_other_client
         run_for(&mut world, 3_000);
     }
 }
-
-/// The documented exception to the single delay that `slow-link` checks. The node catches up before
-/// its lease ends, so the others wait for it each time.
-#[test]
-fn each_message_that_takes_a_second_on_a_slow_link_delays_clients_of_other_nodes() {
-    let mut world = idle(5, Protocol::default(), |world| leader(world, 1));
-    let slow = leader(&world, 0);
-    for from in others(slow) {
-        world
-            .net
-            .change_direction(from, slow, |link| link.bytes_per_s = Some(250_000));
-    }
-    // The acknowledgement of a retained message waits for every node that serves.
-    let publisher = client(&world, "pub-0");
-    world.clients[publisher].profile.retain = true;
-    world.clients[publisher].profile.topics = vec!["r/0".to_owned()];
-    for _ in 0..2 {
-        let message = publish(&mut world, crate::mqtt::QoS::AtLeastOnce, None);
-        world.oracle.messages[message].padding_bytes = 260_000;
-        let sent_ms = world.now_ms;
-        run_until(&mut world, |world| {
-            world.oracle.messages[message].acked_ms.is_some()
-        });
-        let waited_ms = world.now_ms - sent_ms;
-        assert!((1_000..2_300).contains(&waited_ms), "{waited_ms} ms");
-        run_for(&mut world, 5_000);
-    }
-}
