@@ -424,20 +424,21 @@ impl Oracle {
             .split_at_checked(1)
             .map(|(kind, number)| (kind, number.parse::<usize>()));
         let receiver = &self.profiles[client];
-        if receiver.tenant.is_some() {
-            self.coverage.hit("messages delivered to tenants");
-            let sender = match parsed {
-                Some(("m", Ok(message))) => self.messages.get(message).map(|it| it.publisher),
-                Some(("w", Ok(will))) => self.wills.client_of(will),
-                _ => None,
-            };
-            let checked = sender.map(|it| tenants::delivered(receiver, &self.profiles[it], &label));
-            match checked {
-                Some(Err(what)) => return self.fail(format!("{}: {what}", receiver.id)),
-                // Only the watcher's copy of a report is counted.
-                Some(Ok(())) if publish.topic.starts_with('$') => return,
-                _ => {}
-            }
+        let is_tenant = receiver.tenant.is_some();
+        self.coverage
+            .add("messages delivered to tenants", u64::from(is_tenant));
+        let sender = match parsed {
+            Some(("m", Ok(message))) => self.messages.get(message).map(|it| it.publisher),
+            Some(("w", Ok(will))) => self.wills.client_of(will),
+            _ => None,
+        };
+        let checked = sender
+            .map(|it| tenants::delivered(receiver, &self.profiles[it], &publish.topic, &label));
+        match checked {
+            Some(Err(what)) => return self.fail(format!("{}: {what}", receiver.id)),
+            // Only the watcher's copy of a report is counted.
+            Some(Ok(())) if is_tenant && publish.topic.starts_with('$') => return,
+            _ => {}
         }
         let deletes = |it: &Published| it.is_deletion && *it.topic == *publish.topic;
         let checked = match parsed {

@@ -5,13 +5,23 @@
 
 use super::super::workload::Profile;
 
-/// Checks a message or Will of `sender`, or a report about it.
-pub(super) fn delivered(receiver: &Profile, sender: &Profile, label: &str) -> Result<(), String> {
-    if receiver.tenant == sender.tenant {
+/// Checks a message or Will of `sender`, or a report about it. A receiver without a prefix must
+/// find it below the prefix of its sender.
+pub(super) fn delivered(
+    receiver: &Profile,
+    sender: &Profile,
+    topic: &str,
+    label: &str,
+) -> Result<(), String> {
+    let named = topic
+        .split('/')
+        .skip_while(|level| *level != "teams")
+        .nth(1);
+    if receiver.tenant.or(named) == sender.tenant {
         return Ok(());
     }
     Err(format!(
-        "{label} of {} is from outside the tenant",
+        "{label} of {} on {topic} is from outside the tenant",
         sender.id
     ))
 }
