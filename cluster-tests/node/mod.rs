@@ -14,6 +14,7 @@ mod failover_records;
 mod first_window;
 mod growth;
 mod health;
+mod history_records;
 mod hostile;
 mod init;
 mod jwt;
