@@ -35,12 +35,6 @@ const FEW: Range<usize> = 0..20;
 /// An idle node needs three of its checks to purge and retire.
 const PURGE_TIME: Duration = Duration::from_secs(17);
 
-/// A node without segments yet would keep the messages in its state.
-fn trio_with_segments() -> Trio {
-    let trio = Trio::ready(Weight::Cluster);
-    trio
-}
-
 /// Retains a message in each shard. All nodes have then applied the earlier messages too.
 async fn retain_in_each_shard(publisher: &mut Client, payload: &[u8]) {
     for shard in (0..SHARDS).map(ShardId) {
@@ -179,7 +173,7 @@ pub(super) fn wait_for_metric(node: &Node, name: &str, least: f64) {
 #[tokio::test]
 async fn damage_on_every_node_is_repaired_while_they_serve_and_only_a_message_without_a_good_copy_is_lost()
  {
-    let mut trio = trio_with_segments();
+    let mut trio = Trio::ready(Weight::Cluster);
     fill_two_queues(&trio.nodes[0]).await;
     wait_until_retired(&trio.nodes).await;
     let mut places = Vec::new();
@@ -219,7 +213,7 @@ async fn damage_on_every_node_is_repaired_while_they_serve_and_only_a_message_wi
 
 #[tokio::test]
 async fn the_background_check_restores_a_missing_segment_and_waits_for_a_peer_that_is_away() {
-    let mut trio = trio_with_segments();
+    let mut trio = Trio::ready(Weight::Cluster);
     fill_two_queues(&trio.nodes[0]).await;
     wait_until_retired(&trio.nodes).await;
     trio.nodes[2].stop();
@@ -263,7 +257,7 @@ async fn the_background_check_restores_a_missing_segment_and_waits_for_a_peer_th
 
 #[tokio::test]
 async fn a_shared_subscription_gets_its_qos_2_backlog_although_each_node_has_damaged_messages() {
-    let mut trio = trio_with_segments();
+    let mut trio = Trio::ready(Weight::Cluster);
     let mut member = Client::connect(trio.mqtt(0), &consumer("member")).await;
     member
         .subscribe("$share/workers/jobs", QoS::ExactlyOnce)
@@ -445,7 +439,7 @@ async fn a_single_node_starts_with_flipped_bits_in_retained_messages() {
 
 #[tokio::test]
 async fn two_nodes_with_flipped_bits_in_retained_messages_need_no_refill() {
-    let mut trio = trio_with_segments();
+    let mut trio = Trio::ready(Weight::Cluster);
     let large = [b"a large value".to_vec(), vec![7; 1_100_000]].concat();
     let retained = [("small", b"a small value".to_vec()), ("large", large)];
     let mut publisher = Client::connect(trio.mqtt(2), &Options::v5("publisher")).await;
@@ -474,7 +468,7 @@ async fn two_nodes_with_flipped_bits_in_retained_messages_need_no_refill() {
 
 #[tokio::test]
 async fn three_nodes_with_damaged_logs_start_together_and_lose_nothing() {
-    let mut trio = trio_with_segments();
+    let mut trio = Trio::ready(Weight::Cluster);
     fill_the_log(&trio.nodes[0]).await;
     stop_when_all_have_applied(&mut trio).await;
     flip(&trio.nodes[0], 3, SMALL);

@@ -20,11 +20,10 @@ const STRATEGIES: &str = "<shared-subscriptions><group><name>hashed</name><strat
                           </shared-subscriptions>";
 
 fn start() -> Node {
-    let node = Node::ready(Config {
+    Node::ready(Config {
         mqtt: STRATEGIES.to_owned(),
         ..Config::default()
-    });
-    node
+    })
 }
 
 async fn member(address: SocketAddr, options: Options, filter: &str, qos: QoS) -> Client {
