@@ -487,6 +487,7 @@ impl Oracle {
         payload: &str,
         packet_id: u16,
     ) -> Result<(), String> {
+        tenants::event_delivered(&lifecycle::client_of(&publish.topic), payload)?;
         self.lifecycles
             .delivered(&self.profiles, &publish.topic, payload, packet_id)?;
         // An event that was stored before cluster version 7 has no version.

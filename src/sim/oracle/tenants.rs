@@ -3,7 +3,7 @@
 //! The tenants use the same client IDs, topics and share names. The other checks see their full
 //! names, and so find what a tenant misses.
 
-use super::super::workload::Profile;
+use super::super::workload::{Profile, tenant_prefix};
 
 /// Checks a message or Will of `sender`, or a report about it. A receiver without a prefix must
 /// find it below the prefix of its sender.
@@ -39,4 +39,19 @@ pub(super) fn connected(
         ));
     }
     Ok(())
+}
+
+/// Checks that a lifecycle event names a tenant's session with its prefix. Otherwise clients with the
+/// same ID take over each other's sessions. Only tenants have a user name.
+pub(super) fn event_delivered(session: &str, payload: &str) -> Result<(), String> {
+    let Some((_, rest)) = payload.split_once(r#""MQTT username":""#) else {
+        return Ok(());
+    };
+    let tenant = rest.split('"').next().unwrap_or_default();
+    if session.starts_with(&format!("mount:{}#", tenant_prefix(tenant))) {
+        return Ok(());
+    }
+    Err(format!(
+        "a client of {tenant} has the session of another client, {session}"
+    ))
 }
