@@ -56,6 +56,7 @@ fn is_storage(name: &str) -> bool {
         crate::wal::DIRECTORY,
         "state",
         identity::FILE_NAME,
+        identity::COPY_NAME,
         flushed_mark::FILE_NAME,
         ballast::FILE_NAME,
     ];

@@ -18,7 +18,7 @@ const FORMAT_WITHOUT_WAL: u32 = 1;
 
 pub(crate) const FILE_NAME: &str = "identity";
 /// The same bytes again. Releases before cluster version 9 neither read nor update this file.
-const COPY_NAME: &str = "identity-copy";
+pub(super) const COPY_NAME: &str = "identity-copy";
 const MAGIC: &str = "troupemq-data";
 
 /// The owner of a data directory. It is checked at every start, which also increases the
