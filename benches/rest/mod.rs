@@ -158,7 +158,7 @@ struct Api {
 impl Api {
     fn new(address: SocketAddr) -> Result<Self, Failure> {
         let _already_installed =
-            tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+            tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
         Ok(Self {
             client: reqwest::blocking::Client::builder()
                 .no_proxy()

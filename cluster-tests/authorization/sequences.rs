@@ -9,9 +9,9 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA512, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{SHA512, digest};
 use serde_json::json;
 use troupemq_mqtt::QoS::AtLeastOnce;
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::{digest, hmac, pbkdf2};
 use tempfile::TempDir;
 use troupemq_session::auth::password;
 use troupemq_session::auth::scram::Mechanism;

@@ -57,7 +57,7 @@ pub fn encoded(text: &str) -> String {
 
 pub fn http_client() -> reqwest::ClientBuilder {
     let _already_installed =
-        tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
     reqwest::Client::builder().no_proxy().timeout(SOON)
 }
 

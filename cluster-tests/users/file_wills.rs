@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use aws_lc_rs::digest::{SHA512, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{SHA512, digest};
 use troupemq_mqtt::QoS::AtLeastOnce;
 use troupemq_mqtt::ReasonCode::Success;
 

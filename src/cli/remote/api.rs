@@ -355,7 +355,7 @@ fn parse_url(text: &str) -> Result<Url, Error> {
 
 fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
     let _already_installed =
-        tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut builder = Client::builder()
         .user_agent(concat!("troupemq/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())

@@ -5,10 +5,9 @@
 
 use std::fmt;
 
+use aws_lc_rs::agreement;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ring::agreement;
-use ring::rand::SystemRandom;
 use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::PublicKey;
@@ -127,16 +126,9 @@ fn without_zeros(number: &[u8]) -> &[u8] {
     number.get(zeros..).unwrap_or_default()
 }
 
-/// Validates a point through a key agreement, which fails if the point is not on the curve.
 fn on_curve(curve: &'static agreement::Algorithm, point: &[u8]) -> Result<Box<[u8]>, String> {
-    let own = agreement::EphemeralPrivateKey::generate(curve, &SystemRandom::new())
-        .map_err(|_| "cannot be checked: the system's random number generator failed".to_owned())?;
-    agreement::agree_ephemeral(
-        own,
-        &agreement::UnparsedPublicKey::new(curve, point),
-        |_| (),
-    )
-    .map_err(|_| "is not a point on its curve".to_owned())?;
+    agreement::ParsedPublicKey::try_from(agreement::UnparsedPublicKey::new(curve, point))
+        .map_err(|_| "is not a point on its curve".to_owned())?;
     Ok(point.into())
 }
 

@@ -3,9 +3,9 @@
 //! The file is a list of keys and certificates, followed by a SHA-1 checksum that covers the
 //! store's password. Each key is encrypted with a SHA-1 key stream from its own password.
 
+use aws_lc_rs::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 use der::Decode;
 use der::asn1::AnyRef;
-use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 
 pub(super) const MAGIC: &[u8] = &[0xFE, 0xED, 0xFE, 0xED];
 /// JCEKS has the same layout, but encrypts keys differently.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use p12_keystore::{Pkcs12Archive, error::Error as Pkcs12Error};
 use tokio_rustls::rustls;
-use tokio_rustls::rustls::crypto::ring::default_provider;
+use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs8KeyDer,

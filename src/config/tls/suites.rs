@@ -1,7 +1,7 @@
 //! IANA cipher suite names, which the JVM also uses.
 
 use tokio_rustls::rustls::SupportedCipherSuite;
-use tokio_rustls::rustls::crypto::ring::ALL_CIPHER_SUITES;
+use tokio_rustls::rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
 
 /// Finds a cipher suite by its name, in any case.
 pub fn find(name: &str) -> Option<SupportedCipherSuite> {

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::hmac::Key;
 use reqwest::Url;
 use reqwest::header::HeaderMap;
-use ring::hmac::Key;
 use troupemq_config::tls::ClientTls;
 use troupemq_config::{CustomSection, Rule, Section, View};
 

@@ -1,8 +1,8 @@
 //! Symmetric signatures of the Standard Webhooks specification.
 
+use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use ring::hmac::{Context, HMAC_SHA256, Key};
 
 const PREFIX: &str = "whsec_";
 /// The specification's minimum.

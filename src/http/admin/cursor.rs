@@ -4,10 +4,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytestring::ByteString;
-use ring::digest::{SHA256, digest};
 
 use crate::rest::ApiError;
 

@@ -4,7 +4,7 @@
 
 use std::io::Write;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use troupemq_core::replica::backup::{Counts, Item, Part};
 
 use super::error::BackupError;

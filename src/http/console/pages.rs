@@ -106,7 +106,7 @@ impl File {
             .and_then(|()| encoder.finish())
             .ok()
             .map(Bytes::from);
-        let digest = ring::digest::digest(&ring::digest::SHA256, &plain);
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &plain);
         let tag = digest
             .as_ref()
             .iter()

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use super::built_in::{REVOKED_CERTIFICATE, REVOKED_CONTENT};
 use super::file_rbac::{FileRbac, check_names};

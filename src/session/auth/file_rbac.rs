@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use aws_lc_rs::hmac;
 use bytestring::ByteString;
 use parking_lot::RwLock;
-use ring::hmac;
 
 use super::built_in::{BuiltInUsers, UserRecord};
 use super::principal::Refreshed;

@@ -3,9 +3,9 @@
 
 use std::num::NonZeroU32;
 
+use aws_lc_rs::{digest, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use ring::{digest, pbkdf2};
 
 use super::password::{self, PASSWORD_LEN_MAX};
 use crate::config::mosquitto::{self, PasswordHash};

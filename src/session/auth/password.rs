@@ -4,10 +4,10 @@
 use std::num::NonZeroU32;
 
 use argon2::{Argon2, PasswordVerifier};
+use aws_lc_rs::digest::{Digest, SHA512, SHA512_OUTPUT_LEN, digest};
+use aws_lc_rs::{hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{Digest, SHA512, SHA512_OUTPUT_LEN, digest};
-use ring::{hmac, pbkdf2};
 
 use super::scram::Mechanism;
 use crate::config::mosquitto::PasswordHash;

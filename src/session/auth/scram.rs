@@ -1,6 +1,6 @@
 //! The server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), without channel binding.
 //!
-//! `ring` provides the primitives, and this module parses the messages. Of the crates with a server
+//! AWS-LC provides the primitives, and this module parses the messages. Of the crates with a server
 //! side, one draws its own random numbers, gives an unknown user a new salt on each attempt and
 //! does not unescape names. The others are unmaintained or need OpenSSL.
 //!
@@ -10,11 +10,11 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use bytestring::ByteString;
-use ring::{digest, hmac, pbkdf2};
 
 use super::{Answer, Principal, Refusal, Verdict};
 use crate::config::rbac::ScramVerifier;
@@ -262,7 +262,7 @@ fn last(
     })
 }
 
-/// Compares in constant time, using `ring`'s HMAC verification.
+/// Compares in constant time, using AWS-LC's HMAC verification.
 pub(super) fn equal(a: &[u8], b: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, b"compare");
     hmac::verify(&key, a, hmac::sign(&key, b).as_ref()).is_ok()

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use actix_web::HttpRequest;
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use parking_lot::{Mutex, RwLock};
-use ring::hmac;
 use troupemq_config::rbac::Password;
 use troupemq_config::settings::{ApiAccess, ApiRole, ApiUser};
 use troupemq_session::auth::{jwt, password};
@@ -363,8 +363,8 @@ fn wrong_password() -> ApiError {
 fn login_key(token: &str) -> String {
     format!(
         "{LOGIN_PREFIX}{}",
-        URL_SAFE_NO_PAD.encode(ring::digest::digest(
-            &ring::digest::SHA256,
+        URL_SAFE_NO_PAD.encode(aws_lc_rs::digest::digest(
+            &aws_lc_rs::digest::SHA256,
             token.as_bytes()
         ))
     )

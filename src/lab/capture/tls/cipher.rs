@@ -1,10 +1,10 @@
 //! Key derivation and record decryption for the AEAD cipher suites of TLS 1.2 and 1.3.
 
-use ring::aead::{
+use aws_lc_rs::aead::{
     self, AES_128_GCM, AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce,
     UnboundKey,
 };
-use ring::hmac::{self, HMAC_SHA256, HMAC_SHA384};
+use aws_lc_rs::hmac::{self, HMAC_SHA256, HMAC_SHA384};
 
 use super::key_log::{KeyLog, Label, Random};
 use super::{Failure, Header};

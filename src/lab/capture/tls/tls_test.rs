@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{
     self, ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
@@ -41,7 +41,7 @@ impl rustls::KeyLog for Lines {
 fn ends(suite: SupportedCipherSuite, lines: Arc<Lines>) -> [Connection; 2] {
     let provider = Arc::new(CryptoProvider {
         cipher_suites: vec![suite],
-        ..ring::default_provider()
+        ..aws_lc_rs::default_provider()
     });
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let certificate = identity.cert.der().clone();
@@ -132,7 +132,7 @@ fn report(
 
 #[test]
 fn each_cipher_suite_is_decrypted_across_segments_and_key_updates() {
-    for suite in ring::ALL_CIPHER_SUITES
+    for suite in aws_lc_rs::ALL_CIPHER_SUITES
         .iter()
         .filter(|suite| suite.usable_for_signature_algorithm(rustls::SignatureAlgorithm::ECDSA))
     {
@@ -151,7 +151,7 @@ fn each_cipher_suite_is_decrypted_across_segments_and_key_updates() {
 
 #[test]
 fn a_connection_that_stays_encrypted_has_the_reason() {
-    let [(flights, key_log), (_, other_log)] = [ring::ALL_CIPHER_SUITES[0]; 2].map(timeout);
+    let [(flights, key_log), (_, other_log)] = [aws_lc_rs::ALL_CIPHER_SUITES[0]; 2].map(timeout);
     let swapped = key_log
         .replace("CLIENT", "X")
         .replace("SERVER", "CLIENT")
@@ -183,8 +183,8 @@ fn a_connection_that_stays_encrypted_has_the_reason() {
 #[test]
 fn changed_record_headers_and_hellos_cause_no_panic() {
     for suite in [
-        ring::ALL_CIPHER_SUITES[0],
-        ring::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        aws_lc_rs::ALL_CIPHER_SUITES[0],
+        aws_lc_rs::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
     ] {
         let (flights, key_log) = timeout(suite);
         for index in 0..flights.len() {

@@ -12,9 +12,9 @@
 
 use std::num::NonZeroU32;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::digest::{SHA256, digest};
 
 use crate::auth::foreign_hash::{self, Pbkdf2};
 use crate::auth::password::{self, PASSWORD_LEN_MAX};
@@ -126,7 +126,7 @@ pub fn is_of_emqx(hashes: &str) -> bool {
 fn parse_emqx(form: &str) -> Option<foreign_hash::Hash> {
     let (salt, hash) = form.strip_prefix(EMQX)?.split_once('$')?;
     let parameters = Pbkdf2 {
-        algorithm: ring::pbkdf2::PBKDF2_HMAC_SHA256,
+        algorithm: aws_lc_rs::pbkdf2::PBKDF2_HMAC_SHA256,
         iterations: NonZeroU32::new(EMQX_ITERATIONS)?,
     };
     foreign_hash::Hash::parse(hash, &STANDARD.decode(salt).ok()?, parameters)

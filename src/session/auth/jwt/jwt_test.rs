@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytestring::ByteString;
-use ring::hmac;
 use serde_json::json;
 
 use super::*;
@@ -846,7 +846,7 @@ fn the_named_claims_become_attributes() {
 
 #[test]
 fn a_bearer_token_needs_an_allowed_signature_its_issuer_an_audience_and_an_expiry() {
-    use ring::signature::{Ed25519KeyPair, KeyPair};
+    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 
     let pair = |seed: u8| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
     let mut keys = secret();

@@ -1,9 +1,8 @@
 //! Authentication with JSON Web Tokens (RFC 7519). A signed token gives a client its identity, its
 //! permissions and their expiry.
 //!
-//! `ring` verifies signatures, and this module parses the token. The `jsonwebtoken` crate would add
-//! a second cryptography library and reads the clock itself. Its last version based on `ring`
-//! treats a claim of the wrong type as absent (CVE-2026-25537).
+//! AWS-LC verifies signatures, and this module parses the token. The `jsonwebtoken` crate reads the
+//! clock itself, which this crate must not do.
 //!
 //! The configured keys determine the allowed algorithms, never the token alone. `none` is rejected,
 //! and a public key is never used as an HMAC secret.

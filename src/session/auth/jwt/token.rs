@@ -1,10 +1,10 @@
 //! The compact form of a signed token (RFC 7515 section 3.1), and its signature.
 
+use aws_lc_rs::hmac;
+use aws_lc_rs::signature::{self as sig, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use ring::hmac;
-use ring::signature::{self as sig, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::{Map, Value};
 
 use crate::config::jwt::{Algorithm, Key, Material};

@@ -3,9 +3,9 @@
 //! `state`, `nonce` and the PKCE verifier are derived from the whole cookie, which has a random
 //! part. The cookie therefore needs no signature: a changed one fits no code and no ID token.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::digest::{SHA256, digest};
 use url::Url;
 
 use crate::rest::access::tag;

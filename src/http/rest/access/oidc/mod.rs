@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, ResponseError};
+use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::future::LocalBoxFuture;
-use ring::digest::{SHA256, digest};
 use serde_json::json;
 use troupemq_config::jwt::Key;
 use troupemq_config::settings::{OidcSettings, Secret};
