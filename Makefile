@@ -37,7 +37,7 @@ PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3 oauth2-proxy:oauth2
 # Schedules the tests. Without it, `cargo test` runs them.
 NEXTEST_PACKAGE := cargo-nextest=0.9.132
 # The set-up scripts. Tests link this Makefile into another folder.
-SETUP := $(dir $(realpath $(firstword $(MAKEFILE_LIST))))config/setup
+SETUP := $(dir $(realpath $(firstword $(MAKEFILE_LIST)))).ci/setup
 CHECK_TOOLS = CARGO="$(CARGO)" "$(SETUP)/tools.sh"
 CONDA_INSTALL = "$(SETUP)/conda.sh"
 # Each tool is listed with the Debian packages that have it. jemalloc and ring need these; librdkafka and OpenSSL need Kafka's too.
@@ -79,18 +79,18 @@ cluster: ## Start three nodes on this machine; Ctrl-C stops them
 	@DATA=$(CLUSTER_DATA) exec config/cluster/run.sh target/fast/troupemq
 
 dist: build ## Make a release archive in target/dist
-	@config/dist/archive.sh target/release/troupemq target/dist
+	@.ci/dist/archive.sh target/release/troupemq target/dist
 
 .PHONY: release test-release
 release: ## Set VERSION=1.2.3 in every file, date the changelog, commit and tag; pushes nothing
-	@python3 config/dist/release.py "$(VERSION)"
+	@python3 .ci/dist/release.py "$(VERSION)"
 
 test-release:
-	@python3 -B config/dist/release_test.py --quiet
+	@python3 -B .ci/dist/release_test.py --quiet
 
 .PHONY: test-setup
 test-setup:
-	@python3 -B config/setup/setup_test.py --quiet
+	@python3 -B .ci/setup/setup_test.py --quiet
 
 # Needs no registry: builds the Dockerfile's last stage from the local binary and libraries.
 image: build ## Make a container image of the optimised program, called troupemq

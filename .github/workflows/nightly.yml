@@ -51,7 +51,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
-      - run: config/setup/tools.sh ip:iproute2 nft:nftables
+      - run: .ci/setup/tools.sh ip:iproute2 nft:nftables
       - run: make test-containers
       - name: Fail if a test was skipped
         run: test -z "$(find target/containers -name '*.skipped')"
@@ -105,7 +105,7 @@ jobs:
           # One test upgrades from a released chart.
           fetch-depth: 0
       - uses: ./.github/actions/test-tools
-      - run: sudo config/setup/tools.sh mosquitto:mosquitto mosquitto_pub:mosquitto-clients
+      - run: sudo .ci/setup/tools.sh mosquitto:mosquitto mosquitto_pub:mosquitto-clients
       - run: make image
       - name: Create a cluster with the image
         run: |

@@ -18,7 +18,7 @@ export CARGO_TARGET_DIR=$folder/target
 
 cargo install --force --git "file://$root" --root "$folder/git" "$@"
 
-archive=$("$root/config/dist/archive.sh" "$folder/git/bin/troupemq" "$folder")
+archive=$("$root/.ci/dist/archive.sh" "$folder/git/bin/troupemq" "$folder")
 rm -rf "$folder/archive"
 mkdir "$folder/archive"
 tar --strip-components 1 -xzf "$archive" -C "$folder/archive"

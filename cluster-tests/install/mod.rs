@@ -88,7 +88,7 @@ fn the_archive_has_a_stripped_binary_and_the_files_to_install_it() {
     let _permit = acquire(Weight::Node);
     let folder = tempfile::tempdir().unwrap();
     let archive = output(
-        Command::new(repository().join("config/dist/archive.sh"))
+        Command::new(repository().join(".ci/dist/archive.sh"))
             .arg(program())
             .arg(folder.path()),
     );

@@ -17,7 +17,7 @@ provide() {
       return
     fi
   fi
-  "$(dirname "$0")/../../config/setup/conda.sh" "$directory/$program" "$package"
+  "$(dirname "$0")/../../.ci/setup/conda.sh" "$directory/$program" "$package"
   ln -sf "../$program/bin/$program" "$directory/bin/$program"
 }
 

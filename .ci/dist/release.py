@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Sets the version in every file, dates the changelog, commits and tags. Pushes nothing.
 
-usage: config/dist/release.py VERSION      (or: make release VERSION=1.2.3)
+usage: .ci/dist/release.py VERSION      (or: make release VERSION=1.2.3)
 """
 
 import re
@@ -85,7 +85,7 @@ def edited_files(current: str, version: str) -> dict[str, str]:
         text = files.get(name) or read(name)
         files[name], count = re.subn(rf"({prefix}){re.escape(current)}\b", rf"\g<1>{version}", text, flags=re.MULTILINE)
         if not count:
-            raise ReleaseError(f"{name} lacks the version {current}; correct it, or LOCATIONS in config/dist/release.py")
+            raise ReleaseError(f"{name} lacks the version {current}; correct it, or LOCATIONS in .ci/dist/release.py")
     # A changed chart needs a version that was not published before, even if it is ahead of the broker's.
     major, minor, patch = numbers(read_version(CHART, "^version: "))
     chart = ".".join(map(str, max(numbers(version), (major, minor, patch + 1))))

@@ -32,7 +32,7 @@ class Release(unittest.TestCase):
     def setUp(self) -> None:
         self.root = Path(tempfile.mkdtemp(prefix="troupemq-release-"))
         self.addCleanup(shutil.rmtree, self.root)
-        for name in [*VERSIONED, "Makefile", "config/dist/release.py"]:
+        for name in [*VERSIONED, "Makefile", ".ci/dist/release.py"]:
             (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
         self.git("init", "--initial-branch=main")

@@ -43,7 +43,7 @@ build() {
   local tools list=${features# }
   read -r -a tools <<<"$BUILD_TOOLS $([[ $features != *kafka* ]] || echo "$KAFKA_TOOLS")"
   "$here/tools.sh" "${tools[@]}"
-  CC=${CC:-${here%/config/setup}/.ci/cc} $CARGO build --profile fast --config "$flags" --bin troupemq --no-default-features \
+  CC=${CC:-${here%/.ci/setup}/.ci/cc} $CARGO build --profile fast --config "$flags" --bin troupemq --no-default-features \
     ${list:+--features "${list// /,}"}
 }
 

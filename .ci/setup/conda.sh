@@ -8,7 +8,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 folder=$(realpath -m "${1:?usage: conda.sh FOLDER PACKAGE=VERSION}")
 package=${2:?usage: conda.sh FOLDER PACKAGE=VERSION}
-rattler=${here%/config/setup}/.peers/rattler
+rattler=${here%/.ci/setup}/.peers/rattler
 
 install_with_rattler() {
   "$here/tools.sh" python3:python3 python3-venv:python3-venv || return

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Packs a built binary into a release archive and prints the archive's path.
 #
-# usage: config/dist/archive.sh PROGRAM FOLDER
+# usage: .ci/dist/archive.sh PROGRAM FOLDER
 set -euo pipefail
 
 if [ $# != 2 ]; then
