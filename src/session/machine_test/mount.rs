@@ -274,6 +274,7 @@ fn a_report_names_clients_and_groups_as_the_tenant_knows_them() {
         ),
         ("hmq-exp-consumer", "billing", None),
         ("troupemq-drop-detail", "400 Bad Request", None),
+        ("troupemq-delivery-id", "cluster/billing/5/7", None),
         ("hmq-exp-client", "mount:a/b/#c", None),
         (
             "hmq-drop-shared-subscription",

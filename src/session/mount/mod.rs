@@ -158,7 +158,8 @@ impl MountPoint {
                     .full(),
             ),
             "hmq-drop-consumer" if value == Receiver::RETAINED => Some(value),
-            "hmq-drop-consumer" | "hmq-exp-consumer" | "troupemq-drop-detail" => None,
+            "hmq-drop-consumer" | "hmq-exp-consumer" => None,
+            "troupemq-delivery-id" | "troupemq-drop-detail" => None,
             _ => Some(value),
         }
     }
