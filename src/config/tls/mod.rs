@@ -10,6 +10,7 @@ pub(crate) mod expiry;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod fixture;
 mod jks;
+mod key_exchange;
 mod legacy;
 pub mod names;
 mod node;

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS, Error, RootCertStore, ServerConfig};
 
+use super::key_exchange::{Resolver, for_server, provider};
 use super::verify::{self, Exceptions};
 
 /// Locations of the system CA bundle in common distributions.
@@ -40,7 +40,7 @@ pub fn client_config(
         Trust::IssuedOrListed(file) => roots(file).map(|(roots, listed)| (Some(roots), listed))?,
     };
     let builder = verify::client_builder(
-        Arc::new(default_provider()),
+        Arc::new(provider()),
         DEFAULT_VERSIONS,
         roots,
         Exceptions::Listed(listed),
@@ -57,14 +57,16 @@ pub fn client_config(
 
 /// Builds a server configuration that asks for no client certificate.
 pub fn server_config(cert: &Path, key: &Path) -> Result<ServerConfig, String> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ServerConfig::builder_with_provider(for_server(provider()));
     let builder = builder
         .with_safe_default_protocol_versions()
         .map_err(failed)?
         .with_no_client_auth();
-    builder
+    let mut config = builder
         .with_single_cert(certificates(cert)?, private_key(key)?)
-        .map_err(unusable(cert, key))
+        .map_err(unusable(cert, key))?;
+    config.cert_resolver = Arc::new(Resolver(config.cert_resolver));
+    Ok(config)
 }
 
 pub fn server_name(name: &str) -> Result<ServerName<'static>, String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, Ticketer, default_provider};
+use tokio_rustls::rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, Ticketer};
 use tokio_rustls::rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -22,7 +22,7 @@ use tokio_rustls::rustls::{
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::legacy::{self, LegacyVerifier, Usage};
-use super::{Material, Part, TlsError, suites};
+use super::{Material, Part, TlsError, key_exchange, suites};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
 /// Cached sessions for TLS 1.2 clients without ticket support. Each takes about 1 KB, or more with
@@ -91,6 +91,7 @@ pub(super) fn build_with(
 ) -> Result<ServerConfig, TlsError> {
     let (provider, versions) = provider(settings);
     check_suites(&provider, &versions, material)?;
+    let provider = key_exchange::for_server(Arc::unwrap_or_clone(provider));
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)
         .map_err(|error| suites_refused(&error))?;
@@ -99,7 +100,7 @@ pub(super) fn build_with(
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
     let identity = Arc::new(SingleCertAndKey::from(material.identity.clone()));
-    let mut config = builder.with_cert_resolver(identity);
+    let mut config = builder.with_cert_resolver(Arc::new(key_exchange::Resolver(identity)));
     config.ignore_client_order = settings.prefer_server_cipher_suites;
     config.session_storage = Arc::clone(&resumption.sessions);
     match &resumption.tickets {
@@ -367,7 +368,7 @@ pub(super) fn provider_for(
     tls_1_2: bool,
     tls_1_3: bool,
 ) -> (Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>) {
-    let mut provider = default_provider();
+    let mut provider = key_exchange::provider();
     if !cipher_suites.is_empty() {
         provider.cipher_suites = cipher_suites.to_vec();
     }

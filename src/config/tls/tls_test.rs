@@ -4,6 +4,13 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use tempfile::TempDir;
+use tokio_rustls::rustls::crypto::aws_lc_rs::kx_group::{
+    SECP256R1, SECP384R1, X25519, X25519MLKEM768,
+};
+use tokio_rustls::rustls::version::{TLS12, TLS13};
+use tokio_rustls::rustls::{
+    ClientConfig, ClientConnection, Connection, HandshakeKind, RootCertStore, ServerConnection,
+};
 
 use super::fixture::{Ca, put, settings, store};
 use super::*;
@@ -262,4 +269,64 @@ fn a_fingerprint_changes_with_the_content_also_behind_links() {
 fn passwords_are_not_printed() {
     let settings = settings(store("x".into(), "hidden-word"));
     assert!(!format!("{settings:?}").contains("hidden-word"));
+}
+
+/// Returns the server's side of a completed handshake.
+fn handshake(client: ClientConfig, server: ServerConfig) -> Connection {
+    let name = "localhost".try_into().unwrap();
+    let mut client = Connection::from(ClientConnection::new(Arc::new(client), name).unwrap());
+    let mut server = Connection::from(ServerConnection::new(Arc::new(server)).unwrap());
+    let send = |from: &mut Connection, to: &mut Connection| {
+        let mut flight = Vec::new();
+        from.write_tls(&mut flight).unwrap();
+        let mut rest = flight.as_slice();
+        while !rest.is_empty() {
+            to.read_tls(&mut rest).unwrap();
+            to.process_new_packets().unwrap();
+        }
+    };
+    while client.wants_write() {
+        send(&mut client, &mut server);
+        send(&mut server, &mut client);
+    }
+    assert!(!client.is_handshaking() && !server.is_handshaking());
+    server
+}
+
+#[test]
+fn the_key_exchange_is_post_quantum_or_the_clients_first_and_needs_no_retry() {
+    let directory = TempDir::new().unwrap();
+    let ca = Ca::new("ca");
+    let mut roots = RootCertStore::empty();
+    roots.add(ca.certificate.der().clone()).unwrap();
+    let mut settings = settings(store(put(directory.path(), "s.pem", ca.server().pem()), ""));
+    let material = Files::read(&settings).unwrap().parse(&settings).unwrap();
+    for (tls_1_3, offered, chosen) in [
+        (true, vec![X25519MLKEM768], X25519MLKEM768),
+        (true, key_exchange::provider().kx_groups, X25519MLKEM768),
+        (true, vec![X25519, SECP256R1, SECP384R1], X25519),
+        (true, vec![SECP384R1], SECP384R1),
+        (true, vec![SECP256R1, SECP384R1], SECP256R1),
+        (true, vec![SECP384R1, X25519], SECP384R1),
+        (false, key_exchange::provider().kx_groups, X25519),
+        (false, vec![X25519MLKEM768, SECP384R1], SECP384R1),
+    ] {
+        settings.tls_1_3 = tls_1_3;
+        let server = server_config(&settings, &material, &Resumption::none()).unwrap();
+        let mut provider = key_exchange::provider();
+        provider.kx_groups.clone_from(&offered);
+        let client = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&[&TLS13, &TLS12])
+            .unwrap()
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let done = handshake(client, server);
+        let group = done.negotiated_key_exchange_group().unwrap();
+        assert_eq!(group.name(), chosen.name(), "{offered:?}");
+        assert_eq!(
+            done.handshake_kind(),
+            Some(HandshakeKind::Full),
+            "{offered:?}"
+        );
+    }
 }
