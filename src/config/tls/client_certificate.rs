@@ -14,6 +14,8 @@ use super::store;
 /// The orders of the supported curves (FIPS 186-4 D.1.2), in hexadecimal.
 const P256_ORDER: &[u8] = b"ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551";
 const P384_ORDER: &[u8] = b"ffffffffffffffffffffffffffffffffffffffffffffffffc7634d81f4372ddf581a0db248b0a77aecec196accc52973";
+const P521_ORDER: &[u8] = b"01ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff\
+                            fa51868783bf2f966b7fcc0148f709a5d03bb5c9b8899c47aebb6fb71e91386409";
 
 /// The certificate at the lower end of a chain.
 #[derive(Debug)]
@@ -90,10 +92,10 @@ pub fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
     // A certificate does not name its issuer's curve, but r is a random number below the curve's
     // order.
     let order = BigUint::parse_bytes(
-        if r.as_bytes().len() <= 32 {
-            P256_ORDER
-        } else {
-            P384_ORDER
+        match r.as_bytes().len() {
+            ..=32 => P256_ORDER,
+            33..=48 => P384_ORDER,
+            _ => P521_ORDER,
         },
         16,
     )?;

@@ -4,7 +4,6 @@
 
 mod client;
 mod client_certificate;
-mod ec_key;
 pub(crate) mod expiry;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]

@@ -9,6 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS, Error, RootCertStore, ServerConfig};
 
 use super::key_exchange::{Resolver, for_server, provider};
+use super::store::without_mistagged_public_key;
 use super::verify::{self, Exceptions};
 
 /// Locations of the system CA bundle in common distributions.
@@ -121,10 +122,12 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_file(file).map_err(|error| {
-        format!(
-            "cannot read an unencrypted PEM private key from {}: {error}",
-            file.display()
-        )
-    })
+    PrivateKeyDer::from_pem_file(file)
+        .map(without_mistagged_public_key)
+        .map_err(|error| {
+            format!(
+                "cannot read an unencrypted PEM private key from {}: {error}",
+                file.display()
+            )
+        })
 }

@@ -1,6 +1,9 @@
 //! Tests of which client certificates a trust store and its revocation lists admit.
 
-use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384};
+use rcgen::{
+    CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384,
+    PKCS_ECDSA_P521_SHA512,
+};
 use tempfile::TempDir;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateRevocationListDer, UnixTime};
@@ -70,21 +73,21 @@ fn pem_of(cas: &[&Ca]) -> String {
 fn a_list_with_an_unsupported_signature_only_revokes() {
     const ECDSA_SHA256: [u8; 8] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
     let ca = Ca::new("ca");
-    let mut sha512 =
+    let mut sha224 =
         CertificateRevocationListDer::from_pem_slice(ca.revocation_list_of(2025, &[2]).as_bytes())
             .unwrap()
             .to_vec();
-    while let Some(at) = sha512.windows(8).position(|oid| oid == ECDSA_SHA256) {
-        sha512[at + 7] = 4;
+    while let Some(at) = sha224.windows(8).position(|oid| oid == ECDSA_SHA256) {
+        sha224[at + 7] = 1;
     }
     let trust = Trust::new(
         &pem_of(&[&ca]),
-        &[ca.revocation_list(&[1]).as_bytes(), &sha512],
+        &[ca.revocation_list(&[1]).as_bytes(), &sha224],
     );
     assert_eq!(trust.admitted(&ca), [3]);
     assert!(trust.warns("1.crl: has a list with an unsupported signature algorithm"));
     assert!(
-        Trust::new(&pem_of(&[&ca]), &[&sha512])
+        Trust::new(&pem_of(&[&ca]), &[&sha224])
             .admitted(&ca)
             .is_empty()
     );
@@ -226,7 +229,11 @@ fn no_session_is_resumed_if_the_list_must_be_current() {
 
 #[test]
 fn each_form_of_an_ecdsa_signature_yields_the_other() {
-    for algorithm in [&PKCS_ECDSA_P256_SHA256, &PKCS_ECDSA_P384_SHA384] {
+    for algorithm in [
+        &PKCS_ECDSA_P256_SHA256,
+        &PKCS_ECDSA_P384_SHA384,
+        &PKCS_ECDSA_P521_SHA512,
+    ] {
         let first = CertificateParams::default()
             .self_signed(&KeyPair::generate_for(algorithm).unwrap())
             .unwrap()

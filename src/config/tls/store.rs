@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use der::asn1::AnyRef;
+use der::{Decode, Encode, Tag, TagNumber, Tagged};
 use p12_keystore::{Pkcs12Archive, error::Error as Pkcs12Error};
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
@@ -15,7 +17,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::revocation::{RevocationList, RevocationLists};
-use super::{Expiry, Files, Part, TlsError, ec_key, expiry, jks, legacy};
+use super::{Expiry, Files, Part, TlsError, expiry, jks, legacy};
 use crate::settings::{ClientAuthentication, StoreSettings, TlsSettings};
 use crate::text;
 
@@ -358,12 +360,12 @@ fn find_identity(store: Store, path: &Path) -> Result<Identity, TlsError> {
         return Err(refuse("contains no certificate".to_owned()));
     }
     let mut unusable = None;
-    for key in &store.keys {
-        match match_key(key, &store.certificates) {
+    for key in store.keys.into_iter().map(without_mistagged_public_key) {
+        match match_key(&key, &store.certificates) {
             Ok(Some((own, signer))) => {
                 return Ok(Identity {
                     certified: CertifiedKey::new(chain(own, &store.certificates), signer),
-                    key: key.clone_key(),
+                    key,
                 });
             }
             Ok(None) => {}
@@ -372,7 +374,7 @@ fn find_identity(store: Store, path: &Path) -> Result<Identity, TlsError> {
     }
     Err(refuse(match unusable {
         Some(error) => format!(
-            "the private key has an unsupported type: {error}; allowed: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519"
+            "the private key has an unsupported type: {error}; allowed: RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
         ),
         None => "the private key matches none of the certificates".to_owned(),
     }))
@@ -385,41 +387,35 @@ fn match_key<'a>(
     key: &PrivateKeyDer<'static>,
     certificates: &'a [CertificateDer<'static>],
 ) -> Result<Option<MatchedKey<'a>>, rustls::Error> {
-    let load = |key| default_provider().key_provider.load_private_key(key);
-    let fits = |certificate: &CertificateDer<'static>, key: &Arc<dyn SigningKey>| {
-        // `CertifiedKey::keys_match` cannot parse a version 1 certificate.
+    let signer = default_provider()
+        .key_provider
+        .load_private_key(key.clone_key())?;
+    // `CertifiedKey::keys_match` cannot parse a version 1 certificate.
+    let own = certificates.iter().find(|certificate| {
         let parsed = X509Certificate::from_der(certificate)
             .ok()
-            .zip(key.public_key());
+            .zip(signer.public_key());
         parsed.is_some_and(|((_, certificate), key)| certificate.public_key().raw == key.as_ref())
+    });
+    Ok(own.map(|own| (own, signer)))
+}
+
+/// Early implementations of PKCS #8 version 2 gave the optional public key of Ed25519 a wrong tag,
+/// which AWS-LC refuses.
+pub(super) fn without_mistagged_public_key(key: PrivateKeyDer<'static>) -> PrivateKeyDer<'static> {
+    const WRONG_TAG: Tag = Tag::ContextSpecific {
+        constructed: true,
+        number: TagNumber(1),
     };
-    let error = match load(key.clone_key()) {
-        Ok(key) => {
-            return Ok(certificates
-                .iter()
-                .find(|certificate| fits(certificate, &key))
-                .map(|own| (own, key)));
-        }
-        Err(error) => error,
-    };
-    let completed = |certificate: &CertificateDer<'static>| {
-        let PrivateKeyDer::Pkcs8(pkcs8) = key else {
+    let strip = || {
+        let PrivateKeyDer::Pkcs8(pkcs8) = &key else {
             return None;
         };
-        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-        let pkcs8 = ec_key::complete(
-            pkcs8.secret_pkcs8_der(),
-            &parsed.public_key().subject_public_key.data,
-        )?;
-        load(PrivatePkcs8KeyDer::from(pkcs8).into())
-            .ok()
-            .filter(|key| fits(certificate, key))
+        let mut fields = Vec::<AnyRef<'_>>::from_der(pkcs8.secret_pkcs8_der()).ok()?;
+        fields.pop_if(|last| last.tag() == WRONG_TAG)?;
+        fields.to_der().ok()
     };
-    certificates
-        .iter()
-        .find_map(|own| Some((own, completed(own)?)))
-        .map(Some)
-        .ok_or(error)
+    strip().map_or(key, |der| PrivatePkcs8KeyDer::from(der).into())
 }
 
 fn chain(

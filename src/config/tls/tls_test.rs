@@ -3,6 +3,9 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P521_SHA512, PKCS_ED25519};
 use tempfile::TempDir;
 use tokio_rustls::rustls::crypto::aws_lc_rs::kx_group::{
     SECP256R1, SECP384R1, X25519, X25519MLKEM768,
@@ -106,6 +109,52 @@ fn stores_of_keytool_and_openssl_are_read() {
             "the password is incorrect",
         );
     }
+}
+
+#[test]
+fn a_key_may_be_p521_or_have_no_public_part_or_a_mistagged_one() {
+    let directory = TempDir::new().unwrap();
+    let check = |pair: &KeyPair, der: &[u8]| {
+        let certificate = CertificateParams::default()
+            .self_signed(pair)
+            .unwrap()
+            .pem();
+        let key = STANDARD.encode(der);
+        let text =
+            format!("{certificate}-----BEGIN PRIVATE KEY-----\n{key}\n-----END PRIVATE KEY-----\n");
+        let path = put(directory.path(), "s.pem", text);
+        pem::server_config(&path, &path).unwrap();
+        assert_eq!(load(&settings(store(path, ""))), Ok(1));
+    };
+    let p521 = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).unwrap();
+    check(&p521, p521.serialized_der());
+
+    // Java writes the version, the algorithm and the private number.
+    let p256 = KeyPair::generate().unwrap();
+    let der = p256.serialized_der();
+    check(
+        &p256,
+        &[b"\x30\x41", &der[3..27], b"\x04\x27\x30\x25", &der[31..68]].concat(),
+    );
+
+    let ed25519 = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+    let private = &ed25519.serialized_der()[5..48];
+    let public = ed25519.public_key_raw();
+    check(&ed25519, &[b"\x30\x2e\x02\x01\x00", private].concat());
+    check(
+        &ed25519,
+        &[b"\x30\x51\x02\x01\x01", private, b"\x81\x21\x00", public].concat(),
+    );
+    check(
+        &ed25519,
+        &[
+            b"\x30\x53\x02\x01\x01",
+            private,
+            b"\xa1\x23\x03\x21\x00",
+            public,
+        ]
+        .concat(),
+    );
 }
 
 #[test]
