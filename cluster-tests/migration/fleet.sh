@@ -59,7 +59,7 @@ by ca -gencrl -crlexts complete -crl_lastupdate 20250101000000Z -out current.crl
 by ca -gencrl -crlexts complete -crl_lastupdate 20200101000000Z -crl_nextupdate 20200201000000Z -out stale.crl
 by ca -gencrl -out version-1.crl
 cat before.crl current.crl > appended.crl
-by ca -gencrl -crlexts complete -md sha512 | cat before.crl - > then-sha512.crl
+by ca -gencrl -crlexts complete -md sha224 | cat before.crl - > then-sha224.crl
 cat ca.crt current.crl > with-list.crt
 
 # A second CA with the same name and another key.

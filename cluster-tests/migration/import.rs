@@ -525,7 +525,7 @@ fn a_difference_is_named_only_for_a_file_that_has_it() {
         (
             required.as_str(),
             optional.as_str(),
-            ":3: require_certificate: a client certificate with a P-521 key",
+            ":3: require_certificate: a client certificate with an RSA key below 2,048 bits",
         ),
         (
             required.as_str(),

@@ -479,7 +479,7 @@ pub(super) const REVOCATION: &[Row] = &[
         )],
     },
     Row {
-        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/then-sha512.crl",
+        config: "certfile server.crt\nkeyfile server.key\nrequire_certificate true\ncafile fleet/ca.crt\ncrlfile fleet/then-sha224.crl",
         checks: &[same(Admitted(&["good", "revoked"]), "good")],
     },
     Row {

@@ -164,7 +164,7 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
     (
         "require_certificate",
         &[POSITIVE],
-        "a client certificate with a P-521 key, an RSA key below 2,048 bits or a SHA-1 signature is refused",
+        "a client certificate with an RSA key below 2,048 bits or a SHA-1 signature is refused",
     ),
     (
         "require_certificate",
