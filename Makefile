@@ -30,7 +30,7 @@ KUBE_DONE := $(KUBE)/.done-$(subst $(eval ) ,_,$(KUBE_PACKAGES))
 LINT := .lint
 # MQTT.js, the browser driver and an OpenID Connect provider.
 NODE := .node
-JAVASCRIPT := cluster-tests/interop/javascript
+JAVASCRIPT := cluster-tests/mqtt/interop/javascript
 # Servers and clients from conda-forge, as program:package. Each gets a folder here.
 TEST_PROGRAMS := .peers
 PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3 oauth2-proxy:oauth2-proxy=7.15.1
@@ -126,7 +126,7 @@ test: test-needs test-build ## Run the tests: units, real clients, real clusters
 	  results=target/test-output.txt; \
 	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace --no-fail-fast -- --skip ::slow:: | tee $$results || status=$$?; \
 	fi; \
-	TROUPEMQ_RESULTS=$(CURDIR)/$$results $(CARGO) test -q --workspace --test cluster-tests -- --ignored --nocapture --exact evidence::report; \
+	TROUPEMQ_RESULTS=$(CURDIR)/$$results $(CARGO) test -q --workspace --test cluster-tests -- --ignored --nocapture --exact harness::evidence::report; \
 	exit $$status
 	@cat target/conformance/*.txt
 	@cd target/faults; \
@@ -147,13 +147,13 @@ test-slow: test-needs test-build ## Run the long variants: the tests in modules 
 	fi
 
 test-install: test-build ## Install from git, from packaged crates and from an archive, and test each binary
-	cluster-tests/install/build.sh target/install $(ARGS)
+	cluster-tests/deploy/install/build.sh target/install $(ARGS)
 	for source in git package archive; do \
-	  TROUPEMQ_BIN=$(CURDIR)/target/install/$$source/bin/troupemq $(CARGO) test --workspace --test cluster-tests install::; \
+	  TROUPEMQ_BIN=$(CURDIR)/target/install/$$source/bin/troupemq $(CARGO) test --workspace --test cluster-tests deploy::install::; \
 	done
 
 test-upgrade: test-needs test-build ## Build each release from git history, and upgrade a cluster of it under load
-	CARGO="$(CARGO)" $(UNDER_TEST) cluster-tests/consensus/upgrade.sh target/upgrade $(RELEASES)
+	CARGO="$(CARGO)" $(UNDER_TEST) cluster-tests/cluster/upgrade/upgrade.sh target/upgrade $(RELEASES)
 
 # TROUPEMQ_OLD_BIN names the program that writes it, if that is not the current source.
 fixture: $(VENV_DONE) test-build ## Write data directories and a backup to cluster-tests/fixtures/NAME
@@ -164,7 +164,7 @@ fixture: $(VENV_DONE) test-build ## Write data directories and a backup to clust
 # These tests share one Docker engine, so they need the single process of `cargo test`.
 test-containers: container-needs test-build ## Run the tests of the image and of Compose (root, Debian's docker.io)
 	@rm -rf target/containers
-	TROUPEMQ_CONTAINERS=1 $(UNDER_TEST) RUST_TEST_THREADS=2 $(CARGO) test --workspace --test cluster-tests containers::
+	TROUPEMQ_CONTAINERS=1 $(UNDER_TEST) RUST_TEST_THREADS=2 $(CARGO) test --workspace --test cluster-tests deploy::containers::
 	@cd target/containers; \
 	echo "Tests with containers: $$(ls *.ran 2>/dev/null | wc -l) ran, $$(ls *.skipped 2>/dev/null | wc -l) skipped"; \
 	cat /dev/null $$(ls *.skipped 2>/dev/null)
@@ -175,13 +175,13 @@ KUBERNETES_TESTS = PATH="$(CURDIR)/$(KUBE)/bin:$$PATH" TROUPEMQ_BIN="$(or $(TROU
 ifeq ($(origin KUBECONFIG),command line)
 KUBERNETES_TESTS += TROUPEMQ_KUBECONFIG="$(abspath $(KUBECONFIG))" TROUPEMQ_IMAGE="$(IMAGE)"
 else
-KUBERNETES_TESTS += cluster-tests/real_kubernetes/local/cluster.sh
+KUBERNETES_TESTS += cluster-tests/deploy/real_kubernetes/local/cluster.sh
 test-kubernetes: TEST_COMMANDS += ip:iproute2 nft:nftables
 endif
 test-kubernetes: TEST_COMMANDS += openssl:openssl
 test-kubernetes: test-commands $(VENV_DONE) $(KUBE_DONE) $(if $(TROUPEMQ_BIN),,build) ## Test the chart on a real Kubernetes (root, or KUBECONFIG=file IMAGE=name:tag)
 	@if [ -e $(KUBE)/skipped ]; then cat $(KUBE)/skipped >&2; exit 1; fi
-	$(KUBERNETES_TESTS) $(VENV)/bin/python -B cluster-tests/real_kubernetes/run.py $(ARGS)
+	$(KUBERNETES_TESTS) $(VENV)/bin/python -B cluster-tests/deploy/real_kubernetes/run.py $(ARGS)
 
 # `cargo bench` rebuilds the binary with the features of the tests, so the benchmarks measure a copy of the real one.
 BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}" $(CARGO) bench --bench suites --
@@ -292,7 +292,7 @@ $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-
 	@touch "$@"
 
 alert-rules: ## Generate the Kubernetes alert rules from config/monitoring/alerts.yml
-	TROUPEMQ_WRITE_ALERT_RULES=1 $(CARGO) test --workspace --test cluster-tests node::monitoring::the_alert_rules_for_kubernetes
+	TROUPEMQ_WRITE_ALERT_RULES=1 $(CARGO) test --workspace --test cluster-tests admin::monitoring::metrics::the_alert_rules_for_kubernetes
 
 .PHONY: reference
 reference: ## Generate the configuration and command reference in docs/
@@ -308,7 +308,7 @@ docs: ## Build the manual as a searchable site in target/docs/site
 .PHONY: console-pictures
 console-pictures: TEST_COMMANDS += chromium:chromium
 console-pictures: build test-commands $(NODE)/.done ## Take the manual's pictures of the console from a demo fleet
-	NODE_PATH=$(CURDIR)/$(NODE)/node_modules node cluster-tests/console/browser/pictures.mjs target/release/troupemq docs
+	NODE_PATH=$(CURDIR)/$(NODE)/node_modules node cluster-tests/admin/console/browser/pictures.mjs target/release/troupemq docs
 
 fmt: $(LINT)/.done ## Format the Rust code and the console
 	$(CARGO) fmt --all
@@ -372,11 +372,11 @@ $(VENV_DONE): | test-python
 	@touch "$@"
 
 # If these tools are unavailable, only the manifest checks are skipped, and they say so.
-$(KUBE_DONE): cluster-tests/kubernetes/tools.sh | test-python
+$(KUBE_DONE): cluster-tests/deploy/kubernetes/tools.sh | test-python
 	@echo "test needs: helm, kubectl and $(KUBE_PACKAGES) in $(KUBE)"
 	@rm -rf $(KUBE); mkdir $(KUBE)
 	@{ python3 -m venv $(KUBE) && $(KUBE)/bin/pip install -q --disable-pip-version-check $(KUBE_PACKAGES) && \
-	  cluster-tests/kubernetes/tools.sh $(KUBE); } >$(KUBE)/install.log 2>&1 && touch "$@" || \
+	  cluster-tests/deploy/kubernetes/tools.sh $(KUBE); } >$(KUBE)/install.log 2>&1 && touch "$@" || \
 	  { tail -5 $(KUBE)/install.log >&2; tail -1 $(KUBE)/install.log >$(KUBE)/skipped; \
 	    echo "test needs: the manifests of k8s/ are not checked" >&2; }
 

@@ -26,7 +26,7 @@ LOCATIONS = [
     ("Dockerfile", r'org\.opencontainers\.image\.version="'),
     (CHART, r'^appVersion: "'),
     ("k8s/base/statefulset.yaml", IMAGE),
-    ("cluster-tests/real_kubernetes/release.py", IMAGE),
+    ("cluster-tests/deploy/real_kubernetes/release.py", IMAGE),
     ("docs/kubernetes.md", IMAGE),
     ("docs/tutorial.md", IMAGE),
     ("docs/install.md", r"`TroupeMQ "),

@@ -53,7 +53,7 @@ jobs:
       - name: Test the binary as one node and as a cluster
         env:
           CARGO_PROFILE_DEV_DEBUG: "0"
-        run: TROUPEMQ_BIN="$PWD/target/release/troupemq" cargo test --workspace --test cluster-tests "install::"
+        run: TROUPEMQ_BIN="$PWD/target/release/troupemq" cargo test --workspace --test cluster-tests "deploy::install::"
       - uses: actions/upload-artifact@v4
         with:
           name: archive-${{ matrix.arch }}

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::disks::leave_out;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::{Config, SECRET, SHARDS};
 use crate::harness::node::{Node, private_hosts};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, ports, wait};
+use crate::storage::disk::cluster_failures::leave_out;
 
 /// Timeout for an empty replica to be refilled and vote again, on a busy machine.
 const FILLED: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{SOON, wait};
-use crate::transports::pki::Pki;
+use crate::mqtt::transports::pki::Pki;
 
 /// The broker checks for changed files every 10 s.
 const TAKEN_UP: Duration = Duration::from_secs(40);

@@ -5,13 +5,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 use troupemq_mqtt::QoS::AtLeastOnce;
 
-use super::removals::{GROUP, fill};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
+use crate::storage::queues::cluster_removals::{GROUP, fill};
 
 /// The Session Expiry Interval, the Will Delay Interval and `member-wait`.
 const DEADLINE_S: u32 = 6;

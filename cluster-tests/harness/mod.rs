@@ -4,9 +4,12 @@
 pub mod client;
 pub mod config;
 pub mod events;
+pub mod evidence;
 pub mod http;
 pub mod jwt;
+pub mod kit;
 pub mod large;
+pub mod local_cluster;
 pub mod node;
 pub mod permit;
 pub mod ports;

@@ -1,0 +1,196 @@
+//! A Will is checked when it is due.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use troupemq_mqtt::QoS::AtLeastOnce;
+
+use super::{Backend, LONG_TIMEOUT, end_session, user, wait_until_offline, watcher};
+use crate::admin::rest::api::{self, Api};
+use crate::cluster::upgrade::{VERSION_RAISED, old_program};
+use crate::harness::client::{Client, Options, publish};
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
+use crate::harness::wait;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_service_is_asked_once_more_and_its_outage_loses_no_will() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let node = backend.node("");
+    let mut watcher = watcher(&node).await;
+    let mut clients = Vec::new();
+    for status in ["403", "404", "429", "500", "204"] {
+        let options = user(status).will(&format!("allow/{status}"), status, 0);
+        clients.push(Client::connect(node.mqtt(), &options).await);
+    }
+    backend.topics.respond(|request| {
+        (
+            request["username"].as_str().unwrap().parse().unwrap(),
+            String::new(),
+        )
+    });
+    drop(clients);
+    let mut published = [
+        watcher.text().await,
+        watcher.text().await,
+        watcher.text().await,
+    ];
+    published.sort();
+    assert_eq!(published, ["204", "429", "500"]);
+    watcher.nothing().await;
+    let requests = backend.topics.requests();
+    let asked: Vec<_> = requests
+        .iter()
+        .map(|(_, body)| body)
+        .filter(|body| body["username"] == "204")
+        .collect();
+    assert!(asked.len() == 2 && asked[0] == asked[1], "{asked:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_will_that_awaits_its_check_delays_only_the_messages_of_its_client() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let node = backend.node(LONG_TIMEOUT);
+    let mut watcher = watcher(&node).await;
+    let _first = Client::connect(node.mqtt(), &user("ann").will("allow/state", "offline", 0)).await;
+    backend.topics.hold(true);
+    let mut second = Client::connect(node.mqtt(), &user("root").named("ann")).await;
+    second
+        .start_publish(publish("allow/state", b"online", AtLeastOnce))
+        .await
+        .unwrap();
+    backend.wait_for_held(1).await;
+    Client::connect(
+        node.mqtt(),
+        &user("root").named("other").will("deny", "other", 0),
+    )
+    .await
+    .reset();
+    assert_eq!(watcher.text().await, "other");
+    // The service stays silent for longer than a PUBLISH may wait.
+    assert_eq!(
+        [watcher.text().await, watcher.text().await],
+        ["offline", "online"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wills_are_checked_and_published_once_when_a_node_fails_during_their_checks() {
+    let backend = Backend::start().await;
+    let mut trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.more = backend.sections("", LONG_TIMEOUT)
+    });
+    let mut watcher = Client::subscribed(trio.mqtt(1), &user("root").persistent(), &["#"]).await;
+    let mut clients = Vec::new();
+    for number in 0..24 {
+        let name = number.to_string();
+        let options = user(&name).will(["allow/kept", "allow/secret"][number % 2], &name, 0);
+        clients.push(Client::connect(trio.mqtt(0), &options).await);
+    }
+    backend.deny(&["allow/secret"]);
+    backend.topics.hold(true);
+    clients.truncate(12);
+    backend.wait_for_held(1).await;
+    trio.nodes[0].kill();
+    backend.topics.hold(false);
+    let mut owed: BTreeSet<_> = (0..24).step_by(2).map(|it| it.to_string()).collect();
+    while !owed.is_empty() {
+        let name = watcher.text().await;
+        assert!(owed.remove(&name), "{name}");
+    }
+    watcher.nothing().await;
+}
+
+#[tokio::test]
+async fn a_ban_ends_the_wills_of_anonymous_clients_while_it_lasts() {
+    let _permit = acquire(Weight::Node);
+    let node = api::node("");
+    let api = Api::of(&node);
+    let mut watcher = Client::subscribed(node.mqtt(), &Options::v5("watcher"), &["will"]).await;
+    let _connected = Client::connect(
+        node.mqtt(),
+        &Options::v3("connected").will("will", "connected", 0),
+    )
+    .await;
+    for id in ["offline", "unbanned"] {
+        Client::connect(
+            node.mqtt(),
+            &Options::v5(id).persistent().will("will", id, 250),
+        )
+        .await
+        .reset();
+        wait_until_offline(&api, id).await;
+    }
+    for id in ["connected", "offline", "unbanned"] {
+        assert!(api.post("mqtt/bans", &json!({"clientId": id})).await.0 < 300);
+    }
+    api.command(&["ban", "remove", "--client-id", "unbanned"]);
+    for id in ["offline", "unbanned"] {
+        end_session(&api, id).await;
+    }
+    assert_eq!(watcher.text().await, "unbanned");
+    watcher.nothing().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
+async fn the_will_of_a_client_that_connected_during_an_upgrade_is_checked() {
+    let backend = Backend::start().await;
+    let mut trio = Trio::new(Weight::Cluster, |config| {
+        config.more = backend.sections("", "")
+    });
+    trio.nodes[2].program = Some(old_program());
+    trio.start_all();
+    trio.wait_ready();
+    let mut clients = Vec::new();
+    for number in 0..60 {
+        let options = user(&number.to_string()).will("allow/will", "m", 0);
+        clients.push(Client::connect(trio.mqtt(0), &options).await);
+    }
+    trio.nodes[2].kill();
+    trio.nodes[2].program = None;
+    trio.nodes[2].start();
+    backend.deny(&["allow/will"]);
+    wait::until_async("a Will is discarded", VERSION_RAISED, async || {
+        clients
+            .pop()
+            .expect("a Will is checked within a minute")
+            .reset();
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        trio.nodes
+            .iter()
+            .any(|node| node.stderr().contains("discarded a Will"))
+            .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_decisions_of_a_withdrawal_after_a_restart_stand_in_an_outage() {
+    let _permit = acquire(Weight::Node);
+    let backend = Backend::start().await;
+    let mut node = backend.node("");
+    let options = |name: &str, topic: &str| user(name).persistent().will(topic, name, 250);
+    for (name, topic) in [("offline", "allow/secret"), ("kept", "allow/kept")] {
+        Client::connect(node.mqtt(), &options(name, topic))
+            .await
+            .reset();
+        wait_until_offline(&Api::of(&node), name).await;
+    }
+    node.kill();
+    node.start();
+    let api = Api::of(&node);
+    let mut watcher = watcher(&node).await;
+    let _connected = Client::connect(node.mqtt(), &options("connected", "allow/secret")).await;
+    backend.deny(&["allow/secret"]);
+    assert_eq!(api.delete("access/cache").await.1["uncheckedLogins"], 2);
+    backend.topics.always(503, "");
+    assert_eq!(api.delete("access/cache?username=kept").await.0, 503);
+    for name in ["connected", "offline", "kept"] {
+        end_session(&api, name).await;
+    }
+    assert_eq!(watcher.text().await, "kept");
+    watcher.nothing().await;
+}

@@ -1,0 +1,12 @@
+//! Authentication, authorization, users and tenants.
+
+pub mod authentication;
+pub mod http_auth;
+mod http_authorization;
+mod jwt;
+mod logins;
+mod permission_cases;
+mod permissions;
+mod sso;
+mod tenants;
+pub mod users;

@@ -1,0 +1,105 @@
+//! Passwords that the broker generates.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use reqwest::Method;
+use serde_json::json;
+use troupemq_mqtt::ReasonCode::{NotAuthorized, Success};
+
+use super::import::IMPORTED;
+use super::{connack, node};
+use crate::admin::rest::api::{answer, refused};
+use crate::harness::client::{Client, Options};
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::program;
+use crate::harness::script::run;
+
+fn login(name: &str, password: &str) -> Options {
+    Options::v5(name).username(name).password(password)
+}
+
+#[tokio::test]
+async fn a_generated_password_is_shown_once_and_ends_with_the_next() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    let generate = |command: &str| {
+        let output = api.command(&["user", command, "car", "--generate-password"]);
+        assert!(output.contains("SCRAM-SHA-256, SCRAM-SHA-512"), "{output}");
+        output.split_whitespace().next_back().unwrap().to_owned()
+    };
+    let first = generate("add");
+    let mut client = Client::connect(node.mqtt(), &login("car", &first)).await;
+    let second = generate("set-password");
+    assert_eq!(client.closed().await, Some(NotAuthorized));
+    assert_eq!(
+        connack(node.mqtt(), &login("car", &first)).await,
+        NotAuthorized
+    );
+    assert_eq!(connack(node.mqtt(), &login("car", &second)).await, Success);
+    let shown = api.json("access/users/car").await.to_string() + &node.stderr();
+    assert!(!shown.contains(&second));
+
+    let both = json!({"password": "pw", "generatePassword": true});
+    let request = api.request(Method::PUT, "access/users/car").json(&both);
+    refused(answer(request).await, 400, "give one of them");
+    api.put("access/users/car", &json!({"password": "pw"}))
+        .await;
+    assert_eq!(
+        connack(node.mqtt(), &login("car", &second)).await,
+        NotAuthorized
+    );
+}
+
+#[tokio::test]
+async fn an_import_saves_the_passwords_of_new_users_and_replaces_others_only_if_asked() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    let folder = tempfile::tempdir().unwrap();
+    let import = |names: &str, arguments: &[&str]| {
+        fs::write(folder.path().join("names.csv"), names).unwrap();
+        let mut command = Command::new(program());
+        command.args(["user", "import", "names.csv", "--json", "--url", &api.base]);
+        command.arg("--generate-passwords").args(arguments);
+        run(command.current_dir(folder.path()), IMPORTED)
+    };
+    let only_password = |file: &str, cell: &str| {
+        let path = folder.path().join(file);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0);
+        let text = fs::read_to_string(path).unwrap();
+        let rest = text.strip_prefix(&format!("username,password\n{cell},"));
+        rest.expect(&text).trim_end().to_owned()
+    };
+    let formula = import("username\ncar\n=SUM(A1)\n", &["1.csv"]);
+    assert!(
+        formula.stderr.contains("On line 3: a spreadsheet"),
+        "{formula:?}"
+    );
+    let printed = import("username,password\ncar,\nbus,pw\n", &["1.csv"]).stdout;
+    let car = only_password("1.csv", "car");
+    let shown = printed + &api.json("access/import").await.to_string();
+    assert!(!shown.contains(&car));
+
+    let grown = "username\ncar\nbus\n\"a,\"\"b\"\n";
+    assert_eq!(import(grown, &["1.csv"]).code, Some(2), "the file exists");
+    let again = import(grown, &["2.csv"]);
+    assert_eq!(again.code, Some(0));
+    assert!(again.stderr.contains("2 of the users existed"), "{again:?}");
+    let quoted = only_password("2.csv", "\"a,\"\"b\"");
+    for (name, password) in [("bus", "pw"), ("car", &car), ("a,\"b", &quoted)] {
+        assert_eq!(connack(node.mqtt(), &login(name, password)).await, Success);
+    }
+
+    let saved = format!("username,password\ncar,{car}\n");
+    import(&saved, &["3.csv", "--replace-passwords"]);
+    let replaced = only_password("3.csv", "car");
+    assert_eq!(
+        connack(node.mqtt(), &login("car", &car)).await,
+        NotAuthorized
+    );
+    assert_eq!(
+        connack(node.mqtt(), &login("car", &replaced)).await,
+        Success
+    );
+}

@@ -1,0 +1,104 @@
+//! Drives the console in headless Chromium. The scripts in `browser/` make the assertions, and
+//! ask the test to kill and to start a node.
+
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+
+use super::{accounts, add_api, failing_webhook, trio_with_api};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::repository;
+use crate::harness::script::interop_skipped;
+use crate::integrations::webhook::receiver::Receiver;
+use crate::mqtt::interop::javascript::modules;
+
+/// The longest time between two lines of the script.
+const STEP: Duration = Duration::from_secs(120);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_manages_clients_and_watches_a_failover_in_chromium() {
+    if interop_skipped("the console in Chromium") {
+        return;
+    }
+    let erp = Receiver::start(|_| (503, ""));
+    let (mut trio, apis) = trio_with_api(3, &accounts(), |config| {
+        config.mqtt =
+            "<queued-messages><max-queue-size>50</max-queue-size></queued-messages>".to_owned();
+        config.more += &failing_webhook(&erp);
+    });
+    passes("console_checks.mjs", apis[0], &mut trio.nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_adds_the_first_device_and_diagnoses_it_in_chromium() {
+    if interop_skipped("the console in Chromium") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut config = Config {
+        more: "<security><authentication><built-in/></authentication></security>".to_owned(),
+        ..Config::default()
+    };
+    let api = add_api(&mut config, &accounts());
+    passes("access_checks.mjs", api, &mut [Node::ready(config)]).await;
+}
+
+async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
+    let mut command = Command::new("node");
+    command.env("NODE_PATH", modules()).arg(
+        repository()
+            .join("cluster-tests/admin/console/browser")
+            .join(script),
+    );
+    command
+        .arg(format!("http://{api}"))
+        .args(nodes.iter().map(|node| format!("mqtt://{}", node.mqtt())));
+    drive(&mut command, nodes).await;
+}
+
+/// Runs a script to its successful end, and does to the nodes what it asks for.
+pub async fn drive(command: &mut Command, nodes: &mut [Node]) {
+    let mut script = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut input = script.stdin.take().unwrap();
+    let mut lines = BufReader::new(script.stdout.take().unwrap()).lines();
+    let mut said = Vec::new();
+    while let Some(line) = tokio::time::timeout(STEP, lines.next_line())
+        .await
+        .unwrap_or_else(|_| panic!("{said:#?}"))
+        .unwrap()
+    {
+        match line.as_str() {
+            "kill node3" => nodes[2].kill(),
+            "start node3" => nodes[2].start(),
+            "kill node1" => nodes[0].kill(),
+            "reload node1" => {
+                nodes[0].signal(Signal::HUP);
+                continue;
+            }
+            _ => {
+                said.push(line);
+                continue;
+            }
+        }
+        input.write_all(b"done\n").await.unwrap();
+    }
+    let finished = script.wait_with_output().await.unwrap();
+    assert!(
+        finished.status.success(),
+        "{said:#?}\n{}",
+        String::from_utf8_lossy(&finished.stderr)
+    );
+    assert_eq!(said.last().map(String::as_str), Some("all checks passed"));
+}

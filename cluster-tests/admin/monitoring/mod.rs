@@ -1,0 +1,7 @@
+//! Metrics, health checks and the event log.
+
+mod cluster_prometheus;
+mod event_log;
+mod health;
+pub mod metrics;
+mod statistics;

@@ -1,0 +1,5 @@
+//! Fault tests that assert a latency.
+
+mod failover;
+mod isolation;
+mod overload;

@@ -1,0 +1,28 @@
+//! Fault injection with real processes. Three nodes run in network namespaces, and are killed,
+//! paused, partitioned and slowed while clients record every packet.
+//!
+//! `net` is a switch that can cut, delay, drop, duplicate and reject packets, and limit bandwidth.
+//! `disks` delays flushes. `history` records what the clients saw, and `verifier` checks it.
+//! `campaign` draws faults from a seed. Tests that need namespaces are skipped, with the reason, if
+//! those are not permitted.
+
+mod alone;
+mod campaign;
+mod cases;
+mod clients;
+mod clocks;
+mod degradation;
+pub mod disks;
+mod forwarding;
+mod history;
+mod islands;
+pub mod kit;
+mod lag;
+pub mod net;
+mod partitions;
+mod probes;
+pub mod random;
+mod resets;
+mod schedule;
+mod stalled_leadership;
+mod verifier;

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Installs the committed source with `cargo install`, from git and from packaged crates, into FOLDER/{git,package}/bin.
+# Both builds run outside the checkout and without the lock file, as a user's would.
+# A release archive of the first is unpacked into FOLDER/archive.
+#
+# usage: cluster-tests/deploy/install/build.sh FOLDER [OPTIONS OF CARGO INSTALL]
+set -euo pipefail
+
+root=$(cd "$(dirname "$0")/../../.." && pwd)
+mkdir -p "$1"
+folder=$(cd "$1" && pwd)
+shift
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+# One target folder, so that the dependencies are built once.
+export CARGO_TARGET_DIR=$folder/target
+
+cargo install --force --git "file://$root" --root "$folder/git" "$@"
+
+archive=$("$root/.ci/dist/archive.sh" "$folder/git/bin/troupemq" "$folder")
+rm -rf "$folder/archive"
+mkdir "$folder/archive"
+tar --strip-components 1 -xzf "$archive" -C "$folder/archive"
+
+git clone --quiet "$root" clone
+rm -rf "$CARGO_TARGET_DIR/package"
+(cd clone && cargo package --workspace --no-verify)
+rm -rf clone
+patches=()
+for crate in "$CARGO_TARGET_DIR"/package/troupemq-[a-z]*.crate; do
+  tar -xzf "$crate"
+  unpacked=$(basename "$crate" .crate)
+  patches+=(--config "patch.crates-io.${unpacked%-*}.path='$work/$unpacked'")
+done
+tar -xzf "$CARGO_TARGET_DIR"/package/troupemq-[0-9]*.crate
+cargo install --force --path troupemq-[0-9]* --root "$folder/package" "${patches[@]}" "$@"

@@ -1,0 +1,10 @@
+//! Installing and starting the broker, its examples, and migration from other brokers.
+
+mod containers;
+mod examples;
+mod first_connection;
+mod install;
+pub mod kubernetes;
+mod migration;
+mod process;
+pub mod start;

@@ -1,0 +1,5 @@
+//! Expiry of messages and sessions.
+
+mod cases;
+mod failover;
+pub mod wall_clock;

@@ -1,0 +1,9 @@
+//! Retained messages.
+
+mod before_live;
+mod cases;
+mod cluster;
+mod cluster_last_value;
+mod cluster_order;
+mod limits;
+mod pacing;

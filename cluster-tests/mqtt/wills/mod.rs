@@ -1,0 +1,5 @@
+//! Will messages.
+
+mod cases;
+mod failover;
+mod order;

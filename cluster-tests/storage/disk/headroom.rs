@@ -1,0 +1,160 @@
+//! Backups, event logs and traces give way to messages on a small volume.
+
+use std::fs;
+use std::ops::Range;
+
+use serde_json::json;
+use troupemq_mqtt::{QoS, ReasonCode};
+
+use super::volume::Volume;
+use super::{MIB, create_session, drain, payload};
+use crate::admin::backup::api::{self, BACKUPS, with_api};
+use crate::admin::rest::api::Api;
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::{SOON, wait};
+
+const SCHEDULE: &str = "<scheduled-backups><interval>1</interval></scheduled-backups>";
+const LEN: usize = MIB / 10;
+
+fn node_with(more: &str) -> Node {
+    let mut config = Config::default();
+    with_api(&mut config);
+    config.more += more;
+    Node::new(config)
+}
+
+async fn start(node: &mut Node) {
+    node.start();
+    create_session(node.mqtt(), "backend").await;
+}
+
+async fn store(node: &Node, numbers: Range<usize>) {
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for number in numbers {
+        let code = publisher
+            .publish("backend", &payload(number, LEN), QoS::AtLeastOnce)
+            .await;
+        assert_eq!(code, ReasonCode::Success, "message {number}");
+    }
+}
+
+fn wait_for_a_backup_after_a_deletion(node: &Node) {
+    wait::until("a backup takes the place of an old one", 2 * SOON, || {
+        let log = node.stderr();
+        let (_, later) =
+            log.split_once("deleted an old scheduled backup for lack of disk space")?;
+        later.contains("the backup is complete").then_some(())
+    });
+}
+
+#[tokio::test]
+async fn old_scheduled_backups_give_way_to_the_next_one_and_to_messages() {
+    let _permit = acquire(Weight::Node);
+    let mut node = node_with(SCHEDULE);
+    let Some(_volume) = Volume::mount(&node, 96) else {
+        return;
+    };
+    start(&mut node).await;
+    store(&node, 0..120).await;
+    wait_for_a_backup_after_a_deletion(&node);
+
+    // From here on, only messages ask for space.
+    node.stop();
+    node.config.more = node
+        .config
+        .more
+        .replace("<interval>1<", "<interval>604800<");
+    node.start();
+    let list = || api::json(&node, "GET", BACKUPS, b"", 200);
+    let newest = list()["schedule"]["lastGoodAt"].take();
+    store(&node, 120..480).await;
+    drain(node.mqtt(), "backend", 0..480, LEN).await;
+    let kept = list()["items"].take();
+    let oldest = kept.as_array().unwrap().last().unwrap();
+    assert_eq!(oldest["createdAt"], newest, "{kept}");
+}
+
+#[tokio::test]
+async fn the_schedule_goes_on_when_its_own_volume_is_full() {
+    let _permit = acquire(Weight::Node);
+    let mut node = node_with(SCHEDULE);
+    let Some(_volume) = Volume::mount_at(node.data().join("backup"), 5) else {
+        return;
+    };
+    start(&mut node).await;
+    store(&node, 0..20).await;
+    wait_for_a_backup_after_a_deletion(&node);
+}
+
+#[tokio::test]
+async fn event_logs_give_way_to_messages_and_the_files_of_the_operator_stay() {
+    let _permit = acquire(Weight::Node);
+    let mut node = node_with("");
+    let Some(_volume) = Volume::mount(&node, 96) else {
+        return;
+    };
+    start(&mut node).await;
+    let backup = api::create(&node);
+    let kept = [
+        "log/audit-1.log",
+        "log/event-notes.log",
+        "set-aside-1/flushed",
+    ];
+    let logs = ["log/event.log", "log/event-1.log", "log/event-2.log"];
+    for (names, len) in [(kept, 1), (logs, 18 * MIB)] {
+        for path in names.map(|name| node.data().join(name)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, vec![b'\n'; len]).unwrap();
+        }
+    }
+    let exists = |name: &str| node.data().join(name).exists();
+    store(&node, 0..200).await;
+    wait::until("only the oldest log is deleted", SOON, || {
+        (logs.map(exists) == [true, true, false]).then_some(())
+    });
+    store(&node, 200..700).await;
+    wait::until("the log names the set-aside data", SOON, || {
+        node.stderr().contains("set-aside-1").then_some(())
+    });
+    assert_eq!(kept.map(exists), [true; 3]);
+    api::download(&node, &backup);
+}
+
+#[tokio::test]
+async fn a_backup_and_a_trace_stop_before_messages_are_refused() {
+    const TRACES: &str = "management/trace-recordings";
+    let _permit = acquire(Weight::Node);
+    let mut node = node_with("");
+    let Some(volume) = Volume::mount(&node, 96) else {
+        return;
+    };
+    start(&mut node).await;
+    store(&node, 0..140).await;
+    // The reserve is 12 MiB, so the backup would fit only by taking a part of it.
+    volume.fill_except(24 * MIB);
+    let started = api::json(&node, "POST", BACKUPS, b"", 200)["backup"].take();
+    let backup = api::finished(&node, api::id_of(&started));
+    assert!(
+        backup["failReason"]
+            .to_string()
+            .contains("that messages need"),
+        "{backup}"
+    );
+
+    volume.fill_except(17 * MIB);
+    let rest = Api::of(&node);
+    let trace = json!({"traceRecording": {
+        "name": "all",
+        "startAt": "2020-01-01T00:00:00.000Z",
+        "endAt": "2999-01-01T00:00:00.000Z",
+        "events": ["MQTT_MESSAGE_PUBLISH"],
+    }});
+    assert_eq!(rest.post(TRACES, &trace).await.0, 201);
+    store(&node, 140..141).await;
+    let is_aborted = async || (rest.texts(TRACES, "state").await == ["ABORTED"]).then_some(());
+    wait::until_async("the recording is aborted", SOON, is_aborted).await;
+    assert!(!node.stderr().contains("the disk reserve is reached"));
+}

@@ -1,0 +1,39 @@
+//! Stored payloads, byte limits and expiry of replicated queues.
+
+mod cluster_reclaim;
+pub mod cluster_removals;
+mod footprint;
+mod grace_period;
+mod limits;
+mod on_disk;
+
+use std::net::SocketAddr;
+
+use troupemq_mqtt::QoS;
+
+use crate::harness::client::{Client, Options};
+use crate::harness::node::Node;
+
+fn persistent(client_id: &str) -> Options {
+    Options::v5(client_id).persistent().expiry(86_400)
+}
+
+/// Creates a persistent session with one subscription, and disconnects.
+async fn leave_subscribed(address: SocketAddr, client_id: &str, filter: &str) {
+    let mut client = Client::connect(address, &persistent(client_id)).await;
+    client.subscribe(filter, QoS::ExactlyOnce).await;
+    client.disconnect().await;
+}
+
+/// The sum of a gauge over the node's shards.
+fn of_all_shards(node: &Node, name: &str) -> usize {
+    let prefix = format!("troupemq_shard_{name}{{");
+    let values: Vec<f64> = node
+        .metrics()
+        .into_iter()
+        .filter(|(key, _)| key.starts_with(&prefix))
+        .map(|(_, value)| value)
+        .collect();
+    assert!(!values.is_empty(), "no gauge {name}");
+    values.iter().sum::<f64>() as usize
+}

@@ -1,0 +1,374 @@
+//! `troupemq init`. The tests run the commands that it prints, and those of
+//! `docs/first-configuration.md`, on loopback addresses and free ports.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::deploy::kubernetes::guide::blocks_of;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports::reserve;
+use crate::harness::script::{Finished, Running, interop_skipped, run, start};
+use crate::harness::{SOON, program, wait};
+
+const NODES: &str = "127.0.0.1,127.0.0.2,127.0.0.3";
+
+/// A working directory that stands for one machine.
+struct Machine {
+    home: TempDir,
+    mqtt_port: u16,
+    api_port: u16,
+    /// The commands that `init` printed, and that have not run yet.
+    commands: Vec<String>,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let home = TempDir::new().unwrap();
+        symlink(
+            program().canonicalize().unwrap(),
+            home.path().join("troupemq"),
+        )
+        .unwrap();
+        Self {
+            home,
+            mqtt_port: reserve(),
+            api_port: reserve(),
+            commands: Vec::new(),
+        }
+    }
+
+    fn init(command: &str) -> Self {
+        let machine = Self::new();
+        let printed = machine.succeeds(command).stdout;
+        Self {
+            commands: printed
+                .lines()
+                .filter_map(|line| line.strip_prefix("  "))
+                .map(str::to_owned)
+                .collect(),
+            ..machine
+        }
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mqtt = format!("-p {}", self.mqtt_port);
+        let script = script
+            .replace("-p 1883", &mqtt)
+            .replace("-p 8883", &mqtt)
+            .replace(":8443", &format!(":{}", self.api_port));
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", &script])
+            .current_dir(&self.home)
+            .env_clear();
+        shell.env(
+            "PATH",
+            format!(
+                "{}:{}",
+                self.home.path().display(),
+                std::env::var("PATH").unwrap()
+            ),
+        );
+        shell.env(
+            "TROUPEMQ_URL",
+            format!("http://127.0.0.1:{}", self.api_port),
+        );
+        shell
+    }
+
+    fn succeeds(&self, script: &str) -> Finished {
+        let finished = run(&mut self.shell(script), 3 * SOON);
+        assert_eq!(finished.code, Some(0), "{script}: {finished:?}");
+        finished
+    }
+
+    fn fails(&self, script: &str, code: i32, message: &str) {
+        let finished = run(&mut self.shell(script), SOON);
+        assert!(
+            finished.code == Some(code) && finished.stderr.contains(message),
+            "{script}: {finished:?}"
+        );
+    }
+
+    /// Checks the file as it was written, and then starts the node with the next printed command.
+    fn start(&mut self, folder: &str, cluster_port: u16) -> Running {
+        assert_eq!(
+            self.succeeds(&format!("troupemq config check \"{folder}/config.xml\""))
+                .stderr,
+            ""
+        );
+        let file = self.home.path().join(folder).join("config.xml");
+        let mut xml = fs::read_to_string(&file)
+            .unwrap()
+            .replace("0.0.0.0", "127.0.0.1");
+        let Self {
+            mqtt_port,
+            api_port,
+            ..
+        } = *self;
+        for (fixed, free) in [
+            (1883, mqtt_port),
+            (8883, mqtt_port),
+            (8888, api_port),
+            (8443, api_port),
+            (8080, 0),
+            (7000, cluster_port),
+        ] {
+            xml = xml.replace(&format!(">{fixed}<"), &format!(">{free}<"));
+        }
+        fs::write(file, xml).unwrap();
+        let command = self.commands.remove(0);
+        start(&mut self.shell(&format!("exec env {command} >log 2>&1")))
+    }
+
+    /// Runs a script whose last line starts the node, and waits until the node is ready.
+    fn start_with(&mut self, script: &str, folder: &str) -> Running {
+        let (preparation, last) = script.trim_end().rsplit_once('\n').unwrap();
+        self.succeeds(preparation);
+        self.commands = vec![last.to_owned()];
+        let node = self.start(folder, 0);
+        self.wait_ready();
+        node
+    }
+
+    fn wait_ready(&self) {
+        let log = || fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
+        wait::until("the node is ready", 3 * SOON, || {
+            log().contains("started in").then_some(())
+        });
+    }
+
+    /// Runs the remaining commands, and returns their output.
+    fn publish_as_device(&self) -> String {
+        self.wait_ready();
+        let output = self.succeeds(&self.commands.join("\n")).stdout;
+        assert!(output.contains("devices/device-1/state"), "{output}");
+        self.fails(
+            &self.printed("mosquitto_pub").replace("-P ", "-P wrong"),
+            5,
+            "not authorised",
+        );
+        output
+    }
+
+    fn printed(&self, word: &str) -> String {
+        self.commands
+            .iter()
+            .filter(|command| command.contains(word))
+            .cloned()
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+
+    fn is_private(&self, file: &str) -> bool {
+        fs::metadata(self.home.path().join(file))
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777
+            == 0o600
+    }
+}
+
+#[test]
+fn the_local_form_leads_to_a_device_that_publishes() {
+    if interop_skipped("mosquitto_pub") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let mut machine = Machine::init("troupemq init");
+    let _node = machine.start("conf", 0);
+    machine.publish_as_device();
+    machine.succeeds("grep '^Try: .* -u NAME' log");
+}
+
+#[test]
+fn the_page_on_the_first_configuration_prints_the_documented_output() {
+    if interop_skipped("mosquitto_pub") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let blocks: Vec<String> = blocks_of("docs/first-configuration.md")
+        .iter()
+        .map(|block| block.text.replace("mqtt.example.com", "127.0.0.1"))
+        .collect();
+    let [init, local, add_user, connect, output, secure, publish] = &blocks[..] else {
+        panic!("{} blocks", blocks.len())
+    };
+    let mut machine = Machine::new();
+    machine.succeeds(init);
+    let node = machine.start_with(local, "conf");
+    machine.succeeds(add_user);
+    let connect = connect.replace(" -V 5 ", " -h 127.0.0.1 -p 1883 -V 5 ");
+    assert_eq!(machine.succeeds(&connect).stdout, *output);
+
+    node.kill();
+    machine.succeeds("rm log");
+    let _node = machine.start_with(secure, "conf/secure");
+    machine.succeeds("cp conf/secure/ca.crt .");
+    machine.succeeds(publish);
+}
+
+#[test]
+fn the_secure_form_protects_its_secrets_the_api_and_the_session_of_a_device() {
+    if interop_skipped("mosquitto_pub") {
+        return;
+    }
+    let _permit = acquire(Weight::Node);
+    let mut machine =
+        Machine::init(r#"troupemq init secure --host mqtt.example --output "ann's conf""#);
+    for file in ["config.xml", "admin-password", "ca.key", "server.key"] {
+        assert!(machine.is_private(&format!("ann's conf/{file}")), "{file}");
+    }
+    machine.succeeds(
+        r#"cd "ann's conf"; openssl verify -x509_strict -CAfile ca.crt -verify_hostname mqtt.example server.crt"#,
+    );
+    let _node = machine.start("ann's conf", 0);
+    machine.publish_as_device();
+    machine.fails(
+        &format!("{}\ntroupemq user list", machine.printed("TROUPEMQ_URL")),
+        1,
+        "--user",
+    );
+
+    machine.succeeds(&machine.commands.join("\n").replace("device-1", "device-2"));
+    let persistent = machine.printed("mosquitto_pub") + " -c -i pump";
+    machine.succeeds(&persistent);
+    machine.fails(
+        &persistent.replace("device-1", "device-2"),
+        5,
+        "not authorised",
+    );
+}
+
+#[test]
+fn the_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
+    if interop_skipped("mosquitto_pub") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut first = Machine::init(&format!(
+        "troupemq init cluster --nodes {NODES} --address 127.0.0.1"
+    ));
+    assert!(first.is_private("conf/config.xml"));
+    let mut others: Vec<Machine> = first
+        .commands
+        .drain(..2)
+        .map(|command| Machine::init(&command))
+        .collect();
+    let port = reserve();
+    let _nodes: Vec<Running> = others
+        .iter_mut()
+        .chain([&mut first])
+        .map(|machine| machine.start("conf", port))
+        .collect();
+    others.iter().for_each(Machine::wait_ready);
+    assert!(first.publish_as_device().contains("node3"));
+    others[1].succeeds(&first.printed("mosquitto_pub"));
+}
+
+#[test]
+fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
+    if interop_skipped("mosquitto_pub") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut first = Machine::init(&format!(
+        "troupemq init cluster --nodes {NODES} --secure --host mqtt.example"
+    ));
+    for file in [
+        "admin-password",
+        "ca.key",
+        "node-ca.key",
+        "node2/config.xml",
+        "node2/node.key",
+        "node2/server.key",
+    ] {
+        assert!(first.is_private(&format!("conf/{file}")), "{file}");
+    }
+    first.succeeds(
+        "openssl verify -CAfile conf/ca.crt -verify_hostname mqtt.example -verify_ip 127.0.0.3 conf/node3/server.crt",
+    );
+    let port = reserve();
+    let _node = first.start("conf/node1", port);
+    let _others = ["conf/node2", "conf/node3"].map(|folder| {
+        let mut machine = Machine::new();
+        let own = first.home.path().join(folder);
+        machine.succeeds(&format!("mkdir conf; cp -r '{}' conf", own.display()));
+        machine.commands.push(first.commands.remove(0));
+        (machine.start(folder, port), machine)
+    });
+    first.publish_as_device();
+    for topic in ["$client-events/#", "$cluster-events/#"] {
+        let check = format!(
+            "{}\ntroupemq client check c '{topic}'",
+            first.printed("export")
+        );
+        let answer = first.succeeds(&check).stdout;
+        assert!(
+            answer.contains("has no session"),
+            "{topic} is off: {answer}"
+        );
+    }
+}
+
+#[test]
+fn nothing_is_written_if_one_of_the_files_exists() {
+    let machine = Machine::new();
+    machine.succeeds("mkdir conf; echo mine >conf/server.key");
+    machine.fails(
+        "troupemq init secure --host localhost",
+        1,
+        "conf/server.key exists",
+    );
+    assert_eq!(
+        machine.succeeds("ls conf; cat conf/*").stdout,
+        "server.key\nmine\n"
+    );
+    machine.succeeds("troupemq init local");
+    machine.fails("troupemq init", 1, "conf/config.xml exists");
+}
+
+#[test]
+fn invalid_arguments_are_explained_and_write_nothing() {
+    let machine = Machine::new();
+    let second = format!("cluster --nodes {NODES} --address 127.0.0.2");
+    for (arguments, message) in [
+        ("secure --host mqtt.example:8883", "without a port"),
+        (
+            "cluster --nodes 127.0.0.1,127.0.0.2 --address 127.0.0.1",
+            "needs 3 nodes",
+        ),
+        (
+            &format!("cluster --nodes {NODES},127.0.0.2 --address 127.0.0.1"),
+            "127.0.0.2 is twice",
+        ),
+        (
+            &format!("cluster --nodes {NODES},0.0.0.0 --address 127.0.0.1"),
+            "not a machine's address",
+        ),
+        (
+            &format!("cluster --nodes {NODES} --address 127.0.0.4"),
+            "127.0.0.4 is not in --nodes",
+        ),
+        (
+            &format!("cluster --nodes {NODES} --secure --keep-certificate none"),
+            "cannot read none/ca.crt",
+        ),
+        (&format!("{second} --secure"), "cannot be used with"),
+        (&second, "TROUPEMQ_CLUSTER_SECRET is not set"),
+    ] {
+        machine.fails(&format!("troupemq init {arguments}"), 2, message);
+    }
+    for secret in ["short", "<sixteen-characters>"] {
+        machine.fails(
+            &format!("TROUPEMQ_CLUSTER_SECRET='{secret}' troupemq init {second}"),
+            2,
+            "at least 16",
+        );
+    }
+    assert!(!machine.home.path().join("conf").exists());
+}

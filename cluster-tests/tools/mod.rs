@@ -1,0 +1,7 @@
+//! The commands `bench`, `lab`, `local`, `init` and `config`.
+
+mod cluster_local;
+mod command_line;
+mod init;
+mod lab;
+mod load;
