@@ -6,7 +6,7 @@
 # `make image` builds the last stage from a binary that is already built.
 
 FROM rust:1.95-slim AS build
-# jemalloc, librdkafka and OpenSSL are built from source. The image gets the CA certificates, for connectors.
+# AWS-LC, jemalloc, librdkafka and OpenSSL are built from source. The image gets the CA certificates, for connectors.
 RUN apt-get update && apt-get install -y --no-install-recommends make perl g++ ca-certificates && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .

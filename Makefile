@@ -40,7 +40,7 @@ NEXTEST_PACKAGE := cargo-nextest=0.9.132
 SETUP := $(dir $(realpath $(firstword $(MAKEFILE_LIST)))).ci/setup
 CHECK_TOOLS = CARGO="$(CARGO)" "$(SETUP)/tools.sh"
 CONDA_INSTALL = "$(SETUP)/conda.sh"
-# Each tool is listed with the Debian packages that have it. jemalloc and ring need these; librdkafka and OpenSSL need Kafka's too.
+# Each tool is listed with the Debian packages that have it. jemalloc and AWS-LC need these; librdkafka and OpenSSL need Kafka's too.
 BUILD_TOOLS := cargo cc:gcc,libc6-dev make:make
 KAFKA_TOOLS := c++:g++ perl:perl
 PYTHON_TOOLS := python3:python3 python3-venv:python3-venv
