@@ -152,17 +152,6 @@ impl Client {
         self.out.clear();
     }
 
-    /// Receives and acknowledges until a message says `end`.
-    pub fn receive_all(&mut self, mut visit: impl FnMut(&[u8])) {
-        loop {
-            let publish = self.next_publish();
-            if &publish.payload[..] == b"end" {
-                return self.flush();
-            }
-            visit(&publish.payload);
-        }
-    }
-
     /// Disconnects and waits for the close, after which all earlier packets have been handled.
     pub fn disconnect(self) {
         self.runtime

@@ -128,14 +128,6 @@ impl Broker {
         Ok(broker)
     }
 
-    /// SIGKILL, and a new start with the same data.
-    pub fn kill_and_start(&mut self) -> Result<(), Failure> {
-        self.process.end();
-        self.process = launch(&self.program, &self.directory, self.is_counted)?;
-        self.pid = self.process.pid();
-        self.wait_until_ready()
-    }
-
     fn wait_until_ready(&self) -> Result<(), Failure> {
         let within = if self.is_counted {
             READY_UNDER_CALLGRIND_WITHIN

@@ -4,16 +4,14 @@
 //! recommends quorum queues for. The scenes of a round share a cluster, so each must remove its
 //! sessions.
 
-use std::thread;
 use std::time::Duration;
 
-use troupemq::load::{self, ConnectPace, FlowPlan, Mark, Observer, OfflinePlan, Shape, show};
+use troupemq::load::{FlowPlan, Mark, OfflinePlan, Shape, show};
 use troupemq::mqtt::QoS::AtLeastOnce;
 
-use super::devices::{Devices, SESSION_S};
+use super::devices::Devices;
 use super::figure::{self, Round};
-use super::generator;
-use super::loads::{self, flow, value};
+use super::loads::{self, flow};
 use super::settings::Settings;
 use super::watch::Stage;
 use crate::Failure;
@@ -21,12 +19,7 @@ use crate::common::environment::pick;
 
 /// The pairs at full load, and the offline sessions.
 const SUBSCRIBERS: usize = 50;
-const FAILOVER_PAIRS: usize = 30;
-/// Each subscriber gets a message every 50 ms, so that is the shortest gap.
-const FAILOVER_RATE: f64 = 600.0;
-/// The time from the start of the measurement to the kill.
-const BEFORE_KILL: Duration = Duration::from_millis(500);
-/// Much longer than an election and a redelivery, so that a late message does not count as lost.
+/// Much longer than a redelivery, so that a late message does not count as lost.
 const DRAIN: Duration = Duration::from_secs(40);
 
 fn clean_clients() -> usize {
@@ -48,10 +41,9 @@ pub fn description(settings: &Settings) -> String {
     } = settings;
     format!(
         "MQTT 3.1.1, QoS 1, {payload_bytes} bytes per message. Storms: {} clean or {devices} persistent clients, with {handshakes} \
-         concurrent handshakes. Ordinary load: {devices} devices that each get one message a second. Full load: {SUBSCRIBERS} \
-         persistent pairs with {window} messages in flight each. Both are measured for {} s. Offline queues: {SUBSCRIBERS} sessions \
-         with {} messages each, and 160 in flight. Failover: {FAILOVER_PAIRS} persistent pairs exchange {FAILOVER_RATE} messages a \
-         second while one node is killed. In each round, a broker runs these scenarios on one new cluster.",
+         concurrent handshakes. Full load: {SUBSCRIBERS} persistent pairs with {window} messages in flight each, for {} s. \
+         Offline queues: {SUBSCRIBERS} sessions with {} messages each, and 160 in flight. In each round, a broker runs these \
+         scenarios on one new cluster.",
         show(clean_clients() as f64),
         settings.ordinary.as_secs(),
         offline_messages(),
@@ -59,13 +51,7 @@ pub fn description(settings: &Settings) -> String {
 }
 
 pub fn clean_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    loads::connects(
-        stage,
-        clean_clients(),
-        ConnectPace::Handshakes(stage.settings.handshakes),
-        0,
-    )
-    .map(without_memory)
+    loads::connects(stage, clean_clients(), stage.settings.handshakes).map(without_memory)
 }
 
 pub fn persistent_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
@@ -84,25 +70,15 @@ pub fn persistent_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     })
 }
 
-pub fn ordinary_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    let devices = stage.settings.devices;
-    loads::messages(
-        stage,
-        FlowPlan {
-            rate: Some(devices as f64),
-            ..pairs(stage.settings, devices)
-        },
-    )
-}
-
 pub fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    loads::messages(
-        stage,
-        FlowPlan {
-            until_received: true,
-            ..pairs(stage.settings, SUBSCRIBERS)
-        },
-    )
+    let settings = stage.settings;
+    let plan = FlowPlan {
+        warm_up: settings.settle,
+        duration: settings.ordinary,
+        drain: DRAIN,
+        ..flow(settings, Shape::Pairs { pairs: SUBSCRIBERS }, AtLeastOnce)
+    };
+    loads::messages(stage, loads::persistent(plan))
 }
 
 pub fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
@@ -113,73 +89,6 @@ pub fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         ..loads::fill_160(stage.settings)
     };
     loads::offline(stage, plan).map(without_memory)
-}
-
-/// Kills a node under load. Its clients reconnect to the other two.
-pub fn failover(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    let plan = FlowPlan {
-        rate: Some(FAILOVER_RATE),
-        failover: true,
-        ..pairs(stage.settings, FAILOVER_PAIRS)
-    };
-    let command = stage.load_command(load::Scene::Flow(FlowPlan {
-        duration: 2 * plan.duration,
-        ..plan
-    }));
-    let mut outcome = generator::run(command, &mut KillNode(stage))?;
-    if value(&outcome, "connections_lost") == 0.0 {
-        return Err(format!("no client failed over: {}", outcome.faults.join("; ")).into());
-    }
-    if stage.trio().is_none() {
-        // RabbitMQ keeps no session for a client that only publishes. A subscriber's lost session
-        // shows as lost messages.
-        outcome
-            .faults
-            .retain(|fault| !fault.ends_with("persistent sessions lost"));
-    }
-    let gaps = outcome.times("subscriber_gap").unwrap_or_default();
-    let values = vec![
-        (figure::LONGEST_GAP, gaps.max),
-        (figure::MEDIAN_GAP, gaps.p50),
-        (figure::LOST, value(&outcome, "lost")),
-        (figure::DUPLICATED, value(&outcome, "doubled")),
-        (
-            figure::UNACKNOWLEDGED,
-            value(&outcome, "sent") - value(&outcome, "acknowledged"),
-        ),
-    ];
-    // The publishers fall behind their schedule because of the gap, and not because of the load
-    // generator.
-    Ok(Round {
-        counts_with_faults: true,
-        bottleneck: None,
-        ..Round::checked(outcome, values)
-    })
-}
-
-struct KillNode<'a, 'b>(&'a mut Stage<'b>);
-
-impl Observer for KillNode<'_, '_> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
-        if mark != Mark::Begin {
-            return Ok(());
-        }
-        thread::sleep(BEFORE_KILL);
-        self.0.kill_node().map_err(|error| load::Failure::Local {
-            what: "kill a node",
-            reason: error.to_string(),
-        })
-    }
-}
-
-fn pairs(settings: &Settings, pairs: usize) -> FlowPlan {
-    FlowPlan {
-        session_expiry_s: SESSION_S,
-        warm_up: settings.settle,
-        duration: settings.ordinary,
-        drain: DRAIN,
-        ..flow(settings, Shape::Pairs { pairs }, AtLeastOnce)
-    }
 }
 
 /// A cluster reuses the memory of earlier scenes, so its growth says nothing.

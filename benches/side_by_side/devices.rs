@@ -23,19 +23,19 @@ pub const ID_PREFIX: &str = "device-";
 /// A device sends a CONNECT and a SUBSCRIBE, and each is one command in a Raft log.
 const COMMANDS_EACH: f64 = 2.0;
 
-pub fn topic(number: usize) -> String {
+fn topic(number: usize) -> String {
     format!("fleet/{number}/commands")
 }
 
 /// The devices of one load thread. A connection works only in the runtime that opened it.
-pub struct Group {
-    pub clients: Vec<(usize, Client)>,
-    pub runtime: Runtime,
+struct Group {
+    clients: Vec<(usize, Client)>,
+    runtime: Runtime,
 }
 
 /// Connected and subscribed devices.
 pub struct Devices {
-    pub groups: Vec<Group>,
+    groups: Vec<Group>,
     per_second: f64,
     /// From each device's SYN to its SUBACK.
     times: Times,

@@ -38,16 +38,11 @@ pub const P99: Figure = lower("latency, p99", "ms");
 pub const EVENT_DELAY: Figure = lower("last event after the storm", "ms");
 pub const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB");
 pub const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
-pub const LONGEST_GAP: Figure = lower("longest gap in delivery", "ms");
-pub const MEDIAN_GAP: Figure = lower("gap of the median subscriber", "ms");
 pub const CORES: Figure = lower("CPU in use", "cores");
 pub const DISK_WRITES: Figure = lower("disk writes", "per node and second");
 pub const RESUMED: Figure = higher("TLS sessions resumed", "%");
 pub const DELAYED_FLUSHES: Figure = lower("delayed flushes", "all nodes");
 pub const FLUSH_DELAY: Figure = lower("mean delay of a flush", "ms");
-pub const LOST: Figure = total("acknowledged messages lost");
-pub const DUPLICATED: Figure = total("messages delivered again");
-pub const UNACKNOWLEDGED: Figure = total("messages never acknowledged");
 
 impl Figure {
     /// The figure of a single node that this one is compared with.

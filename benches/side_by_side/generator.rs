@@ -145,7 +145,6 @@ fn connect(plan: &ConnectPlan) -> String {
 
 fn flow(plan: &FlowPlan) -> String {
     let clients = match plan.shape {
-        Shape::Pairs { pairs } if plan.failover => format!("failover --pairs={pairs}"),
         Shape::Pairs { pairs } => format!("pubsub --pairs={pairs}"),
         Shape::FanOut {
             publishers,

@@ -3,7 +3,7 @@
 
 use super::figure::{
     CONNECTION_MEMORY, CONNECTS, CORES, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE,
-    CPU_STORE, Combine, DELIVERED, DISK_WRITES, Figure, LONGEST_GAP, LOST, MESSAGES, P50,
+    CPU_STORE, Combine, DELIVERED, DISK_WRITES, Figure, MESSAGES, P50,
 };
 
 /// A row of the summary.
@@ -59,7 +59,7 @@ const fn shown(title: &'static str, scene: &'static str, figure: Figure) -> Goal
 }
 
 /// The summary and the chart of the comparison of clusters.
-pub const AGAINST_CLUSTERS: [Goal; 10] = [
+pub const AGAINST_CLUSTERS: [Goal; 6] = [
     shown(
         "Connect storm, clean sessions: CPU per connect",
         "cluster-connect",
@@ -70,12 +70,6 @@ pub const AGAINST_CLUSTERS: [Goal; 10] = [
         "cluster-connect-subscribe",
         CPU_CONNECT,
     ),
-    shown(
-        "Ordinary load: CPU per message",
-        "cluster-ordinary",
-        CPU_MESSAGE,
-    ),
-    shown("Ordinary load: median latency", "cluster-ordinary", P50),
     shown("Full load: CPU per message", "cluster-full", CPU_MESSAGE),
     shown("Full load: messages per second", "cluster-full", MESSAGES),
     shown(
@@ -88,20 +82,10 @@ pub const AGAINST_CLUSTERS: [Goal; 10] = [
         "cluster-offline",
         CPU_DELIVER,
     ),
-    shown(
-        "One node is killed: longest gap in delivery",
-        "cluster-failover",
-        LONGEST_GAP,
-    ),
-    shown(
-        "One node is killed: acknowledged messages lost",
-        "cluster-failover",
-        LOST,
-    ),
 ];
 
 /// TroupeMQ's value divided by that of the best peer.
-pub const AGAINST_PEERS: [Goal; 24] = [
+pub const AGAINST_PEERS: [Goal; 20] = [
     row("Connect, clean start", "connect", CPU_CONNECT, 1.3, 1.0),
     row(
         "Connect and subscribe, persistent session",
@@ -134,27 +118,6 @@ pub const AGAINST_PEERS: [Goal; 24] = [
     row(
         "Pairs, clean sessions, QoS 2",
         "pairs-2",
-        CPU_MESSAGE,
-        0.9,
-        0.7,
-    ),
-    row(
-        "Pairs, clean sessions, QoS 0, default queue size",
-        "pairs-0-default",
-        CPU_MESSAGE,
-        0.9,
-        0.7,
-    ),
-    row(
-        "Pairs, clean sessions, QoS 1, default queue size",
-        "pairs-1-default",
-        CPU_MESSAGE,
-        0.9,
-        0.7,
-    ),
-    row(
-        "Pairs, clean sessions, QoS 2, default queue size",
-        "pairs-2-default",
         CPU_MESSAGE,
         0.9,
         0.7,
@@ -196,11 +159,6 @@ pub const AGAINST_PEERS: [Goal; 24] = [
         CPU_STORE,
         2.2,
         1.5,
-    ),
-    shown(
-        "Offline queues, fill with 160 in flight",
-        "offline-160",
-        CPU_STORE,
     ),
     shown("Pairs at a low fixed rate, QoS 1", "paced-1", CPU_MESSAGE),
     shown("Median latency at that rate", "paced-1", P50),

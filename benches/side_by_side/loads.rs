@@ -18,25 +18,20 @@ use crate::Failure;
 pub const DRAIN: Duration = Duration::from_secs(10);
 const ONE_PAIR: Shape = Shape::Pairs { pairs: 1 };
 
-pub fn storm(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
-    connects(
-        stage,
-        stage.settings.clients,
-        ConnectPace::Handshakes(stage.settings.handshakes),
-        session_expiry_s,
-    )
+pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    connects(stage, stage.settings.clients, stage.settings.handshakes)
 }
 
+/// The clients have clean sessions, and `handshakes` of them connect at a time.
 pub fn connects(
     stage: &mut Stage<'_>,
     clients: usize,
-    pace: ConnectPace,
-    session_expiry_s: u32,
+    handshakes: usize,
 ) -> Result<Round, Failure> {
     let plan = ConnectPlan {
         clients,
-        pace,
-        session_expiry_s,
+        pace: ConnectPace::Handshakes(handshakes),
+        session_expiry_s: 0,
         hold: Duration::ZERO,
         keep: false,
         retry: None,
@@ -65,7 +60,7 @@ pub fn connects(
 pub fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     // Each load thread has at least one handshake in progress.
     stage.load_threads = 1;
-    let mut round = connects(stage, stage.settings.serial, ConnectPace::Handshakes(1), 0)?;
+    let mut round = connects(stage, stage.settings.serial, 1)?;
     // With so few clients, the broker's fixed costs would dominate CPU time and memory.
     round
         .values
@@ -141,7 +136,7 @@ pub fn paced(settings: &Settings) -> FlowPlan {
     }
 }
 
-pub fn fan_out(settings: &Settings, qos: QoS) -> FlowPlan {
+pub fn fan_out(settings: &Settings) -> FlowPlan {
     FlowPlan {
         until_received: true,
         ..flow(
@@ -150,7 +145,7 @@ pub fn fan_out(settings: &Settings, qos: QoS) -> FlowPlan {
                 publishers: 1,
                 subscribers: settings.fan,
             },
-            qos,
+            AtLeastOnce,
         )
     }
 }
@@ -189,13 +184,13 @@ pub fn persistent(plan: FlowPlan) -> FlowPlan {
     }
 }
 
-pub fn retained(stage: &mut Stage<'_>, qos: QoS) -> Result<Round, Failure> {
+pub fn retained(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let settings = stage.settings;
     let outcome = stage.run(Load::Retained(RetainedPlan {
         messages: settings.retained,
         publishers: 10,
         subscribers: 1,
-        qos,
+        qos: QoS::AtMostOnce,
         payload_bytes: settings.payload_bytes,
         in_flight: settings.window,
         filter: Some("#".into()),
@@ -259,13 +254,6 @@ pub fn offline(stage: &mut Stage<'_>, plan: OfflinePlan) -> Result<Round, Failur
             stage.grown_bytes(Mark::Ready, Mark::Filled) / queued,
         ),
     ];
-    Ok(Round::checked(outcome, values))
-}
-
-pub fn offline_kill(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    stage.kills_when_filled = true;
-    let outcome = stage.run(Load::Offline(fill(stage.settings)))?;
-    let values = vec![(figure::LOST, value(&outcome, "lost"))];
     Ok(Round::checked(outcome, values))
 }
 

@@ -17,7 +17,6 @@ mod defaults;
 mod devices;
 mod events;
 mod figure;
-mod fleet;
 mod generator;
 mod goals;
 mod guard;

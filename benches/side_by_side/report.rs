@@ -338,19 +338,9 @@ impl<'a> Report<'a> {
             payload_bytes,
             handshakes,
             window,
-            fleet_s,
             ..
         } = settings;
-        let [
-            clients,
-            pairs,
-            fan,
-            shared,
-            retained,
-            sessions,
-            messages,
-            fleet,
-        ] = [
+        let [clients, pairs, fan, shared, retained, sessions, messages] = [
             settings.clients,
             settings.pairs,
             settings.fan,
@@ -358,15 +348,14 @@ impl<'a> Report<'a> {
             settings.retained,
             settings.sessions,
             settings.messages,
-            settings.fleet,
         ]
         .map(|number| show(number as f64));
         format!(
             "{version}, {payload_bytes} bytes per message. Storms: {clients} clients with {handshakes} concurrent handshakes. \
              Pairs: {pairs}, with {window} messages in flight each; the fixed rate is {} messages per second. Fan-out: 1 to \
              {fan}. Fan-in: {fan} to 1. Shared subscription: {shared} publishers and 10 members. These four are measured for {} s. \
-             Offline queues: {sessions} sessions with {messages} messages each. Retained: {retained} messages. Fleet: {fleet} \
-             devices for {fleet_s} s. Ordinary load is measured for {} s.",
+             Offline queues: {sessions} sessions with {messages} messages each. Retained: {retained} messages. \
+             Ordinary load is measured for {} s.",
             show(settings.rate),
             settings.measure.as_secs(),
             settings.ordinary.as_secs(),

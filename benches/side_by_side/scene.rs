@@ -1,6 +1,5 @@
 //! Lists the scenes, and starts the broker or cluster of each.
 
-use troupemq::load::ConnectPace;
 use troupemq::mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::broker::config::{ADDONS, DEFAULT_QUEUE, LARGE_QUEUE};
@@ -9,15 +8,15 @@ use super::broker::{Broker, callgrind};
 use super::devices::SESSION_S;
 use super::figure::{self, Round};
 use super::loads::{
-    connects, fan_in, fan_out, fill, fill_160, messages, offline, offline_kill, paced, pairs,
-    persistent, retained, serial_connects, serial_messages, shared, storm,
+    fan_in, fan_out, fill, fill_160, messages, offline, paced, pairs, persistent, retained,
+    serial_connects, serial_messages, shared, storm,
 };
 use super::part::Part;
 use super::peer_cluster::PeerCluster;
 use super::settings::Settings;
 use super::tls::{self, Tls};
 use super::watch::{Stage, Subject};
-use super::{clusters, defaults, devices, events, fleet, instructions, ordinary};
+use super::{clusters, defaults, devices, events, instructions, ordinary};
 use crate::Failure;
 use crate::common::environment::{Program, Scenes};
 use crate::common::nodes::{self, Trio};
@@ -38,16 +37,13 @@ pub struct Scene {
     tls: Option<Tls>,
     /// The scene with the same load on one plain node.
     pub baseline: Option<&'static str>,
-    /// Optional scenes run only on request, to keep a default run short.
-    is_optional: bool,
     /// Whether the broker runs under callgrind.
     is_counted: bool,
     play: Play,
 }
 
 static SCENES: &[Scene] = &[
-    // These share a cluster, so those that create many sessions come late, and the one that kills a
-    // node last.
+    // These share a cluster, so those that create many sessions come late.
     cluster("cluster-full", "Full load", clusters::full_load),
     cluster("cluster-offline", "Offline queues", clusters::offline),
     cluster(
@@ -55,13 +51,11 @@ static SCENES: &[Scene] = &[
         "Connect storm, clean sessions",
         clusters::clean_storm,
     ),
-    cluster("cluster-ordinary", "Ordinary load", clusters::ordinary_load),
     cluster(
         "cluster-connect-subscribe",
         "Connect storm, persistent sessions",
         clusters::persistent_storm,
     ),
-    cluster("cluster-failover", "One node is killed", clusters::failover),
     with_peers(slow("slow-fanin", "Slow flushes: fan-in", |stage| {
         defaults::fan_in(stage, None)
     })),
@@ -109,7 +103,7 @@ static SCENES: &[Scene] = &[
     default("rate-1000", "1,000 messages a second", |stage| {
         ordinary::play(stage, 1_000)
     }),
-    one("connect", "Connect, clean start", |stage| storm(stage, 0)),
+    one("connect", "Connect, clean start", storm),
     one(
         "connect-subscribe",
         "Connect and subscribe, persistent session",
@@ -147,21 +141,6 @@ static SCENES: &[Scene] = &[
     one("pairs-2", "Pairs, QoS 2", |stage| {
         messages(stage, pairs(stage.settings, ExactlyOnce))
     }),
-    default_queue(one(
-        "pairs-0-default",
-        "Pairs, QoS 0, default queue size",
-        |stage| messages(stage, pairs(stage.settings, AtMostOnce)),
-    )),
-    default_queue(one(
-        "pairs-1-default",
-        "Pairs, QoS 1, default queue size",
-        |stage| messages(stage, pairs(stage.settings, AtLeastOnce)),
-    )),
-    default_queue(one(
-        "pairs-2-default",
-        "Pairs, QoS 2, default queue size",
-        |stage| messages(stage, pairs(stage.settings, ExactlyOnce)),
-    )),
     one("paced-1", "Pairs, QoS 1, fixed rate", |stage| {
         messages(stage, paced(stage.settings))
     }),
@@ -174,7 +153,7 @@ static SCENES: &[Scene] = &[
         |stage| serial_messages(stage, SESSION_S),
     ),
     one("fanout-1", "Fan-out, QoS 1", |stage| {
-        messages(stage, fan_out(stage.settings, AtLeastOnce))
+        messages(stage, fan_out(stage.settings))
     }),
     one("fanin-1", "Fan-in, QoS 1", |stage| {
         messages(stage, fan_in(stage.settings))
@@ -190,38 +169,15 @@ static SCENES: &[Scene] = &[
     one(
         "fanout-persistent",
         "Fan-out, persistent sessions, QoS 1",
-        |stage| messages(stage, persistent(fan_out(stage.settings, AtLeastOnce))),
+        |stage| messages(stage, persistent(fan_out(stage.settings))),
     ),
     one("offline", "Offline queues, QoS 1", |stage| {
         offline(stage, fill(stage.settings))
     }),
-    one("offline-160", "Offline queues, 160 in flight", |stage| {
-        offline(stage, fill_160(stage.settings))
-    }),
     one(
         "retained-0",
         "Retained messages, delivered with QoS 0",
-        |stage| retained(stage, AtMostOnce),
-    ),
-    three(
-        "three-offline-160",
-        "Three nodes: offline queues, 160 in flight",
-        |stage| offline(stage, fill_160(stage.settings)),
-    ),
-    three(
-        "three-retained-0",
-        "Three nodes: retained messages, delivered with QoS 0",
-        |stage| retained(stage, AtMostOnce),
-    ),
-    three(
-        "three-serial-connect",
-        "Three nodes: one connect at a time",
-        serial_connects,
-    ),
-    three(
-        "three-serial-persistent",
-        "Three nodes: one message at a time, persistent session, QoS 1",
-        |stage| serial_messages(stage, SESSION_S),
+        retained,
     ),
     three("idle", "Three nodes: idle", |stage| ordinary::idle(stage)),
     three(
@@ -239,53 +195,11 @@ static SCENES: &[Scene] = &[
         "Three nodes: ordinary load, 9,000 devices",
         |stage| ordinary::play(stage, 9_000),
     ),
-    three("fleet", "Three nodes: fleet", fleet::play),
     Scene {
         part: Part::Alone,
         is_counted: true,
         ..default_queue(one(instructions::SCENE, "Instructions", instructions::play))
     },
-    optional(one(
-        "connect-kept",
-        "Connect, persistent session",
-        |stage| storm(stage, SESSION_S),
-    )),
-    optional(one("burst", "Connect, all at once", |stage| {
-        connects(stage, stage.settings.burst, ConnectPace::Burst, 0)
-    })),
-    optional(one("fanout-0", "Fan-out, QoS 0", |stage| {
-        messages(stage, fan_out(stage.settings, AtMostOnce))
-    })),
-    optional(one(
-        "retained-1",
-        "Retained messages, delivered with QoS 1",
-        |stage| retained(stage, AtLeastOnce),
-    )),
-    optional(one(
-        "offline-kill",
-        "Offline queues, SIGKILL after the last PUBACK",
-        offline_kill,
-    )),
-    optional(three(
-        "three-connect",
-        "Three nodes: connect, clean start",
-        |stage| storm(stage, 0),
-    )),
-    optional(three(
-        "three-connect-kept",
-        "Three nodes: connect, persistent session",
-        |stage| storm(stage, SESSION_S),
-    )),
-    optional(three(
-        "three-serial-1",
-        "Three nodes: one message at a time, QoS 1",
-        |stage| serial_messages(stage, 0),
-    )),
-    optional(three(
-        "three-pairs-1",
-        "Three nodes: pairs across nodes, QoS 1",
-        |stage| messages(stage, pairs(stage.settings, AtLeastOnce)),
-    )),
 ];
 
 const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
@@ -299,7 +213,6 @@ const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
         has_slow_flushes: false,
         tls: None,
         baseline: None,
-        is_optional: false,
         is_counted: false,
         play,
     }
@@ -345,13 +258,6 @@ const fn with_peers(scene: Scene) -> Scene {
 const fn default_queue(scene: Scene) -> Scene {
     Scene {
         queue_max: DEFAULT_QUEUE,
-        ..scene
-    }
-}
-
-const fn optional(scene: Scene) -> Scene {
-    Scene {
-        is_optional: true,
         ..scene
     }
 }
@@ -439,8 +345,7 @@ pub fn select(parts: &[Part]) -> Result<Vec<(Part, Vec<&'static Scene>)>, Failur
     let selection = Scenes::read(SCENES.iter().map(|scene| scene.name))?;
     let mut selected = Vec::new();
     for &part in parts {
-        let wanted =
-            |scene: &Scene| scene.part == part && selection.wants(scene.name, scene.is_optional);
+        let wanted = |scene: &Scene| scene.part == part && selection.wants(scene.name, false);
         let is_baseline = |scene: &Scene| {
             SCENES
                 .iter()

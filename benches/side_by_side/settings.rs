@@ -13,20 +13,17 @@
 //! - `_MOSQUITTO`: the peer to use without `PEERS`
 //! - `_ONLY=troupemq|mosquitto|flashmq|rabbitmq|nats`: run only one kind of broker
 //! - `_PARTS=clusters,defaults,one-node,alone`: the parts to run
-//! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`), or `all` to add the
-//!   optional scenes to the default ones
+//! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`)
 //! - `_MQTT=3|5`: the protocol version, except in the parts `clusters` and `defaults`
 //! - `_KEEP=1`: keep each broker's configuration, data and log in `target/bench`
 //! - `_ROUNDS`, `_MEASURE_S`: the number of measurements, and the length of the timed ones
 //! - `_SETTLE_MS`: the pause after a storm, fill or drain, before CPU time and memory are read
 //! - `_CLIENTS`, `_HANDSHAKES`: clients and concurrent handshakes in the storms
 //! - `_TLS_CLIENTS`: clients in the storms over TLS
-//! - `_BURST`: clients that connect at once
 //! - `_SERIAL`: clients that connect one at a time
-//! - `_FLEET`, `_FLEET_S`: devices in the fleet, and the seconds measured
 //! - `_ORDINARY_S`: the seconds measured at ordinary load, in an idle cluster, and in the part
 //!   `clusters`
-//! - `_DEVICES`: devices in the persistent storm and the ordinary load of the part `clusters`
+//! - `_DEVICES`: devices in the persistent storm of the part `clusters`
 //! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
 //! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
 //! - `_SHARED`: publishers to a shared subscription with ten members
@@ -67,14 +64,8 @@ pub struct Settings {
     pub clients: usize,
     /// Concurrent handshakes, over all load threads.
     pub handshakes: usize,
-    /// Clients that connect at once.
-    pub burst: usize,
     /// Clients that connect one at a time.
     pub serial: usize,
-    /// Devices in the fleet.
-    pub fleet: usize,
-    /// The seconds measured in the fleet, after one of warm-up.
-    pub fleet_s: usize,
     /// The time measured at ordinary load.
     pub ordinary: Duration,
     /// Persistent subscribers in the comparison of clusters.
@@ -130,10 +121,7 @@ impl Settings {
             tls_clients: number("TLS_CLIENTS", pick(2_000, 60))?,
             clients: number("CLIENTS", pick(15_000, 300))?,
             handshakes: number("HANDSHAKES", 96)?,
-            burst: number("BURST", pick(2_000, 200))?,
             serial: number("SERIAL", pick(1_000, 100))?,
-            fleet: number("FLEET", pick(15_000, 150))?,
-            fleet_s: number("FLEET_S", pick(5, 1))?,
             ordinary: Duration::from_secs(u64::try_from(number("ORDINARY_S", pick(5, 1))?)?),
             devices: number("DEVICES", pick(300, 30))?,
             sources: parse_sources("127.0.0.1..127.0.0.8")?,
@@ -155,10 +143,8 @@ impl Settings {
         // Raise the limit before starting a broker, which needs as many files as this process.
         let clients = settings
             .clients
-            .max(settings.burst)
             .max(settings.tls_clients)
-            .max(settings.serial)
-            .max(settings.fleet);
+            .max(settings.serial);
         raise_file_limit(
             clients
                 .max(2 * settings.pairs.max(settings.devices))

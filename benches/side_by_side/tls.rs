@@ -7,7 +7,6 @@ use std::process::Command;
 
 use parking_lot::Mutex;
 use tempfile::TempDir;
-use troupemq::load::ConnectPace;
 
 use super::figure::{self, Round};
 use super::loads;
@@ -84,8 +83,7 @@ pub fn tickets(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 fn storm(stage: &mut Stage<'_>, options: &[&str]) -> Result<Round, Failure> {
     let all = ["--tls", "--insecure"].iter().chain(options);
     stage.options = all.map(ToString::to_string).collect();
-    let pace = ConnectPace::Handshakes(stage.settings.handshakes);
-    let mut round = loads::connects(stage, stage.settings.tls_clients, pace, 0)?;
+    let mut round = loads::connects(stage, stage.settings.tls_clients, stage.settings.handshakes)?;
     // The clients reuse the memory of the import, or of the connections that fetched the tickets.
     round
         .values

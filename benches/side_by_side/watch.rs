@@ -65,8 +65,6 @@ struct Sample {
 /// A running subject and the samples taken during one round.
 pub struct Stage<'a> {
     pub settings: &'a Settings,
-    /// Kills a single broker with SIGKILL at [`Mark::Filled`], and starts it again.
-    pub kills_when_filled: bool,
     /// The threads of the load generator in [`Self::run`].
     pub load_threads: usize,
     pub version: ProtocolVersion,
@@ -85,7 +83,6 @@ impl<'a> Stage<'a> {
     pub fn new(subject: Subject, version: ProtocolVersion, settings: &'a Settings) -> Self {
         Self {
             settings,
-            kills_when_filled: false,
             load_threads: settings.load_threads,
             version,
             options: Vec::new(),
@@ -116,20 +113,6 @@ impl<'a> Stage<'a> {
             }
         }
         eprintln!("    warning: the cluster uses more than {IDLE_CORES} cores without a load");
-        Ok(())
-    }
-
-    /// Sends SIGKILL to a node that leads queues. The peers have a Raft group per subscriber, with
-    /// leaders on every node.
-    pub fn kill_node(&mut self) -> Result<(), Failure> {
-        match &mut self.subject {
-            Subject::One(_) => return Err("a failover needs a cluster".into()),
-            Subject::Three(trio) => {
-                let leader = trio.wait_leaders()?[&0];
-                trio.nodes[leader].reap();
-            }
-            Subject::Peers(peers) => peers.nodes[0].end(),
-        }
         Ok(())
     }
 
@@ -196,13 +179,10 @@ impl<'a> Stage<'a> {
     /// Takes a sample. After a storm, fill or drain it pauses first, so that the sample includes
     /// work that the broker defers until after its acknowledgements.
     pub fn sample(&mut self, mark: Mark) -> Result<(), Failure> {
-        match (mark, &mut self.subject) {
-            (Mark::Filled, Subject::One(broker)) if self.kills_when_filled => {
-                broker.kill_and_start()?
-            }
-            (Mark::Ready, _) => thread::sleep(BEFORE_LOAD),
-            (Mark::Held | Mark::Filled | Mark::Drained, _) => thread::sleep(self.settings.settle),
-            (Mark::Begin | Mark::End | Mark::Connected, _) => {}
+        match mark {
+            Mark::Ready => thread::sleep(BEFORE_LOAD),
+            Mark::Held | Mark::Filled | Mark::Drained => thread::sleep(self.settings.settle),
+            Mark::Begin | Mark::End | Mark::Connected => {}
         }
         let mut sample = Sample {
             mark,

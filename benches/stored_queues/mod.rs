@@ -1,6 +1,6 @@
 //! Measures what a million queued messages of 300 bytes cost one node.
 //!
-//! Each scene but `online` fills a fresh node while its sessions are offline, kills and restarts
+//! Each scene fills a fresh node while its sessions are offline, kills and restarts
 //! it, and drains it, checking order and count. A quick run divides all numbers by 20.
 //! `TROUPEMQ_BENCH_SEED` seeds the payloads, and `common/environment.rs` lists the other variables.
 
@@ -9,7 +9,6 @@
 
 mod node;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,7 +20,6 @@ use crate::common::suite::{Scene, Suite};
 
 const PAYLOAD_BYTES: usize = 300;
 const THREADS: usize = 4;
-const ONLINE_PAIRS: usize = 20;
 /// The pause before memory is read, so that the engine can flush and the allocator release memory.
 const SETTLE: Duration = Duration::from_secs(5);
 const MIB: f64 = 1024.0 * 1024.0;
@@ -53,9 +51,6 @@ pub const SUITE: Suite = Suite {
             |run| fill_and_drain(run.program, "ten-million", 1000, 10_000, false),
         )
         .optional(),
-        Scene::new("online", "QoS 1 to connected persistent sessions", |run| {
-            online(run.program, Duration::from_secs(pick(10, 2)))
-        }),
     ],
     prepare: print_head,
     ..Suite::new(
@@ -191,55 +186,6 @@ fn fill_and_drain(
     );
     println!(
         "  memory       {:>9.1} MiB drained, {:.1} peak",
-        mib(node.resident()),
-        mib(node.peak())
-    );
-    Ok(())
-}
-
-/// Measures publishers that each send to a connected persistent session.
-fn online(program: &Program, time: Duration) -> Result<(), Failure> {
-    let seed = read_seed()?;
-    let node = Node::start(program);
-    let stop = AtomicBool::new(false);
-    let received = AtomicU64::new(0);
-    thread::scope(|scope| {
-        for number in 0..ONLINE_PAIRS {
-            let stop = &stop;
-            let received = &received;
-            let node = &node;
-            let topic = format!("s/{number}");
-            let mut subscriber = Client::connect(node.address, &session(number), true);
-            subscriber.subscribe(&topic);
-            scope.spawn(move || {
-                subscriber.receive_all(|_| _ = received.fetch_add(1, Ordering::Relaxed))
-            });
-            scope.spawn(move || {
-                let mut publisher = Client::connect(node.address, &format!("p{number}"), false);
-                publisher.window = 10;
-                let mut sequence = 0;
-                while !stop.load(Ordering::Relaxed) {
-                    publisher.publish(&topic, &payload(seed, number, sequence));
-                    sequence += 1;
-                }
-                // This marks the end for the subscriber.
-                publisher.publish(&topic, b"end");
-                publisher.await_acknowledgements();
-            });
-        }
-        thread::sleep(time);
-        stop.store(true, Ordering::Relaxed);
-    });
-    let messages = received.load(Ordering::Relaxed);
-    println!(
-        "\nonline: {ONLINE_PAIRS} publishers, each with a persistent subscriber, 10 messages in flight"
-    );
-    println!(
-        "  delivered    {:>9.0} messages/s",
-        messages as f64 / time.as_secs_f64()
-    );
-    println!(
-        "  memory       {:>9.1} MiB, {:.1} peak",
         mib(node.resident()),
         mib(node.peak())
     );

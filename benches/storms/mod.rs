@@ -2,11 +2,9 @@
 
 mod churn;
 mod device;
-mod fast_publishers;
 mod growth;
 mod load;
 mod mass_disconnect;
-mod node_loss;
 mod overload;
 mod settings;
 mod tls;
@@ -24,17 +22,9 @@ pub const SUITE: Suite = Suite {
         Scene::new("ebb", "a mass disconnect", |run| {
             mass_disconnect::run(&Settings::read()?, run.report)
         }),
-        Scene::new("outrun", "publishers that outrun a subscriber", |run| {
-            fast_publishers::run(&Settings::read()?, run.report)
-        }),
         Scene::new("tls", "TLS handshakes", |run| {
             tls::run(&Settings::read()?, run.report)
         }),
-        Scene::new(
-            "node-loss",
-            "the reconnects after the loss of one node of three",
-            |run| node_loss::run(&Settings::read()?, run.report),
-        ),
         Scene::new(
             "growth",
             "how the cost of connections, subscriptions and queued messages scales",

@@ -5,7 +5,6 @@
 //! - `_LIMIT`: connects per second that the listener allows
 //! - `_STORM`: clients that connect at ten times that rate
 //! - `_TLS`: clients in the TLS storm
-//! - `_NODE_LOSS`: clients of the node that is killed
 //! - `_CHURN_S`, `_CHURN_RATE`, `_CHURN`: the churn's duration, visits per second, and clients
 //! - `_GROWTH`: powers of ten of subscriptions and queued messages (6 goes up to a million)
 
@@ -26,8 +25,6 @@ pub struct Settings {
     /// Clients with a will and a short Keep Alive that are connected before the storm.
     pub devices: usize,
     pub tls: usize,
-    /// Persistent clients of the node that is killed.
-    pub node_loss: usize,
     pub churn: Duration,
     /// Total visits per second.
     pub churn_rate: u32,
@@ -51,7 +48,6 @@ impl Settings {
             pairs: pick(100, 20),
             devices: pick(500, 50),
             tls: number("TROUPEMQ_BENCH_TLS", pick(5_000, 200))?,
-            node_loss: number("TROUPEMQ_BENCH_NODE_LOSS", pick(5_000, 200))?,
             churn: Duration::from_secs(number("TROUPEMQ_BENCH_CHURN_S", pick(1_800, 5))?),
             churn_rate: number("TROUPEMQ_BENCH_CHURN_RATE", 500)?,
             churners: number("TROUPEMQ_BENCH_CHURN", pick(200, 20))?,
