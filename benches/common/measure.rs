@@ -56,11 +56,7 @@ pub fn disk(trio: &Trio) -> u64 {
 
 /// Bytes written to storage since the process started.
 pub fn written(trio: &Trio) -> u64 {
-    largest(trio, |node| {
-        let io = fs::read_to_string(format!("/proc/{}/io", node.pid()?)).ok()?;
-        io.lines()
-            .find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
-    })
+    largest(trio, |node| proc::written_bytes(node.pid()?).ok())
 }
 
 /// Waits until the nodes have written less than 1 MiB in two seconds.

@@ -40,6 +40,8 @@ pub struct Shape<'a> {
     pub queue_max: usize,
     /// The in-flight window of a subscriber, if it is not the default.
     pub in_flight_max: Option<u16>,
+    /// The time for which a queue may exceed its size.
+    pub grace_period_s: Option<u32>,
     /// More sections of the configuration.
     pub more: &'a str,
     /// The listener's connect overload protection. Empty turns it off.
@@ -382,6 +384,7 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
         nodes,
         queue_max,
         in_flight_max,
+        grace_period_s,
         more,
         protection,
         keystore,
@@ -391,6 +394,9 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
     } = *shape;
     let in_flight = in_flight_max
         .map(|max| format!("<max-in-flight>{max}</max-in-flight>"))
+        .unwrap_or_default();
+    let grace_period = grace_period_s
+        .map(|seconds| format!("<grace-period>{seconds}</grace-period>"))
         .unwrap_or_default();
     let protection = if protection.is_empty() {
         UNPROTECTED
@@ -452,7 +458,7 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
     <http><port>{}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
         <receive-maximum><server-receive-maximum>1024</server-receive-maximum></receive-maximum>
-        <queued-messages><max-queue-size>{queue_max}</max-queue-size>{in_flight}</queued-messages>
+        <queued-messages><max-queue-size>{queue_max}</max-queue-size>{in_flight}{grace_period}</queued-messages>
     </mqtt>
 {cluster}    <persistence><mode>file</mode></persistence>
 {rest_api}{more}</hivemq>

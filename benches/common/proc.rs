@@ -63,6 +63,15 @@ pub fn wake_ups(pid: u32) -> Result<Vec<(u32, u64)>, Failure> {
         .collect())
 }
 
+/// The bytes that a process has written to storage since its start.
+pub fn written_bytes(pid: u32) -> Result<u64, Failure> {
+    let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
+    let bytes = io
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: "));
+    Ok(bytes.ok_or("no write_bytes in /proc/PID/io")?.parse()?)
+}
+
 /// The writes that the block device of `path` has completed for all programs. `None` if the file
 /// system has no such device, as with overlayfs.
 pub fn device_writes(path: &Path) -> Option<f64> {

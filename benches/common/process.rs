@@ -50,15 +50,7 @@ impl Process {
 
     /// Sends a signal such as `STOP`.
     pub fn signal(&self, name: &str) -> Result<(), Failure> {
-        let status = Command::new("kill")
-            .arg(format!("-{name}"))
-            .arg(self.pid().to_string())
-            .status()?;
-        if status.success() {
-            Ok(())
-        } else {
-            Err(format!("kill -{name} failed").into())
-        }
+        send_signal(self.pid(), name)
     }
 
     /// Kills the process, and waits until it is gone.
@@ -74,6 +66,11 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// `pid` must be that of a [`Process`] that has not been ended.
+pub fn send_signal(pid: u32, name: &str) -> Result<(), Failure> {
+    output(Command::new("kill").args([format!("-{name}"), pid.to_string()])).map(drop)
 }
 
 /// Runs a short command, and returns its standard output.

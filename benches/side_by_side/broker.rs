@@ -134,15 +134,22 @@ impl Broker {
         } else {
             READY_WITHIN
         };
-        wait_until_ready(&self.process, self.address, self.directory.path(), within)
+        wait_until_ready(
+            &self.process,
+            self.address,
+            TargetPlan::default(),
+            self.directory.path(),
+            within,
+        )
     }
 }
 
-/// Waits until the process accepts an MQTT client. An error includes the end of the log in
-/// `directory`.
+/// Waits until the process accepts an MQTT client with the TLS settings and login of `client`. An
+/// error includes the end of the log in `directory`.
 pub fn wait_until_ready(
     process: &Process,
     address: SocketAddr,
+    client: TargetPlan,
     directory: &Path,
     within: Duration,
 ) -> Result<(), Failure> {
@@ -156,7 +163,7 @@ pub fn wait_until_ready(
         servers: vec![address.to_string()],
         version: ProtocolVersion::V3_1_1,
         connect_timeout: Duration::from_secs(2),
-        ..TargetPlan::default()
+        ..client
     })?;
     loop {
         if let Some(status) = process.child().try_wait()? {

@@ -43,6 +43,16 @@ pub const DISK_WRITES: Figure = lower("disk writes", "per node and second");
 pub const RESUMED: Figure = higher("TLS sessions resumed", "%");
 pub const DELAYED_FLUSHES: Figure = lower("delayed flushes", "all nodes");
 pub const FLUSH_DELAY: Figure = lower("mean delay of a flush", "ms");
+pub const WRITTEN: Figure = lower("written", "MB per node and second");
+pub const ALL_BACK: Figure = lower("time until all are back", "s");
+pub const OTHERS_P99: Figure = lower("PUBACK in an outage, p99", "ms");
+pub const READINGS: Figure = total("readings acknowledged");
+pub const READINGS_MISSING: Figure = total("readings missing");
+pub const COMMANDS_MISSING: Figure = total("commands missing");
+pub const DUPLICATED: Figure = total("messages delivered again");
+pub const STATES: Figure = total("states checked");
+pub const STATES_WRONG: Figure = total("wrong states");
+pub const NOT_BACK: Figure = total("clients not back");
 
 impl Figure {
     /// The figure of a single node that this one is compared with.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tempfile::NamedTempFile;
 use troupemq::load::{
     ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Plan, RetainedPlan, Scene,
-    Shape, Slice, Times,
+    Shape, Slice, TargetPlan, Times,
 };
 
 use crate::Failure;
@@ -69,14 +69,8 @@ pub fn command(
         Scene::Offline(plan) => format!("{} --handshakes={}", offline(plan), common.handshakes),
         Scene::Retained(plan) => retained(plan),
     };
-    let sources: Vec<String> = target.sources.iter().map(ToString::to_string).collect();
-    let mut command = Command::new(program);
+    let mut command = bench(program, &options, target);
     command
-        .arg("bench")
-        .args(options.split_whitespace())
-        .arg(target.servers.join(","))
-        .args(["--mqtt", if target.version.is_v5() { "5" } else { "3.1.1" }])
-        .args(["--source", &sources.join(",")])
         .arg(format!("--keep-alive={}", target.keep_alive))
         .arg(format!(
             "--connect-timeout={}",
@@ -93,6 +87,19 @@ pub fn command(
     if !matches!(scene, Scene::Connect(_)) {
         command.args(common.topic.iter().map(|topic| format!("--topic={topic}")));
     }
+    command
+}
+
+/// The command for a scenario and its options, with the target's addresses and MQTT version.
+pub fn bench(program: &Path, options: &str, target: &TargetPlan) -> Command {
+    let sources: Vec<String> = target.sources.iter().map(ToString::to_string).collect();
+    let mut command = Command::new(program);
+    command
+        .arg("bench")
+        .args(options.split_whitespace())
+        .arg(target.servers.join(","))
+        .args(["--mqtt", if target.version.is_v5() { "5" } else { "3.1.1" }])
+        .args(["--source", &sources.join(",")]);
     command
 }
 

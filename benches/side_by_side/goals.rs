@@ -2,8 +2,9 @@
 //! absolute times differ by a factor of three between machines.
 
 use super::figure::{
-    CONNECTION_MEMORY, CONNECTS, CORES, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER, CPU_MESSAGE,
-    CPU_STORE, Combine, DELIVERED, DISK_WRITES, Figure, MESSAGES, P50,
+    ALL_BACK, CONNECTION_MEMORY, CONNECTS, CORES, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER,
+    CPU_MESSAGE, CPU_STORE, Combine, DELIVERED, DISK_WRITES, Figure, MESSAGES, NOT_BACK, P50, P99,
+    READINGS_MISSING, STATES_WRONG,
 };
 
 /// A row of the summary.
@@ -59,7 +60,27 @@ const fn shown(title: &'static str, scene: &'static str, figure: Figure) -> Goal
 }
 
 /// The summary and the chart of the comparison of clusters.
-pub const AGAINST_CLUSTERS: [Goal; 6] = [
+pub const AGAINST_CLUSTERS: [Goal; 18] = [
+    shown("Fleet: median latency", "fleet", P50),
+    shown("Fleet: p99 latency", "fleet", P99),
+    shown("Fleet: CPU", "fleet", CORES),
+    shown("Fleet: wrong states", "fleet", STATES_WRONG),
+    shown("Crash: readings missing", "fleet-crash", READINGS_MISSING),
+    shown("Crash: wrong states", "fleet-crash", STATES_WRONG),
+    shown("Crash: clients not back", "fleet-crash", NOT_BACK),
+    shown("Crash: time until all are back", "fleet-crash", ALL_BACK),
+    shown(
+        "Silent machine: readings missing",
+        "fleet-silent",
+        READINGS_MISSING,
+    ),
+    shown("Silent machine: wrong states", "fleet-silent", STATES_WRONG),
+    shown("Silent machine: clients not back", "fleet-silent", NOT_BACK),
+    shown(
+        "Silent machine: time until all are back",
+        "fleet-silent",
+        ALL_BACK,
+    ),
     shown(
         "Connect storm, clean sessions: CPU per connect",
         "cluster-connect",

@@ -17,11 +17,13 @@ mod defaults;
 mod devices;
 mod events;
 mod figure;
+mod fleet;
 mod generator;
 mod goals;
 mod guard;
 mod instructions;
 mod loads;
+mod logins;
 mod ordinary;
 mod page;
 mod part;
@@ -92,13 +94,7 @@ fn run() -> Result<bool, Failure> {
             continue;
         }
         let mut report = Report::new(part, &settings, &programs, &readings)?;
-        // The peers' clusters take longer to start than a scene takes to run.
-        let scenes_per_start = if part == Part::Clusters {
-            scenes.len()
-        } else {
-            1
-        };
-        for scenes in scenes.chunks(scenes_per_start) {
+        for scenes in scenes.chunk_by(|one, next| one.shares_cluster() && next.shares_cluster()) {
             for number in 1..=settings.rounds {
                 for program in &programs {
                     play_round(scenes, program, number, &settings, &mut report)?;

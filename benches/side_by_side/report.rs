@@ -20,7 +20,7 @@ use super::part::Part;
 use super::results::Results;
 use super::scene::Scene;
 use super::settings::Settings;
-use super::{chart, clusters, defaults, page, table};
+use super::{chart, clusters, defaults, fleet, page, table};
 use crate::Failure;
 use crate::common::environment::{self, bench_directory};
 use crate::common::machine::Machine;
@@ -253,8 +253,8 @@ impl<'a> Report<'a> {
         };
         section(
             "Summary",
-            "CPU time is the sum over the three nodes. Lost messages are the total of all rounds. The best figure of a row is bold. \
-             The gap of NATS can include its `ack_wait` of 5 s.",
+            "CPU time is the sum over the three nodes. Counts are the total of all rounds. The best figure of a row is bold. \
+             The time until all are back is from the rounds in which all came back.",
             table::against_clusters(&self.results, self.programs),
         );
         section(
@@ -284,7 +284,7 @@ impl<'a> Report<'a> {
         );
         section(
             "Checks",
-            "A round with a fault does not count for a median, unless the fault followed the measurement or a node's kill.",
+            "A round with a fault does not count for a median, unless the fault followed the measurement or is the fleet's.",
             self.checks(),
         );
         section(
@@ -325,7 +325,13 @@ impl<'a> Report<'a> {
     fn load(&self) -> String {
         let settings = self.settings;
         match self.part {
-            Part::Clusters => return clusters::description(settings),
+            Part::Clusters => {
+                return [
+                    clusters::description(settings),
+                    fleet::description(settings),
+                ]
+                .join(" ");
+            }
             Part::Defaults => return defaults::description(settings),
             Part::OneNode | Part::Alone => {}
         }

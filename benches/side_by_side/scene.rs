@@ -12,11 +12,11 @@ use super::loads::{
     serial_connects, serial_messages, shared, storm,
 };
 use super::part::Part;
-use super::peer_cluster::PeerCluster;
+use super::peer_cluster::{PeerCluster, Security};
 use super::settings::Settings;
 use super::tls::{self, Tls};
 use super::watch::{Stage, Subject};
-use super::{clusters, defaults, devices, events, instructions, ordinary};
+use super::{clusters, defaults, devices, events, fleet, instructions, ordinary};
 use crate::Failure;
 use crate::common::environment::{Program, Scenes};
 use crate::common::nodes::{self, Trio};
@@ -43,6 +43,13 @@ pub struct Scene {
 }
 
 static SCENES: &[Scene] = &[
+    recommended("fleet", "Fleet", |stage| fleet::play(stage, None)),
+    recommended("fleet-crash", "Fleet, a node crashes", |stage| {
+        fleet::play(stage, Some(fleet::CRASH))
+    }),
+    recommended("fleet-silent", "Fleet, a machine falls silent", |stage| {
+        fleet::play(stage, Some(fleet::SILENCE))
+    }),
     // These share a cluster, so those that create many sessions come late.
     cluster("cluster-full", "Full load", clusters::full_load),
     cluster("cluster-offline", "Offline queues", clusters::offline),
@@ -73,6 +80,11 @@ static SCENES: &[Scene] = &[
         "Slow flushes: one publisher with 500 in flight",
         defaults::one_publisher,
     )),
+    slow(
+        "slow-serial",
+        "Slow flushes: one message at a time",
+        |stage| serial_messages(stage, SESSION_S),
+    ),
     slow(
         "slow-group",
         "Slow flushes: group of three",
@@ -233,6 +245,13 @@ const fn cluster(name: &'static str, title: &'static str, play: Play) -> Scene {
     }
 }
 
+const fn recommended(name: &'static str, title: &'static str, play: Play) -> Scene {
+    Scene {
+        tls: Some(Tls::Recommended),
+        ..default_queue(cluster(name, title, play))
+    }
+}
+
 const fn default(name: &'static str, title: &'static str, play: Play) -> Scene {
     Scene {
         part: Part::Defaults,
@@ -267,6 +286,11 @@ impl Scene {
         self.has_peers || !program.is_peer()
     }
 
+    /// The peers' clusters take longer to start than these scenes take to run.
+    pub fn shares_cluster(&self) -> bool {
+        self.part == Part::Clusters && self.tls.is_none()
+    }
+
     /// Starts the broker or cluster that the scene needs.
     pub fn start<'a>(
         &self,
@@ -287,8 +311,15 @@ impl Scene {
             .or(self.has_slow_flushes.then_some(defaults::FLUSH_MS));
         let slow_flush = flush_ms.map(SlowFlush::build).transpose()?;
         let (subject, files) = if program.is_peer() {
-            let peers = PeerCluster::start(program, slow_flush.as_ref())?;
-            (Subject::Peers(peers), None)
+            let security = self
+                .tls
+                .map(|tls| Security::create(tls.users(settings)))
+                .transpose()?;
+            let peers = PeerCluster::start(program, slow_flush.as_ref(), security.as_ref())?;
+            (
+                Subject::Peers(peers),
+                security.map(|security| security.files),
+            )
         } else {
             let program = Program::at(program.kind.name(), program.path.clone())?;
             let shape = nodes::Shape {
@@ -300,7 +331,7 @@ impl Scene {
             };
             let (trio, files) = match self.tls {
                 Some(tls) => {
-                    let (trio, files) = tls.start(&program, shape, settings.tls_clients)?;
+                    let (trio, files) = tls.start(&program, shape, tls.users(settings))?;
                     (trio, Some(files))
                 }
                 None => (Trio::start_as(&program, &shape)?, None),

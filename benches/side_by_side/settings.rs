@@ -23,7 +23,8 @@
 //! - `_SERIAL`: clients that connect one at a time
 //! - `_ORDINARY_S`: the seconds measured at ordinary load, in an idle cluster, and in the part
 //!   `clusters`
-//! - `_DEVICES`: devices in the persistent storm of the part `clusters`
+//! - `_DEVICES`: devices in the fleet and the persistent storm of the part `clusters`
+//! - `_FLEET_RATE`, `_FLEET_S`: the fleet's readings per second, and the seconds measured
 //! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
 //! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
 //! - `_SHARED`: publishers to a shared subscription with ten members
@@ -70,6 +71,9 @@ pub struct Settings {
     pub ordinary: Duration,
     /// Persistent subscribers in the comparison of clusters.
     pub devices: usize,
+    /// Readings per second of the whole fleet.
+    pub fleet_rate: usize,
+    pub fleet_s: usize,
     /// Loopback addresses that the clients connect from.
     pub sources: Vec<IpAddr>,
     pub pairs: usize,
@@ -124,6 +128,8 @@ impl Settings {
             serial: number("SERIAL", pick(1_000, 100))?,
             ordinary: Duration::from_secs(u64::try_from(number("ORDINARY_S", pick(5, 1))?)?),
             devices: number("DEVICES", pick(300, 30))?,
+            fleet_rate: number("FLEET_RATE", pick(500, 30))?,
+            fleet_s: number("FLEET_S", pick(30, 3))?,
             sources: parse_sources("127.0.0.1..127.0.0.8")?,
             pairs: number("PAIRS", pick(500, 20))?,
             window: u16::try_from(number("WINDOW", 16)?)

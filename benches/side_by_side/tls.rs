@@ -1,4 +1,5 @@
-//! Connect storms over TLS: with a password for each client, and with tickets of another node.
+//! Clusters with TLS, and their connect storms: with a password for each client, and with tickets of
+//! another node.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -10,6 +11,8 @@ use tempfile::TempDir;
 
 use super::figure::{self, Round};
 use super::loads;
+use super::logins::FILE as LOGINS;
+use super::settings::Settings;
 use super::watch::Stage;
 use crate::Failure;
 use crate::common::environment::Program;
@@ -18,8 +21,20 @@ use crate::common::nodes::{Shape, Trio, free_address};
 use crate::common::process::output;
 
 const GENERATE: &str = "--generate-passwords";
-const LOGINS: &str = "logins.csv";
 const BUILT_IN_USERS: &str = "<security><authentication><built-in/></authentication></security>";
+/// These two are what `troupemq init` writes.
+const GRACE_PERIOD_S: u32 = 300;
+const RECOMMENDED: &str = "<security>
+        <authentication><built-in/></authentication>
+        <session-ownership><enabled>true</enabled></session-ownership>
+    </security>
+    <mqtt-addons>
+        <dropped-messages-topic><enabled>true</enabled></dropped-messages-topic>
+        <expired-messages-topic><enabled>true</enabled></expired-messages-topic>
+        <client-lifecycle-topic><enabled>true</enabled></client-lifecycle-topic>
+        <cluster-events-topic><enabled>true</enabled></cluster-events-topic>
+        <presence-topic><enabled>true</enabled></presence-topic>
+    </mqtt-addons>";
 
 /// The last file of generated passwords. A base that cannot generate any imports this one.
 static GENERATED: Mutex<Option<Vec<u8>>> = Mutex::new(None);
@@ -30,32 +45,51 @@ pub enum Tls {
     Passwords,
     /// An RSA key, and TLS between the nodes, without which they share no ticket keys.
     Tickets,
+    /// The setup of `troupemq init cluster --secure`.
+    Recommended,
 }
 
 impl Tls {
+    pub fn users(self, settings: &Settings) -> usize {
+        match self {
+            Self::Passwords => settings.tls_clients,
+            Self::Tickets => 0,
+            // The fleet's backend and dashboards share one more.
+            Self::Recommended => settings.devices + 1,
+        }
+    }
+
     /// Starts the nodes. The directory has their keys, and must outlive them.
     pub fn start(
         self,
         program: &Program,
         shape: Shape<'_>,
-        clients: usize,
+        users: usize,
     ) -> Result<(Trio, TempDir), Failure> {
         let files = TempDir::new()?;
         let ecdsa = keystore::ecdsa(files.path())?;
+        let with_users = |shape: Shape<'_>| {
+            let rest_api = free_address()?;
+            let shape = Shape {
+                keystore: Some(&ecdsa),
+                rest_port: Some(rest_api.port()),
+                ..shape
+            };
+            let trio = Trio::start_as(program, &shape)?;
+            add_users(program, rest_api, files.path(), users).map(|()| trio)
+        };
         let trio = match self {
-            Self::Passwords => {
-                let rest_api = free_address()?;
-                let more = format!("{}{BUILT_IN_USERS}", shape.more);
-                let shape = Shape {
-                    keystore: Some(&ecdsa),
-                    rest_port: Some(rest_api.port()),
-                    more: &more,
-                    ..shape
-                };
-                let trio = Trio::start_as(program, &shape)?;
-                add_users(program, rest_api, files.path(), clients)?;
-                trio
-            }
+            Self::Passwords => with_users(Shape {
+                more: &format!("{}{BUILT_IN_USERS}", shape.more),
+                ..shape
+            })?,
+            Self::Recommended => with_users(Shape {
+                more: RECOMMENDED,
+                grace_period_s: Some(GRACE_PERIOD_S),
+                protection: "<connect-overload-protection/>",
+                peer_keystore: Some(&ecdsa),
+                ..shape
+            })?,
             Self::Tickets => {
                 let rsa = keystore::rsa(files.path())?;
                 let shape = Shape {
@@ -107,7 +141,7 @@ fn add_users(
                 .current_dir(directory),
         )
     };
-    run("role set device --topic #")?;
+    run("role set device --topic # --subscribe $client-events/#")?;
     let mut generated = GENERATED.lock();
     if run("user import --help")?.contains(GENERATE) {
         let names: Vec<String> = (0..count).map(|number| format!("u{number}\n")).collect();

@@ -116,6 +116,11 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
+    /// The process of each node, in the order of the servers.
+    pub fn pids(&self) -> Vec<u32> {
+        self.subject.pids()
+    }
+
     /// Saves the logs if the subject is a peer's cluster.
     pub fn keep_peer_logs(&self) -> Result<(), Failure> {
         if let Subject::Peers(peers) = &self.subject {

@@ -9,15 +9,17 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use troupemq::load::{TargetPlan, TlsPlan};
 
 use self::rabbitmq::Epmd;
 use super::broker::program::{BrokerProgram, Kind};
 use super::broker::{LOG, wait_until_ready};
+use super::logins::{self, Login};
 use crate::common::environment::{bench_directory, keeps_directories};
 use crate::common::nodes::free_addresses;
 use crate::common::process::Process;
 use crate::common::slow_flush::{self, SlowFlush};
-use crate::common::{Failure, nats};
+use crate::common::{Failure, keystore, nats};
 
 const NODES: usize = 3;
 const READY_WITHIN: Duration = Duration::from_secs(90);
@@ -39,11 +41,51 @@ struct NodePlan<'a> {
     /// The address on which each node accepts the others.
     cluster: &'a [SocketAddr],
     slow_flush: Option<&'a SlowFlush>,
+    security: Option<&'a Security>,
+}
+
+/// The key and the users of a cluster whose clients need TLS and a login.
+pub struct Security {
+    pub files: TempDir,
+    keystore: PathBuf,
+    logins: Vec<Login>,
+}
+
+impl Security {
+    pub fn create(users: usize) -> Result<Self, Failure> {
+        let files = TempDir::new()?;
+        Ok(Self {
+            keystore: keystore::ecdsa(files.path())?,
+            logins: logins::generate(files.path(), users)?,
+            files,
+        })
+    }
+
+    /// It logs in as the last user, because RabbitMQ imports the users while it starts.
+    fn client(&self) -> TargetPlan {
+        let login = self.logins.last();
+        TargetPlan {
+            tls: Some(TlsPlan {
+                ca_file: None,
+                insecure: true,
+                identity: None,
+                server_name: None,
+                resume: false,
+            }),
+            username: login.map(|login| login.name.clone()),
+            password: login.map(|login| login.password.clone()),
+            ..TargetPlan::default()
+        }
+    }
 }
 
 impl PeerCluster {
     /// Starts the nodes, and waits until each accepts an MQTT client.
-    pub fn start(program: &BrokerProgram, slow_flush: Option<&SlowFlush>) -> Result<Self, Failure> {
+    pub fn start(
+        program: &BrokerProgram,
+        slow_flush: Option<&SlowFlush>,
+        security: Option<&Security>,
+    ) -> Result<Self, Failure> {
         let directory = tempfile::Builder::new()
             .prefix("peers-")
             .disable_cleanup(keeps_directories())
@@ -69,6 +111,7 @@ impl PeerCluster {
                 mqtt: peers.mqtt[index],
                 cluster: &cluster,
                 slow_flush,
+                security,
             };
             let mut command = match &peers.epmd {
                 Some(epmd) => rabbitmq::configure(&program.path, &plan, epmd)?,
@@ -85,7 +128,14 @@ impl PeerCluster {
             )?);
         }
         for (index, node) in peers.nodes.iter().enumerate() {
-            wait_until_ready(node, peers.mqtt[index], &peers.home(index), READY_WITHIN)?;
+            let client = security.map(Security::client).unwrap_or_default();
+            wait_until_ready(
+                node,
+                peers.mqtt[index],
+                client,
+                &peers.home(index),
+                READY_WITHIN,
+            )?;
         }
         Ok(peers)
     }
@@ -116,15 +166,33 @@ fn configure_nats(
     client: SocketAddr,
 ) -> Result<Command, Failure> {
     let server = nats::config(plan.index, client, plan.cluster, &plan.home.join("data"));
+    let (users, tls) = plan.security.map(nats_security).unwrap_or_default();
     let file = plan.home.join("nats.conf");
     fs::write(
         &file,
         format!(
-            "{server}mqtt {{ listen: {}, stream_replicas: {NODES}, ack_wait: \"5s\" }}\n",
+            "{server}{users}mqtt {{ {tls}listen: {}, stream_replicas: {NODES}, ack_wait: \"5s\" }}\n",
             plan.mqtt
         ),
     )?;
     let mut command = slow_flush::command(program, plan.slow_flush);
     command.arg("-c").arg(file);
     Ok(command)
+}
+
+/// The section of the users, and the listener's setting for TLS. Both allow a handshake as much time
+/// as the clients do.
+fn nats_security(
+    Security {
+        keystore, logins, ..
+    }: &Security,
+) -> (String, String) {
+    let user = |Login { name, password }: &Login| {
+        format!("{{ user: {name:?}, password: {password:?} }}\n")
+    };
+    let users: String = logins.iter().map(user).collect();
+    (
+        format!("authorization {{ timeout: 20, users: [\n{users}] }}\n"),
+        format!("tls {{ cert_file: {keystore:?}, key_file: {keystore:?}, timeout: 20 }}, "),
+    )
 }

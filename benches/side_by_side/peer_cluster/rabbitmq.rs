@@ -10,7 +10,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, iter};
 
-use super::{NODES, NodePlan};
+use serde_json::{Value, json};
+
+use super::{Login, NODES, NodePlan};
 use crate::Failure;
 use crate::common::measure::poll;
 use crate::common::nodes::free_address;
@@ -114,7 +116,7 @@ pub(super) fn configure(
         (
             "RABBITMQ_CONFIG_FILE",
             "rabbitmq.conf",
-            config(plan.mqtt).as_str(),
+            config(&listener(plan)?).as_str(),
         ),
         (
             "RABBITMQ_ENABLED_PLUGINS_FILE",
@@ -168,7 +170,7 @@ fn erlang_command(
 
 /// Follows <https://www.rabbitmq.com/docs/mqtt>. The default prefetch of 10 would be a smaller
 /// window than the other brokers have.
-fn config(mqtt: SocketAddr) -> String {
+fn config(listener: &str) -> String {
     let member = |index| {
         format!(
             "cluster_formation.classic_config.nodes.{index} = {}\n",
@@ -179,7 +181,7 @@ fn config(mqtt: SocketAddr) -> String {
     format!(
         "listeners.tcp = none
 distribution.listener.interface = 127.0.0.1
-mqtt.listeners.tcp.1 = {mqtt}
+{listener}
 mqtt.tcp_listen_options.backlog = 4096
 mqtt.tcp_listen_options.nodelay = true
 mqtt.durable_queue_type = quorum
@@ -191,6 +193,43 @@ log.console.use_colors = off
 cluster_formation.peer_discovery_backend = classic_config
 {members}"
     )
+}
+
+/// The settings of the MQTT listener. Also writes the users, which the node imports at its start.
+fn listener(plan: &NodePlan<'_>) -> Result<String, Failure> {
+    let mqtt = plan.mqtt;
+    let Some(security) = plan.security else {
+        return Ok(format!("mqtt.listeners.tcp.1 = {mqtt}"));
+    };
+    let file = plan.home.join("definitions.json");
+    fs::write(&file, definitions(&security.logins).to_string())?;
+    let (keystore, file) = (security.keystore.display(), file.display());
+    Ok(format!(
+        "mqtt.listeners.tcp = none
+mqtt.listeners.ssl.1 = {mqtt}
+ssl_options.certfile = {keystore}
+ssl_options.keyfile = {keystore}
+ssl_options.verify = verify_none
+ssl_handshake_timeout = 20000
+mqtt.allow_anonymous = false
+anonymous_login_user = none
+definitions.import_backend = local_filesystem
+definitions.local.path = {file}"
+    ))
+}
+
+fn definitions(logins: &[Login]) -> Value {
+    let user = |login: &Login| json!({"name": login.name, "password": login.password, "tags": []});
+    let permission = |login: &Login| {
+        json!({
+            "user": login.name, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*",
+        })
+    };
+    json!({
+        "vhosts": [{"name": "/"}],
+        "users": Value::from_iter(logins.iter().map(user)),
+        "permissions": Value::from_iter(logins.iter().map(permission)),
+    })
 }
 
 fn node_name(index: usize) -> String {

@@ -1,0 +1,176 @@
+//! `troupemq bench fleet` with TLS and logins: without a failure, through a crash, and through a
+//! silent machine.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use troupemq::load::{self, Mark, Observer, show};
+
+use super::figure::{self, Figure, Round};
+use super::generator::{self, Outcome};
+use super::loads::value;
+use super::logins;
+use super::settings::Settings;
+use super::watch::Stage;
+use crate::Failure;
+use crate::common::environment::{bench_directory, pick};
+use crate::common::{proc, process};
+
+/// The counts of a run, with their keys in its result.
+const COUNTS: [(Figure, &str); 7] = [
+    (figure::READINGS, "readings"),
+    (figure::READINGS_MISSING, "readings_missing"),
+    (figure::COMMANDS_MISSING, "commands_missing"),
+    (figure::DUPLICATED, "doubled"),
+    (figure::STATES, "states"),
+    (figure::STATES_WRONG, "states_wrong"),
+    (figure::NOT_BACK, "not_back"),
+];
+const BEFORE_FAILURE: Duration = Duration::from_secs(3);
+
+/// How the first node fails. It serves the backend and a third of the devices, and does not return.
+#[derive(Clone, Copy)]
+pub struct NodeFailure {
+    signal: &'static str,
+    /// Longer than any broker needs to notice it, so that a late message does not count as missing.
+    drain_s: u64,
+}
+
+pub const CRASH: NodeFailure = NodeFailure {
+    signal: "KILL",
+    drain_s: 20,
+};
+pub const SILENCE: NodeFailure = NodeFailure {
+    signal: "STOP",
+    drain_s: 90,
+};
+
+/// The load, as the report describes it.
+pub fn description(settings: &Settings) -> String {
+    format!(
+        "Fleet: {} devices with TLS and their own logins send {} readings a second for {} s. Each of its scenarios has a \
+         new cluster, with [its own settings](../docs/internals/peer-benchmarks.md#the-fleet).",
+        show(settings.devices as f64),
+        show(settings.fleet_rate as f64),
+        settings.fleet_s,
+    )
+}
+
+pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Failure> {
+    let settings = stage.settings;
+    let files = stage.files.as_ref().ok_or("the scene needs users")?.path();
+    // The devices take the logins before this one.
+    let backend = logins::read(files)?.pop().ok_or("there is no login")?;
+    let mut command = generator::bench(&settings.generator, "fleet", &stage.target());
+    command
+        .arg(format!("--devices={}", settings.devices))
+        .arg(format!("--rate={}", settings.fleet_rate))
+        .arg(format!("--duration={}", settings.fleet_s))
+        .arg(format!("--payload={}", settings.payload_bytes))
+        .arg(format!("--handshakes={}", settings.handshakes))
+        .arg(format!("--threads={}", settings.load_threads))
+        .args(failure.map(|failure| format!("--drain={}", pick(failure.drain_s, 5))))
+        .args(["--tls", "--insecure", "--user", &backend.name, "--logins"])
+        .arg(files.join(logins::FILE))
+        .env("TROUPEMQ_MQTT_PASSWORD", backend.password);
+    let mut meter = Meter {
+        pids: stage.pids(),
+        failure,
+        begin: None,
+        values: Vec::new(),
+    };
+    let outcome = generator::run(command, &mut meter)?;
+    let faults = outcome.faults.join("; ");
+    if outcome.figure("readings").is_none() {
+        return Err(format!("the fleet did not finish: {faults}").into());
+    }
+    if failure.is_some() && value(&outcome, "connections_lost") == 0.0 {
+        return Err(format!("no client failed over: {faults}").into());
+    }
+    let values = [figures(&outcome), meter.values].concat();
+    let mut round = Round::checked(outcome, values);
+    round.counts_with_faults = true;
+    if failure.is_some() {
+        // Devices fall behind their schedule because of the outage, and not the load generator.
+        round.bottleneck = None;
+    }
+    Ok(round)
+}
+
+fn figures(outcome: &Outcome) -> Vec<(Figure, f64)> {
+    let latency = outcome.times("latency");
+    let others = outcome.times("others_acknowledged");
+    let times = [
+        (figure::ALL_BACK, outcome.figure("all_back_s")),
+        (figure::P50, latency.map(|times| times.p50)),
+        (figure::P99, latency.map(|times| times.p99)),
+        (figure::OTHERS_P99, others.map(|times| times.p99)),
+    ];
+    let counts = COUNTS.map(|(figure, key)| (figure, outcome.figure(key)));
+    counts
+        .into_iter()
+        .chain(times)
+        .filter_map(|(figure, value)| Some((figure, value?)))
+        .collect()
+}
+
+/// Causes the failure, and measures the remaining nodes from then until publishing ends.
+struct Meter {
+    pids: Vec<u32>,
+    failure: Option<NodeFailure>,
+    begin: Option<Usage>,
+    values: Vec<(Figure, f64)>,
+}
+
+struct Usage {
+    cpu: Duration,
+    written_bytes: u64,
+    disk_writes: Option<f64>,
+    at: Instant,
+}
+
+impl Meter {
+    fn read(&mut self, mark: Mark) -> Result<(), Failure> {
+        if mark == Mark::Begin {
+            if let Some(failure) = self.failure {
+                thread::sleep(BEFORE_FAILURE);
+                process::send_signal(self.pids.remove(0), failure.signal)?;
+            }
+            self.begin = Some(self.usage()?);
+        } else if let Some(before) = self.begin.take() {
+            let after = self.usage()?;
+            let time = after.at - before.at;
+            let node_seconds = time.as_secs_f64() * self.pids.len() as f64;
+            let cpu = after.cpu.saturating_sub(before.cpu);
+            let megabytes = (after.written_bytes - before.written_bytes) as f64 / 1e6;
+            self.values = vec![
+                (figure::CORES, cpu.div_duration_f64(time)),
+                (figure::WRITTEN, megabytes / node_seconds),
+            ];
+            if let Some((after, before)) = after.disk_writes.zip(before.disk_writes) {
+                self.values
+                    .push((figure::DISK_WRITES, (after - before) / node_seconds));
+            }
+        }
+        Ok(())
+    }
+
+    fn usage(&self) -> Result<Usage, Failure> {
+        let pids = || self.pids.iter().copied();
+        Ok(Usage {
+            cpu: pids().map(proc::cpu_time).sum::<Result<_, _>>()?,
+            written_bytes: pids().map(proc::written_bytes).sum::<Result<_, _>>()?,
+            disk_writes: proc::device_writes(&bench_directory()?),
+            at: Instant::now(),
+        })
+    }
+}
+
+impl Observer for Meter {
+    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+        self.read(mark).map_err(|error| load::Failure::Local {
+            what: "stop or sample a node",
+            reason: error.to_string(),
+        })
+    }
+}

@@ -1,0 +1,39 @@
+//! The file of logins that the load generator reads.
+
+use std::fs;
+use std::path::Path;
+
+use crate::Failure;
+
+pub const FILE: &str = "logins.csv";
+const HEADER: &str = "username,password";
+
+/// Neither part has a character that needs quoting.
+pub struct Login {
+    pub name: String,
+    pub password: String,
+}
+
+/// Writes the file with random passwords, for a broker that does not generate its own.
+pub fn generate(directory: &Path, count: usize) -> Result<Vec<Login>, Failure> {
+    let row = |number| format!("u{number},{:032x}\n", rand::random::<u128>());
+    let rows: String = (0..count).map(row).collect();
+    fs::write(directory.join(FILE), format!("{HEADER}\n{rows}"))?;
+    read(directory)
+}
+
+pub fn read(directory: &Path) -> Result<Vec<Login>, Failure> {
+    let text = fs::read_to_string(directory.join(FILE))?;
+    let mut rows = text.lines();
+    if rows.next() != Some(HEADER) {
+        return Err(format!("{FILE} does not begin with {HEADER:?}").into());
+    }
+    rows.map(|row| {
+        let (name, password) = row.split_once(',').ok_or("a login has no password")?;
+        Ok(Login {
+            name: name.to_owned(),
+            password: password.to_owned(),
+        })
+    })
+    .collect()
+}
