@@ -124,65 +124,164 @@ async fn publish_until(
     acknowledged
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_loses_nothing_that_was_acknowledged() {
-    let mut trio = Trio::ready_with(Weight::Whole, |config| {
-        config.mqtt = "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>"
-            .to_owned();
-    });
-    let mut subscriber =
-        Roamer::connect(trio.all_mqtt(), 0, Options::v5("subscriber").persistent()).await;
-    subscriber
-        .client()
-        .await
-        .subscribe("drained", QoS::AtLeastOnce)
-        .await;
-    let stop = Arc::new(AtomicBool::new(false));
-    let publishers: Vec<_> = (0..PUBLISHERS)
-        .map(|number| tokio::spawn(publish_until(Arc::clone(&stop), trio.all_mqtt(), number)))
-        .collect();
-    let receiving = tokio::spawn(async move {
-        let mut received = BTreeSet::new();
-        loop {
-            let message = subscriber.message(SOON * 3).await.expect("a message");
-            let text = String::from_utf8_lossy(&message.payload).into_owned();
-            if text == "end" {
-                return received;
-            }
-            received.insert(text);
-        }
-    });
-    for node in &mut trio.nodes {
-        let begun = Instant::now();
-        assert!(node.stop().success(), "{} ends well", node.name);
-        println!("{} stopped within {:?}", node.name, begun.elapsed());
-        assert!(!node.stderr().contains("shutdown timed out"));
-        node.launch();
-        node.wait_ready();
-        let node = &*node;
-        wait::until("it sees all three", SOON, || {
-            (node.is_up() && alive(node) == 3).then_some(())
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_rolling_restart_loses_nothing_that_was_acknowledged() {
+        let mut trio = Trio::ready_with(Weight::Whole, |config| {
+            config.mqtt =
+                "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>"
+                    .to_owned();
         });
+        let mut subscriber =
+            Roamer::connect(trio.all_mqtt(), 0, Options::v5("subscriber").persistent()).await;
+        subscriber
+            .client()
+            .await
+            .subscribe("drained", QoS::AtLeastOnce)
+            .await;
+        let stop = Arc::new(AtomicBool::new(false));
+        let publishers: Vec<_> = (0..PUBLISHERS)
+            .map(|number| tokio::spawn(publish_until(Arc::clone(&stop), trio.all_mqtt(), number)))
+            .collect();
+        let receiving = tokio::spawn(async move {
+            let mut received = BTreeSet::new();
+            loop {
+                let message = subscriber.message(SOON * 3).await.expect("a message");
+                let text = String::from_utf8_lossy(&message.payload).into_owned();
+                if text == "end" {
+                    return received;
+                }
+                received.insert(text);
+            }
+        });
+        for node in &mut trio.nodes {
+            let begun = Instant::now();
+            assert!(node.stop().success(), "{} ends well", node.name);
+            println!("{} stopped within {:?}", node.name, begun.elapsed());
+            assert!(!node.stderr().contains("shutdown timed out"));
+            node.launch();
+            node.wait_ready();
+            let node = &*node;
+            wait::until("it sees all three", SOON, || {
+                (node.is_up() && alive(node) == 3).then_some(())
+            });
+        }
+        stop.store(true, Ordering::Relaxed);
+        let mut acknowledged = Vec::new();
+        for publisher in publishers {
+            acknowledged.extend(publisher.await.expect("a publisher ends well"));
+        }
+        let mut closer = Client::connect(trio.mqtt(0), &Options::v5("closer")).await;
+        closer.publish("drained", b"end", QoS::AtLeastOnce).await;
+        let received = receiving.await.expect("the subscriber ends well");
+        let lost: Vec<_> = acknowledged
+            .iter()
+            .filter(|text| !received.contains(*text))
+            .collect();
+        println!(
+            "{} acknowledged, {} received",
+            acknowledged.len(),
+            received.len()
+        );
+        assert!(acknowledged.len() > 100);
+        assert_eq!(lost, Vec::<&String>::new());
     }
-    stop.store(true, Ordering::Relaxed);
-    let mut acknowledged = Vec::new();
-    for publisher in publishers {
-        acknowledged.extend(publisher.await.expect("a publisher ends well"));
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_stop_under_load_refuses_no_client_elsewhere_and_costs_each_group_one_election() {
+        const CLIENTS: usize = 20;
+        const LOAD: usize = 16;
+        let mut trio = Trio::ready_with(Weight::Whole, |config| {
+            config.mqtt =
+                "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>"
+                    .to_owned();
+        });
+        for number in 0..4 {
+            let mut away = Client::connect(
+                trio.mqtt(1),
+                &Options::v5(&format!("away-{number}")).persistent(),
+            )
+            .await;
+            away.subscribe(&format!("load/{number}"), QoS::AtLeastOnce)
+                .await;
+            away.disconnect().await;
+        }
+        let mut clients = Vec::new();
+        for number in 0..CLIENTS {
+            let options = Options::v5(&format!("t-{number}")).persistent();
+            let client = Client::connect(trio.mqtt(0), &options).await;
+            clients.push((client, options, trio.mqtt(1 + number % 2)));
+        }
+        let stop = Arc::new(AtomicBool::new(false));
+        let load: Vec<_> = (0..LOAD)
+            .map(|number| {
+                tokio::spawn(publish_through(
+                    trio.mqtt(1 + number % 2),
+                    number,
+                    Arc::clone(&stop),
+                ))
+            })
+            .collect();
+        tokio::task::block_in_place(|| wait_balanced(&trio));
+        let before = terms(&trio.nodes[1]);
+        let begun = Instant::now();
+        trio.nodes[0].terminate();
+        let mut told = Vec::new();
+        for (mut client, options, address) in clients {
+            told.push(tokio::spawn(async move {
+                let code = client.closed().await;
+                let closed = Instant::now();
+                let resumed = Client::try_connect(address, &options).await;
+                (
+                    code,
+                    resumed
+                        .map(|resumed| resumed.session_present())
+                        .map_err(|error| format!("{error:?}")),
+                    closed.elapsed(),
+                )
+            }));
+        }
+        let mut gaps = Vec::new();
+        for told in told {
+            let (code, resumed, gap) = told.await.expect("a client");
+            assert_eq!(
+                (code, resumed),
+                (Some(ReasonCode::ServerShuttingDown), Ok(true))
+            );
+            gaps.push(gap);
+        }
+        assert!(trio.nodes[0].wait_ended().success());
+        println!("stopped within {:?}", begun.elapsed());
+        stop.store(true, Ordering::Relaxed);
+        let mut count = 0;
+        let mut longest = Duration::ZERO;
+        for load in load {
+            let (published, of_one) = load
+                .await
+                .expect("a publisher is neither refused nor closed");
+            count += published;
+            longest = longest.max(of_one);
+        }
+        gaps.sort_unstable();
+        println!(
+            "resumed within {:?} (median), {:?} (longest)",
+            gaps[CLIENTS / 2],
+            gaps[CLIENTS - 1]
+        );
+        println!("{count} messages through the others, acknowledged within {longest:?} at most");
+        let after = terms(&trio.nodes[1]);
+        assert!(
+            before.len() > 1 && before.keys().eq(after.keys()),
+            "{before:?} {after:?}"
+        );
+        let twice: Vec<_> = before
+            .iter()
+            .filter(|(group, term)| after[*group] > **term + 1.0)
+            .collect();
+        assert!(twice.is_empty(), "{twice:?} became {after:?}");
     }
-    let mut closer = Client::connect(trio.mqtt(0), &Options::v5("closer")).await;
-    closer.publish("drained", b"end", QoS::AtLeastOnce).await;
-    let received = receiving.await.expect("the subscriber ends well");
-    let lost: Vec<_> = acknowledged
-        .iter()
-        .filter(|text| !received.contains(*text))
-        .collect();
-    println!(
-        "{} acknowledged, {} received",
-        acknowledged.len(),
-        received.len()
-    );
-    assert!(acknowledged.len() > 100);
-    assert_eq!(lost, Vec::<&String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -277,99 +376,6 @@ async fn publish_through(
         count += 1;
     }
     (count, longest)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_under_load_refuses_no_client_elsewhere_and_costs_each_group_one_election() {
-    const CLIENTS: usize = 20;
-    const LOAD: usize = 16;
-    let mut trio = Trio::ready_with(Weight::Whole, |config| {
-        config.mqtt = "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>"
-            .to_owned();
-    });
-    for number in 0..4 {
-        let mut away = Client::connect(
-            trio.mqtt(1),
-            &Options::v5(&format!("away-{number}")).persistent(),
-        )
-        .await;
-        away.subscribe(&format!("load/{number}"), QoS::AtLeastOnce)
-            .await;
-        away.disconnect().await;
-    }
-    let mut clients = Vec::new();
-    for number in 0..CLIENTS {
-        let options = Options::v5(&format!("t-{number}")).persistent();
-        let client = Client::connect(trio.mqtt(0), &options).await;
-        clients.push((client, options, trio.mqtt(1 + number % 2)));
-    }
-    let stop = Arc::new(AtomicBool::new(false));
-    let load: Vec<_> = (0..LOAD)
-        .map(|number| {
-            tokio::spawn(publish_through(
-                trio.mqtt(1 + number % 2),
-                number,
-                Arc::clone(&stop),
-            ))
-        })
-        .collect();
-    tokio::task::block_in_place(|| wait_balanced(&trio));
-    let before = terms(&trio.nodes[1]);
-    let begun = Instant::now();
-    trio.nodes[0].terminate();
-    let mut told = Vec::new();
-    for (mut client, options, address) in clients {
-        told.push(tokio::spawn(async move {
-            let code = client.closed().await;
-            let closed = Instant::now();
-            let resumed = Client::try_connect(address, &options).await;
-            (
-                code,
-                resumed
-                    .map(|resumed| resumed.session_present())
-                    .map_err(|error| format!("{error:?}")),
-                closed.elapsed(),
-            )
-        }));
-    }
-    let mut gaps = Vec::new();
-    for told in told {
-        let (code, resumed, gap) = told.await.expect("a client");
-        assert_eq!(
-            (code, resumed),
-            (Some(ReasonCode::ServerShuttingDown), Ok(true))
-        );
-        gaps.push(gap);
-    }
-    assert!(trio.nodes[0].wait_ended().success());
-    println!("stopped within {:?}", begun.elapsed());
-    stop.store(true, Ordering::Relaxed);
-    let mut count = 0;
-    let mut longest = Duration::ZERO;
-    for load in load {
-        let (published, of_one) = load
-            .await
-            .expect("a publisher is neither refused nor closed");
-        count += published;
-        longest = longest.max(of_one);
-    }
-    gaps.sort_unstable();
-    println!(
-        "resumed within {:?} (median), {:?} (longest)",
-        gaps[CLIENTS / 2],
-        gaps[CLIENTS - 1]
-    );
-    println!("{count} messages through the others, acknowledged within {longest:?} at most");
-    let after = terms(&trio.nodes[1]);
-    assert!(
-        before.len() > 1 && before.keys().eq(after.keys()),
-        "{before:?} {after:?}"
-    );
-    let twice: Vec<_> = before
-        .iter()
-        .filter(|(group, term)| after[*group] > **term + 1.0)
-        .collect();
-    assert!(twice.is_empty(), "{twice:?} became {after:?}");
 }
 
 #[tokio::test]

@@ -25,16 +25,20 @@ const CHANGE: Duration = Duration::from_secs(90);
 
 type Acknowledged = Arc<Mutex<BTreeSet<String>>>;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_to_three_to_five_and_back_under_load_without_a_lost_message() {
-    grow_and_shrink(50, true).await;
-}
+mod alone {
+    use super::*;
 
-mod slow {
-    /// Nodes start one at a time, so the cluster also has two and four members.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn one_to_three_to_five_to_three_to_one_under_load_without_a_lost_message() {
-        super::grow_and_shrink(300, false).await;
+    async fn one_to_three_to_five_and_back_under_load_without_a_lost_message() {
+        grow_and_shrink(50, true).await;
+    }
+
+    mod slow {
+        /// Nodes start one at a time, so the cluster also has two and four members.
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn one_to_three_to_five_to_three_to_one_under_load_without_a_lost_message() {
+            super::grow_and_shrink(300, false).await;
+        }
     }
 }
 

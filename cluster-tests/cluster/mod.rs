@@ -1,4 +1,4 @@
-//! Black-box tests of a cluster, usually of three nodes.
+//! Membership, consensus, upgrades, and faults of nodes and networks.
 
 mod checksums;
 mod closed_ports;

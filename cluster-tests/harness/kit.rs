@@ -1,4 +1,4 @@
-//! Helpers shared by the cases.
+//! Common steps of tests, and the names of common metrics.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Limits how many brokers run at once.
 //!
 //! Under `cargo test`, tests are threads and wait here for their share of the machine. nextest runs
-//! each test in its own process, so `.config/nextest.toml` sets the same limits there.
+//! each test in its own process, so `.config/nextest.toml` sets the limits there, by module name.
 
 use std::env;
 use std::sync::{Condvar, Mutex};
@@ -42,7 +42,7 @@ pub fn acquire(weight: Weight) -> Permit {
     if let (Weight::Whole, Ok(group)) = (weight, env::var("NEXTEST_TEST_GROUP")) {
         assert_eq!(
             group, "alone",
-            "add this test to the group `alone` in .config/nextest.toml"
+            "a test that takes `Weight::Whole` must be in a module named `alone`"
         );
     }
     let wanted = weight as usize;

@@ -64,15 +64,19 @@ async fn a_page_costs_the_same_at_ten_times(few_sessions: usize) {
     );
 }
 
-#[tokio::test]
-async fn a_page_costs_the_same_at_600_and_6_000_sessions() {
-    a_page_costs_the_same_at_ten_times(600).await;
-}
+mod alone {
+    use super::*;
 
-mod slow {
-    /// Only at this size would a scan of all sessions outweigh the cost of the page itself.
     #[tokio::test]
-    async fn a_page_costs_the_same_at_10_000_and_100_000_sessions() {
-        super::a_page_costs_the_same_at_ten_times(10_000).await;
+    async fn a_page_costs_the_same_at_600_and_6_000_sessions() {
+        a_page_costs_the_same_at_ten_times(600).await;
+    }
+
+    mod slow {
+        /// Only at this size would a scan of all sessions outweigh the cost of the page itself.
+        #[tokio::test]
+        async fn a_page_costs_the_same_at_10_000_and_100_000_sessions() {
+            super::a_page_costs_the_same_at_ten_times(10_000).await;
+        }
     }
 }

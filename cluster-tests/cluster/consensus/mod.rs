@@ -1,4 +1,4 @@
-//! Leadership, bootstrap and upgrades.
+//! Leadership, quorum and bootstrap.
 
 mod bootstrap;
 mod bootstrap_policy;

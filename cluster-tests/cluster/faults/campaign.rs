@@ -25,9 +25,13 @@ use stage::Stage;
 /// The violations that are printed for each rule.
 const SHOWN: usize = 10;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_acknowledged_is_lost_and_nothing_comes_twice_whatever_fails() {
-    campaign("campaign", 102, plan::REQUIRED).await;
+mod heavy {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn nothing_acknowledged_is_lost_and_nothing_comes_twice_whatever_fails() {
+        campaign("campaign", 102, plan::REQUIRED).await;
+    }
 }
 
 mod slow {

@@ -198,74 +198,78 @@ async fn a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node() {
     assert_eq!(again_without_dup, Vec::<usize>::new());
 }
 
-/// Case 100, scaled down. Each client has a session and three subscriptions, times out after 5 s
-/// and retries at once.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storm_of_clients_that_give_up_and_retry_converges() {
-    const CLIENTS: usize = 1_200;
-    const AT_ONCE: usize = 300;
-    let trio = Trio::ready(Weight::Whole);
-    let addresses = trio.all_mqtt();
-    let next = Arc::new(AtomicUsize::new(0));
-    let gave_up = Arc::new(AtomicUsize::new(0));
-    let began = Instant::now();
-    let mut storming = Vec::new();
-    for _ in 0..AT_ONCE {
-        let addresses = addresses.clone();
-        let next = Arc::clone(&next);
-        let gave_up = Arc::clone(&gave_up);
-        storming.push(tokio::spawn(async move {
-            let mut connected = Vec::new();
-            loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= CLIENTS {
-                    return connected;
-                }
-                let options = Options::v5(&format!("storm-{number}"))
-                    .persistent()
-                    .connack_within(Duration::from_secs(5));
-                let mut client = loop {
-                    match Client::try_connect(addresses[number % 3], &options).await {
-                        Ok(client) => break client,
-                        Err(_) => _ = gave_up.fetch_add(1, Ordering::Relaxed),
+mod alone {
+    use super::*;
+
+    /// Case 100, scaled down. Each client has a session and three subscriptions, times out after 5
+    /// s and retries at once.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_storm_of_clients_that_give_up_and_retry_converges() {
+        const CLIENTS: usize = 1_200;
+        const AT_ONCE: usize = 300;
+        let trio = Trio::ready(Weight::Whole);
+        let addresses = trio.all_mqtt();
+        let next = Arc::new(AtomicUsize::new(0));
+        let gave_up = Arc::new(AtomicUsize::new(0));
+        let began = Instant::now();
+        let mut storming = Vec::new();
+        for _ in 0..AT_ONCE {
+            let addresses = addresses.clone();
+            let next = Arc::clone(&next);
+            let gave_up = Arc::clone(&gave_up);
+            storming.push(tokio::spawn(async move {
+                let mut connected = Vec::new();
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= CLIENTS {
+                        return connected;
                     }
-                };
-                for filter in ["a", "b", "c"] {
-                    client
-                        .subscribe(&format!("{filter}/{number}"), QoS::AtLeastOnce)
-                        .await;
+                    let options = Options::v5(&format!("storm-{number}"))
+                        .persistent()
+                        .connack_within(Duration::from_secs(5));
+                    let mut client = loop {
+                        match Client::try_connect(addresses[number % 3], &options).await {
+                            Ok(client) => break client,
+                            Err(_) => _ = gave_up.fetch_add(1, Ordering::Relaxed),
+                        }
+                    };
+                    for filter in ["a", "b", "c"] {
+                        client
+                            .subscribe(&format!("{filter}/{number}"), QoS::AtLeastOnce)
+                            .await;
+                    }
+                    connected.push((number, client));
                 }
-                connected.push((number, client));
-            }
-        }));
-    }
-    let mut connected = Vec::new();
-    for client in storming {
-        connected.extend(client.await.expect("the client ends well"));
-    }
-    println!(
-        "{CLIENTS} clients connected in {:?}, {} attempts given up",
-        began.elapsed(),
-        gave_up.load(Ordering::Relaxed)
-    );
-    // Every granted subscription delivers.
-    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
-    publisher.patience = 2 * SOON;
-    for (number, client) in connected.iter_mut().step_by(20) {
-        let message = publish(&format!("b/{number}"), b"x", QoS::AtLeastOnce);
-        publisher.try_publish(message).await.expect("acknowledged");
-        assert_eq!(client.text().await, "x", "storm-{number}");
-        assert_eq!(
-            client.try_message(Duration::ZERO).await.err(),
-            Some(Gone::Timeout)
+            }));
+        }
+        let mut connected = Vec::new();
+        for client in storming {
+            connected.extend(client.await.expect("the client ends well"));
+        }
+        println!(
+            "{CLIENTS} clients connected in {:?}, {} attempts given up",
+            began.elapsed(),
+            gave_up.load(Ordering::Relaxed)
         );
-    }
-    for node in &trio.nodes {
-        let here = node.metric("com_hivemq_networking_connections_current");
-        assert!(
-            (here - (CLIENTS / 3) as f64).abs() <= 2.0,
-            "{}: {here} connections",
-            node.name
-        );
+        // Every granted subscription delivers.
+        let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+        publisher.patience = 2 * SOON;
+        for (number, client) in connected.iter_mut().step_by(20) {
+            let message = publish(&format!("b/{number}"), b"x", QoS::AtLeastOnce);
+            publisher.try_publish(message).await.expect("acknowledged");
+            assert_eq!(client.text().await, "x", "storm-{number}");
+            assert_eq!(
+                client.try_message(Duration::ZERO).await.err(),
+                Some(Gone::Timeout)
+            );
+        }
+        for node in &trio.nodes {
+            let here = node.metric("com_hivemq_networking_connections_current");
+            assert!(
+                (here - (CLIENTS / 3) as f64).abs() <= 2.0,
+                "{}: {here} connections",
+                node.name
+            );
+        }
     }
 }

@@ -61,8 +61,8 @@ for release in "$@"; do
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
             access::http_authorization::wills::the_will_of_a_client_that_connected_during_an_upgrade_is_checked \
-            tools::load::fleet_failover::a_cluster_is_upgraded_node_by_node_under_a_fleet \
-            tools::load::fleet_failover::a_release_without_a_grace_period_loses_readings
+            tools::load::fleet_failover::heavy::a_cluster_is_upgraded_node_by_node_under_a_fleet \
+            tools::load::fleet_failover::heavy::a_release_without_a_grace_period_loses_readings
     elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \

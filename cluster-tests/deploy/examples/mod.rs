@@ -1,6 +1,6 @@
 //! Runs the examples in `config/examples` with real clients. Each test starts a node from the
-//! example's files and prints what the analyst sees (`-- --nocapture`). `fail_over` and `reconnects`
-//! run the pages of the manual that use `make cluster`.
+//! example's files and prints what the analyst sees (`-- --nocapture`). `failover` and the modules
+//! `cluster_*` run the pages of the manual that need a cluster.
 
 mod cluster_growth;
 mod cluster_reconnects;

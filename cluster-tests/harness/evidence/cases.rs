@@ -1,7 +1,7 @@
 //! Regression cases for faults that other MQTT brokers have had.
 //!
-//! [`CASES`] lists the cases, and [`TESTS`] maps each to its tests, here or in other folders. A
-//! test's doc comment names its case. Load cases are scaled down to run in seconds.
+//! [`CASES`] lists the cases, and [`TESTS`] maps each to its tests. A test's doc comment names its
+//! case. Load cases are scaled down to run in seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -193,7 +193,7 @@ const CASES: &[(u16, &str)] = &[
 ];
 
 enum Where {
-    /// Test functions, as `folder::file::name`.
+    /// Test functions, each after the module path of its file.
     Tests(&'static [&'static str]),
     /// The reason why the case has no test.
     None(&'static str),
@@ -289,7 +289,7 @@ const TESTS: &[(u16, Where)] = &[
     // but needs the previous release's binary. The cluster crate tests mixed versions without it.
     (
         26,
-        Tests(&["cluster::upgrade::directories_of_the_release_before_are_served"]),
+        Tests(&["cluster::upgrade::mod::directories_of_the_release_before_are_served"]),
     ),
     (
         36,
@@ -661,16 +661,16 @@ fn every_row_for_one_node_or_a_cluster_is_a_test_or_says_why_not() {
     }
 }
 
-/// Whether `folder::file::name` is a test that runs and whose doc comment names the case.
+/// Whether the test runs, and its doc comment names the case.
 fn is_test(root: &Path, number: u16, test: &str) -> bool {
-    let mut parts = test.split("::");
-    let (Some(folder), Some(file), Some(name)) = (parts.next(), parts.next(), parts.next()) else {
+    let Some((module, name)) = test.rsplit_once("::") else {
         return false;
     };
-    let Ok(source) = fs::read_to_string(root.join(folder).join(format!("{file}.rs"))) else {
+    let file = module.replace("::", "/") + ".rs";
+    let Ok(source) = fs::read_to_string(root.join(&file)) else {
         return false;
     };
-    let lines: Vec<&str> = source.lines().collect();
+    let lines: Vec<&str> = source.lines().map(str::trim_start).collect();
     let Some(at) = lines
         .iter()
         .position(|line| line.contains(&format!("fn {name}(")))
@@ -693,8 +693,5 @@ fn is_test(root: &Path, number: u16, test: &str) -> bool {
                 == number.to_string()
     };
     head.iter().any(names_case)
-        && crate::harness::evidence::source::check(&format!(
-            "cluster-tests/{folder}/{file}.rs::{name}"
-        ))
-        .is_ok()
+        && super::source::check(&format!("cluster-tests/{file}::{name}")).is_ok()
 }

@@ -133,58 +133,62 @@ async fn retained_messages_and_shared_subscriptions_span_the_nodes() {
     );
 }
 
-/// The goal is 50 ms at p99 on an idle machine. Other tests share this one, so the limit is
-/// generous and the figure is printed.
-#[tokio::test]
-async fn an_acknowledged_subscription_is_soon_effective_on_the_other_nodes() {
-    const ROUNDS: usize = 100;
-    const LIMIT: Duration = Duration::from_millis(250);
-    let trio = Trio::ready(Weight::Whole);
-    let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5("subscriber")).await;
-    let mut publishers = Vec::new();
-    for node in 1..3 {
-        publishers.push(
-            Client::connect(trio.mqtt(node), &Options::v5(&format!("publisher-{node}"))).await,
-        );
-    }
-    let mut took = Vec::new();
-    for round in 0..ROUNDS {
-        let topic = format!("effective/{round}");
-        subscriber.subscribe(&topic, QoS::AtMostOnce).await;
-        let acknowledged = Instant::now();
-        let publisher = &mut publishers[round % 2];
-        // Messages are sent 1 ms apart. The first one that arrives shows when the subscription took
-        // effect.
-        let mut sent_at = Vec::new();
-        let first = loop {
-            sent_at.push(acknowledged.elapsed());
-            let number = (sent_at.len() - 1).to_string();
-            publisher
-                .start_publish(publish(&topic, number.as_bytes(), QoS::AtMostOnce))
-                .await
-                .expect("sent");
-            if let Ok(message) = subscriber.try_message(Duration::from_millis(1)).await
-                && *message.topic == *topic
-            {
-                break String::from_utf8_lossy(&message.payload)
-                    .parse::<usize>()
-                    .expect("a number");
-            }
-            assert!(
-                acknowledged.elapsed() < Duration::from_secs(10),
-                "not effective within 10 s"
+mod alone {
+    use super::*;
+
+    /// The goal is 50 ms at p99 on an idle machine. Other tests share this one, so the limit is
+    /// generous and the figure is printed.
+    #[tokio::test]
+    async fn an_acknowledged_subscription_is_soon_effective_on_the_other_nodes() {
+        const ROUNDS: usize = 100;
+        const LIMIT: Duration = Duration::from_millis(250);
+        let trio = Trio::ready(Weight::Whole);
+        let mut subscriber = Client::connect(trio.mqtt(0), &Options::v5("subscriber")).await;
+        let mut publishers = Vec::new();
+        for node in 1..3 {
+            publishers.push(
+                Client::connect(trio.mqtt(node), &Options::v5(&format!("publisher-{node}"))).await,
             );
-        };
-        took.push(sent_at[first]);
-        subscriber.unsubscribe(&topic).await;
-        subscriber.session.inbox.clear();
+        }
+        let mut took = Vec::new();
+        for round in 0..ROUNDS {
+            let topic = format!("effective/{round}");
+            subscriber.subscribe(&topic, QoS::AtMostOnce).await;
+            let acknowledged = Instant::now();
+            let publisher = &mut publishers[round % 2];
+            // Messages are sent 1 ms apart. The first one that arrives shows when the subscription
+            // took effect.
+            let mut sent_at = Vec::new();
+            let first = loop {
+                sent_at.push(acknowledged.elapsed());
+                let number = (sent_at.len() - 1).to_string();
+                publisher
+                    .start_publish(publish(&topic, number.as_bytes(), QoS::AtMostOnce))
+                    .await
+                    .expect("sent");
+                if let Ok(message) = subscriber.try_message(Duration::from_millis(1)).await
+                    && *message.topic == *topic
+                {
+                    break String::from_utf8_lossy(&message.payload)
+                        .parse::<usize>()
+                        .expect("a number");
+                }
+                assert!(
+                    acknowledged.elapsed() < Duration::from_secs(10),
+                    "not effective within 10 s"
+                );
+            };
+            took.push(sent_at[first]);
+            subscriber.unsubscribe(&topic).await;
+            subscriber.session.inbox.clear();
+        }
+        took.sort_unstable();
+        let median = took[ROUNDS / 2];
+        let p99 = took[ROUNDS * 99 / 100 - 1];
+        let most = took[ROUNDS - 1];
+        println!(
+            "subscription effective on other nodes after: median {median:?}, p99 {p99:?}, most {most:?}"
+        );
+        assert!(p99 < LIMIT, "p99 {p99:?}");
     }
-    took.sort_unstable();
-    let median = took[ROUNDS / 2];
-    let p99 = took[ROUNDS * 99 / 100 - 1];
-    let most = took[ROUNDS - 1];
-    println!(
-        "subscription effective on other nodes after: median {median:?}, p99 {p99:?}, most {most:?}"
-    );
-    assert!(p99 < LIMIT, "p99 {p99:?}");
 }

@@ -40,77 +40,136 @@ async fn one_on_each(trio: &Trio, name: &str) -> Vec<Client> {
     clients
 }
 
-/// Case 75: a PUBLISH on another node matches after SUBACK, and does not match after UNSUBACK.
-#[tokio::test]
-async fn a_publish_on_any_node_matches_after_suback_and_not_after_unsuback() {
-    let trio = quiet_trio(Weight::Whole);
-    let mut subscribers = one_on_each(&trio, "subscriber").await;
-    let mut publishers = one_on_each(&trio, "publisher").await;
-    let mut missed = Vec::new();
-    let mut late = Vec::new();
-    let rounds = rounds(300);
-    let mut waited = Vec::new();
-    for round in 0..rounds {
-        let subscriber = &mut subscribers[round % 3];
-        let publisher = &mut publishers[(round / 3) % 3];
-        let topic = format!("visible/{round}/x");
-        let filter = match round % 4 {
-            0 | 1 => topic.clone(),
-            2 => format!("visible/{round}/+"),
-            _ => format!("$share/group/{topic}"),
+mod alone {
+    use super::*;
+
+    /// Case 75: a PUBLISH on another node matches after SUBACK, and does not match after UNSUBACK.
+    #[tokio::test]
+    async fn a_publish_on_any_node_matches_after_suback_and_not_after_unsuback() {
+        let trio = quiet_trio(Weight::Whole);
+        let mut subscribers = one_on_each(&trio, "subscriber").await;
+        let mut publishers = one_on_each(&trio, "publisher").await;
+        let mut missed = Vec::new();
+        let mut late = Vec::new();
+        let rounds = rounds(300);
+        let mut waited = Vec::new();
+        for round in 0..rounds {
+            let subscriber = &mut subscribers[round % 3];
+            let publisher = &mut publishers[(round / 3) % 3];
+            let topic = format!("visible/{round}/x");
+            let filter = match round % 4 {
+                0 | 1 => topic.clone(),
+                2 => format!("visible/{round}/+"),
+                _ => format!("$share/group/{topic}"),
+            };
+            let begun = Instant::now();
+            subscriber.subscribe(&filter, QoS::AtLeastOnce).await;
+            waited.push(begun.elapsed());
+            let text = round.to_string();
+            if publisher
+                .publish(&topic, text.as_bytes(), QoS::AtLeastOnce)
+                .await
+                == ReasonCode::Success
+            {
+                assert_eq!(
+                    subscriber.text().await,
+                    text,
+                    "nothing of an earlier round comes"
+                );
+            } else {
+                missed.push(filter.clone());
+            }
+            subscriber.unsubscribe(&filter).await;
+            if publisher
+                .publish(&topic, b"after the UNSUBACK", QoS::AtLeastOnce)
+                .await
+                != ReasonCode::NoMatchingSubscribers
+            {
+                late.push(filter);
+            }
+        }
+        for subscriber in &mut subscribers {
+            subscriber.nothing().await;
+        }
+        waited.sort_unstable();
+        println!(
+            "SUBACK after: median {:?}, p99 {:?}",
+            waited[rounds / 2],
+            waited[rounds * 99 / 100]
+        );
+        let shown = |filters: &[String]| {
+            format!(
+                "{} of {rounds}: {:?}",
+                filters.len(),
+                &filters[..filters.len().min(5)]
+            )
         };
-        let begun = Instant::now();
-        subscriber.subscribe(&filter, QoS::AtLeastOnce).await;
-        waited.push(begun.elapsed());
-        let text = round.to_string();
-        if publisher
-            .publish(&topic, text.as_bytes(), QoS::AtLeastOnce)
-            .await
-            == ReasonCode::Success
-        {
-            assert_eq!(
-                subscriber.text().await,
-                text,
-                "nothing of an earlier round comes"
+        assert!(
+            missed.is_empty(),
+            "not effective after SUBACK: {}",
+            shown(&missed)
+        );
+        assert!(
+            late.is_empty(),
+            "effective after UNSUBACK: {}",
+            shown(&late)
+        );
+    }
+
+    /// Case 53.
+    #[tokio::test]
+    async fn a_retained_message_is_found_on_every_node_from_its_puback_on() {
+        let trio = quiet_trio(Weight::Whole);
+        let mut publishers = one_on_each(&trio, "publisher").await;
+        for round in 0..rounds(30) {
+            let mut subscribers = one_on_each(&trio, "subscriber").await;
+            let topic = format!("state/{round}");
+            let publisher = &mut publishers[round % 3];
+            let qos = if round % 2 == 0 {
+                QoS::AtLeastOnce
+            } else {
+                QoS::ExactlyOnce
+            };
+            for number in 1..=20 {
+                publisher
+                    .publish_retained(&topic, number.to_string().as_bytes(), qos)
+                    .await;
+            }
+            let [a, b, c] = &mut subscribers[..] else {
+                panic!("three nodes")
+            };
+            let filter = if round % 3 == 0 {
+                "state/#".replace('#', &round.to_string())
+            } else {
+                topic.replace("state", "+")
+            };
+            let found = tokio::join!(
+                retained(a, &filter),
+                retained(b, &filter),
+                retained(c, &filter)
             );
-        } else {
-            missed.push(filter.clone());
-        }
-        subscriber.unsubscribe(&filter).await;
-        if publisher
-            .publish(&topic, b"after the UNSUBACK", QoS::AtLeastOnce)
-            .await
-            != ReasonCode::NoMatchingSubscribers
-        {
-            late.push(filter);
+            let newest = || Some("20".to_owned());
+            assert_eq!(found, (newest(), newest(), newest()), "round {round}");
+            publisher.publish_retained(&topic, b"", qos).await;
+            for subscriber in &mut subscribers {
+                subscriber.session.inbox.clear();
+            }
+            if round == 0 {
+                let mut after = one_on_each(&trio, "after").await;
+                let [a, b, c] = &mut after[..] else {
+                    panic!("three nodes")
+                };
+                assert_eq!(
+                    tokio::join!(
+                        retained(a, &topic),
+                        retained(b, &topic),
+                        retained(c, &topic)
+                    ),
+                    (None, None, None)
+                );
+            }
         }
     }
-    for subscriber in &mut subscribers {
-        subscriber.nothing().await;
-    }
-    waited.sort_unstable();
-    println!(
-        "SUBACK after: median {:?}, p99 {:?}",
-        waited[rounds / 2],
-        waited[rounds * 99 / 100]
-    );
-    let shown = |filters: &[String]| {
-        format!(
-            "{} of {rounds}: {:?}",
-            filters.len(),
-            &filters[..filters.len().min(5)]
-        )
-    };
-    assert!(
-        missed.is_empty(),
-        "not effective after SUBACK: {}",
-        shown(&missed)
-    );
-    assert!(
-        late.is_empty(),
-        "effective after UNSUBACK: {}",
-        shown(&late)
-    );
 }
 
 /// Subscribes and returns the retained message, if any.
@@ -119,61 +178,6 @@ async fn retained(subscriber: &mut Client, topic: &str) -> Option<String> {
     let message = subscriber.try_message(QUIET).await.ok()?;
     assert!(message.retain);
     Some(String::from_utf8_lossy(&message.payload).into_owned())
-}
-
-/// Case 53.
-#[tokio::test]
-async fn a_retained_message_is_found_on_every_node_from_its_puback_on() {
-    let trio = quiet_trio(Weight::Whole);
-    let mut publishers = one_on_each(&trio, "publisher").await;
-    for round in 0..rounds(30) {
-        let mut subscribers = one_on_each(&trio, "subscriber").await;
-        let topic = format!("state/{round}");
-        let publisher = &mut publishers[round % 3];
-        let qos = if round % 2 == 0 {
-            QoS::AtLeastOnce
-        } else {
-            QoS::ExactlyOnce
-        };
-        for number in 1..=20 {
-            publisher
-                .publish_retained(&topic, number.to_string().as_bytes(), qos)
-                .await;
-        }
-        let [a, b, c] = &mut subscribers[..] else {
-            panic!("three nodes")
-        };
-        let filter = if round % 3 == 0 {
-            "state/#".replace('#', &round.to_string())
-        } else {
-            topic.replace("state", "+")
-        };
-        let found = tokio::join!(
-            retained(a, &filter),
-            retained(b, &filter),
-            retained(c, &filter)
-        );
-        let newest = || Some("20".to_owned());
-        assert_eq!(found, (newest(), newest(), newest()), "round {round}");
-        publisher.publish_retained(&topic, b"", qos).await;
-        for subscriber in &mut subscribers {
-            subscriber.session.inbox.clear();
-        }
-        if round == 0 {
-            let mut after = one_on_each(&trio, "after").await;
-            let [a, b, c] = &mut after[..] else {
-                panic!("three nodes")
-            };
-            assert_eq!(
-                tokio::join!(
-                    retained(a, &topic),
-                    retained(b, &topic),
-                    retained(c, &topic)
-                ),
-                (None, None, None)
-            );
-        }
-    }
 }
 
 /// Case 53.

@@ -14,36 +14,40 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::wait;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_largest_packet_reaches_an_offline_subscriber_across_kill_and_restart() {
-    let _permit = acquire(Weight::Whole);
-    let mut node = Node::ready(Config::default());
-    let sleeper = Options::v5("sleeper").persistent();
-    let mut subscriber = connect(node.mqtt(), &sleeper).await;
-    subscriber.subscribe("large", QoS::AtLeastOnce).await;
-    subscriber.disconnect().await;
-    let payload = largest("large", QoS::AtLeastOnce);
-    let bystander = Bystander::beside(node.mqtt(), "sleeper").await;
-    let mut publisher = connect(node.mqtt(), &Options::v5("publisher").keep_alive(5)).await;
-    assert_eq!(
-        publish_large(&mut publisher, "large", &payload, QoS::AtLeastOnce, false).await,
-        ReasonCode::Success
-    );
-    bystander.was_served().await;
-    publisher.disconnect().await;
-    assert_bounded(&mut node, &payload);
+mod alone {
+    use super::*;
 
-    node.kill();
-    node.start();
-    let bystander = Bystander::beside(node.mqtt(), "sleeper").await;
-    let mut subscriber = connect(node.mqtt(), &sleeper).await;
-    assert!(subscriber.session_present());
-    expect(&mut subscriber, "large", &payload).await;
-    bystander.was_served().await;
-    assert_bounded(&mut node, &payload);
-    subscriber.disconnect().await;
-    let given_back = || (node.memory_bytes().1 < payload.len() / 2).then_some(());
-    wait::until("the memory is given back", LONG, given_back);
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_largest_packet_reaches_an_offline_subscriber_across_kill_and_restart() {
+        let _permit = acquire(Weight::Whole);
+        let mut node = Node::ready(Config::default());
+        let sleeper = Options::v5("sleeper").persistent();
+        let mut subscriber = connect(node.mqtt(), &sleeper).await;
+        subscriber.subscribe("large", QoS::AtLeastOnce).await;
+        subscriber.disconnect().await;
+        let payload = largest("large", QoS::AtLeastOnce);
+        let bystander = Bystander::beside(node.mqtt(), "sleeper").await;
+        let mut publisher = connect(node.mqtt(), &Options::v5("publisher").keep_alive(5)).await;
+        assert_eq!(
+            publish_large(&mut publisher, "large", &payload, QoS::AtLeastOnce, false).await,
+            ReasonCode::Success
+        );
+        bystander.was_served().await;
+        publisher.disconnect().await;
+        assert_bounded(&mut node, &payload);
+
+        node.kill();
+        node.start();
+        let bystander = Bystander::beside(node.mqtt(), "sleeper").await;
+        let mut subscriber = connect(node.mqtt(), &sleeper).await;
+        assert!(subscriber.session_present());
+        expect(&mut subscriber, "large", &payload).await;
+        bystander.was_served().await;
+        assert_bounded(&mut node, &payload);
+        subscriber.disconnect().await;
+        let given_back = || (node.memory_bytes().1 < payload.len() / 2).then_some(());
+        wait::until("the memory is given back", LONG, given_back);
+    }
 }
 
 /// The message goes through the outbox to the subscriber's queue. A kill at any point must not lose

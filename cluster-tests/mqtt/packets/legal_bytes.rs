@@ -150,28 +150,32 @@ async fn odd_client_ids_and_topics_work_live_queued_and_after_kill_and_restart()
     }
 }
 
-/// The largest packet that MQTT can express, which the default limit allows.
-#[tokio::test]
-async fn a_packet_of_the_largest_size_passes() {
-    const REMAINING_LENGTH_MAX: usize = 268_435_455;
-    let _permit = acquire(Weight::Whole);
-    let node = Node::ready(Config::default());
-    let mut subscriber = Client::connect(node.mqtt(), &Options::v5("subscriber")).await;
-    subscriber.subscribe("t", QoS::AtLeastOnce).await;
-    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    let bytes = large::payload(REMAINING_LENGTH_MAX);
-    for (qos, header_len) in [(QoS::AtMostOnce, 4), (QoS::AtLeastOnce, 6)] {
-        let payload = bytes.slice(header_len..);
-        let mut packet = publish("t", b"", qos);
-        packet.payload = payload.clone();
-        publisher.try_publish(packet).await.expect("taken");
-        let message = subscriber.message().await;
-        assert_eq!((message.payload.len(), message.qos), (payload.len(), qos));
-        assert!(
-            message.payload == payload,
-            "the bytes are not those that were sent"
-        );
+mod alone {
+    use super::*;
+
+    /// The largest packet that MQTT can express, which the default limit allows.
+    #[tokio::test]
+    async fn a_packet_of_the_largest_size_passes() {
+        const REMAINING_LENGTH_MAX: usize = 268_435_455;
+        let _permit = acquire(Weight::Whole);
+        let node = Node::ready(Config::default());
+        let mut subscriber = Client::connect(node.mqtt(), &Options::v5("subscriber")).await;
+        subscriber.subscribe("t", QoS::AtLeastOnce).await;
+        let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+        let bytes = large::payload(REMAINING_LENGTH_MAX);
+        for (qos, header_len) in [(QoS::AtMostOnce, 4), (QoS::AtLeastOnce, 6)] {
+            let payload = bytes.slice(header_len..);
+            let mut packet = publish("t", b"", qos);
+            packet.payload = payload.clone();
+            publisher.try_publish(packet).await.expect("taken");
+            let message = subscriber.message().await;
+            assert_eq!((message.payload.len(), message.qos), (payload.len(), qos));
+            assert!(
+                message.payload == payload,
+                "the bytes are not those that were sent"
+            );
+        }
+        let mut other = Client::connect(node.mqtt(), &Options::v5("other")).await;
+        other.ping().await;
     }
-    let mut other = Client::connect(node.mqtt(), &Options::v5("other")).await;
-    other.ping().await;
 }

@@ -210,83 +210,87 @@ async fn nodes_agree_on_retained_messages_after_concurrent_publishes() {
     );
 }
 
-/// A SUBACK guarantees a persistent session its retained messages, so it is withheld if they cannot
-/// be queued.
-#[tokio::test]
-async fn a_suback_is_withheld_where_retained_messages_cannot_be_queued() {
-    const TOPICS: usize = 50;
-    let mut trio = Trio::ready(Weight::Whole);
-    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
-    for number in 0..TOPICS {
-        publisher
-            .publish_retained(&format!("r/{number}"), b"x", QoS::AtLeastOnce)
-            .await;
-    }
-    let mut given = 0;
-    let mut withheld = 0;
-    // The last one waits for its SUBACK.
-    for pause_ms in [Some(0), Some(2), None] {
-        let options = Options::v5(&format!("subscriber-{pause_ms:?}"))
-            .persistent()
-            .manual_ack();
-        let mut subscriber = connect_soon(&trio, 0, &options).await;
-        subscriber.ping().await;
-        let packet_id = subscriber.session.next_id();
-        let options_of = SubscriptionOptions {
-            qos: QoS::AtLeastOnce,
-            no_local: false,
-            retain_as_published: false,
-            retain_handling: RetainHandling::Send,
-        };
-        let filters = vec![SubscriptionRequest {
-            filter: "r/#".into(),
-            options: options_of,
-        }];
-        let packet = Subscribe {
-            packet_id,
-            subscription_identifier: None,
-            user_properties: Vec::new(),
-            filters,
-        };
-        subscriber
-            .send(&Packet::Subscribe(Box::new(packet)))
-            .await
-            .expect("sent");
-        let at_once = match pause_ms {
-            Some(pause_ms) => {
-                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-                false
-            }
-            None => subscriber.answer(packet_id).await.is_ok(),
-        };
-        // Remove the majority, so that nothing is committed from here on.
-        trio.nodes[1].signal(Signal::STOP);
-        trio.nodes[2].signal(Signal::STOP);
-        let answered = at_once || subscriber.answer(packet_id).await.is_ok();
-        subscriber.reset();
-        trio.nodes[1].signal(Signal::CONT);
-        trio.nodes[2].signal(Signal::CONT);
-        trio.wait_ready();
-        if answered {
-            given += 1;
-            let mut back = connect_soon(&trio, 1, &options.clone().receive_maximum(100)).await;
-            assert!(back.session_present());
-            let mut found = BTreeSet::new();
-            while found.len() < TOPICS {
-                let message = back.try_message(SOON).await;
-                let message = message.unwrap_or_else(|gone| {
-                    panic!("{pause_ms:?} ms: {} came: {gone:?}", found.len())
-                });
-                back.puback(&message).await;
-                found.insert(message.topic.to_string());
-            }
-            back.disconnect().await;
-        } else {
-            withheld += 1;
+mod alone {
+    use super::*;
+
+    /// A SUBACK guarantees a persistent session its retained messages, so it is withheld if they
+    /// cannot be queued.
+    #[tokio::test]
+    async fn a_suback_is_withheld_where_retained_messages_cannot_be_queued() {
+        const TOPICS: usize = 50;
+        let mut trio = Trio::ready(Weight::Whole);
+        let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+        for number in 0..TOPICS {
+            publisher
+                .publish_retained(&format!("r/{number}"), b"x", QoS::AtLeastOnce)
+                .await;
         }
+        let mut given = 0;
+        let mut withheld = 0;
+        // The last one waits for its SUBACK.
+        for pause_ms in [Some(0), Some(2), None] {
+            let options = Options::v5(&format!("subscriber-{pause_ms:?}"))
+                .persistent()
+                .manual_ack();
+            let mut subscriber = connect_soon(&trio, 0, &options).await;
+            subscriber.ping().await;
+            let packet_id = subscriber.session.next_id();
+            let options_of = SubscriptionOptions {
+                qos: QoS::AtLeastOnce,
+                no_local: false,
+                retain_as_published: false,
+                retain_handling: RetainHandling::Send,
+            };
+            let filters = vec![SubscriptionRequest {
+                filter: "r/#".into(),
+                options: options_of,
+            }];
+            let packet = Subscribe {
+                packet_id,
+                subscription_identifier: None,
+                user_properties: Vec::new(),
+                filters,
+            };
+            subscriber
+                .send(&Packet::Subscribe(Box::new(packet)))
+                .await
+                .expect("sent");
+            let at_once = match pause_ms {
+                Some(pause_ms) => {
+                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                    false
+                }
+                None => subscriber.answer(packet_id).await.is_ok(),
+            };
+            // Remove the majority, so that nothing is committed from here on.
+            trio.nodes[1].signal(Signal::STOP);
+            trio.nodes[2].signal(Signal::STOP);
+            let answered = at_once || subscriber.answer(packet_id).await.is_ok();
+            subscriber.reset();
+            trio.nodes[1].signal(Signal::CONT);
+            trio.nodes[2].signal(Signal::CONT);
+            trio.wait_ready();
+            if answered {
+                given += 1;
+                let mut back = connect_soon(&trio, 1, &options.clone().receive_maximum(100)).await;
+                assert!(back.session_present());
+                let mut found = BTreeSet::new();
+                while found.len() < TOPICS {
+                    let message = back.try_message(SOON).await;
+                    let message = message.unwrap_or_else(|gone| {
+                        panic!("{pause_ms:?} ms: {} came: {gone:?}", found.len())
+                    });
+                    back.puback(&message).await;
+                    found.insert(message.topic.to_string());
+                }
+                back.disconnect().await;
+            } else {
+                withheld += 1;
+            }
+        }
+        println!("SUBACKs given: {given}, withheld: {withheld}");
+        assert!(given > 0, "where nothing is in the way there is one");
     }
-    println!("SUBACKs given: {given}, withheld: {withheld}");
-    assert!(given > 0, "where nothing is in the way there is one");
 }
 
 /// A message sent after a QoS 2 message is retained after it, although the QoS 2 message takes a

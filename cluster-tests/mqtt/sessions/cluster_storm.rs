@@ -44,75 +44,82 @@ enum Attempt {
 /// The events of each client: the attempt number for a connect, or `None` for a disconnect.
 type Told = BTreeMap<String, Vec<Option<usize>>>;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_connection_has_one_connected_and_one_disconnected_while_nodes_are_killed_and_stopped()
- {
-    let mut trio = Trio::ready_with(Weight::Whole, |config| {
-        config.mqtt = "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>"
-            .to_owned();
-        config.lifecycle = ALL_OPTIONS.to_owned();
-    });
-    let mut watcher =
-        Roamer::connect(trio.all_mqtt(), 0, Options::v5("watcher").persistent()).await;
-    watcher
-        .client()
-        .await
-        .subscribe(events::FILTER, troupemq_mqtt::QoS::ExactlyOnce)
-        .await;
-    events::effective(watcher.client().await, &trio.all_mqtt()).await;
-    let told = Arc::new(Mutex::new(Told::new()));
-    let (stop_watching, watching) = watch::channel(false);
-    let watcher = tokio::spawn(watch_events(watcher, Arc::clone(&told), watching));
+mod alone {
+    use super::*;
 
-    let accepted = Arc::new(AtomicUsize::new(0));
-    let (stop, stopping) = watch::channel(false);
-    let clients: Vec<_> = (0..CLIENTS)
-        .map(|number| {
-            let client = Restless::new(number, trio.all_mqtt(), Arc::clone(&accepted));
-            tokio::spawn(client.live(stopping.clone()))
-        })
-        .collect();
-    let more = async |what: &str, count: usize| {
-        let goal = accepted.load(Ordering::Relaxed) + count;
-        wait::until_async(what, Duration::from_secs(60), async || {
-            (accepted.load(Ordering::Relaxed) >= goal).then_some(())
-        })
-        .await;
-    };
-    more("all clients have connected", CLIENTS).await;
-    for node in 0..3 {
-        // The last node is stopped gracefully.
-        match node {
-            2 => assert!(trio.nodes[node].stop().success()),
-            _ => trio.nodes[node].kill(),
-        }
-        let other = (node + 1) % 3;
-        wait::until("a survivor has noticed", SOON, || {
-            (alive(&trio.nodes[other]) == 2 && trio.nodes[other].is_up()).then_some(())
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_connection_has_one_connected_and_one_disconnected_while_nodes_are_killed_and_stopped()
+     {
+        let mut trio = Trio::ready_with(Weight::Whole, |config| {
+            config.mqtt =
+                "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>"
+                    .to_owned();
+            config.lifecycle = ALL_OPTIONS.to_owned();
         });
-        more("clients connect to the survivors", ACCEPTED_BETWEEN_KILLS).await;
-        trio.nodes[node].launch();
-        trio.wait_ready();
-        more("clients connect to all nodes", ACCEPTED_BETWEEN_KILLS).await;
+        let mut watcher =
+            Roamer::connect(trio.all_mqtt(), 0, Options::v5("watcher").persistent()).await;
+        watcher
+            .client()
+            .await
+            .subscribe(events::FILTER, troupemq_mqtt::QoS::ExactlyOnce)
+            .await;
+        events::effective(watcher.client().await, &trio.all_mqtt()).await;
+        let told = Arc::new(Mutex::new(Told::new()));
+        let (stop_watching, watching) = watch::channel(false);
+        let watcher = tokio::spawn(watch_events(watcher, Arc::clone(&told), watching));
+
+        let accepted = Arc::new(AtomicUsize::new(0));
+        let (stop, stopping) = watch::channel(false);
+        let clients: Vec<_> = (0..CLIENTS)
+            .map(|number| {
+                let client = Restless::new(number, trio.all_mqtt(), Arc::clone(&accepted));
+                tokio::spawn(client.live(stopping.clone()))
+            })
+            .collect();
+        let more = async |what: &str, count: usize| {
+            let goal = accepted.load(Ordering::Relaxed) + count;
+            wait::until_async(what, Duration::from_secs(60), async || {
+                (accepted.load(Ordering::Relaxed) >= goal).then_some(())
+            })
+            .await;
+        };
+        more("all clients have connected", CLIENTS).await;
+        for node in 0..3 {
+            // The last node is stopped gracefully.
+            match node {
+                2 => assert!(trio.nodes[node].stop().success()),
+                _ => trio.nodes[node].kill(),
+            }
+            let other = (node + 1) % 3;
+            wait::until("a survivor has noticed", SOON, || {
+                (alive(&trio.nodes[other]) == 2 && trio.nodes[other].is_up()).then_some(())
+            });
+            more("clients connect to the survivors", ACCEPTED_BETWEEN_KILLS).await;
+            trio.nodes[node].launch();
+            trio.wait_ready();
+            more("clients connect to all nodes", ACCEPTED_BETWEEN_KILLS).await;
+        }
+        stop.send(true).expect("clients are there");
+        let mut histories = BTreeMap::new();
+        for client in clients {
+            let (id, history) = client.await.expect("the client ends well");
+            histories.insert(id, history);
+        }
+        let settled = Instant::now();
+        while !complete(&histories, &told.lock().expect("not poisoned"))
+            && settled.elapsed() < SETTLE
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        println!(
+            "all events there {:?} after the last client had gone",
+            settled.elapsed()
+        );
+        stop_watching.send(true).expect("the watcher is there");
+        let watcher = watcher.await.expect("the watcher ends well");
+        verify(&histories, &told.lock().expect("not poisoned"));
+        assert_eq!(watcher.wrongly_redelivered, Vec::<String>::new());
     }
-    stop.send(true).expect("clients are there");
-    let mut histories = BTreeMap::new();
-    for client in clients {
-        let (id, history) = client.await.expect("the client ends well");
-        histories.insert(id, history);
-    }
-    let settled = Instant::now();
-    while !complete(&histories, &told.lock().expect("not poisoned")) && settled.elapsed() < SETTLE {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    println!(
-        "all events there {:?} after the last client had gone",
-        settled.elapsed()
-    );
-    stop_watching.send(true).expect("the watcher is there");
-    let watcher = watcher.await.expect("the watcher ends well");
-    verify(&histories, &told.lock().expect("not poisoned"));
-    assert_eq!(watcher.wrongly_redelivered, Vec::<String>::new());
 }
 
 /// Whether every accepted connection has both its events.

@@ -322,76 +322,82 @@ async fn publish_fast(publisher: &mut Client, numbers: std::ops::Range<usize>, q
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_on_all_nodes_get_their_share() {
-    const PUBLISHERS: usize = 3;
-    const MESSAGES: usize = 600;
-    let trio = Trio::ready_with(Weight::Whole, |config| {
-        config.mqtt =
-            "<queued-messages><max-queue-size>100000</max-queue-size></queued-messages>".to_owned();
-    });
-    for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
-        let mut receiving = Vec::new();
-        for index in 0..6 {
-            let mut client = member(
-                &trio,
-                index % 3,
-                &Options::v5(&format!("member-{index}")),
-                qos,
-            )
-            .await;
-            receiving.push(tokio::spawn(async move {
-                let mut got = Vec::new();
-                while let Ok(message) = client.try_message(Duration::from_secs(3)).await {
-                    got.push(number(&message));
-                }
-                got
-            }));
-        }
-        let publishing: Vec<_> = (0..PUBLISHERS)
-            .map(|index| {
-                let address = trio.mqtt(index);
-                tokio::spawn(async move {
-                    let mut publisher =
-                        Client::connect(address, &Options::v5(&format!("publisher-{index}"))).await;
-                    publish_fast(
-                        &mut publisher,
-                        index * MESSAGES..(index + 1) * MESSAGES,
-                        qos,
-                    )
-                    .await;
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn members_on_all_nodes_get_their_share() {
+        const PUBLISHERS: usize = 3;
+        const MESSAGES: usize = 600;
+        let trio = Trio::ready_with(Weight::Whole, |config| {
+            config.mqtt =
+                "<queued-messages><max-queue-size>100000</max-queue-size></queued-messages>"
+                    .to_owned();
+        });
+        for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
+            let mut receiving = Vec::new();
+            for index in 0..6 {
+                let mut client = member(
+                    &trio,
+                    index % 3,
+                    &Options::v5(&format!("member-{index}")),
+                    qos,
+                )
+                .await;
+                receiving.push(tokio::spawn(async move {
+                    let mut got = Vec::new();
+                    while let Ok(message) = client.try_message(Duration::from_secs(3)).await {
+                        got.push(number(&message));
+                    }
+                    got
+                }));
+            }
+            let publishing: Vec<_> = (0..PUBLISHERS)
+                .map(|index| {
+                    let address = trio.mqtt(index);
+                    tokio::spawn(async move {
+                        let mut publisher =
+                            Client::connect(address, &Options::v5(&format!("publisher-{index}")))
+                                .await;
+                        publish_fast(
+                            &mut publisher,
+                            index * MESSAGES..(index + 1) * MESSAGES,
+                            qos,
+                        )
+                        .await;
+                    })
                 })
-            })
-            .collect();
-        for publisher in publishing {
-            publisher.await.expect("a publisher");
+                .collect();
+            for publisher in publishing {
+                publisher.await.expect("a publisher");
+            }
+            let mut of_node = [0; 3];
+            let mut all = Vec::new();
+            for (index, receiver) in receiving.into_iter().enumerate() {
+                let got = receiver.await.expect("a member");
+                of_node[index % 3] += got.len();
+                all.extend(got);
+            }
+            let came = all.len();
+            all.sort_unstable();
+            all.dedup();
+            // A new shard leader redelivers QoS 1 messages whose acknowledgements it has not seen.
+            assert!(
+                came == all.len() || qos == QoS::AtLeastOnce,
+                "{came} of {}",
+                all.len()
+            );
+            println!("{qos:?}: {of_node:?} of {came}");
+            assert_eq!(
+                all,
+                (0..PUBLISHERS * MESSAGES).collect::<Vec<_>>(),
+                "{qos:?}"
+            );
+            assert!(
+                of_node.iter().all(|share| *share >= came / 6),
+                "{qos:?}: half of a third at least: {of_node:?}"
+            );
         }
-        let mut of_node = [0; 3];
-        let mut all = Vec::new();
-        for (index, receiver) in receiving.into_iter().enumerate() {
-            let got = receiver.await.expect("a member");
-            of_node[index % 3] += got.len();
-            all.extend(got);
-        }
-        let came = all.len();
-        all.sort_unstable();
-        all.dedup();
-        // A new shard leader redelivers QoS 1 messages whose acknowledgements it has not seen.
-        assert!(
-            came == all.len() || qos == QoS::AtLeastOnce,
-            "{came} of {}",
-            all.len()
-        );
-        println!("{qos:?}: {of_node:?} of {came}");
-        assert_eq!(
-            all,
-            (0..PUBLISHERS * MESSAGES).collect::<Vec<_>>(),
-            "{qos:?}"
-        );
-        assert!(
-            of_node.iter().all(|share| *share >= came / 6),
-            "{qos:?}: half of a third at least: {of_node:?}"
-        );
     }
 }
 

@@ -48,108 +48,114 @@ enum Fault {
     RollingRestart,
 }
 
-#[test]
-fn a_fleet_with_one_backend_loses_nothing() {
-    survives_each_fault(Weight::Cluster, SMALL);
-}
+mod heavy {
+    use super::*;
 
-#[test]
-fn a_fleet_with_a_group_loses_nothing() {
-    survives_each_fault(
-        Weight::Cluster,
-        Fleet {
+    #[test]
+    fn a_fleet_with_one_backend_loses_nothing() {
+        survives_each_fault(Weight::Cluster, SMALL);
+    }
+
+    #[test]
+    fn a_fleet_with_a_group_loses_nothing() {
+        survives_each_fault(
+            Weight::Cluster,
+            Fleet {
+                backends: 2,
+                ..SMALL
+            },
+        );
+    }
+
+    #[test]
+    fn pods_with_32_threads_serve_a_fleet_over_tls() {
+        let fleet = Fleet {
+            rate: 30,
             backends: 2,
+            options: "--keep-alive 60 --command-rate 10 --handshakes 16 --connect-timeout 60",
             ..SMALL
-        },
-    );
-}
+        };
+        let result = run_in_pods(Weight::Cluster, fleet, &[]);
+        assert_eq!(result["ok"], true, "{}", result["faults"]);
+        assert!(figure(&result, "readings") > 0.0);
+    }
 
-#[test]
-fn pods_with_32_threads_serve_a_fleet_over_tls() {
-    let fleet = Fleet {
-        rate: 30,
-        backends: 2,
-        options: "--keep-alive 60 --command-rate 10 --handshakes 16 --connect-timeout 60",
-        ..SMALL
-    };
-    let result = run_in_pods(Weight::Cluster, fleet, &[]);
-    assert_eq!(result["ok"], true, "{}", result["faults"]);
-    assert!(figure(&result, "readings") > 0.0);
+    #[test]
+    #[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
+    fn a_release_without_a_grace_period_loses_readings() {
+        let (mut trio, _) = old_cluster();
+        let result = SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio));
+        assert_eq!(result["ok"], false);
+        assert!(figure(&result, "readings_missing") > 0.0);
+    }
+
+    #[test]
+    #[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
+    fn a_cluster_is_upgraded_node_by_node_under_a_fleet() {
+        let (mut trio, files) = old_cluster();
+        // The grace period begins with the new cluster version, so a default queue must be enough.
+        let fleet = Fleet { rate: 75, ..SMALL };
+        let result = fleet.run(&mut trio, |trio| {
+            for (node, files) in trio.nodes.iter_mut().zip(files) {
+                node.program = None;
+                node.config.files = Some(files);
+            }
+            fleet.inflict(Fault::RollingRestart, trio);
+            wait::until("the cluster version is raised", VERSION_RAISED, || {
+                let mut logs = trio.nodes.iter().map(|node| node.stderr());
+                logs.find(|log| log.contains("raising the cluster version"))
+            });
+            // The logs now have commands of both versions. This also makes each dashboard subscribe
+            // again: one that subscribed under the old version is not promised the right states.
+            fleet.inflict(Fault::RollingRestart, trio);
+        });
+        fleet.assert_complete(&result);
+        SMALL.assert_complete(&SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio)));
+    }
 }
 
 /// After `make build`, run these with `TROUPEMQ_BIN=$PWD/target/release/troupemq cargo test
 /// --workspace --test cluster-tests -- --ignored --nocapture fleet_failover::slow`.
 mod slow {
-    use super::*;
+    mod alone {
+        use super::super::*;
 
-    const FULL: Fleet = Fleet {
-        devices: 9000,
-        rate: 2000,
-        backends: 1,
-        options: "",
-        tls: None,
-    };
-
-    #[test]
-    #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
-    fn pods_with_32_threads_serve_nine_thousand_devices_over_tls() {
-        let fleet = Fleet {
-            backends: 3,
-            ..FULL
+        const FULL: Fleet = Fleet {
+            devices: 9000,
+            rate: 2000,
+            backends: 1,
+            options: "",
+            tls: None,
         };
-        fleet.assert_complete(&run_in_pods(Weight::Whole, fleet, &[Fault::Kill]));
-    }
 
-    #[test]
-    #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
-    fn nine_thousand_devices_with_one_backend_lose_nothing() {
-        survives_each_fault(Weight::Whole, FULL);
-    }
-
-    #[test]
-    #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
-    fn nine_thousand_devices_with_a_group_lose_nothing() {
-        survives_each_fault(
-            Weight::Whole,
-            Fleet {
+        #[test]
+        #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
+        fn pods_with_32_threads_serve_nine_thousand_devices_over_tls() {
+            let fleet = Fleet {
                 backends: 3,
                 ..FULL
-            },
-        );
-    }
-}
-
-#[test]
-#[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
-fn a_release_without_a_grace_period_loses_readings() {
-    let (mut trio, _) = old_cluster();
-    let result = SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio));
-    assert_eq!(result["ok"], false);
-    assert!(figure(&result, "readings_missing") > 0.0);
-}
-
-#[test]
-#[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
-fn a_cluster_is_upgraded_node_by_node_under_a_fleet() {
-    let (mut trio, files) = old_cluster();
-    // The grace period begins with the new cluster version, so a default queue must be enough.
-    let fleet = Fleet { rate: 75, ..SMALL };
-    let result = fleet.run(&mut trio, |trio| {
-        for (node, files) in trio.nodes.iter_mut().zip(files) {
-            node.program = None;
-            node.config.files = Some(files);
+            };
+            fleet.assert_complete(&run_in_pods(Weight::Whole, fleet, &[Fault::Kill]));
         }
-        fleet.inflict(Fault::RollingRestart, trio);
-        wait::until("the cluster version is raised", VERSION_RAISED, || {
-            let mut logs = trio.nodes.iter().map(|node| node.stderr());
-            logs.find(|log| log.contains("raising the cluster version"))
-        });
-        // The logs now have commands of both versions. This also makes each dashboard subscribe
-        // again: one that subscribed under the old version is not promised the right states.
-        fleet.inflict(Fault::RollingRestart, trio);
-    });
-    fleet.assert_complete(&result);
-    SMALL.assert_complete(&SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio)));
+
+        #[test]
+        #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
+        fn nine_thousand_devices_with_one_backend_lose_nothing() {
+            survives_each_fault(Weight::Whole, FULL);
+        }
+
+        #[test]
+        #[ignore = "needs an optimised program in TROUPEMQ_BIN"]
+        fn nine_thousand_devices_with_a_group_lose_nothing() {
+            survives_each_fault(
+                Weight::Whole,
+                Fleet {
+                    backends: 3,
+                    ..FULL
+                },
+            );
+        }
+    }
 }
 
 /// Each fault has a run of its own, because a later one could repair a wrong state.
