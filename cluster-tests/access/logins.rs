@@ -10,7 +10,7 @@ use crate::harness::config::Config;
 use crate::harness::jwt::{hs256, in_s};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::rbac::{Rbac, Scram, User};
+use crate::harness::rbac::{Rbac, Scram, User, password_hash};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
@@ -33,7 +33,7 @@ async fn a_login_that_times_out_in_the_hashing_queue_is_busy_and_not_a_failure()
     const CLIENTS: usize = 40;
     let _permit = acquire(Weight::Node);
     let iterations = std::num::NonZeroU32::new(300_000).expect("not 0");
-    let hash = troupemq_session::auth::password::hash(b"secret", "saltsaltsaltsalt", iterations);
+    let hash = password_hash("secret", iterations);
     let files = Rbac::new(&[User::hashed("u", &hash, "all")], &[("all", &["#"])], "");
     let mut node = Node::ready(secured(&files));
     let mut clients = Vec::new();

@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::client::{Client, Options, publish};
-use super::config::SHARDS;
+use super::hashes::shard_of;
 use super::node::Node;
 
 pub const MIB: usize = 1024 * 1024;
@@ -144,7 +143,7 @@ pub struct Bystander {
 impl Bystander {
     /// Starts a bystander whose session is in the same shard as that of `other`.
     pub async fn beside(address: SocketAddr, other: &str) -> Self {
-        let shard = |name: &str| ShardId::of(name, SHARDS);
+        let shard = |name: &str| shard_of(name);
         let mut names = (0..).map(|number| format!("bystander-{number}"));
         let name = names
             .find(|name| shard(name) == shard(other))

@@ -9,11 +9,10 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tempfile::TempDir;
-use troupemq_session::auth::password;
-use troupemq_session::auth::scram::Mechanism;
 
 /// Passes clients that File RBAC does not accept on to the next authenticator.
 pub const PASS_ON: &str = "<next-extension-instead-of-fail>true</next-extension-instead-of-fail>";
+const SALT: &[u8] = b"saltsaltsaltsalt";
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(100).expect("not 0");
 
 /// A user in the credentials file.
@@ -28,11 +27,7 @@ impl User {
     }
 
     pub fn password(name: &str, password: &str, role: &str) -> Self {
-        Self::hashed(
-            name,
-            &password::hash(password.as_bytes(), "saltsaltsaltsalt", ITERATIONS),
-            role,
-        )
+        Self::hashed(name, &password_hash(password, ITERATIONS), role)
     }
 
     /// A user with a precomputed password hash.
@@ -42,22 +37,48 @@ impl User {
 
     /// A user with SCRAM-SHA-256 and SCRAM-SHA-512 credentials.
     pub fn scram(name: &str, password: &str, role: &str) -> Self {
-        let keys = |mechanism| {
-            password::scram_text(&password::scram_verifier(
-                mechanism,
-                password.as_bytes(),
-                b"salt of 16 bytes",
-                ITERATIONS,
-            ))
-        };
-        let short = keys(Mechanism::Sha256);
-        let long = keys(Mechanism::Sha512);
+        let short = scram_verifier(hmac::HMAC_SHA256, password);
+        let long = scram_verifier(hmac::HMAC_SHA512, password);
         Self::new(
             name,
             &format!("<scram-sha-256>{short}</scram-sha-256><scram-sha-512>{long}</scram-sha-512>"),
             role,
         )
     }
+}
+
+/// The content of `<password>`.
+pub fn password_hash(password: &str, iterations: NonZeroU32) -> String {
+    let hash = salted(hmac::HMAC_SHA512, password, SALT, iterations);
+    format!(
+        "{}:{iterations}:{}",
+        STANDARD.encode(SALT),
+        STANDARD.encode(hash)
+    )
+}
+
+/// The iterations, salt, `StoredKey` and `ServerKey` of RFC 5802.
+fn scram_verifier(sign: hmac::Algorithm, password: &str) -> String {
+    let key = hmac::Key::new(sign, &salted(sign, password, SALT, ITERATIONS));
+    let client_key = hmac::sign(&key, b"Client Key");
+    format!(
+        "{ITERATIONS}:{}:{}:{}",
+        STANDARD.encode(SALT),
+        STANDARD.encode(digest::digest(sign.digest_algorithm(), client_key.as_ref())),
+        STANDARD.encode(hmac::sign(&key, b"Server Key"))
+    )
+}
+
+/// PBKDF2 with SHA-256 or SHA-512.
+fn salted(sign: hmac::Algorithm, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
+    let derive = if sign == hmac::HMAC_SHA512 {
+        pbkdf2::PBKDF2_HMAC_SHA512
+    } else {
+        pbkdf2::PBKDF2_HMAC_SHA256
+    };
+    let mut salted = vec![0; sign.digest_algorithm().output_len()];
+    pbkdf2::derive(derive, iterations, salt, password.as_bytes(), &mut salted);
+    salted
 }
 
 /// The File RBAC extension folder.
@@ -163,27 +184,13 @@ impl Scram {
         );
         let salt = STANDARD.decode(attribute("s=")).expect("a salt");
         let iterations: NonZeroU32 = attribute("i=").parse().expect("a number");
-        let (derive, sign, hash) = if self.sha_512 {
-            (
-                pbkdf2::PBKDF2_HMAC_SHA512,
-                hmac::HMAC_SHA512,
-                &digest::SHA512,
-            )
+        let sign = if self.sha_512 {
+            hmac::HMAC_SHA512
         } else {
-            (
-                pbkdf2::PBKDF2_HMAC_SHA256,
-                hmac::HMAC_SHA256,
-                &digest::SHA256,
-            )
+            hmac::HMAC_SHA256
         };
-        let mut salted = vec![0; hash.output_len()];
-        pbkdf2::derive(
-            derive,
-            iterations,
-            &salt,
-            self.password.as_bytes(),
-            &mut salted,
-        );
+        let hash = sign.digest_algorithm();
+        let salted = salted(sign, &self.password, &salt, iterations);
         let with = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(sign, key), text.as_bytes());
         let client_key = with(&salted, "Client Key");
         let without_proof = format!("c=biws,r={nonce}");

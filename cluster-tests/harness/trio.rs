@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use tempfile::TempDir;
-use troupemq_core::replica::ShardId;
 
 use super::config::{ClusterConfig, Config, SECRET, SHARDS};
+use super::hashes::shard_of;
 use super::node::Node;
 use super::permit::{Permit, Weight, acquire};
 use super::{SOON, http, ports, wait};
@@ -141,7 +141,7 @@ fn cluster_details(node: &Node) -> Option<serde_json::Value> {
 
 /// The index of the node that leads the key's shard, as `node` sees it.
 pub fn leader_of(node: &Node, key: &str) -> Option<usize> {
-    let ShardId(shard) = ShardId::of(key, SHARDS);
+    let shard = shard_of(key);
     leaders(node)?
         .into_iter()
         .find_map(|(group, leader)| (group == shard.to_string()).then_some(leader))

@@ -3,28 +3,23 @@
 use std::collections::BTreeSet;
 
 use troupemq_mqtt::ReasonCode;
-use troupemq_storage::{Mode, Storage};
 
 use crate::access::http_auth::code;
 use crate::admin::rest::api::{self, Api};
 use crate::cluster::upgrade::unpack;
 use crate::harness::client::{Client, Options};
-use crate::harness::config::{Config, SHARDS};
+use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::records;
 
 /// The first bytes of the keys in a stopped node's shards.
 fn record_kinds(node: &Node) -> BTreeSet<u8> {
-    let storage = Storage::open(&node.data(), Mode::File, "node1", SHARDS, 0).unwrap();
-    let mut kinds = BTreeSet::new();
-    for group in 1..=SHARDS {
-        let mut note = |key: &[u8], _: &[u8]| {
-            kinds.insert(key[0]);
-            Ok(())
-        };
-        storage.state(group).unwrap().load(&mut note).unwrap();
-    }
-    kinds
+    records::stored(node)
+        .iter()
+        .flatten()
+        .map(|(key, _)| key[0])
+        .collect()
 }
 
 #[tokio::test]

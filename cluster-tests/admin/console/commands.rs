@@ -143,7 +143,12 @@ async fn users_roles_and_certificates_are_managed() {
     )
     .unwrap();
     std::fs::write(&der, &own).unwrap();
-    let sha256 = troupemq_session::auth::certificate::fingerprint(&own);
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &own);
+    let sha256: String = digest
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     for file in [&bundle, &der, &certificate] {
         has(
             &[

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS;
 use troupemq_mqtt::packet::Publish;
 
 use super::net::NODES;
 use crate::harness::client::{Client, ConnectError, Gone, Options, Session};
 use crate::harness::config::SHARDS;
+use crate::harness::hashes::shard_of;
 use crate::harness::script::Finished;
 use crate::harness::trio::{Trio, leaders};
 use crate::harness::{SOON, wait};
@@ -28,7 +28,7 @@ impl Leaders {
     }
 
     pub fn of_key(&self, key: &str) -> usize {
-        let ShardId(shard) = ShardId::of(key, SHARDS);
+        let shard = shard_of(key);
         self.0[&shard.to_string()]
     }
 
@@ -62,7 +62,7 @@ pub fn transfer(trio: &Trio, on: usize, group: &str, to: usize) -> Finished {
 /// A client id or topic with this prefix that belongs to the shard.
 pub fn key_in_shard(shard: u16, prefix: &str) -> String {
     let mut keys = (0..10_000).map(|salt| format!("{prefix}-{salt}"));
-    keys.find(|key| ShardId::of(key, SHARDS) == ShardId(shard))
+    keys.find(|key| shard_of(key) == shard)
         .expect("keys are spread over all shards")
 }
 

@@ -2,13 +2,12 @@
 
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 use troupemq_mqtt::packet::Publish;
 
 use crate::cluster::node_loss::connect_soon;
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::SHARDS;
+use crate::harness::hashes::shard_of;
 use crate::harness::permit::Weight;
 use crate::harness::trio::{leader_of, wait_balanced};
 use crate::harness::wire::WiredTrio;
@@ -23,7 +22,7 @@ async fn a_retained_message_left_on_a_cut_off_node_does_not_replace_a_newer_one(
     // declared dead.
     let mut names = (0..)
         .map(|number| format!("n{number}"))
-        .filter(|name| ShardId::of(name, SHARDS) == ShardId(0));
+        .filter(|name| shard_of(name) == 0);
     let mut name = || names.next().unwrap();
     let marker = name();
     let leader = wait::until("the shard has a leader", SOON, || {

@@ -1,11 +1,11 @@
 //! Tests of declared shared subscriptions, which queue messages even without members.
 
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::{Config, SHARDS};
+use crate::harness::config::Config;
+use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
@@ -144,11 +144,11 @@ async fn a_declared_group_queues_after_a_restart_in_which_another_shard_loads_la
         declared: vec![("orders", "shop/+")],
         ..Config::default()
     });
-    assert_ne!(ShardId::of("$share/orders/shop/+", SHARDS), ShardId(0));
+    assert_ne!(shard_of("$share/orders/shop/+"), 0);
     node.start();
     let client_id = (0..100)
         .map(|number| format!("c{number}"))
-        .find(|id| ShardId::of(id, SHARDS) == ShardId(0))
+        .find(|id| shard_of(id) == 0)
         .unwrap();
     let mut client = Client::connect(node.mqtt(), &Options::v5(&client_id).persistent()).await;
     let qos = QoS::AtLeastOnce;

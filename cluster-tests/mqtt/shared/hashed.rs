@@ -1,11 +1,11 @@
 //! Shared subscriptions with the strategies `hash_topic` and `hash_clientid`.
 
-use troupemq_core::routing::affinity;
 use troupemq_mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::workers::{KEYS, Workers, client_id, member, publish_rounds, topic};
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
+use crate::harness::hashes::member_score;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of, wait_balanced};
@@ -35,9 +35,9 @@ fn keys_of(name: &str, qos: QoS) -> Vec<usize> {
 }
 
 fn keys_among(count: usize, name: &str, qos: QoS) -> Vec<usize> {
-    let members = ["a", "b"].map(|name| (name, affinity::hash(&client_id(name, qos))));
     let is_own = |key: &usize| {
-        affinity::choose(affinity::hash(&topic(*key, qos)), members.into_iter()) == Some(name)
+        let score = |member: &&str| member_score(&topic(*key, qos), &client_id(member, qos));
+        ["a", "b"].into_iter().max_by_key(score) == Some(name)
     };
     let keys: Vec<usize> = (0..count).filter(is_own).collect();
     assert!((1..count).contains(&keys.len()), "both members have keys");

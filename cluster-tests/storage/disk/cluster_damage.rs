@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use troupemq_core::replica::{ShardId, State};
 use troupemq_mqtt::QoS;
-use troupemq_storage::{Mode, Storage};
 
 use crate::cluster::upgrade::{storage, votes_again};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::{Config, SHARDS};
+use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::records;
 use crate::harness::trio::Trio;
 use crate::harness::{QUIET, SOON, wait};
 
@@ -273,7 +273,7 @@ async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_
     // More data than the engine keeps in memory, so that one state has tables.
     let bulk: Vec<String> = (0..)
         .map(|n| format!("bulk/{n}"))
-        .filter(|topic| ShardId::of(topic, SHARDS) == ShardId(0))
+        .filter(|topic| shard_of(topic) == 0)
         .take(BULK)
         .collect();
     retain(&trio, &bulk).await;
@@ -395,11 +395,7 @@ fn same_states(trio: &mut Trio) -> usize {
     let mut differs = String::new();
     for _ in 0..3 {
         trio.nodes.iter_mut().for_each(Node::kill);
-        let states: Vec<Vec<_>> = trio
-            .nodes
-            .iter()
-            .map(|node| records(&node.data(), &node.name))
-            .collect();
+        let states: Vec<Vec<_>> = trio.nodes.iter().map(shard_records).collect();
         let Some((state, node)) = states
             .iter()
             .zip(&trio.nodes)
@@ -424,23 +420,16 @@ fn same_states(trio: &mut Trio) -> usize {
     panic!("states differ: {differs}");
 }
 
-/// The records pass through a `State`, because replicas may store a session in different formats.
-fn records(data: &Path, name: &str) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
-    let storage = Storage::open(data, Mode::File, name, SHARDS, 0).unwrap();
-    let mut records = Vec::new();
-    for group in 1..=SHARDS {
-        let store = storage.state(group).unwrap();
-        let mut state = State::new(ShardId(group - 1));
-        store
-            .load(&mut |key, value| {
-                state.load(key, value).unwrap();
-                Ok(())
-            })
-            .unwrap();
-        state.finish_load();
-        records.extend(state.records().map(|(key, value)| (group, key, value)));
-    }
-    records
+/// The records are encoded again, because replicas may store a session in different formats.
+fn shard_records(node: &Node) -> Vec<(u16, Vec<u8>, Vec<u8>)> {
+    (1..=SHARDS)
+        .zip(records::loaded(node))
+        .flat_map(|(group, records)| {
+            records
+                .into_iter()
+                .map(move |(key, value)| (group, key, value))
+        })
+        .collect()
 }
 
 /// A single node has no peer to restore its data from.

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS;
 
 use crate::cluster::upgrade::{storage, votes_again};
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::{Config, SHARDS};
+use crate::harness::config::Config;
+use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 pub(crate) use crate::harness::skipped::leave_out;
@@ -389,7 +389,7 @@ async fn a_snapshot_interrupted_at_either_end_restarts_and_leaves_nothing() {
     const ROUNDS: usize = 4;
     let topics: Vec<String> = (0..)
         .map(|n| format!("retained/{n}"))
-        .filter(|topic| ShardId::of(topic, SHARDS) == ShardId(0))
+        .filter(|topic| shard_of(topic) == 0)
         .take(MESSAGES)
         .collect();
     let mut trio = Trio::ready(Weight::Cluster);

@@ -6,7 +6,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::QoS;
 
 use super::lost_tail::{
@@ -15,6 +14,7 @@ use super::lost_tail::{
 use super::{drain, payload, tree};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::SHARDS;
+use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::trio::{Trio, wait_balanced};
 use crate::harness::{SOON, wait};
@@ -106,7 +106,7 @@ async fn a_damaged_node_keeps_its_data_until_its_peers_work_without_it() {
 fn topics(shard: u16) -> impl Iterator<Item = (usize, String)> {
     let topics = (0..).map(|number| (number, format!("retained/{number}")));
     topics
-        .filter(move |(_, topic)| ShardId::of(topic, SHARDS) == ShardId(shard))
+        .filter(move |(_, topic)| shard_of(topic) == shard)
         .take(200)
 }
 

@@ -11,17 +11,17 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use troupemq_core::replica::{ShardId, State};
 use troupemq_mqtt::{Packet, QoS};
-use troupemq_storage::{Mode, Storage};
 
 use super::{MIB, consumer, create_session, drain, payload, tree};
 use crate::admin::backup::api;
 use crate::cluster::upgrade::unpack;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::{Config, SHARDS};
+use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::records;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, program, script, wait};
 use crate::integrations::kubemq;
@@ -37,10 +37,10 @@ const PURGE_TIME: Duration = Duration::from_secs(17);
 
 /// Retains a message in each shard. All nodes have then applied the earlier messages too.
 async fn retain_in_each_shard(publisher: &mut Client, payload: &[u8]) {
-    for shard in (0..SHARDS).map(ShardId) {
+    for shard in 0..SHARDS {
         let topic = (0..)
             .map(|number| format!("filler/{number}"))
-            .find(|topic| ShardId::of(topic, SHARDS) == shard);
+            .find(|topic| shard_of(topic) == shard);
         publisher
             .publish_retained(&topic.unwrap(), payload, QoS::AtLeastOnce)
             .await;
@@ -265,10 +265,10 @@ async fn a_shared_subscription_gets_its_qos_2_backlog_although_each_node_has_dam
     member.disconnect().await;
     // A message that is still assigned to the member would return to the end of the queue. A later
     // SUBACK from the same shard shows that all nodes know of the disconnect.
-    let shard = ShardId::of("member", SHARDS);
+    let shard = shard_of("member");
     let later = (0..)
         .map(|number| format!("later-{number}"))
-        .find(|id| ShardId::of(id, SHARDS) == shard);
+        .find(|id| shard_of(id) == shard);
     create_session(trio.mqtt(0), &later.unwrap()).await;
     fill(&trio.nodes[0], &[("jobs", LARGE, QoS::ExactlyOnce)]).await;
     wait_until_retired(&trio.nodes).await;
@@ -524,21 +524,11 @@ async fn a_kubemq_message_without_a_good_copy_is_given_up_on_every_node_and_coun
 fn start_with_record(fixture: &str, record: &[u8]) -> Node {
     let mut node = Node::new(Config::default());
     unpack(fixture, &node);
-    {
-        let shard = ShardId::of("$share/workers/jobs", SHARDS);
-        let storage = Storage::open(&node.data(), Mode::File, "node1", SHARDS, 0).unwrap();
-        let store = storage.state(shard.0 + 1).unwrap();
-        let mut state = State::new(shard);
-        store
-            .load(&mut |key, value| {
-                state.load(key, value).unwrap();
-                Ok(())
-            })
-            .unwrap();
-        state.finish_load();
-        let (_, loaded) = state.records().find(|(key, _)| key == record).unwrap();
-        assert_eq!(store.get(record).unwrap(), Some(loaded));
-    }
+    let shard = usize::from(shard_of("$share/workers/jobs"));
+    assert_eq!(
+        records::stored(&node)[shard][record],
+        records::loaded(&node)[shard][record]
+    );
     node.start();
     node
 }

@@ -1,13 +1,13 @@
 //! A stored queue is limited in bytes only while its subscriber is away or catches up.
 
-use troupemq_core::replica::ShardId;
 use troupemq_mqtt::{QoS, ReasonCode};
-use troupemq_storage::{Mode, Storage};
 
 use crate::cluster::upgrade::unpack;
 use crate::harness::client::{Client, Options};
-use crate::harness::config::{Config, SHARDS};
+use crate::harness::config::Config;
+use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
+use crate::harness::records;
 use crate::harness::{SOON, wait};
 use crate::mqtt::flow::{DROPPED, acknowledged, burst, expect, queues, subscriber};
 
@@ -96,7 +96,7 @@ async fn the_excess_gives_way_to_other_messages() {
 async fn the_directory_with_queues_beyond_their_limits_is_served() {
     let mut node = Node::new(Config::default());
     unpack("record-6", &node);
-    let storage = Storage::open(&node.data(), Mode::File, "node1", SHARDS, 0).unwrap();
+    let shards = records::stored(&node);
     for (owner, key, format) in [
         ("backend", &b"\x05"[..], 1),
         ("backend", b"\x06", 1),
@@ -105,14 +105,13 @@ async fn the_directory_with_queues_beyond_their_limits_is_served() {
         ("device", b"\x1fdevice", 1),
         ("$share/workers/jobs", b"\x2b\0\0\0\x07workersjobs", 1),
     ] {
-        let store = storage.state(ShardId::of(owner, SHARDS).0 + 1).unwrap();
+        let shard = &shards[usize::from(shard_of(owner))];
         assert_eq!(
-            store.get(key).unwrap().map(|value| value[0]),
+            shard.get(key).map(|value| value[0]),
             Some(format),
             "{key:?}"
         );
     }
-    drop(storage);
     node.start();
     for (id, numbers) in [("backend", 1..6), ("member", 1..6), ("device", 0..0)] {
         let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
