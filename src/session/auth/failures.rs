@@ -25,6 +25,8 @@ const WAIT_MAX_MS: u64 = 3_000;
 pub struct Failures {
     /// The monotonic time in ms at which a key's count reaches 0. The count is derived from it.
     entries: HashMap<u64, u64>,
+    /// No count reaches 0 before this time, so a sweep of the table would free nothing.
+    next_sweep_ms: u64,
 }
 
 impl Failures {
@@ -60,7 +62,10 @@ impl Failures {
     /// Increments a count, up to `max`.
     fn add(&mut self, key: u64, max: u64, now_ms: u64) {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
-            self.entries.retain(|_, until| *until > now_ms);
+            if now_ms >= self.next_sweep_ms {
+                self.entries.retain(|_, until| *until > now_ms);
+                self.next_sweep_ms = self.entries.values().copied().min().unwrap_or(0);
+            }
             // The table is full of live entries, so the new key is not counted.
             if self.entries.len() >= ENTRIES_MAX {
                 return;
@@ -68,6 +73,7 @@ impl Failures {
         }
         let until = self.entries.entry(key).or_insert(0);
         *until = ((*until).max(now_ms) + FORGET_MS).min(now_ms + max * FORGET_MS);
+        self.next_sweep_ms = self.next_sweep_ms.min(*until);
     }
 }
 
@@ -133,5 +139,22 @@ mod tests {
         assert_eq!(failures.entries.len(), ENTRIES_MAX);
         failures.failed(u64::MAX, None, 10_000);
         assert_eq!(failures.entries.len(), 1, "those forgotten make room");
+    }
+
+    #[test]
+    fn a_full_table_is_swept_when_its_first_count_reaches_zero() {
+        let mut failures = Failures::default();
+        let keys = ENTRIES_MAX as u64;
+        for key in (0..keys).chain(1..keys).chain(1..keys) {
+            failures.failed(key, None, 0);
+        }
+        // Key 0 ends first, and then the key that took its place.
+        for (key, free_ms) in [(keys, FORGET_MS), (keys + 1, 2 * FORGET_MS)] {
+            failures.failed(key, None, free_ms - 1);
+            assert_eq!(failures.count(key, free_ms - 1), 0);
+            assert_eq!(failures.next_sweep_ms, free_ms);
+            failures.failed(key, None, free_ms);
+            assert_eq!(failures.count(key, free_ms), 1);
+        }
     }
 }
