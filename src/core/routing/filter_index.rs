@@ -90,6 +90,7 @@ impl FilterIndex {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::string::string_regex;
 
     use super::*;
 
@@ -116,8 +117,8 @@ mod tests {
     proptest! {
         #[test]
         fn no_rule_that_applies_is_left_out(
-            filters in prop::collection::vec("((a|b|[$]a|[$]%|%|a%|%%|[+]|)/){0,2}(a|%|[+]|#|)", 60),
-            asked in prop::collection::vec("((a|b|aa|[$]a|[+]|)/){0,3}(a|b|[+]|#|)", 20),
+            filters in prop::collection::vec(string_regex("((a|b|[$]a|[$]%|%|a%|%%|[+]|)/){0,2}(a|%|[+]|#|)").unwrap(), 60),
+            asked in prop::collection::vec(string_regex("((a|b|aa|[$]a|[+]|)/){0,3}(a|b|[+]|#|)").unwrap(), 20),
             name in "a|b|a/b|a/|/|",
         ) {
             let index = FilterIndex::new(filters.iter(), Some('%'));

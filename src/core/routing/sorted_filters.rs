@@ -59,6 +59,7 @@ fn next_possible(filter: &str, levels: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::string::string_regex;
 
     use super::*;
 
@@ -80,8 +81,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_search_finds_what_a_scan_finds(
-            filters in prop::collection::vec("((a|a-|aa|!|[$]a|[+]|)/){0,3}(a|a-|aa|!|[+]|#|)", 0..200),
-            topics in prop::collection::vec("((a|a-|aa|!|[$]a|)/){0,3}(a|a-|aa|!|)", 20),
+            filters in prop::collection::vec(string_regex("((a|a-|aa|!|[$]a|[+]|)/){0,3}(a|a-|aa|!|[+]|#|)").unwrap(), 0..200),
+            topics in prop::collection::vec(string_regex("((a|a-|aa|!|[$]a|)/){0,3}(a|a-|aa|!|)").unwrap(), 20),
         ) {
             let filters: BTreeMap<ByteString, usize> = filters.into_iter().map(Into::into).zip(0..).collect();
             for topic in &topics {

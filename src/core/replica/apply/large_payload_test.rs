@@ -22,21 +22,22 @@ use crate::replica::testing::{
 
 const LARGE: usize = INLINE_BYTES_MAX + PART_BYTES / 2;
 
+fn payload_of(topic: &str, bytes: usize) -> Vec<u8> {
+    let mut payload = topic.as_bytes().repeat(bytes.div_ceil(topic.len()));
+    payload.truncate(bytes);
+    payload
+}
+
 /// A message whose payload is derived from its topic.
 fn large(topic: &str, bytes: usize) -> Arc<Message> {
-    let payload: Vec<u8> = topic.bytes().cycle().take(bytes).collect();
     Arc::new(Message {
-        payload: payload.into(),
+        payload: payload_of(topic, bytes).into(),
         ..Message::clone(&message(topic))
     })
 }
 
 fn is_intact(message: &Message) -> bool {
-    message
-        .payload
-        .iter()
-        .copied()
-        .eq(message.topic.bytes().cycle().take(message.payload.len()))
+    message.payload == payload_of(&message.topic, message.payload.len())
 }
 
 /// The commands as they are submitted.
