@@ -14,6 +14,51 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  lints-and-unit-tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    env:
+      CARGO_PROFILE_DEV_DEBUG: "0"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/test-tools
+      - uses: ./.github/actions/cache
+      - run: make lint
+      - run: cargo nextest run --workspace --lib
+
+  # `make run` has its own profile, features and allocator.
+  quick-start:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - uses: ./.github/actions/cache
+      - run: make build-fast
+      - name: Send messages through the node of make run
+        run: |
+          make run &
+          trap 'kill $!' EXIT
+          timeout 60 sh -c 'until target/fast/troupemq health; do sleep 1; done'
+          target/fast/troupemq bench pubsub 127.0.0.1:1883 --pairs 2 --rate 20 --duration 2 --quiet
+
+  docs:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: make docs
+
+  # Includes the unit tests, because a guarantee counts as proved only by the tests of one run.
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -26,7 +71,8 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
-      - run: .ci/run
+      - uses: ./.github/actions/cache
+      - run: .ci/run --no-lints
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

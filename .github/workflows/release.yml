@@ -1,5 +1,5 @@
-# Pushing a tag such as v1.2.3 publishes the archives, the image and the chart, once all tests have passed.
-# Each architecture is built natively. .cargo/config.toml sets the allocator's page size for ARM64.
+# Pushing a tag such as v1.2.3 publishes the archives, the image and the chart, once CI and the long tests have passed.
+# Each architecture is built natively, without a cache. .cargo/config.toml sets the allocator's page size for ARM64.
 name: Release
 
 on:
@@ -31,7 +31,7 @@ jobs:
 
   long-tests:
     needs: chart
-    uses: ./.github/workflows/nightly.yml
+    uses: ./.github/workflows/long-tests.yml
 
   archive:
     needs: chart
