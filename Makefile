@@ -15,7 +15,7 @@ TARGET ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 TIME ?= 60
 # The released commits, for `make test-upgrade`.
 RELEASES ?= 5cd2421 f9ac5ac6 94c5fd8c c9333376
-# The crate whose unit tests `make check` runs: a folder of src/, or `root`.
+# The crate whose unit tests `make check` runs: a folder of src/. `root` also means src/troupemq.
 CRATE ?= server
 # For `cargo test`. Tests mostly wait, so three at a time keep two processors busy.
 TEST_THREADS ?= $(shell n=$$(nproc); echo $$((n < 3 ? 3 : n)))
@@ -57,8 +57,16 @@ export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PR
 .PHONY: help build-tools build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
   fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
 
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+# Lists these targets first, and each other target with a description under the heading above it.
+MAIN_TARGETS := run cluster build check test bench
+help:
+	@awk -F ':.*## ' -v main='$(MAIN_TARGETS)' ' \
+	  /^### / { others = others "\n" substr($$0, 5) "\n" } \
+	  /^[a-z-]+:.*## / { \
+	    line[$$1] = sprintf("  make %-19s %s\n", $$1, $$2); \
+	    if (!index(" " main " ", " " $$1 " ")) others = others line[$$1] \
+	  } \
+	  END { count = split(main, names, " "); for (i = 1; i <= count; i++) printf "%s", line[names[i]]; printf "%s", others }' $(MAKEFILE_LIST)
 
 build-tools:
 	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS)
@@ -77,6 +85,8 @@ cluster: ## Start three nodes on this machine; Ctrl-C stops them
 	$(if $(CONFIG),$(error make cluster takes no CONFIG; edit config/cluster/node1.xml, node2.xml and node3.xml))
 	@$(QUICK_BUILD) config/cluster/node[123].xml
 	@DATA=$(CLUSTER_DATA) exec config/cluster/run.sh target/fast/troupemq
+
+### Packages and releases
 
 dist: build ## Make a release archive in target/dist
 	@.ci/dist/archive.sh target/release/troupemq target/dist
@@ -99,11 +109,13 @@ image: build ## Make a container image of the optimised program, called troupemq
 try-kubernetes: ## Build the image and install three nodes in the current kind, minikube or k3d cluster
 	@k8s/try.sh $(ARGS)
 
+### Tests
+
 # The test targets build the whole workspace, so that they share one set of features and one build of the dependencies.
 UNDER_TEST := TROUPEMQ_BIN=$(CURDIR)/target/debug/troupemq
 HAS_NEXTEST = $(CARGO) nextest --version >/dev/null 2>&1
 # A crate's optional parts are features that only the root package turns on.
-CHECKED = $(if $(filter root,$(CRATE)),-p troupemq,-p troupemq-$(CRATE) --all-features)
+CHECKED = $(if $(filter root troupemq,$(CRATE)),-p troupemq,-p troupemq-$(CRATE) --all-features)
 
 test-build: build-tools
 	$(CARGO) build --workspace --bins --tests
@@ -183,6 +195,28 @@ test-kubernetes: test-commands $(VENV_DONE) $(KUBE_DONE) $(if $(TROUPEMQ_BIN),,b
 	@if [ -e $(KUBE)/skipped ]; then cat $(KUBE)/skipped >&2; exit 1; fi
 	$(KUBERNETES_TESTS) $(VENV)/bin/python -B cluster-tests/deploy/real_kubernetes/run.py $(ARGS)
 
+# New inputs go to fuzz/work and failing ones to fuzz/artifacts.
+# The code has no `unsafe`, so no sanitizer is used. Only a sanitizer would need a nightly compiler.
+fuzz: ## Fuzz every target, or TARGET=name, for TIME=60 seconds each (needs cargo-fuzz)
+	@$(CHECK_TOOLS) $(BUILD_TOOLS) c++:g++
+	@$(CARGO) fuzz --version >/dev/null 2>&1 || { echo "fuzz: cargo-fuzz is missing; cargo install cargo-fuzz --locked" >&2; exit 1; }
+	@for target in $(TARGET); do \
+	  if [ ! -f fuzz/fuzz_targets/$$target.rs ]; then \
+	    echo "fuzz: there is no target $$target; there are: $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))" >&2; exit 1; \
+	  fi; \
+	  mkdir -p fuzz/work/$$target fuzz/artifacts/$$target; \
+	  dictionary=; if [ -f fuzz/dictionaries/$$target.dict ]; then dictionary=-dict=fuzz/dictionaries/$$target.dict; fi; \
+	  $(CARGO) fuzz run --fuzz-dir fuzz/.package --sanitizer none $$target fuzz/work/$$target fuzz/corpus/$$target -- \
+	    -max_total_time=$(TIME) -max_len=4096 -timeout=20 -rss_limit_mb=1536 -print_final_stats=1 \
+	    -artifact_prefix=fuzz/artifacts/$$target/ $$dictionary; \
+	done
+
+# A seed always gives the same run, and a failure prints the command that replays it. ARGS=--help lists the options.
+sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 10'
+	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
+
+### Benchmarks
+
 # `cargo bench` rebuilds the binary with the features of the tests, so the benchmarks measure a copy of the real one.
 BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}" $(CARGO) bench --bench suites --
 bench-program: build
@@ -246,29 +280,11 @@ bench-stored-queues: bench-program ## Measure memory, restart and rates with a m
 bench-micro: ## Measure the pure modules: codec, session, queue, routing, apply
 	$(CARGO) bench --bench micro -- $(ARGS)
 
-# New inputs go to fuzz/work and failing ones to fuzz/artifacts. The code has no `unsafe`, so no sanitizer is used.
-fuzz: ## Fuzz every target, or TARGET=name, for TIME=60 seconds each (nightly, cargo-fuzz)
-	@cargo +nightly --version >/dev/null 2>&1 || \
-	  { echo "fuzz: a nightly toolchain is missing; rustup toolchain install nightly --profile minimal" >&2; exit 1; }
-	@cargo fuzz --version >/dev/null 2>&1 || { echo "fuzz: cargo-fuzz is missing; cargo install cargo-fuzz --locked" >&2; exit 1; }
-	@for target in $(TARGET); do \
-	  if [ ! -f fuzz/fuzz_targets/$$target.rs ]; then \
-	    echo "fuzz: there is no target $$target; there are: $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))" >&2; exit 1; \
-	  fi; \
-	  mkdir -p fuzz/work/$$target fuzz/artifacts/$$target; \
-	  dictionary=; if [ -f fuzz/dictionaries/$$target.dict ]; then dictionary=-dict=fuzz/dictionaries/$$target.dict; fi; \
-	  cargo +nightly fuzz run --fuzz-dir fuzz/.package --sanitizer none $$target fuzz/work/$$target fuzz/corpus/$$target -- \
-	    -max_total_time=$(TIME) -max_len=4096 -timeout=20 -rss_limit_mb=1536 -print_final_stats=1 \
-	    -artifact_prefix=fuzz/artifacts/$$target/ $$dictionary; \
-	done
-
-# A seed always gives the same run, and a failure prints the command that replays it. ARGS=--help lists the options.
-sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 10'
-	$(CARGO) run --profile sim --no-default-features --features sim --bin troupemq-sim -- $(ARGS)
+### Source code
 
 lint: lint-quick lint-production ## Check the format and the licences, and run the linters
 
-# The production build has no simulator or test hooks. CI checks it nightly and for a release.
+# The production build has no simulator or test hooks.
 .PHONY: lint-quick lint-production
 lint-production: build-tools
 	$(CARGO) clippy --workspace --lib --bins -- -D warnings
@@ -291,6 +307,17 @@ $(LINT)/.done: .ci/lint/requirements.txt .ci/lint/package.json .ci/lint/package-
 	@cd $(LINT) && bin/pip install -q --disable-pip-version-check -r requirements.txt && npm ci --silent --no-audit --no-fund
 	@touch "$@"
 
+fmt: $(LINT)/.done ## Format the Rust code and the console
+	$(CARGO) fmt --all
+	rustfmt --edition 2024 fuzz/fuzz_targets/*.rs
+	$(LINT)/node_modules/.bin/prettier --config .ci/lint/prettier.json --log-level warn --write src/http/console/assets
+
+clean: ## Remove what was built; data is kept
+	$(CARGO) clean
+	rm -rf $(VENV) $(NODE) $(KUBE) $(LINT) $(TEST_PROGRAMS) .cache/kubernetes
+
+### Manual and generated files
+
 alert-rules: ## Generate the Kubernetes alert rules from config/monitoring/alerts.yml
 	TROUPEMQ_WRITE_ALERT_RULES=1 $(CARGO) test --workspace --test cluster-tests admin::monitoring::metrics::the_alert_rules_for_kubernetes
 
@@ -309,15 +336,6 @@ docs: ## Build the manual as a searchable site in target/docs/site
 console-pictures: TEST_COMMANDS += chromium:chromium
 console-pictures: build test-commands $(NODE)/.done ## Take the manual's pictures of the console from a demo fleet
 	NODE_PATH=$(CURDIR)/$(NODE)/node_modules node cluster-tests/admin/console/browser/pictures.mjs target/release/troupemq docs
-
-fmt: $(LINT)/.done ## Format the Rust code and the console
-	$(CARGO) fmt --all
-	rustfmt --edition 2024 fuzz/fuzz_targets/*.rs
-	$(LINT)/node_modules/.bin/prettier --config .ci/lint/prettier.json --log-level warn --write src/http/console/assets
-
-clean: ## Remove what was built; data is kept
-	$(CARGO) clean
-	rm -rf $(VENV) $(NODE) $(KUBE) $(LINT) $(TEST_PROGRAMS) .cache/kubernetes
 
 # Installs third-party clients and tools. TROUPEMQ_SKIP_INTEROP=1 skips them and their tests.
 ifeq ($(TROUPEMQ_SKIP_INTEROP),1)

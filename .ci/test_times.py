@@ -9,7 +9,7 @@ def folder(binary: str, test: str) -> str:
     """A crate, or a top-level module of the black-box tests or of the root package."""
     package = binary.split("::")[0]
     if package in ("cluster-tests", "troupemq"):
-        return f"{'src' if package == 'troupemq' else package}/{test.split('::')[0]}"
+        return f"{'src/troupemq' if package == 'troupemq' else package}/{test.split('::')[0]}"
     return "src/" + package.removeprefix("troupemq-")
 
 

@@ -9,7 +9,7 @@ import unittest
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-REAL = ("bash", "make", "cksum", "dirname", "tail", "realpath", "rm", "mkdir", "tee", "ln")
+REAL = ("awk", "bash", "make", "cksum", "dirname", "tail", "realpath", "rm", "mkdir", "tee", "ln")
 # Refuses a configuration file that names a feature of which the last build had none, one at a time.
 PROGRAM = """
 [ "$1" = config ] || exit 0
@@ -56,6 +56,23 @@ class SetupTest(unittest.TestCase):
         self.assertEqual(self.calls("cargo"), [])
         [names] = re.findall(r"Missing tools: (.*)", result.stderr)
         return names.split()
+
+    def test_help_shows_six_targets_first_and_each_other_once_under_a_heading(self):
+        output = self.make().stdout
+        first, *sections = output.split("\n\n")
+        self.assertEqual(re.findall(r"  make (\S+)", first), ["run", "cluster", "build", "check", "test", "bench"])
+        for section in sections:
+            self.assertRegex(section, r"^\w.*\n  make ")
+        described = re.findall(r"^([a-z-]+):.*## ", (ROOT / "Makefile").read_text(), re.MULTILINE)
+        self.assertCountEqual(re.findall(r"  make (\S+)", output), described)
+
+    def test_check_builds_one_crate(self):
+        self.fake("c++")
+        self.fake("perl")
+        for crate, package in (("core", "troupemq-core"), ("troupemq", "troupemq"), ("root", "troupemq")):
+            self.assertEqual(self.make("check", f"CRATE={crate}").returncode, 0)
+            self.assertIn(f"cargo nextest run -p {package} ", self.calls("cargo")[-1])
+        self.assertEqual(self.calls("cargo build"), [])
 
     def test_run_builds_no_optional_feature_and_needs_no_perl_or_cpp(self):
         self.assertEqual(self.make("run").returncode, 0)
