@@ -151,9 +151,20 @@ const MOVED_IN_CLIENT: &[(&str, &str)] = &[
     ),
 ];
 
+/// Paths after `troupemq_` at commit c9333376, and the targets that their log events have now.
+const MOVED_TO_ADMIN: &[(&str, &str)] = &[
+    ("http::admin", "troupemq_admin::service"),
+    ("http::backup", "troupemq_admin::backup"),
+    ("http::rest", "troupemq_admin::rest"),
+];
+
 /// Appends a directive for each current target of each directive that has an earlier one.
 pub(crate) fn translate(filter: &str) -> String {
-    let filter = translate_below(filter, "troupemq::", MOVED);
+    let mut filter = translate_below(filter, "troupemq::", MOVED);
+    // The added directives would override the filter's own level for that crate.
+    if !filter.contains("troupemq_admin") {
+        filter = translate_below(&filter, "troupemq_", MOVED_TO_ADMIN);
+    }
     let filter = translate_below(&filter, "troupemq_storage::", MOVED_IN_STORAGE);
     translate_below(&filter, "troupemq_server::actor::client::", MOVED_IN_CLIENT)
 }
@@ -196,6 +207,28 @@ mod tests {
     use tracing_subscriber::filter::Targets;
 
     use super::*;
+
+    #[test]
+    fn filters_for_http_select_the_modules_that_moved_to_admin() {
+        for (filter, module, enabled) in [
+            ("troupemq_http=debug", "rest::access", true),
+            ("troupemq::edge=debug", "backup::service", true),
+            ("troupemq_http::admin=debug", "service::users", true),
+            ("troupemq_http::admin=debug", "backup", false),
+            ("troupemq_http::admin::bans=debug", "service::bans", true),
+            ("troupemq_http::admin::bans=debug", "service::users", false),
+            ("troupemq_http::sse=debug", "service", false),
+            ("debug,troupemq_http::backup=off", "backup", false),
+            ("troupemq_http=off,troupemq_admin=debug", "backup", true),
+        ] {
+            let targets: Targets = translate(filter).parse().unwrap();
+            assert_eq!(
+                targets.would_enable(&format!("troupemq_admin::{module}"), &Level::DEBUG),
+                enabled,
+                "{filter} {module}"
+            );
+        }
+    }
 
     #[test]
     fn released_filters_select_the_same_modules() {
