@@ -35,7 +35,8 @@ fn digest_of(key: &str) -> Digest {
 }
 
 impl Cursor {
-    pub(crate) fn after(key: &str) -> Self {
+    #[doc(hidden)]
+    pub fn after(key: &str) -> Self {
         Self {
             start: key
                 .get(..key.floor_char_boundary(KEY_BYTES_MAX))
@@ -51,7 +52,8 @@ impl Cursor {
 
     /// The key. If it was cut, `candidates` must return the list's keys that begin with the given
     /// text, and the cursor is valid only while its item exists.
-    pub(crate) fn key(
+    #[doc(hidden)]
+    pub fn key(
         &self,
         candidates: impl FnOnce(&str) -> Vec<ByteString>,
     ) -> Result<ByteString, ApiError> {

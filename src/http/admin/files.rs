@@ -119,7 +119,7 @@ pub(super) fn tail(path: &Path, bytes_max: u64) -> io::Result<String> {
 }
 
 /// Replaces a file atomically and durably, and creates its folder if needed.
-pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     let temporary = path.with_extension("tmp");
     let missing = folder

@@ -55,6 +55,8 @@ pub use clients::{ClientSearch, parse_network};
 pub use control::{ClusterCommand, NodeControl};
 pub use cursor::Cursor;
 pub(crate) use diagnosis::list::{FindingSearch, RecentFindings};
+#[doc(hidden)]
+pub use files::replace as replace_file;
 pub use queues::QueueOwner;
 pub use scan::Listing;
 

@@ -18,8 +18,7 @@ use super::record::timeline::{FAILOVERS_MAX, TimelineEntry};
 use super::record::undelivered::UndeliveredReason;
 use crate::admin::{Cursor, Listing};
 use crate::rest::model::Page;
-use crate::rest::paging::{After, LIMIT_MAX, Limit, page};
-use crate::rest::{ApiError, Params};
+use crate::rest::{After, ApiError, LIMIT_MAX, Limit, Params, page};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -1,9 +1,10 @@
 //! The REST API: HiveMQ's routes and our own, over the admin service.
 //!
 //! `access` checks every request under `/api/` before it is routed, so a handler cannot forget the
-//! login, the role or the audit entry. Other parts of the crate add routes through a [`Module`].
+//! login, the role or the audit entry. Backups and the console add routes through a [`Module`].
 
 mod access;
+mod api;
 pub(crate) mod audit_sentence;
 mod error;
 mod extract;
@@ -18,14 +19,16 @@ use std::sync::Arc;
 use actix_web::web::ServiceConfig;
 use utoipa::openapi::OpenApi;
 
-pub(crate) use access::may_view;
 pub use access::{Access, Caller, Operator};
 #[doc(hidden)]
-pub use access::{IdentityProvider, StartProvider};
+pub use access::{IdentityProvider, StartProvider, may_view};
+#[doc(hidden)]
+pub use api::Api;
 pub use error::ApiError;
 pub use extract::{BODY_BYTES_MAX, Body, Params};
 pub use routes::channels::{ChannelAdmin, Pending, routes as channel_routes};
-pub(crate) use routes::paging;
+#[doc(hidden)]
+pub use routes::paging::{After, LIMIT_MAX, Limit, page};
 pub use server::{ApiServer, Endpoint, Listener, Monitoring};
 
 /// Routes, and their part of the OpenAPI document.

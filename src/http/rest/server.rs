@@ -4,18 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix_web::HttpServer;
 use actix_web::dev::ServerHandle;
 use actix_web::http::KeepAlive;
-use actix_web::middleware::from_fn;
-use actix_web::web::{self, Data, PathConfig};
-use actix_web::{App, HttpServer};
+use actix_web::web::Data;
 use tokio_util::sync::CancellationToken;
 use troupemq_config::settings::TlsSettings;
 use troupemq_telemetry::Sampled;
 
-use super::access::{Access, guard};
-use super::openapi::{self, Document};
-use super::{ApiError, Module, routes, tls};
+use super::{Access, Api, Module, tls};
 use crate::admin::Admin;
 use crate::http::{self, BACKLOG, REQUEST_TIMEOUT, SHUTDOWN_TIMEOUT_S};
 use crate::{HealthSource, HttpError};
@@ -62,38 +59,22 @@ impl ApiServer {
         admin: Arc<Admin>,
         access: Arc<Access>,
         Monitoring { sampled, health }: Monitoring,
-        mut modules: Vec<Module>,
+        modules: Vec<Module>,
     ) -> Result<Self, String> {
-        modules.extend(routes::modules());
         let monitoring = Data::new(http::App {
             metrics: Arc::clone(&admin.node().metrics),
             sampled,
             health,
         });
-        let document = Data::new(Document::of(&modules));
         let users = admin
             .node()
             .auth_service()
             .and_then(|service| service.built_in())
             .cloned();
+        let api = Api::new(admin, access, modules);
         let app = move || {
-            let guarding = Arc::clone(&access);
-            App::new()
+            api.app(http::configure_with_console)
                 .app_data(monitoring.clone())
-                .app_data(document.clone())
-                .app_data(Data::from(Arc::clone(&admin)))
-                .app_data(Data::from(Arc::clone(&access)))
-                .app_data(PathConfig::default().error_handler(|error, request| {
-                    ApiError::invalid_path(request.path(), error).into()
-                }))
-                .configure(http::configure_with_console)
-                .configure(|routes| modules.iter().for_each(|module| (module.routes)(routes)))
-                .service(openapi::get_openapi)
-                .default_service(web::to(openapi::no_route))
-                .wrap(from_fn(move |request, next| {
-                    guard(Arc::clone(&guarding), request, next)
-                }))
-                .wrap(from_fn(openapi::report_ignored))
         };
         let mut server = HttpServer::new(app)
             .workers(1)

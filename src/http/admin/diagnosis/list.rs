@@ -70,16 +70,16 @@ fn overview_threshold(kind: FindingKind) -> Option<u64> {
 
 /// The clients whose recent findings need attention.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RecentFindings {
+pub struct RecentFindings {
     pub(crate) clients: usize,
     /// The first of their ids.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     pub(crate) kinds: Vec<KindCount>,
     pub(crate) is_lower_bound: bool,
 }
 
 impl RecentFindings {
-    pub(crate) fn sentence(&self) -> Option<String> {
+    pub fn sentence(&self) -> Option<String> {
         let at_least = if self.is_lower_bound { "At least " } else { "" };
         let clients = text::counted(self.clients as u64, "client", "clients");
         let kinds: Vec<String> = self
@@ -198,7 +198,8 @@ impl Admin {
         Some(described)
     }
 
-    pub(crate) async fn recent_findings(&self) -> RecentFindings {
+    #[doc(hidden)]
+    pub async fn recent_findings(&self) -> RecentFindings {
         let last = self.recent_findings.lock().clone();
         if let Some((_, recent)) = last.filter(|(at, _)| at.elapsed() < OVERVIEW_REUSE) {
             return recent;

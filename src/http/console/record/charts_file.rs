@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::history_file::{decode_as, header};
 use super::samples::Step;
-use crate::admin::files;
+use crate::admin::replace_file;
 
 const MAGIC: &str = "troupemq-console-charts";
 /// The oldest steps are left out to stay within this size.
@@ -46,7 +46,7 @@ impl ChartsFile {
             let json = serde_json::to_vec(steps)?;
             let bytes = [header(MAGIC, &json).into_bytes(), json].concat();
             if bytes.len() <= BYTES_MAX {
-                return files::replace(&self.0, &bytes);
+                return replace_file(&self.0, &bytes);
             }
             steps = &steps[steps.len().div_ceil(10)..];
         }
@@ -65,7 +65,7 @@ mod tests {
     fn the_first_format_is_read_and_written_unchanged_and_a_damaged_file_is_ignored() {
         let data = tempfile::tempdir().unwrap();
         let file = ChartsFile::new(data.path());
-        files::replace(&file.0, VERSION_1).unwrap();
+        replace_file(&file.0, VERSION_1).unwrap();
         let mut samples = Samples::default();
         samples.adopt_week(file.load());
         let series = samples.series(
@@ -86,7 +86,7 @@ mod tests {
 
         file.save(&vec![file.load().remove(0); 9_000]).unwrap();
         assert_eq!(file.load().len(), 8_100, "the file stays within its limit");
-        files::replace(&file.0, &VERSION_1[..100]).unwrap();
+        replace_file(&file.0, &VERSION_1[..100]).unwrap();
         assert!(file.load().is_empty());
     }
 }

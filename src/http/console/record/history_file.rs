@@ -15,7 +15,7 @@ use troupemq_core::replica::{Incarnation, NodeId};
 
 use super::timeline::Failover;
 use super::undelivered::UndeliveredReason;
-use crate::admin::files;
+use crate::admin::replace_file;
 
 const MAGIC: &str = "troupemq-console-history";
 const VERSION: u32 = 1;
@@ -79,7 +79,7 @@ impl HistoryFile {
 
     /// Replaces the file atomically.
     pub(super) fn save(&self, history: History) -> io::Result<()> {
-        files::replace(&self.0, &encode(history)?)
+        replace_file(&self.0, &encode(history)?)
     }
 
     /// Records that the node still runs. It does not flush, so an idle node causes no fsync.

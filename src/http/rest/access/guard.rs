@@ -188,7 +188,7 @@ fn proxy_token<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
 
 /// Whether a request may see data about clients. On a listener of the API, `guard` has decided. The
 /// other listeners have no logins, so they serve only this machine, and no page of another site.
-pub(crate) fn may_view(request: &HttpRequest) -> bool {
+pub fn may_view(request: &HttpRequest) -> bool {
     request.extensions().contains::<Caller>()
         || (is_local(request)
             && origin::check_host(&ApiAccess::default(), host(request), true).is_ok())

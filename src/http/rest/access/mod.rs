@@ -23,7 +23,7 @@ use troupemq_session::auth::{jwt, password};
 
 pub use caller::{Caller, Operator};
 pub(super) use guard::guard;
-pub(crate) use guard::may_view;
+pub use guard::may_view;
 pub(super) use oidc::{AuthorizationResponse, LoginFlow};
 pub use oidc::{IdentityProvider, StartProvider};
 

@@ -11,34 +11,34 @@ use crate::admin::{Cursor, Listing};
 use crate::rest::ApiError;
 use crate::rest::model::{Links, Page};
 
-pub(crate) const LIMIT_MAX: usize = 2500;
+pub const LIMIT_MAX: usize = 2500;
 const LIMIT_DEFAULT: usize = 100;
 const PAYLOAD_BYTES_DEFAULT: usize = 1024;
 pub(super) const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(crate) struct Limit {
+pub struct Limit {
     /// The most items to return. The default is 100.
     #[param(minimum = 1, maximum = 2500)]
     limit: Option<usize>,
 }
 
 impl Limit {
-    pub(crate) fn get(&self) -> Result<usize, ApiError> {
+    pub fn get(&self) -> Result<usize, ApiError> {
         within("limit", self.limit.unwrap_or(LIMIT_DEFAULT), 1..=LIMIT_MAX)
     }
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub(crate) struct After {
+pub struct After {
     /// The position of the page, from `_links.next` of the previous one.
     cursor: Option<String>,
 }
 
 impl After {
-    pub(crate) fn get(&self) -> Result<Option<Cursor>, ApiError> {
+    pub fn get(&self) -> Result<Option<Cursor>, ApiError> {
         self.cursor
             .as_deref()
             .filter(|cursor| !cursor.is_empty())
@@ -81,7 +81,7 @@ pub(super) fn within(
 }
 
 /// The link to the next page repeats the request's other parameters.
-pub(crate) fn page<T>(
+pub fn page<T>(
     request: &HttpRequest,
     limit: usize,
     Listing { items, next }: Listing<T>,
