@@ -1,4 +1,5 @@
-//! Connectors between the broker and external systems.
+//! The connectors for Kafka, PostgreSQL, MongoDB, MQTT brokers and webhooks, and the logins and
+//! permissions that another system decides.
 //!
 //! The settings of Kafka, MongoDB and PostgreSQL are always compiled, so that a build without their
 //! features can refuse a configuration that asks for them.

@@ -1,4 +1,5 @@
-//! The MQTT server: listeners, the actors around the pure cores, and the add-on topics.
+//! The MQTT server: listeners, the actors around the pure cores, the add-on topics, presence, and
+//! the consumers that feed the connectors.
 
 #![cfg_attr(
     test,

@@ -1,4 +1,5 @@
-//! The sans-I/O protocol state machine of one connection: packets and responses in, effects out.
+//! The sans-I/O protocol state machine of one connection, with authentication and topic
+//! permissions. Packets and responses go in, and effects come out.
 //!
 //! The machine never waits. When it needs an outside decision, it emits an effect with a [`Ticket`]
 //! and continues when the response arrives. It has no socket or clock; the caller passes in
