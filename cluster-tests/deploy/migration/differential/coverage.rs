@@ -33,8 +33,8 @@ fn candidates() -> BTreeSet<String> {
                 .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '.'))
     };
     let mut names = BTreeSet::new();
-    for entry in
-        fs::read_dir(repository().join("src/cli/import")).expect("the source of the import")
+    for entry in fs::read_dir(repository().join("src/troupemq/cli/import"))
+        .expect("the source of the import")
     {
         let source = fs::read_to_string(entry.expect("an entry").path()).expect("a source file");
         names.extend(source.split('"').filter(is_name).map(str::to_owned));

@@ -55,7 +55,7 @@ mod tests {
     use crate::config::Config;
     use crate::config::settings::HttpListenerKind;
 
-    const DEFAULT: &str = include_str!("../../config/default.xml");
+    const DEFAULT: &str = include_str!("../../../config/default.xml");
 
     fn parse(text: &str) -> Config {
         schema()

@@ -22,7 +22,7 @@ const OPTIONS: &[&str] = &[
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=src/build.rs");
+    println!("cargo::rerun-if-changed=src/troupemq/build.rs");
     println!("cargo::rustc-check-cfg=cfg(troupemq_system_allocator)");
     let source = PathBuf::from(env::var("OUT_DIR")?).join("malloc_conf.c");
     fs::write(

@@ -14,9 +14,9 @@ use crate::config::process_env;
 use crate::config::settings::{HttpListenerKind, ListenerKind};
 
 const BUILT_IN: [&str; 3] = [
-    include_str!("../../../config/cluster/node1.xml"),
-    include_str!("../../../config/cluster/node2.xml"),
-    include_str!("../../../config/cluster/node3.xml"),
+    include_str!("../../../../config/cluster/node1.xml"),
+    include_str!("../../../../config/cluster/node2.xml"),
+    include_str!("../../../../config/cluster/node3.xml"),
 ];
 /// node1's ports for MQTT, WebSocket, HTTP, the console and the cluster. The others have the next.
 const FIRST_PORTS: [u16; 5] = [1883, 8000, 8080, 8888, 7001];

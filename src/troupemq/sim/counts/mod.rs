@@ -14,7 +14,10 @@ use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 use cluster::Counted;
 use device::{Device, Session};
 
-const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/sim/counts/limits.txt");
+const LIMITS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/src/troupemq/sim/counts/limits.txt"
+);
 /// The operations of a scenario that makes one request at a time.
 const TIMES: usize = 50;
 /// The messages of one read.

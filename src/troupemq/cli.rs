@@ -554,7 +554,7 @@ mod tests {
                 let folder = directory.path().join("hivemq-file-rbac-extension");
                 std::fs::create_dir_all(&folder).unwrap();
                 std::fs::write(folder.join("credentials.xml"), xml).unwrap();
-                let config = include_str!("../config/default.xml").replace(
+                let config = include_str!("../../config/default.xml").replace(
                     "</hivemq>",
                     "<security><authentication><file-rbac><folder>hivemq-file-rbac-extension</folder></file-rbac></authentication></security></hivemq>",
                 );
@@ -643,7 +643,7 @@ mod tests {
             "{err}"
         );
 
-        std::fs::write(&file, include_str!("../config/default.xml")).unwrap();
+        std::fs::write(&file, include_str!("../../config/default.xml")).unwrap();
         let (status, out, err) = check(&file);
         assert_eq!((status, err.as_str()), (0, ""));
         assert!(out.contains("MQTT over TCP on 127.0.0.1:1883"), "{out}");
