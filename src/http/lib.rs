@@ -13,10 +13,7 @@
 use troupemq_server::consumer;
 use troupemq_telemetry as telemetry;
 
-pub mod admin;
-pub mod backup;
 pub mod console;
-mod data_volume;
 pub mod health;
 mod health_api;
 pub mod http;
@@ -30,6 +27,7 @@ pub use health::{
     MqttHealth, NodeHealth, Status, Waiting,
 };
 pub use http::{HttpError, HttpHandle, Surface, serve};
+pub use troupemq_admin::{backup, service as admin};
 
 #[cfg(test)]
 mod fixture;

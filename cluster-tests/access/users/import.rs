@@ -1,4 +1,4 @@
-//! Importing users. The unit tests of `troupemq-http` cover the formats.
+//! Importing users. The unit tests of `troupemq-admin` cover the formats.
 
 use std::fmt::Write;
 use std::time::Duration;

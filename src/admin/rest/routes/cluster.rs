@@ -1,0 +1,219 @@
+//! The state of the cluster, and the commands of `troupemq cluster`. Unknown parameters are
+//! refused, because a misspelled `node` would select the wrong node.
+
+use actix_web::web::{Data, Json};
+use actix_web::{get, post};
+use serde::Deserialize;
+use utoipa::{IntoParams, IntoResponses};
+
+use super::{Answer, module};
+use crate::rest::model::{ClusterWithZones, CommandResponse, NodeItem, NodeWithZone, Page};
+use crate::rest::{ApiError, Module, Params};
+use crate::service::{Admin, ClusterCommand};
+
+pub(super) fn routes() -> Module {
+    module!(
+        get_cluster,
+        list_nodes,
+        drain_node,
+        undrain_node,
+        rebalance_clients,
+        leave_cluster,
+        forget_member,
+        transfer_leadership,
+        accept_loss
+    )
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct NodeQuery {
+    /// The member that runs the request. The default is the node that receives it.
+    node: Option<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ConfirmQuery {
+    /// The member that runs the request. The default is the node that receives it.
+    node: Option<String>,
+    /// Must be `true`, because the command cannot be undone.
+    confirm: bool,
+}
+
+impl ConfirmQuery {
+    fn check(&self) -> Result<(), ApiError> {
+        if self.confirm {
+            Ok(())
+        } else {
+            Err(ApiError::invalid_query(
+                "confirm",
+                "it must be true, because this cannot be undone",
+            ))
+        }
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ForgetQuery {
+    /// The member that runs the request. The default is the node that receives it.
+    node: Option<String>,
+    /// The name of the dead member.
+    member: String,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct TransferQuery {
+    /// The member that runs the request. The default is the node that receives it.
+    node: Option<String>,
+    /// The new leader. The default is the most up-to-date voter.
+    to: Option<String>,
+    /// `meta` or a shard number. The default is all groups that `node` leads.
+    group: Option<String>,
+}
+
+/// Show members, Raft groups and the quorum margin
+#[utoipa::path(
+    tag = "Cluster",
+    params(NodeQuery),
+    responses(
+        (status = 200, description = "One node's view.", body = ClusterWithZones),
+        (status = 404, description = "There is no such node.")
+    )
+)]
+#[get("/api/v1/cluster")]
+async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<ClusterWithZones> {
+    Ok(Json(
+        ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())
+            .with_flushes(admin.flushes()),
+    ))
+}
+
+/// List the members with their clients and leaderships
+#[utoipa::path(tag = "Cluster", responses((status = 200, description = "Ordered by name.", body = Page<NodeWithZone>)))]
+#[get("/api/v1/cluster/nodes")]
+async fn list_nodes(admin: Data<Admin>) -> Json<Page<NodeWithZone>> {
+    let mut zones = admin.zones();
+    let mut flushes = admin.flushes();
+    let with_zone = |node: NodeItem| NodeWithZone {
+        zone: zones.remove(&node.member.name),
+        flushes: flushes.remove(&node.member.name),
+        node,
+    };
+    Json(Page::of(admin.nodes().into_iter().map(with_zone).collect()))
+}
+
+/// The responses of every command.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "it only describes the responses")]
+enum CommandResponses {
+    /// The command has finished.
+    #[response(status = 200)]
+    Finished(#[to_schema] CommandResponse),
+    /// There is no such node.
+    #[response(status = 404)]
+    NotFound,
+    /// The command was refused, or could not finish. It is safe to repeat it.
+    #[response(status = 409)]
+    Refused,
+}
+
+/// Move clients and leadership off a node
+///
+/// The drain continues if the caller stops waiting.
+#[utoipa::path(tag = "Cluster", params(NodeQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/drain")]
+async fn drain_node(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<CommandResponse> {
+    admin
+        .command(query.node.as_deref(), ClusterCommand::Drain)
+        .await
+        .map(Json)
+}
+
+/// End a drain
+#[utoipa::path(tag = "Cluster", params(NodeQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/undrain")]
+async fn undrain_node(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<CommandResponse> {
+    admin
+        .command(query.node.as_deref(), ClusterCommand::Undrain)
+        .await
+        .map(Json)
+}
+
+/// Disconnect excess clients from nodes that have more than their share
+#[utoipa::path(tag = "Cluster", params(NodeQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/rebalance")]
+async fn rebalance_clients(
+    admin: Data<Admin>,
+    query: Params<NodeQuery>,
+) -> Answer<CommandResponse> {
+    admin
+        .command(query.node.as_deref(), ClusterCommand::Rebalance)
+        .await
+        .map(Json)
+}
+
+/// Remove a node from the cluster permanently and stop it
+#[utoipa::path(tag = "Cluster", params(ConfirmQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/leave")]
+async fn leave_cluster(admin: Data<Admin>, query: Params<ConfirmQuery>) -> Answer<CommandResponse> {
+    query.check()?;
+    admin
+        .command(query.node.as_deref(), ClusterCommand::Leave)
+        .await
+        .map(Json)
+}
+
+/// Remove a dead member
+#[utoipa::path(tag = "Cluster", params(ForgetQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/forget")]
+async fn forget_member(admin: Data<Admin>, query: Params<ForgetQuery>) -> Answer<CommandResponse> {
+    admin
+        .command(
+            query.node.as_deref(),
+            ClusterCommand::Forget {
+                member: query.member.clone(),
+            },
+        )
+        .await
+        .map(Json)
+}
+
+/// Transfer Raft leadership
+#[utoipa::path(tag = "Cluster", params(TransferQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/transfer-leadership")]
+async fn transfer_leadership(
+    admin: Data<Admin>,
+    query: Params<TransferQuery>,
+) -> Answer<CommandResponse> {
+    let TransferQuery { to, group, .. } = &query.0;
+    admin
+        .command(
+            query.node.as_deref(),
+            ClusterCommand::TransferLeadership {
+                to: to.clone(),
+                group: group.clone(),
+            },
+        )
+        .await
+        .map(Json)
+}
+
+/// Let a node that lost its data vote
+///
+/// Acknowledged data that no remaining disk holds is lost.
+#[utoipa::path(tag = "Cluster", params(ConfirmQuery), responses(CommandResponses))]
+#[post("/api/v1/cluster/accept-loss")]
+async fn accept_loss(admin: Data<Admin>, query: Params<ConfirmQuery>) -> Answer<CommandResponse> {
+    query.check()?;
+    admin
+        .command(query.node.as_deref(), ClusterCommand::AcceptLoss)
+        .await
+        .map(Json)
+}

@@ -1,0 +1,188 @@
+//! Connectors.
+
+use actix_web::web::{Data, Json, Path};
+use actix_web::{HttpRequest, delete, get, post};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::paging::{After, Limit, Preview, page};
+use super::queues::{PeekQuery, removed};
+use super::{Answer, module};
+use crate::rest::model::{Connector, MessageView, Page, Removed};
+use crate::rest::{Caller, Module, Params};
+use crate::service::Admin;
+
+pub(super) fn routes() -> Module {
+    module!(
+        list_connectors,
+        peek_connector,
+        purge_connector,
+        peek_dead_letters,
+        purge_dead_letters,
+        replay_dead_letters
+    )
+}
+
+/// A connector's status, and its configuration on the node that answers.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct DescribedConnector {
+    #[serde(flatten)]
+    status: Connector,
+    /// The other system, without secrets.
+    destination: Option<String>,
+    /// The topic filters of the messages that it sends.
+    topics: Vec<String>,
+    /// Whether it keeps dead letters.
+    can_replay: bool,
+    /// Null if it keeps no dead letters in the broker.
+    dead_letters: Option<u64>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ReplayQuery {
+    /// The `cursor` of the previous response.
+    cursor: Option<u64>,
+}
+
+/// The result of one request to replay dead letters.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct ReplayResult {
+    replayed: u64,
+    /// These remain dead letters.
+    refused: u64,
+    /// Why one of them was refused.
+    last_error: Option<String>,
+    /// Null if all dead letters were tried.
+    cursor: Option<String>,
+}
+
+/// List connectors
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "Ordered by name.", body = Page<DescribedConnector>)))]
+#[get("/api/v1/connectors")]
+async fn list_connectors(admin: Data<Admin>) -> Json<Page<DescribedConnector>> {
+    let dead_letters = admin.dead_letter_counts();
+    let describe = |status: Connector| {
+        let it = admin.describe_connector(&status.name).unwrap_or_default();
+        DescribedConnector {
+            dead_letters: dead_letters.get(&status.name).copied(),
+            status,
+            destination: it.destination,
+            topics: it.topics,
+            can_replay: it.dead_letters.is_some(),
+        }
+    };
+    let connectors: Vec<DescribedConnector> =
+        admin.connectors().await.into_iter().map(describe).collect();
+    Json(Page {
+        missing_nodes: admin.unreachable_nodes(),
+        ..Page::of(connectors)
+    })
+}
+
+/// Show a connector's queued messages
+#[utoipa::path(
+    tag = "Connectors",
+    params(Limit, After, Preview),
+    responses((status = 200, description = "Oldest first. They stay in the queue.", body = Page<MessageView>))
+)]
+#[get("/api/v1/connectors/{name}/queue")]
+async fn peek_connector(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    name: Path<String>,
+    query: PeekQuery,
+) -> Answer<Page<MessageView>> {
+    let (limit, after, preview) = query;
+    let limit = limit.get()?;
+    Ok(page(
+        &request,
+        limit,
+        admin
+            .peek_connector(&name, after.get()?.as_ref(), limit, preview.get()?)
+            .await?,
+    ))
+}
+
+/// Purge a connector's queue
+///
+/// The messages are reported on `$dropped`.
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[delete("/api/v1/connectors/{name}/queue")]
+async fn purge_connector(
+    admin: Data<Admin>,
+    caller: Caller,
+    name: Path<String>,
+) -> Answer<Removed> {
+    Ok(removed(&caller, admin.purge_connector(&name).await?))
+}
+
+/// Show a connector's dead letters
+#[utoipa::path(
+    tag = "Connectors",
+    params(Limit, After, Preview),
+    responses((status = 200, description = "Oldest first. The last user property has the cause.", body = Page<MessageView>))
+)]
+#[get("/api/v1/connectors/{name}/dead-letters")]
+async fn peek_dead_letters(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    name: Path<String>,
+    query: PeekQuery,
+) -> Answer<Page<MessageView>> {
+    let (limit, after, preview) = query;
+    let limit = limit.get()?;
+    let after = after.get()?;
+    let preview = preview.get()?;
+    let Some(queue) = admin.dead_letters_of(&name)? else {
+        return Ok(Json(Page::of(Vec::new())));
+    };
+    let listing = admin.peek_connector(&queue, after.as_ref(), limit, preview);
+    Ok(page(&request, limit, listing.await?))
+}
+
+/// Purge a connector's dead letters
+///
+/// The messages are reported on `$dropped`.
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[delete("/api/v1/connectors/{name}/dead-letters")]
+async fn purge_dead_letters(
+    admin: Data<Admin>,
+    caller: Caller,
+    name: Path<String>,
+) -> Answer<Removed> {
+    let messages = match admin.dead_letters_of(&name)? {
+        Some(queue) => admin.purge_connector(&queue).await?,
+        None => 0,
+    };
+    Ok(removed(&caller, messages))
+}
+
+/// Replay a connector's dead letters
+///
+/// Writes them to the other system again, and deletes those that it accepts. Repeat the request with the `cursor` of the response
+/// until that is null.
+#[utoipa::path(
+    tag = "Connectors",
+    params(ReplayQuery),
+    responses((status = 200, description = "The numbers of dead letters.", body = ReplayResult))
+)]
+#[post("/api/v1/connectors/{name}/dead-letters/replay")]
+async fn replay_dead_letters(
+    admin: Data<Admin>,
+    caller: Caller,
+    name: Path<String>,
+    query: Params<ReplayQuery>,
+) -> Answer<ReplayResult> {
+    let done = admin.replay_dead_letters(&name, query.cursor).await?;
+    caller.note(format!("{} replayed, {} remain", done.stored, done.refused));
+    let cursor = done.next.map(|next| next.to_string());
+    Ok(Json(ReplayResult {
+        replayed: done.stored,
+        refused: done.refused,
+        last_error: done.last_error,
+        cursor,
+    }))
+}

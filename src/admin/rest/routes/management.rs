@@ -1,0 +1,117 @@
+//! Diagnostic archives, the log level and the audit log.
+
+use actix_web::web::{Data, Json, Path};
+use actix_web::{HttpResponse, get, post, put};
+
+use super::paging::Limit;
+use super::{Answer, ZipFile, module};
+use crate::rest::model::{
+    AuditItem, DiagnosticArchive, DiagnosticArchiveResponse, LogLevel, LogLevelRequest, Page,
+};
+use crate::rest::{ApiError, Body, Caller, Module, Operator, Params, audit_sentence};
+use crate::service::Admin;
+
+type LogLevelBody = Body<LogLevelRequest, 4096>;
+
+pub(super) fn routes() -> Module {
+    module!(
+        create_archive,
+        list_archives,
+        download_archive,
+        list_log_levels,
+        set_log_level,
+        list_audit_entries
+    )
+}
+
+/// Create a diagnostic archive
+///
+/// It has the status, metrics, settings and recent logs of every node, without secrets. A node
+/// keeps its last five archives.
+#[utoipa::path(tag = "Management", responses((status = 200, description = "The archive.", body = DiagnosticArchiveResponse)))]
+#[post("/api/v1/management/diagnostic-archives")]
+async fn create_archive(admin: Data<Admin>) -> Answer<DiagnosticArchiveResponse> {
+    Ok(Json(DiagnosticArchiveResponse {
+        diagnostic_archive: admin.create_archive().await?,
+    }))
+}
+
+/// List diagnostic archives
+#[utoipa::path(tag = "Management", responses((status = 200, description = "Newest first.", body = Page<DiagnosticArchive>)))]
+#[get("/api/v1/management/diagnostic-archives")]
+async fn list_archives(admin: Data<Admin>) -> Json<Page<DiagnosticArchive>> {
+    Json(admin.archives().await)
+}
+
+/// Download a diagnostic archive
+#[utoipa::path(
+    tag = "Management",
+    responses((status = 200, description = "One folder for each node.", body = ZipFile, content_type = "application/zip"))
+)]
+#[get("/api/v1/management/files/diagnostic-archives/{id}")]
+async fn download_archive(
+    admin: Data<Admin>,
+    _operator: Operator,
+    id: Path<String>,
+) -> Result<HttpResponse, ApiError> {
+    Ok(ZipFile(admin.archive_file(&id).await?).download(&id))
+}
+
+/// Show the log level of each node
+#[utoipa::path(tag = "Management", responses((status = 200, description = "Ordered by node.", body = Page<LogLevel>)))]
+#[get("/api/v1/management/log-level")]
+async fn list_log_levels(admin: Data<Admin>) -> Json<Page<LogLevel>> {
+    Json(admin.log_levels().await)
+}
+
+/// Change the log level
+///
+/// The change lasts until the node restarts.
+#[utoipa::path(
+    tag = "Management",
+    request_body = LogLevelRequest,
+    responses(
+        (status = 200, description = "The nodes that changed.", body = Page<LogLevel>),
+        (status = 404, description = "There is no such node."),
+        (status = 409, description = "The node's log output cannot be changed.")
+    )
+)]
+#[put("/api/v1/management/log-level")]
+async fn set_log_level(
+    admin: Data<Admin>,
+    caller: Caller,
+    body: LogLevelBody,
+) -> Answer<Page<LogLevel>> {
+    caller.note(serde_json::to_string(&body.0).unwrap_or_default());
+    admin
+        .set_log_level(body.node.as_deref(), &body.level)
+        .await
+        .map(Json)
+}
+
+/// Show the latest entries of all nodes' audit logs
+#[utoipa::path(tag = "Access", params(Limit), responses((status = 200, description = "Newest first.", body = Page<AuditItem>)))]
+#[get("/api/v1/management/audit-log")]
+async fn list_audit_entries(
+    admin: Data<Admin>,
+    _operator: Operator,
+    limit: Params<Limit>,
+) -> Answer<Page<AuditItem>> {
+    let Page {
+        items,
+        links,
+        missing_nodes,
+    } = admin.audit_records(limit.get()?).await;
+    let items = items
+        .into_iter()
+        .map(|record| AuditItem {
+            action: audit_sentence::of(&record.entry),
+            record,
+        })
+        .collect();
+    Ok(Json(Page {
+        items,
+        links,
+        missing_nodes,
+    }))
+}

@@ -1,0 +1,178 @@
+//! Queues and shared subscriptions.
+
+use actix_web::web::{Data, Json, Path};
+use actix_web::{HttpRequest, delete, get};
+use troupemq_mqtt::{GroupId, SubscriptionFilter};
+
+use super::paging::{After, Limit, Preview, page};
+use super::{Answer, module};
+use crate::rest::model::{
+    MessageView, Page, QueueItem, Removed, SharedSubscription, SharedSubscriptionResponse,
+};
+use crate::rest::{ApiError, Caller, Module, Params};
+use crate::service::{Admin, QueueOwner};
+
+pub(super) fn routes() -> Module {
+    module!(
+        list_queues,
+        peek_client_queue,
+        purge_client_queue,
+        list_shared,
+        get_shared,
+        peek_shared_queue,
+        purge_shared_queue
+    )
+}
+
+/// List the fullest queues
+#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<QueueItem>)))]
+#[get("/api/v1/mqtt/queues")]
+async fn list_queues(admin: Data<Admin>, limit: Params<Limit>) -> Answer<Page<QueueItem>> {
+    admin.fullest_queues(limit.get()?).await.map(Json)
+}
+
+/// Show a client's queued messages
+///
+/// They stay in the queue. The last page ends with the oldest messages of the connection's in-memory queue.
+#[utoipa::path(
+    tag = "Queues",
+    params(Limit, After, Preview),
+    responses((status = 200, description = "Oldest first.", body = Page<MessageView>))
+)]
+#[get("/api/v1/mqtt/clients/{clientId}/queue")]
+async fn peek_client_queue(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    id: Path<String>,
+    query: PeekQuery,
+) -> Answer<Page<MessageView>> {
+    peek(
+        &request,
+        &admin,
+        QueueOwner::Client(id.into_inner().into()),
+        query,
+    )
+    .await
+}
+
+/// Purge a client's queue
+///
+/// Messages that may be in flight stay. The others are not reported on `$dropped`.
+#[utoipa::path(tag = "Queues", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[delete("/api/v1/mqtt/clients/{clientId}/queue")]
+async fn purge_client_queue(
+    admin: Data<Admin>,
+    caller: Caller,
+    id: Path<String>,
+) -> Answer<Removed> {
+    Ok(removed(
+        &caller,
+        admin
+            .purge(&QueueOwner::Client(id.into_inner().into()))
+            .await?,
+    ))
+}
+
+/// List shared subscriptions
+#[utoipa::path(
+    tag = "Shared subscriptions",
+    params(Limit, After),
+    responses((status = 200, description = "A page.", body = Page<SharedSubscription>))
+)]
+#[get("/api/v1/mqtt/shared-subscriptions")]
+async fn list_shared(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    limit: Params<Limit>,
+    after: Params<After>,
+) -> Answer<Page<SharedSubscription>> {
+    let limit = limit.get()?;
+    Ok(page(
+        &request,
+        limit,
+        admin
+            .shared_subscriptions(after.get()?.as_ref(), limit)
+            .await?,
+    ))
+}
+
+/// Show a shared subscription and its members
+///
+/// Its id is `$share/<name>/<filter>`, URL-encoded.
+#[utoipa::path(
+    tag = "Shared subscriptions",
+    responses((status = 200, description = "The subscription.", body = SharedSubscriptionResponse))
+)]
+#[get("/api/v1/mqtt/shared-subscriptions/{id}")]
+async fn get_shared(admin: Data<Admin>, id: Path<String>) -> Answer<SharedSubscriptionResponse> {
+    Ok(Json(SharedSubscriptionResponse {
+        shared_subscription: admin.shared_subscription(&group(&id)?).await?,
+    }))
+}
+
+/// Show a shared subscription's queued messages
+#[utoipa::path(
+    tag = "Shared subscriptions",
+    params(Limit, After, Preview),
+    responses((status = 200, description = "Oldest first.", body = Page<MessageView>))
+)]
+#[get("/api/v1/mqtt/shared-subscriptions/{id}/queue")]
+async fn peek_shared_queue(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    id: Path<String>,
+    query: PeekQuery,
+) -> Answer<Page<MessageView>> {
+    peek(&request, &admin, QueueOwner::Group(group(&id)?), query).await
+}
+
+/// Purge a shared subscription's queue
+///
+/// Messages that are reserved for connected members stay. The others are not reported on `$dropped`.
+#[utoipa::path(tag = "Shared subscriptions", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[delete("/api/v1/mqtt/shared-subscriptions/{id}/queue")]
+async fn purge_shared_queue(
+    admin: Data<Admin>,
+    caller: Caller,
+    id: Path<String>,
+) -> Answer<Removed> {
+    Ok(removed(
+        &caller,
+        admin.purge(&QueueOwner::Group(group(&id)?)).await?,
+    ))
+}
+
+pub(super) type PeekQuery = (Params<Limit>, Params<After>, Params<Preview>);
+
+async fn peek(
+    request: &HttpRequest,
+    admin: &Admin,
+    owner: QueueOwner,
+    (limit, after, preview): PeekQuery,
+) -> Answer<Page<MessageView>> {
+    let limit = limit.get()?;
+    Ok(page(
+        request,
+        limit,
+        admin
+            .peek(&owner, after.get()?.as_ref(), limit, preview.get()?)
+            .await?,
+    ))
+}
+
+pub(super) fn removed(caller: &Caller, removed: usize) -> Json<Removed> {
+    caller.note(format!("removed {removed} messages"));
+    Json(Removed { removed })
+}
+
+fn group(id: &str) -> Result<GroupId, ApiError> {
+    let parsed = SubscriptionFilter::parse(&id.into()).ok();
+    let group = parsed.and_then(|parsed| {
+        Some(GroupId {
+            share: parsed.share?,
+            filter: parsed.filter,
+        })
+    });
+    group
+        .ok_or_else(|| ApiError::invalid_path("id", "expected $share/<name>/<filter>, URL-encoded"))
+}
