@@ -1,4 +1,6 @@
-//! The HTTP servers: metrics, health and the status page; SSE; the REST API and the web console.
+//! The HTTP listeners, with metrics, health, the status page, SSE and the web console.
+//!
+//! The listeners also serve the REST API of `troupemq-admin`, whose modules are re-exported here.
 
 #![cfg_attr(
     test,

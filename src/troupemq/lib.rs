@@ -1,8 +1,7 @@
-//! TroupeMQ: a clustered MQTT broker in which each client, queue and shared subscription is an
-//! actor and sessions are replicated by Raft.
+//! The startup, command line and simulator of TroupeMQ, a clustered MQTT broker.
 //!
-//! This crate assembles the broker and the command line from the `troupemq-*` crates, and
-//! re-exports them. ARCHITECTURE.md has the crate map.
+//! This crate assembles the broker from the `troupemq-*` crates, and re-exports them.
+//! ARCHITECTURE.md has the crate map.
 
 #![cfg_attr(
     any(test, feature = "fuzzing", feature = "sim"),
