@@ -19,6 +19,7 @@ fn the_docker_build_context_holds_every_source_file() {
         "src",
         "benches",
         "cluster-tests",
+        "config/cluster",
         "config/container",
         ".cargo",
     ];

@@ -164,6 +164,16 @@ fn load_folders_import_only_from_lower_layers() {
     check("load", "crate::", &layers, &["mqtt"]);
 }
 
+#[test]
+fn the_admin_service_imports_only_the_types_of_the_rest_api() {
+    for Source { path, lines } in source::production("admin/service") {
+        let code: String = lines.iter().map(|(_, line)| line.as_str()).collect();
+        let mut wrong = imported(&code, "crate::rest::");
+        wrong.retain(|name| !["ApiError", "model"].contains(name));
+        assert!(wrong.is_empty(), "{} imports {wrong:?}", path.display());
+    }
+}
+
 fn check(folder: &str, prefix: &str, layers: &[&str], below: &[&str]) {
     let layer = |name: &str| {
         layers

@@ -2,6 +2,7 @@
 //! crates.
 
 mod build_context;
+mod crates;
 mod layers;
 mod source;
 
