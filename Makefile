@@ -118,7 +118,7 @@ HAS_NEXTEST = $(CARGO) nextest --version >/dev/null 2>&1
 CHECKED = $(if $(filter root troupemq,$(CRATE)),-p troupemq,-p troupemq-$(CRATE) --all-features)
 
 test-build: build-tools
-	$(CARGO) build --workspace --bins --tests
+	$(CARGO) build --workspace --bins --examples --tests
 
 check: build-tools ## Build CRATE=server alone, and run its unit tests
 	@if $(HAS_NEXTEST); then \
@@ -236,7 +236,7 @@ bench-addons: bench-program ## Measure the add-on topics, each beside the same l
 	$(BENCH) addons
 
 # benches/storms/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
-bench-storms: bench-program ## Measure storms beyond the limit, over TLS and after a node loss, half an hour of churn, and growth
+bench-storms: bench-program ## Measure storms beyond the limit and over TLS, half an hour of churn, and growth
 	$(BENCH) storms
 
 # benches/bounds/mod.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. Exits with 1 if a goal is missed.
