@@ -29,11 +29,12 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
         ["{{ `", "` }}"],
     ),
 ];
-pub const FILES: [&str; 8] = [
+pub const FILES: [&str; 9] = [
     ALERTS,
     "config/monitoring/dashboard.json",
     "docs/monitoring.md",
     "docs/metrics.md",
+    "docs/internals/metrics.md",
     "docs/hivemq-metrics.md",
     "docs/undelivered.md",
     KUBERNETES[0].0,
