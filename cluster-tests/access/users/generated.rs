@@ -1,5 +1,6 @@
 //! Passwords that the broker generates.
 
+use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -13,8 +14,8 @@ use super::{connack, node};
 use crate::admin::rest::api::{answer, refused};
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::program;
-use crate::harness::script::run;
+use crate::harness::script::{run, start};
+use crate::harness::{program, wait};
 
 fn login(name: &str, password: &str) -> Options {
     Options::v5(name).username(name).password(password)
@@ -102,4 +103,47 @@ async fn an_import_saves_the_passwords_of_new_users_and_replaces_others_only_if_
         connack(node.mqtt(), &login("car", &replaced)).await,
         Success
     );
+}
+
+#[tokio::test]
+async fn an_interrupted_import_has_saved_its_passwords() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    let folder = tempfile::tempdir().unwrap();
+    let names: Vec<_> = (0..30).map(|number| format!("car-{number}")).collect();
+    let file = format!("username\n{}\n", names.join("\n"));
+    fs::write(folder.path().join("names.csv"), &file).unwrap();
+
+    let dry_run = || {
+        api.request(
+            Method::POST,
+            "access/import?generatePasswords=true&dryRun=true",
+        )
+        .body(file.clone())
+        .timeout(IMPORTED)
+    };
+    let weak = dry_run().header("TroupeMQ-Password-Seed", "short");
+    refused(answer(weak).await, 400, "at least 32 random characters");
+    assert_eq!(answer(dry_run()).await.1["users"], names.len());
+    assert_eq!(api.get("access/users/car-0").await.0, 404);
+
+    let mut command = Command::new(program());
+    command.args(["user", "import", "names.csv", "--url", &api.base]);
+    command.args(["--generate-passwords", "logins.csv"]);
+    let running = start(command.current_dir(folder.path()));
+    let has_begun = async || (api.get("access/import").await.0 == 200).then_some(());
+    wait::until_async("the import begins", IMPORTED, has_begun).await;
+    running.interrupt(IMPORTED);
+    let has_ended =
+        async || (api.json("access/import").await["state"] == "COMPLETED").then_some(());
+    wait::until_async("the import ends", IMPORTED, has_ended).await;
+
+    let saved = fs::read_to_string(folder.path().join("logins.csv")).unwrap();
+    let mut passwords = HashSet::new();
+    for line in saved.lines().skip(1) {
+        let (name, password) = line.split_once(',').unwrap();
+        assert_eq!(connack(node.mqtt(), &login(name, password)).await, Success);
+        passwords.insert(password);
+    }
+    assert_eq!(passwords.len(), names.len());
 }

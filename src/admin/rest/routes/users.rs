@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actix_web::web::{Data, Json, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse, delete, get, post, put};
+use aws_lc_rs::hmac;
 use serde::Deserialize;
 use troupemq_config::rbac::PasswordType;
 use utoipa::IntoParams;
@@ -19,6 +20,9 @@ use crate::service::Admin;
 use crate::service::users::{FILE_BYTES_MAX, ImportOptions};
 
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// A header, because proxies log the query.
+const SEED_HEADER: &str = "troupemq-password-seed";
+const SEED_LEN_MIN: usize = 32;
 
 pub(super) fn routes() -> Module {
     module!(
@@ -67,6 +71,8 @@ struct ImportQuery {
     generate_passwords: Option<bool>,
     /// With `generatePasswords`: for every user in the file, even if it has a password.
     replace_passwords: Option<bool>,
+    /// Checks the file and generates the passwords, but imports nothing.
+    dry_run: Option<bool>,
 }
 
 type ListQuery = (Params<Search>, Params<Limit>, Params<After>);
@@ -251,6 +257,9 @@ async fn accept_certificate(
 /// The body is a file of up to 64 MiB: CSV with a header, EMQX's JSON, `credentials.xml` of File RBAC, or a Mosquitto password
 /// file. All of it takes effect, or nothing. The response follows at the end, which takes minutes if many
 /// passwords must be hashed. The import continues if the caller leaves.
+///
+/// To save generated passwords before they take effect, send the request with `dryRun` and then without it. Give both the same header
+/// `TroupeMQ-Password-Seed`, with at least 32 random characters. The passwords are derived from it, so keep it secret and use it for one import.
 #[utoipa::path(
     tag = "Users",
     params(ImportQuery),
@@ -292,17 +301,27 @@ async fn import_users(
             "it needs generatePasswords=true",
         ));
     }
+    let seed = request.headers().get(SEED_HEADER);
+    if seed.is_some_and(|seed| seed.len() < SEED_LEN_MIN) {
+        return Err(ApiError::invalid(format_args!(
+            "The header {SEED_HEADER} needs at least {SEED_LEN_MIN} random characters"
+        )));
+    }
+    let is_dry_run = query.dry_run == Some(true);
     let options = ImportOptions {
         role: query.0.role.filter(|role| !role.is_empty()),
         password_type,
         generates_passwords,
         replaces_passwords,
+        password_seed: seed.map(|seed| hmac::Key::new(hmac::HMAC_SHA256, seed.as_bytes())),
+        is_dry_run,
         users_max: None,
     };
     let file = read_body(&request, body.into_inner(), FILE_BYTES_MAX, UPLOAD_TIMEOUT).await?;
     let import = admin.into_inner().import_users(file, options).await?;
+    let action = if is_dry_run { "checked" } else { "imported" };
     caller.note(format!(
-        "imported {} users and {} roles",
+        "{action} {} users and {} roles",
         import.users, import.roles
     ));
     Ok(Json(import))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use rand::CryptoRng;
 use rand::distr::{Alphanumeric, SampleString};
 use troupemq_config::attributes;
 use troupemq_core::replica::{access, since};
@@ -51,9 +52,8 @@ impl Secret {
     }
 
     /// Letters and digits need no quoting in a shell, a URL or a spreadsheet.
-    pub(super) fn generate() -> (Self, GeneratedPassword) {
-        let password =
-            GeneratedPassword(Alphanumeric.sample_string(&mut rand::rng(), hashes::GENERATED_LEN));
+    pub(super) fn generate(random: &mut impl CryptoRng) -> (Self, GeneratedPassword) {
+        let password = GeneratedPassword(Alphanumeric.sample_string(random, hashes::GENERATED_LEN));
         (Self::Generated(password.clone()), password)
     }
 
@@ -352,8 +352,10 @@ impl Admin {
                 "there is both a password and generatePassword; give one of them".to_owned(),
             ));
         }
-        let (generated, generated_password) =
-            request.generate_password.then(Secret::generate).unzip();
+        let (generated, generated_password) = request
+            .generate_password
+            .then(|| Secret::generate(&mut rand::rng()))
+            .unzip();
         let change = Change {
             secret: secret.or(generated),
             roles: request.roles,

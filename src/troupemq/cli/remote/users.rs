@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::{Args, Subcommand};
+use rand::distr::{Alphanumeric, SampleString};
 use reqwest::Method;
+use reqwest::blocking::RequestBuilder;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -464,13 +467,76 @@ fn import(
     logins_path: Option<&Path>,
     json: bool,
 ) -> Result<(), Error> {
-    let request = api
-        .request(Method::POST, IMPORT)
-        .query(query)
-        .body(read_file(file)?)
-        .timeout(LONG);
+    let body = Bytes::from(read_file(file)?);
+    let request = || {
+        api.request(Method::POST, IMPORT)
+            .query(query)
+            .body(body.clone())
+            .timeout(LONG)
+    };
     api.check_operator("an import")?;
-    let logins_file = logins_path.map(Download::prepare).transpose()?;
+    let (answer, saved) = match logins_path {
+        None => (send_import(api, request())?, String::new()),
+        Some(path) => {
+            let (answer, count) = import_with_passwords(api, request, path)?;
+            let path = path.display();
+            (
+                answer,
+                format!("\ngenerated passwords: {count}, saved as {path}"),
+            )
+        }
+    };
+    warn(&answer);
+    output::print(json, &answer, || {
+        Ok(format!(
+            "imported users: {} ({} existed); roles: {}{saved}",
+            answer["users"], answer["updated"], answer["roles"]
+        ))
+    })
+}
+
+/// Saves the passwords of a dry run, and then imports with the same seed. So an interruption loses
+/// none of them. Returns the response without the passwords, and their number.
+fn import_with_passwords(
+    api: &Api,
+    request: impl Fn() -> RequestBuilder,
+    path: &Path,
+) -> Result<(Value, usize), Error> {
+    let file = Download::prepare(path)?;
+    let shown = path.display();
+    let seed = Alphanumeric.sample_string(&mut rand::rng(), 48);
+    let request = || request().header("troupemq-password-seed", &seed);
+    let planned = take_logins(&mut send_import(api, request().query(&[("dryRun", true)]))?)?;
+    file.write(&logins_csv(&planned)).map_err(|error| {
+        Error::Failed(format!(
+            "nothing was imported: cannot save {shown}: {error}"
+        ))
+    })?;
+    let mut answer = send_import(api, request()).inspect_err(|error| {
+        if matches!(error, Error::Refused { status: ..500, .. }) {
+            let _ = std::fs::remove_file(path);
+        } else {
+            let advice = "has the passwords; keep it in case the import takes effect";
+            write_line(
+                &mut io::stderr(),
+                format_args!("troupemq: {shown} {advice}"),
+            );
+        }
+    })?;
+    let logins = take_logins(&mut answer)?;
+    // Another operator may have added or deleted a user between the two requests.
+    if logins != planned {
+        std::fs::write(path, logins_csv(&logins)).map_err(|error| {
+            Error::Failed(format!(
+                "the users were imported, but their passwords cannot be saved: {error}; import the new users again with --replace-passwords"
+            ))
+        })?;
+    }
+    Ok((answer, logins.len()))
+}
+
+/// Prints the progress while it waits, and the file's mistakes.
+fn send_import(api: &Api, request: RequestBuilder) -> Result<Value, Error> {
     let (running, ended) = channel::<()>();
     let answer = std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -498,7 +564,7 @@ fn import(
         answer
     });
     // The lines after the first name the file's mistakes.
-    let mut answer = answer.map_err(|error| match error {
+    answer.map_err(|error| match error {
         Error::Refused { status, message } => {
             message
                 .lines()
@@ -510,31 +576,17 @@ fn import(
             }
         }
         error => error,
-    })?;
-    warn(&answer);
-    let mut lines = vec![format!(
-        "imported users: {} ({} existed); roles: {}",
-        answer["users"], answer["updated"], answer["roles"]
-    )];
-    if let Some((file, path)) = logins_file.zip(logins_path) {
-        let count = save_logins(&mut answer, file)?;
-        lines.push(format!(
-            "generated passwords: {count}, saved as {}",
-            path.display()
-        ));
-    }
-    output::print(json, &answer, || Ok(lines.join("\n")))
+    })
 }
 
-#[derive(Deserialize)]
+#[derive(PartialEq, Deserialize)]
 struct Login {
     name: String,
     password: String,
 }
 
-/// Moves the generated passwords from the response of an import to a CSV file, and returns their
-/// number.
-fn save_logins(answer: &mut Value, file: Download<'_>) -> Result<usize, Error> {
+/// Removes the generated passwords from the response of an import.
+fn take_logins(answer: &mut Value) -> Result<Vec<Login>, Error> {
     let generated = answer
         .as_object_mut()
         .and_then(|it| it.remove("generatedPasswords"));
@@ -542,9 +594,12 @@ fn save_logins(answer: &mut Value, file: Download<'_>) -> Result<usize, Error> {
         let why = "the users were imported, but this node's release cannot generate passwords; upgrade it";
         return Err(Error::Failed(why.to_owned()));
     };
-    let logins: Vec<Login> = parse(&generated)?;
+    parse(&generated)
+}
+
+fn logins_csv(logins: &[Login]) -> String {
     let mut csv = "username,password\n".to_owned();
-    for Login { name, password } in &logins {
+    for Login { name, password } in logins {
         if name.contains([',', '"']) {
             csv.extend(["\"", &name.replace('"', "\"\""), "\""]);
         } else {
@@ -552,12 +607,7 @@ fn save_logins(answer: &mut Value, file: Download<'_>) -> Result<usize, Error> {
         }
         csv.extend([",", password.as_str(), "\n"]);
     }
-    file.write(&csv).map_err(|error| {
-        Error::Failed(format!(
-            "the users were imported, but their passwords cannot be saved: {error}; import the new users again with --replace-passwords"
-        ))
-    })?;
-    Ok(logins.len())
+    csv
 }
 
 fn warn(answer: &Value) {

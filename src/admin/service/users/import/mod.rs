@@ -18,7 +18,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::hmac;
 use bytestring::ByteString;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
 use troupemq_core::replica::{Outcome, since};
@@ -97,15 +100,15 @@ impl Planned {
     }
 }
 
-/// Generates a password for each new user without one, or with `replaces` for every user.
+/// Generates a password for each new user without one, or if asked for every user.
 fn generate_passwords(
     users: &mut [Planned],
-    replaces: bool,
+    options: &ImportOptions,
     problems: &mut Problems,
 ) -> Vec<GeneratedLogin> {
     let mut logins = Vec::new();
     for Planned { row, base } in users {
-        if !replaces && (row.change.secret.is_some() || base.is_some()) {
+        if !options.replaces_passwords && (row.change.secret.is_some() || base.is_some()) {
             continue;
         }
         // The logins are saved as CSV. With an escaped name, a device could not log in.
@@ -113,7 +116,10 @@ fn generate_passwords(
             let why = "a spreadsheet would take the name for a formula in the list of passwords; add this user alone";
             problems.add_for_user(row.line, &row.name, why);
         }
-        let (secret, password) = Secret::generate();
+        let (secret, password) = match &options.password_seed {
+            Some(seed) => Secret::generate(&mut generator_for(&row.name, seed)),
+            None => Secret::generate(&mut rand::rng()),
+        };
         row.change.secret = Some(secret);
         logins.push(GeneratedLogin {
             name: row.name.clone(),
@@ -121,6 +127,11 @@ fn generate_passwords(
         });
     }
     logins
+}
+
+fn generator_for(name: &str, seed: &hmac::Key) -> StdRng {
+    let tag = hmac::sign(seed, name.as_bytes());
+    StdRng::from_seed(std::array::from_fn(|at| tag.as_ref()[at]))
 }
 
 /// A spreadsheet that expects another delimiter splits even a quoted cell.
@@ -170,6 +181,17 @@ impl Admin {
             fail_reason: None,
             generated_passwords: None,
         };
+        if options.is_dry_run {
+            let plan = self.read_file_of_users(&users, file, options).await?;
+            return Ok(Import {
+                state: ImportState::Completed,
+                users: plan.users.len(),
+                roles: plan.roles.len(),
+                warnings: plan.warnings,
+                generated_passwords: plan.generated,
+                ..started
+            });
+        }
         match &mut *self.import.lock() {
             Some(last) if last.state == ImportState::InProgress => return Err(another_import()),
             last => *last = Some(started.clone()),
@@ -296,16 +318,16 @@ impl Admin {
                     row,
                 })
                 .collect();
-            let generated = options.generates_passwords.then(|| {
-                generate_passwords(&mut planned, options.replaces_passwords, &mut problems)
-            });
+            let generated = options
+                .generates_passwords
+                .then(|| generate_passwords(&mut planned, &options, &mut problems));
             let kept = planned
                 .iter()
                 .filter(|it| it.row.change.secret.is_none())
                 .count();
             if generated.is_some() && kept > 0 {
                 warnings.push(format!(
-                    "{kept} of the users existed and got no new password; if theirs were lost in an interrupted import, \
+                    "{kept} of the users existed and got no new password; if theirs were lost, \
                      run `troupemq user import` for them with --replace-passwords"
                 ));
             }
