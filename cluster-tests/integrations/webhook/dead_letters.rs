@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
+use troupemq_mqtt::QoS;
 
 use super::receiver::{Receiver, Request};
 use super::section;
 use crate::admin::backup::api as backup;
 use crate::admin::rest::api::Api;
-use crate::harness::client::user_property;
+use crate::harness::client::{publish, user_property};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::integrations::kafka::support::wait_left_out;
+use crate::integrations::kafka::support::{connect, subscriber, wait_left_out};
 use crate::integrations::mongodb::connector::{self, replay};
 use crate::integrations::mongodb::{numbers, publish_all, watch_dropped};
 
@@ -96,6 +97,7 @@ async fn a_message_that_does_not_fit_is_reported_and_a_purge_makes_room() {
     wait_left_out(&node, NAME, "dead_letters_full", 2);
     let purged = api.command(&["connector", "purge", NAME, "--dead-letters"]);
     assert_eq!(purged.trim(), "removed 2 messages");
+    wait_left_out(&node, NAME, "discarded", 2);
     publish_all(&node, "t", ["3"]).await;
     wait_moved(&node, 1);
     assert_eq!(api.texts(PATH, "payload").await, ["3"]);
@@ -137,4 +139,24 @@ async fn a_backup_has_the_dead_letters_and_they_wait_for_their_connector() {
     );
     assert!(receiver.payloads(31) == payloads);
     assert_eq!(Api::of(&node).all(PATH).await.len(), 0);
+}
+
+#[tokio::test]
+async fn an_expired_dead_letter_is_counted_and_its_tenant_does_not_see_the_connector() {
+    let _permit = acquire(Weight::Node);
+    let (receiver, _) = repairable(413);
+    let node = backup::lone_node(|config| {
+        config.listener_options = "<mount-point>t/</mount-point>".to_owned();
+        config.more += &section(&receiver, "");
+    });
+    connector::wait_for(&node, "running", 1);
+    let mut watcher = subscriber(node.mqtt(), "$expired/#").await;
+    let mut packet = publish("a", b"bad", QoS::AtLeastOnce);
+    packet.properties.message_expiry_interval = Some(2);
+    let mut sensor = connect(node.mqtt(), "sensor").await;
+    sensor.try_publish(packet).await.unwrap();
+    let report = format!("{:?}", watcher.message().await);
+    assert!(!report.contains(NAME), "{report}");
+    wait_left_out(&node, NAME, "expired", 1);
+    wait_moved(&node, 0);
 }

@@ -109,16 +109,13 @@ impl Registry {
         reason: LeftOut,
         detail: &str,
     ) {
-        if let Receiver::Consumer(name) = receiver
-            && let Some(reporter) = self
-                .find(name)
-                .filter(|reporter| reporter.0.lock().started_ms <= at_ms)
-        {
-            reporter.left_out(
-                reason,
-                1,
-                format_args!("{detail} (topic {:?})", message.topic),
-            );
+        let Receiver::Consumer(queue) = receiver else {
+            return;
+        };
+        let (name, whose) = connector_of(queue).map_or((&**queue, ""), |it| (it, "dead letter, "));
+        if let Some(reporter) = self.find(name).filter(|it| it.0.lock().started_ms <= at_ms) {
+            let topic = &message.topic;
+            reporter.left_out(reason, 1, format_args!("{detail} ({whose}topic {topic:?})"));
         }
     }
 
