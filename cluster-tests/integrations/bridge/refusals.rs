@@ -113,6 +113,9 @@ async fn an_incoming_message_arrives_without_its_invalid_property() {
     wait_left_out(&node, CONNECTOR, "invalid_header", 1);
 }
 
+/// In place of the code of a PUBACK: send none.
+const NO_ANSWER: u8 = 0xff;
+
 /// A remote broker for short packets, which begins each connection with a message on the topic `#`.
 /// `answer` gives the code of a PUBACK, or `None` to close the connection.
 fn scripted(mut answer: impl FnMut(&[u8]) -> Option<u8> + Send + 'static) -> u16 {
@@ -127,11 +130,14 @@ fn scripted(mut answer: impl FnMut(&[u8]) -> Option<u8> + Send + 'static) -> u16
             stream.read_exact(&mut body)?;
             if header[0] == 0x10 {
                 stream.write_all(b"\x20\x03\0\0\0\x32\x06\0\x01#\0\x01\0")?;
+            } else if header[0] == 0xc0 {
+                stream.write_all(b"\xd0\0")?;
             } else if header[0] == 0x32 {
-                let Some(code) = answer(&body) else {
-                    return Ok(());
-                };
-                stream.write_all(&[0x40, 3, body[3], body[4], code])?;
+                match answer(&body) {
+                    Some(NO_ANSWER) => {}
+                    Some(code) => stream.write_all(&[0x40, 3, body[3], body[4], code])?,
+                    None => return Ok(()),
+                }
             }
         }
     };
@@ -230,4 +236,42 @@ async fn a_replay_does_not_replace_a_newer_retained_value() {
             payload
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_replay_gives_up_a_hanging_dead_letter_when_other_messages_wait() {
+    let (hang, has_hung) = std::sync::mpsc::sync_channel(1);
+    let mut codes = [0x87, NO_ANSWER].into_iter();
+    let port = scripted(move |_| {
+        let code = codes.next().unwrap_or(0);
+        if code == NO_ANSWER {
+            hang.send(()).unwrap();
+        }
+        Some(code)
+    });
+    let extension = extension(port, "", &topic("t", "PUB", ""), "");
+    let node = extension.start(Config {
+        more: api::xml(""),
+        ..Config::default()
+    });
+    let mut near = connect(node.mqtt(), "near").await;
+    near.publish("t", b"bad", AtLeastOnce).await;
+    wait_drained(&node, CONNECTOR);
+    let runtime = tokio::runtime::Handle::current();
+    let publisher = std::thread::spawn(move || {
+        has_hung.recv().unwrap();
+        runtime.block_on(near.publish("t", b"good", AtLeastOnce));
+    });
+    let (_, output) = replay(&node, CONNECTOR);
+    assert!(
+        output.contains("0 replayed, 1 remain") && output.contains("while other messages waited"),
+        "{output}"
+    );
+    publisher.join().unwrap();
+    wait_drained(&node, CONNECTOR);
+    assert_eq!(connector_metric(&node, CONNECTOR, "delivered_total"), 1.0);
+    assert_eq!(
+        replay(&node, CONNECTOR),
+        (0, "1 replayed, 0 remain\n".to_owned())
+    );
 }

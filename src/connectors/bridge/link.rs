@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use troupemq_mqtt::packet::{
@@ -92,6 +92,10 @@ pub(super) struct Link {
     /// When a message was last sent or acknowledged.
     progressed_at: Instant,
     unanswered_pings: u32,
+    /// Notified at intervals while queued messages wait behind replayed dead letters.
+    pub held_up: Arc<Notify>,
+    /// A value of `progressed_at`, and how many of those intervals have ended with it.
+    stalled: (Instant, u32),
     /// The filter of each unacknowledged SUBSCRIBE and UNSUBSCRIBE.
     subscribing: HashMap<PacketId, String>,
     refused_filters: Vec<String>,
@@ -131,6 +135,8 @@ impl Link {
             in_flight: HashMap::new(),
             progressed_at: Instant::now(),
             unanswered_pings: 0,
+            held_up: Arc::default(),
+            stalled: (Instant::now(), 0),
             subscribing: HashMap::new(),
             refused_filters: Vec::new(),
             subscribed: Some(subscribed),
@@ -224,6 +230,7 @@ impl Link {
                     self.ping();
                 }
                 _ = overdue.tick(), if !self.in_flight.is_empty() => self.check_overdue()?,
+                () = self.held_up.notified(), if !self.in_flight.is_empty() => self.check_stalled()?,
                 written = write(&mut writer, &mut self.output), if must_flush => {
                     if written.is_err() {
                         // Acknowledgements may have arrived before the reset.
@@ -302,6 +309,23 @@ impl Link {
         }
         self.ping();
         Ok(())
+    }
+
+    /// Gives up dead letters that the remote broker has read and does not acknowledge. That takes a
+    /// new connection, because they occupy its Receive Maximum and it may acknowledge only in order.
+    fn check_stalled(&mut self) -> Result<(), String> {
+        if self.stalled.0 != self.progressed_at {
+            self.stalled = (self.progressed_at, 0);
+            self.ping();
+        } else if self.unanswered_pings == 0 {
+            self.stalled.1 += 1;
+        }
+        // The answer to the ping may have come at the very end of the first interval.
+        if self.stalled.1 < 2 {
+            return Ok(());
+        }
+        self.ending = Cause::TimedOut;
+        Err("the remote broker sent no acknowledgement while other messages waited".to_owned())
     }
 
     fn closed_by_remote(&self) -> String {

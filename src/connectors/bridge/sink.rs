@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -42,6 +42,8 @@ const RESEND_RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The time that the bridge's former node gets to finish its QoS 2 exchanges and to remove their
 /// messages from the queue.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
+/// The shortest interval of `Link::held_up`.
+const HELD_UP_INTERVAL: Duration = Duration::from_millis(300);
 const ENDED: &str = "the connection to the remote broker ended";
 
 pub(super) struct BridgeSink {
@@ -58,6 +60,8 @@ pub(super) struct BridgeSink {
     failed_through: u64,
     /// The last position of the writes that have succeeded.
     written_through: u64,
+    /// How long the remote broker took for the last write that succeeded.
+    write_time: Duration,
     resend: Resend,
     outage: Outage,
     /// Cancelled when the node stops, if the bridge then finishes its exchanges.
@@ -73,6 +77,7 @@ pub(super) struct BridgeSink {
 struct Running {
     forwarding: Arc<Forwarding>,
     jobs: mpsc::Sender<Job>,
+    held_up: Arc<Notify>,
     state: watch::Receiver<State>,
     since: Instant,
     /// The wall clock when the attempt to connect began.
@@ -127,6 +132,7 @@ impl BridgeSink {
             discouraged,
             failed_through: 0,
             written_through: 0,
+            write_time: Duration::ZERO,
             resend: Resend::new(),
             outage: Outage::default(),
             finishing,
@@ -254,6 +260,7 @@ impl BridgeSink {
         );
         self.ended_ms = Arc::new(AtomicU64::new(u64::MAX));
         let ended_ms = Arc::clone(&self.ended_ms);
+        let held_up = Arc::clone(&link.held_up);
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             Box::pin(link.run(connected, changes, queued)).await;
             ended_ms.store(clock::wall_ms(), Ordering::Relaxed);
@@ -270,6 +277,7 @@ impl BridgeSink {
         Ok(Running {
             forwarding,
             jobs,
+            held_up,
             state,
             since: Instant::now(),
             opened_ms,
@@ -468,6 +476,7 @@ impl Sink for BridgeSink {
         }
         let positions = batch.iter().map(|item| item.id.position).collect();
         let (reply, outcome) = oneshot::channel();
+        let began = Instant::now();
         // If the link has ended, the reply is dropped.
         _ = link
             .jobs
@@ -477,6 +486,9 @@ impl Sink for BridgeSink {
             return Written::failed(Failure::new(ENDED));
         };
         let (cause, failure) = outcome.failure.unzip();
+        if failure.is_none() {
+            self.write_time = began.elapsed();
+        }
         let is_accepted = outcome.verdicts == [Verdict::Done] && skipped.is_empty();
         self.record_cause(batch, cause, is_accepted);
         self.skipped = skipped;
@@ -502,8 +514,20 @@ impl Sink for BridgeSink {
             .iter()
             .map(|item| self.without_outdated_retain(&item.message))
             .collect();
+        let source = Source::new(self.client.clone(), Arc::clone(&self.bridge));
+        let interval = HELD_UP_INTERVAL.max(self.write_time);
         let sent = match self.link().await {
-            Ok(link) => link.send_unqueued(&batch).await,
+            Ok(link) => {
+                let mut sending = Box::pin(link.send_unqueued(&batch));
+                loop {
+                    if let Ok(sent) = timeout(interval, &mut sending).await {
+                        break sent;
+                    }
+                    if source.next_queued(0).is_some() {
+                        link.held_up.notify_one();
+                    }
+                }
+            }
             Err(failure) => return Written::failed(failure),
         };
         let Some((outcome, skipped)) = sent else {
