@@ -122,7 +122,7 @@ async fn one_large_message_among_small_ones_is_dropped_alone() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_record_that_was_too_large_is_replayed_once_the_limit_is_raised() {
     if interop_skipped("Kafka") {
         return;
@@ -143,10 +143,21 @@ async fn a_record_that_was_too_large_is_replayed_once_the_limit_is_raised() {
     let (_, output) = replay(&node, "kafka/out");
     assert!(output.contains("0 replayed, 1 remain"), "{output}");
     front.state().limit = None;
-    assert_eq!(
-        replay(&node, "kafka/out"),
-        (0, "1 replayed, 0 remain\n".to_owned())
-    );
+    front.state().held_above = 10_000;
+    front.state().requests.clear();
+    let runtime = tokio::runtime::Handle::current();
+    let replayed = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            wait::until("the replay waits for Kafka", SOON, || {
+                (front.count(front::PRODUCE) > 0).then_some(())
+            });
+            runtime.block_on(client.publish("n", b"passes meanwhile", AtLeastOnce));
+            wait_drained(&node, "kafka/out");
+            front.state().held_above = usize::MAX;
+        });
+        replay(&node, "kafka/out")
+    });
+    assert_eq!(replayed, (0, "1 replayed, 0 remain\n".to_owned()));
     reader.until("Kafka has the record", |records| {
         records.iter().any(|record| record.text().len() == 12_000)
     });

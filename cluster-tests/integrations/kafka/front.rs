@@ -42,6 +42,8 @@ pub struct State {
     pub advertised_port: u16,
     /// A Produce request above this size gets this error.
     pub limit: Option<(usize, RDKafkaRespErr)>,
+    /// A request waits for as long as it is above this size.
+    pub held_above: usize,
     /// The API key and the body of each request.
     pub requests: Vec<(i16, Vec<u8>)>,
     /// The mechanisms of the successful logins.
@@ -59,6 +61,7 @@ impl Front {
             requires_login: false,
             advertised_port: address.port(),
             limit: None,
+            held_above: usize::MAX,
             requests: Vec::new(),
             logins: Vec::new(),
             sockets: Vec::new(),
@@ -132,6 +135,9 @@ fn serve(mut client: impl Read + Write, state: &Mutex<State>) -> io::Result<()> 
         let version = number(2);
         let body = &request[10 + number(8).max(0) as usize..];
         state.lock().unwrap().requests.push((key, body.to_vec()));
+        while request.len() > state.lock().unwrap().held_above {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
         let mut response = request[4..8].to_vec();
         match key {
             // UNSUPPORTED_VERSION makes the client ask again with version 0, which is easier to

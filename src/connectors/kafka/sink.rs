@@ -36,6 +36,8 @@ pub(super) struct KafkaSink {
     producer: Option<Producer>,
     /// Whether the last check failed.
     was_down: bool,
+    /// The size of the smallest message that Kafka has refused as too large, until it takes one.
+    too_large_bytes: Option<usize>,
     cause: Option<Cause>,
     skipped: Vec<Skipped>,
 }
@@ -66,6 +68,7 @@ impl KafkaSink {
             health,
             producer: None,
             was_down: false,
+            too_large_bytes: None,
             cause: None,
             skipped: Vec::new(),
         }
@@ -138,6 +141,8 @@ impl KafkaSink {
                 Ok(()) => {
                     verdicts[index] = Verdict::Done;
                     acknowledged += 1;
+                    self.too_large_bytes
+                        .take_if(|bytes| batch[index].message.size_bytes() >= *bytes);
                 }
                 Err(code) => errors.push((index, code)),
             }
@@ -173,6 +178,9 @@ impl KafkaSink {
                 )))
             }
             Some(&(index, code)) if round.len() == 1 => {
+                if is_about_size(code) && !self.seems_too_large(&batch[index]) {
+                    self.too_large_bytes = Some(batch[index].message.size_bytes());
+                }
                 verdicts[index] = self.reject(code, format!("Kafka refused the record: {code}"));
                 Ok(())
             }
@@ -246,6 +254,11 @@ impl KafkaSink {
         known.unwrap_or_else(|| general.to_owned())
     }
 
+    fn seems_too_large(&self, item: &Item) -> bool {
+        self.too_large_bytes
+            .is_some_and(|bytes| item.message.size_bytes() >= bytes)
+    }
+
     fn reject(&self, code: RDKafkaErrorCode, detail: String) -> Verdict {
         let (label, reason) = if is_about_size(code) {
             ("too_large", DropReason::MaximumPacketSizeExceeded)
@@ -299,6 +312,22 @@ impl Sink for KafkaSink {
         }
         let failure = self.write_round(batch, &mut verdicts).await.err();
         Written { verdicts, failure }
+    }
+
+    /// Kafka refuses a whole record batch for one large record, so such a record goes alone.
+    fn fitting(&self, batch: &[Item]) -> usize {
+        let large = batch.iter().position(|item| self.seems_too_large(item));
+        large.unwrap_or(batch.len()).max(1)
+    }
+
+    /// It has a producer of its own, and its failures are not those of the mapping.
+    fn for_replays(&self) -> Option<Self> {
+        Some(Self::new(
+            Arc::clone(&self.mapping),
+            Arc::clone(&self.current),
+            Arc::clone(&self.counters),
+            Arc::default(),
+        ))
     }
 
     fn take_cause(&mut self) -> Option<Cause> {

@@ -18,7 +18,7 @@ pub(super) enum Turn {
     Alone(Instant),
     /// The sink gets an answer for each message, so several can share a write.
     Together(Instant),
-    /// It makes the external system hang, and `Postponed` schedules its retries.
+    /// It makes the external system hang, and `Hangs` schedules its retries.
     Postponed,
 }
 

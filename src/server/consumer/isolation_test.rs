@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::hangs::CONCURRENT_MAX;
 use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried, Writes};
-use super::postponed::CONCURRENT_MAX;
 use super::sink::Cause;
 
 const TIMEOUT_MS: u64 = 15_000;
@@ -85,13 +85,13 @@ fn run(
             .filter(|first| first.key().0 <= run.now_ms)
         {
             let attempt = ended.remove();
-            let decision = isolation.retried_postponed(&attempt, now);
+            let decision = isolation.retried(&attempt, now);
             (attempt, decision)
-        } else if let Some(position) = isolation.next_postponed(now) {
+        } else if let Some(position) = isolation.hangs.next(now) {
             let attempt = run.attempt(
                 &[position],
                 system(&[position], &run),
-                isolation.begin_postponed(position, now),
+                isolation.hangs.begin(position),
             );
             run.concurrent
                 .insert((run.now_ms + ms(attempt.took), position), attempt);
@@ -126,11 +126,7 @@ fn run(
                     continue;
                 }
             };
-            let attempt = run.attempt(
-                &batch,
-                system(&batch, &run),
-                isolation.deadline(is_retry, now),
-            );
+            let attempt = run.attempt(&batch, system(&batch, &run), isolation.deadline(now));
             run.now_ms += ms(attempt.took);
             let now = at(run.now_ms);
             let decision = if is_retry {
@@ -142,7 +138,7 @@ fn run(
         };
         match decision {
             Decision::Pause => {
-                isolation.interrupt_postponed(at(run.now_ms));
+                isolation.hangs.interrupt(at(run.now_ms));
                 run.pauses += 1;
                 run.now_ms += ms(isolation.back_off());
             }
@@ -152,7 +148,7 @@ fn run(
             Decision::Rewind => last_aside = 0,
             Decision::Continue | Decision::Report => {}
         }
-        if !isolation.awaits_postponed() {
+        if !isolation.hangs.is_running() {
             run.concurrent.clear();
         }
         if attempt.cause.is_none() {
@@ -572,4 +568,52 @@ fn a_bad_last_message_does_not_keep_the_earlier_ones_queued() {
         fails(Cause::Unclear, batch.iter().any(|n| n % 10 == 0))
     });
     assert_eq!(run.dropped, (1..10).map(|n| n * 10).collect());
+}
+
+#[test]
+fn a_hanging_message_costs_no_timeout_if_the_next_one_arrives_after_a_pause() {
+    let mut delay_max_ms = 0;
+    run(200, 1_000, |batch, run| {
+        let hangs = batch.iter().any(|n| n % 5 == 3);
+        if !hangs && batch[0] > 100 {
+            delay_max_ms = delay_max_ms.max(run.now_ms - batch[0] * 1_000);
+        }
+        hangs_if(hangs, 2)
+    });
+    assert!(delay_max_ms < 1_000, "{delay_max_ms} ms");
+}
+
+#[test]
+fn rare_hanging_messages_do_not_reorder_those_of_a_system_with_varying_latency() {
+    let run = run(20_000, 10, |batch, run| {
+        let took_ms = if is_drawn(run.writes, 20) { 100 } else { 1 };
+        hangs_if(batch.iter().any(|n| n % 3_000 == 53), took_ms)
+    });
+    assert!(run.passed.len() == 19_993 && run.passed.is_sorted());
+}
+
+#[test]
+fn more_hanging_messages_than_concurrent_retries_stop_neither_late_messages_nor_drops() {
+    let run = run(200_000, 1, |batch, run| {
+        let took_ms = if is_drawn(run.writes, 50) { 15 } else { 1 };
+        hangs_if(batch.iter().any(|n| n % 100 == 53), took_ms)
+    });
+    assert_eq!(run.passed.len(), 198_000);
+    assert!(run.last_passed_ms < 205_000, "{} ms", run.last_passed_ms);
+    assert!(run.dropped.len() > 100, "{}", run.dropped.len());
+}
+
+#[test]
+fn a_message_that_crashes_the_system_does_not_stop_the_others() {
+    let mut up_at_ms = 0;
+    let run = run(20, 0, |batch, run| {
+        if run.now_ms < up_at_ms {
+            return (Some(Cause::Outage), 1);
+        }
+        if batch.contains(&3) {
+            up_at_ms = run.now_ms + 3_000;
+        }
+        fails(Cause::Unclear, batch.contains(&3))
+    });
+    assert_eq!(run.passed.len(), 19);
 }

@@ -15,6 +15,7 @@ use super::aside::Aside;
 use super::dead_letters::{dead_letter_queue, original};
 use super::description::{DeadLetters, Replayed};
 use super::durable;
+use super::isolation::NEW_PER_RETRY;
 use super::registry::Registry;
 use super::runner::{RESUBMIT_PAUSE, Runner};
 use super::sink::{Cause, Failure, Item, Sink, Verdict};
@@ -30,7 +31,7 @@ const REQUEST_TIME: Duration = Duration::from_secs(2);
 /// A write to Kafka lasts for a whole outage, so the waits for the sink and the result are bounded.
 const SINK_WAIT: Duration = Duration::from_secs(30);
 const RESULT_WAIT: Duration = Duration::from_secs(900);
-const MOVED: &str = "the connector is starting or moving to another node; repeat the replay";
+const MOVED: &str = "the connector is starting or moving to another node";
 
 /// A cursor, and the receiver of the result.
 pub(super) type Request = (u64, oneshot::Sender<Result<Replayed, String>>);
@@ -86,9 +87,8 @@ pub(super) async fn serve(registry: Arc<Registry>, body: Bytes) -> Result<Bytes,
 }
 
 impl Runner<'_> {
-    /// Serves one request at a time. Its writes take turns with those of the queue, unless the sink
-    /// allows concurrent ones.
-    pub(super) async fn serve_replays(&self, sink: &Mutex<impl Sink>) {
+    /// Serves one request at a time. With `is_shared`, the sink also writes the queue.
+    pub(super) async fn serve_replays(&self, sink: &Mutex<impl Sink>, is_shared: bool) {
         let (sender, mut requests) = mpsc::channel(1);
         *self.control.replays.lock() = Some(sender);
         let mut size = 1;
@@ -96,7 +96,7 @@ impl Runner<'_> {
             if after == 0 {
                 size = 1;
             }
-            _ = reply.send(Box::pin(self.replay(sink, after, &mut size)).await);
+            _ = reply.send(Box::pin(self.replay(sink, is_shared, after, &mut size)).await);
         }
     }
 
@@ -104,6 +104,7 @@ impl Runner<'_> {
     async fn replay(
         &self,
         sink: &Mutex<impl Sink>,
+        is_shared: bool,
         after: u64,
         size: &mut usize,
     ) -> Result<Replayed, String> {
@@ -123,7 +124,7 @@ impl Runner<'_> {
             let mut letters = reader.take(reader.head(*size, u64::MAX).len());
             reader.keep_queued(&mut letters);
             letters.retain(|it| self.spec.keep_expired || !it.message.is_expired(clock::wall_ms()));
-            let answers = write(sink, &letters).await?;
+            let (answers, hung_for) = write(sink, &letters).await?;
             let mut steps = Vec::new();
             let mut unfinished = Vec::new();
             *size = size.saturating_mul(2);
@@ -149,35 +150,49 @@ impl Runner<'_> {
                 let action = ConsumerAction::Acknowledge { epoch, steps };
                 let removed = durable::submit(self.cluster, &queue, action).await;
                 if !matches!(removed, Ok(Outcome::Done)) {
-                    return Err("cannot remove replayed dead letters; repeat the replay".to_owned());
+                    return Err("cannot remove replayed dead letters".to_owned());
                 }
+            }
+            if let Some(took) = hung_for.filter(|_| is_shared) {
+                _ = timeout(took * NEW_PER_RETRY, self.wait_for_empty_queue()).await;
             }
             reader.put_back(unfinished);
             reader.fill(&Aside::default()).await;
         }
         Ok(replayed)
     }
+
+    async fn wait_for_empty_queue(&self) {
+        while durable::read(self.cluster, &self.spec.name).is_some_and(|it| it.messages > 0) {
+            sleep(RESUBMIT_PAUSE).await;
+        }
+    }
 }
 
-/// Returns the answer for each dead letter, or `None` if it must be written alone. Fails in an
+/// `None` if the dead letter must be written alone.
+type Answer = Option<Result<(), String>>;
+
+/// Returns the answer for each dead letter, and the duration of a write that timed out. Fails in an
 /// outage.
 async fn write(
     sink: &Mutex<impl Sink>,
     letters: &[Item],
-) -> Result<Vec<Option<Result<(), String>>>, String> {
+) -> Result<(Vec<Answer>, Option<Duration>), String> {
     if letters.is_empty() {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
     let restored = |letter: &Item| original(&letter.message).unwrap_or_else(|| letter.clone());
     let batch: Vec<Item> = letters.iter().map(restored).collect();
     let mut sink = timeout(SINK_WAIT, sink.lock())
         .await
-        .map_err(|_| "the connector is waiting for the other system; repeat the replay later")?;
+        .map_err(|_| "the connector is waiting for the other system")?;
     if let Some(Err(failure)) = sink.check().await {
         return Err(failure.text);
     }
+    let began = Instant::now();
     let written = sink.write_dead_letters(&batch).await;
-    let is_outage = matches!(sink.take_cause(), None | Some(Cause::Outage | Cause::Slow));
+    let cause = sink.take_cause();
+    let hung_for = (cause == Some(Cause::TimedOut)).then(|| began.elapsed());
     let failure = written.failure.map_or(MOVED.to_owned(), |it| it.text);
     let answer = |index: usize| match written.verdicts.get(index) {
         Some(Verdict::Done) => Some(Ok(())),
@@ -189,8 +204,8 @@ async fn write(
         answers[index] = Some(Err(detail.to_owned()));
     }
     match answers[..] {
-        [None] if is_outage => Err(failure),
-        [None] => Ok(vec![Some(Err(failure))]),
-        _ => Ok(answers),
+        [None] if cause.is_none_or(Cause::is_outage) => Err(failure),
+        [None] => Ok((vec![Some(Err(failure))], hung_for)),
+        _ => Ok((answers, hung_for)),
     }
 }

@@ -18,7 +18,6 @@ use super::finished::Finished;
 use super::isolation::{Attempt, Decision, Fate, Isolation, Step, Tried, Writes};
 use super::left_out::LeftOut;
 use super::reader::Reader;
-use super::resemblance::Resemblance;
 use super::sink::{Cause, Failure, Item, Sink, Skipped, Verdict, Written};
 use super::status::Reporter;
 use super::writes::{self, Concurrent, Ended};
@@ -62,7 +61,6 @@ struct Progress<'a> {
     epoch: u64,
     reader: Reader<'a>,
     isolation: Isolation,
-    resemblance: Resemblance,
     concurrent: Concurrent,
     /// The acknowledgements that may not be applied yet, each with its number of messages.
     acknowledging: VecDeque<(Vec<Submitted>, usize)>,
@@ -80,7 +78,6 @@ enum Work {
 enum Kind {
     New,
     Retry,
-    Postponed,
 }
 
 /// Why the runner stops writing.
@@ -97,8 +94,8 @@ impl Runner<'_> {
         else {
             return sleep(Duration::from_millis(500)).await;
         };
-        let second_sink = sink.concurrent().map(Mutex::new);
-        let writes = match second_sink {
+        let second_sink = sink.for_replays().map(Mutex::new);
+        let writes = match sink.concurrent() {
             _ if sink.answers_in_order() => Writes::AnsweredInOrder,
             Some(_) => Writes::Concurrent,
             None => Writes::OneAtATime,
@@ -107,14 +104,13 @@ impl Runner<'_> {
             epoch,
             reader: Reader::new(self.node, self.cluster, self.spec, epoch),
             isolation: Isolation::new(self.spec.batch_messages_max, self.spec.retry_pause, writes),
-            resemblance: Resemblance::default(),
             concurrent: Concurrent::default(),
             acknowledging: VecDeque::new(),
         };
         let sink = Mutex::new(sink);
         tokio::select! {
             biased;
-            () = self.serve_replays(second_sink.as_ref().unwrap_or(&sink)) => {}
+            () = self.serve_replays(second_sink.as_ref().unwrap_or(&sink), second_sink.is_none()) => {}
             _ = Box::pin(self.move_dead_letters(epoch)) => {}
             _ = self.write_with_pauses(&sink, &mut progress) => {}
             () = self.watch_backlog() => {}
@@ -128,7 +124,7 @@ impl Runner<'_> {
     ) -> Result<(), Interruption> {
         loop {
             let result = self.write_all(sink, progress).await;
-            progress.isolation.interrupt_postponed(Instant::now());
+            progress.isolation.hangs.interrupt(Instant::now());
             progress.concurrent = Concurrent::default();
             self.rewind(progress).await?;
             let Err(Interruption::Failed(failure)) = result else {
@@ -223,7 +219,7 @@ impl Runner<'_> {
                     self.conclude(
                         progress,
                         ended.ok_or(Interruption::Ended)?,
-                        Kind::Postponed,
+                        Kind::Retry,
                         Finished::default(),
                     )
                     .await?;
@@ -259,7 +255,6 @@ impl Runner<'_> {
             let Progress {
                 reader,
                 isolation,
-                resemblance,
                 concurrent,
                 ..
             } = &mut *progress;
@@ -267,7 +262,8 @@ impl Runner<'_> {
                 return Work::EndPostponed(ended);
             }
             if let Some(position) = isolation
-                .next_postponed(now)
+                .hangs
+                .next(now)
                 .filter(|_| concurrent.bytes() <= reader.bytes_max())
             {
                 return Work::BeginPostponed(position);
@@ -284,7 +280,7 @@ impl Runner<'_> {
                 Step::Write { messages, through } => {
                     let sink = sink.lock().await;
                     let head = reader.head(messages, through);
-                    let messages = sink.fitting(head).clamp(1, resemblance.fitting(head));
+                    let messages = sink.fitting(head).clamp(1, head.len());
                     return Work::New(reader.take(messages));
                 }
                 Step::Retry(positions) => return Work::Retry(positions),
@@ -332,9 +328,7 @@ impl Runner<'_> {
         if batch.is_empty() {
             return self.acknowledge(progress, steps).await;
         }
-        let deadline = progress
-            .isolation
-            .deadline(kind == Kind::Retry, Instant::now());
+        let deadline = progress.isolation.deadline(Instant::now());
         let (ended, ()) = tokio::join!(
             async { writes::write(&mut *sink.lock().await, batch, deadline).await },
             progress.reader.fill(progress.isolation.aside())
@@ -351,7 +345,7 @@ impl Runner<'_> {
         let mut batch = self.read_aside(progress, vec![position]).await?;
         let steps = self.prepare(progress, &mut batch).await?;
         if let Some(item) = batch.pop() {
-            let deadline = progress.isolation.begin_postponed(position, Instant::now());
+            let deadline = progress.isolation.hangs.begin(position);
             let sink = sink.lock().await.concurrent().ok_or(Interruption::Ended)?;
             progress.concurrent.begin(sink, item, deadline);
         }
@@ -374,7 +368,7 @@ impl Runner<'_> {
         kind: Kind,
         mut steps: Finished,
     ) -> Result<(), Interruption> {
-        let is_retry = kind != Kind::New;
+        let is_retry = kind == Kind::Retry;
         let messages = self.record(&batch, &written, &skipped, &mut steps);
         let passed = messages
             .iter()
@@ -394,22 +388,15 @@ impl Runner<'_> {
         let decision = if attempt.cause.is_none()
             && (unfinished == batch.len() || (unfinished > 0 && written.failure.is_some()))
         {
-            progress.isolation.outage();
-            Decision::Pause
+            progress.isolation.outage()
         } else {
             match kind {
                 Kind::New => progress.isolation.written(&attempt, Instant::now()),
                 Kind::Retry => progress.isolation.retried(&attempt, Instant::now()),
-                Kind::Postponed => progress
-                    .isolation
-                    .retried_postponed(&attempt, Instant::now()),
             }
         };
-        if !progress.isolation.awaits_postponed() {
+        if !progress.isolation.hangs.is_running() {
             progress.concurrent = Concurrent::default();
-        }
-        if let [item] = batch.as_slice() {
-            Self::note_resemblance(progress, item, &written, attempt.cause, is_retry);
         }
         if let Some(failure) = written.failure.as_ref().filter(|_| !is_abandoned) {
             self.reporter.note_error(&failure.text);
@@ -447,27 +434,6 @@ impl Runner<'_> {
                 Ok(())
             }
             Decision::Continue | Decision::Report | Decision::Drop => Ok(()),
-        }
-    }
-
-    /// Records whether a message that was written alone passed or was refused.
-    fn note_resemblance(
-        progress: &mut Progress<'_>,
-        item: &Item,
-        written: &Written,
-        cause: Option<Cause>,
-        is_retry: bool,
-    ) {
-        match written.verdicts.first() {
-            Some(Verdict::Done) => progress.resemblance.passed(item),
-            // Such a refusal costs the other messages of a batch nothing.
-            Some(Verdict::Rejected { .. })
-                if progress.isolation.answers_in_order() && written.failure.is_none() => {}
-            Some(Verdict::Rejected { .. }) => progress.resemblance.refused(item),
-            _ if !is_retry && cause.is_some_and(Cause::may_be_the_message) => {
-                progress.resemblance.refused(item)
-            }
-            _ => {}
         }
     }
 

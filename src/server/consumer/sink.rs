@@ -76,6 +76,15 @@ pub trait Sink: Send + 'static {
         None
     }
 
+    /// A further sink for replays. Without one, their writes take turns with those of the queue.
+    #[doc(hidden)]
+    fn for_replays(&self) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        self.concurrent()
+    }
+
     /// How many messages from the start of a batch can share one write.
     #[doc(hidden)]
     fn fitting(&self, batch: &[Item]) -> usize {
@@ -108,6 +117,10 @@ pub enum Cause {
 }
 
 impl Cause {
+    pub(super) fn is_outage(self) -> bool {
+        matches!(self, Self::Outage | Self::Slow)
+    }
+
     /// Whether only further writes can tell a refused message from an outage.
     pub(super) fn may_be_the_message(self) -> bool {
         matches!(

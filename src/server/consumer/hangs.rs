@@ -1,0 +1,149 @@
+//! Keeps messages that make the external system hang from delaying the others, if the sink allows
+//! concurrent writes.
+//!
+//! After a timeout, writes are abandoned at a short deadline. A message that misses it alone while
+//! another passes is *postponed*: its retries run beside the other writes. Only a retry that waits
+//! for the sink's whole timeout counts towards a dead letter.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::isolation::RECENT;
+
+pub(super) const CONCURRENT_MAX: usize = 128;
+/// A deadline is this part of the time between two hanging messages, or at most of the timeout.
+const DEADLINE_PART: u32 = 16;
+const DEADLINE_MIN: Duration = Duration::from_millis(10);
+/// A deadline is at least this many times the average duration of a success.
+const DEADLINE_MARGIN: u32 = 8;
+/// A first retry gets this part of the timeout, so that those of many messages end soon.
+const FIRST_RETRY_PART: u32 = 4;
+
+#[derive(Default)]
+pub(super) struct Hangs {
+    /// How long the last timeout took.
+    timeout: Duration,
+    timed_out_at: Option<Instant>,
+    /// When the last message was postponed, and how long after the one before it.
+    postponed: Option<(Instant, Duration)>,
+    /// The moving average of a success's duration.
+    average: Option<Duration>,
+    /// Since the last success. The system may only have become slower.
+    doublings: u32,
+    /// The postponed messages before their first retry, which may have been late by chance.
+    untried: VecDeque<u64>,
+    tried: VecDeque<u64>,
+    successes: u64,
+    /// The number of successes when each running retry began, and when the last one did.
+    running: BTreeMap<u64, u64>,
+    last_began: u64,
+    /// How many retries may run, and from when, after an interruption.
+    limit: Option<(usize, Instant)>,
+}
+
+impl Hangs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.untried.is_empty() && self.tried.is_empty() && !self.is_running()
+    }
+
+    /// If this is false, the caller abandons the retries that it has begun.
+    pub(super) fn is_running(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    pub(super) fn timed_out(&mut self, took: Duration, now: Instant) {
+        self.timeout = took;
+        self.timed_out_at = Some(now);
+    }
+
+    pub(super) fn passed(&mut self, took: Duration) {
+        self.average = Some((self.average.unwrap_or(took) * 7 + took) / 8);
+        self.doublings = 0;
+        self.successes += 1;
+    }
+
+    pub(super) fn deadline(&self, now: Instant) -> Option<Duration> {
+        self.timed_out_at
+            .filter(|at| now < *at + self.timeout + RECENT)?;
+        let interval = self
+            .postponed
+            .map_or(self.timeout, |(at, last)| last.max(now - at));
+        let deadline = (interval.min(self.timeout) / DEADLINE_PART)
+            .max(DEADLINE_MIN)
+            .max(self.average? * DEADLINE_MARGIN)
+            .saturating_mul(2_u32.saturating_pow(self.doublings));
+        (deadline < self.timeout / 2).then_some(deadline)
+    }
+
+    pub(super) fn double_deadline(&mut self) {
+        self.doublings = self.doublings.saturating_add(1);
+    }
+
+    pub(super) fn probe_timed_out(&mut self, took: Duration, now: Instant) {
+        self.double_deadline();
+        if took >= self.timeout / DEADLINE_PART {
+            self.interrupt(now);
+        }
+    }
+
+    pub(super) fn postpone(&mut self, position: u64, now: Instant) {
+        let last = self.postponed.map(|(at, _)| at).or(self.timed_out_at);
+        self.postponed = last.map(|last| (now, now - last));
+        self.untried.push_back(position);
+    }
+
+    /// A message that has hung while others passed goes first, so that it leaves the queue soon.
+    pub(super) fn repeat(&mut self, position: u64, goes_first: bool) {
+        if goes_first {
+            self.tried.push_front(position)
+        } else {
+            self.tried.push_back(position)
+        }
+    }
+
+    /// The message whose retry may begin. One that counts needs a success since the last began,
+    /// because a good message could otherwise time out while hanging ones occupy all workers.
+    pub(super) fn next(&self, now: Instant) -> Option<u64> {
+        let (limit, from) = self.limit.unwrap_or((CONCURRENT_MAX, now));
+        let has_worker = self.successes > self.last_began || !self.is_running();
+        let next = (self.untried.front()).or(self.tried.front().filter(|_| has_worker));
+        next.copied()
+            .filter(|_| self.running.len() < limit && from <= now)
+    }
+
+    /// Returns the time after which the retry is abandoned.
+    pub(super) fn begin(&mut self, position: u64) -> Option<Duration> {
+        let is_first = self.untried.front() == Some(&position);
+        self.forget(position);
+        self.running.insert(position, self.successes);
+        self.last_began = self.successes;
+        is_first.then_some(self.timeout / FIRST_RETRY_PART)
+    }
+
+    /// Removes the message that [`Self::next`] has returned.
+    pub(super) fn forget(&mut self, position: u64) {
+        self.untried.pop_front_if(|next| *next == position);
+        self.tried.pop_front_if(|next| *next == position);
+    }
+
+    /// Ends a retry, and returns whether another write has passed meanwhile.
+    pub(super) fn end(&mut self, position: u64) -> bool {
+        if let Some((limit, _)) = &mut self.limit {
+            *limit = CONCURRENT_MAX.min(*limit + 1);
+        }
+        let began = self.running.remove(&position);
+        began.is_some_and(|began| self.successes > began)
+    }
+
+    /// Abandons all retries, because they may occupy all the system's workers. Half as many begin
+    /// after one timeout.
+    pub(super) fn interrupt(&mut self, now: Instant) {
+        if self.is_running() {
+            self.limit = Some((self.running.len().div_ceil(2), now + self.timeout));
+            self.tried
+                .extend(std::mem::take(&mut self.running).into_keys());
+        }
+    }
+}
