@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde_json::json;
 use troupemq_mqtt::{QoS, ReasonCode};
 
+use super::faults::Fault;
 use super::volume::Volume;
 use super::{MIB, create_session, drain, payload};
 use crate::admin::backup::api::{self, BACKUPS, with_api};
@@ -41,6 +42,15 @@ async fn store(node: &Node, numbers: Range<usize>) {
     }
 }
 
+fn restart_with_a_weekly_schedule(node: &mut Node) {
+    node.stop();
+    node.config.more = node
+        .config
+        .more
+        .replace("<interval>1<", "<interval>604800<");
+    node.start();
+}
+
 fn wait_for_a_backup_after_a_deletion(node: &Node) {
     wait::until("a backup takes the place of an old one", 2 * SOON, || {
         let log = node.stderr();
@@ -62,12 +72,7 @@ async fn old_scheduled_backups_give_way_to_the_next_one_and_to_messages() {
     wait_for_a_backup_after_a_deletion(&node);
 
     // From here on, only messages ask for space.
-    node.stop();
-    node.config.more = node
-        .config
-        .more
-        .replace("<interval>1<", "<interval>604800<");
-    node.start();
+    restart_with_a_weekly_schedule(&mut node);
     let list = || api::json(&node, "GET", BACKUPS, b"", 200);
     let newest = list()["schedule"]["lastGoodAt"].take();
     store(&node, 120..480).await;
@@ -75,6 +80,50 @@ async fn old_scheduled_backups_give_way_to_the_next_one_and_to_messages() {
     let kept = list()["items"].take();
     let oldest = kept.as_array().unwrap().last().unwrap();
     assert_eq!(oldest["createdAt"], newest, "{kept}");
+}
+
+#[tokio::test]
+async fn the_newest_good_backup_stays_and_later_damaged_ones_are_deleted() {
+    let _permit = acquire(Weight::Node);
+    let mut node = node_with(SCHEDULE);
+    let Some(volume) = Volume::mount(&node, 96) else {
+        return;
+    };
+    start(&mut node).await;
+    // Newest first. A stop can leave a later file that is not recorded.
+    let four_recorded = |node: &Node| {
+        wait::until("four backups are recorded", 3 * SOON, || {
+            let list = api::json(node, "GET", BACKUPS, b"", 200);
+            let files: Vec<_> = list["items"]
+                .as_array()?
+                .iter()
+                .skip_while(|backup| backup["createdAt"] != list["schedule"]["lastGoodAt"])
+                .filter(|backup| backup["state"] == "COMPLETED")
+                .map(|backup| {
+                    node.data()
+                        .join(format!("backup/{}.backup", api::id_of(backup)))
+                })
+                .collect();
+            files.first_chunk::<4>().cloned()
+        })
+    };
+    four_recorded(&node);
+    restart_with_a_weekly_schedule(&mut node);
+    let [flipped, cut, good, old] = four_recorded(&node);
+    // This is in the checksum, so the file still opens.
+    Fault::FlippedBit.apply(&flipped, fs::metadata(&flipped).unwrap().len() - 24);
+    Fault::Cut.apply(&cut, 30);
+
+    volume.fill_except(17 * MIB);
+    wait::until("the node has deleted all that it may", SOON, || {
+        node.stderr()
+            .contains("that you no longer need")
+            .then_some(())
+    });
+    assert_eq!(
+        [flipped, cut, good, old].map(|path| path.exists()),
+        [false, false, true, false]
+    );
 }
 
 #[tokio::test]

@@ -74,6 +74,27 @@ impl Folder {
         Archive::open(self.file(id)?)
     }
 
+    /// Reads the whole file. One that is closed to this user, or is of another release, is not
+    /// damaged.
+    pub(super) fn is_damaged(&self, id: &str) -> bool {
+        let verify = || {
+            let file = self.file(id)?;
+            // The page cache can hide a bad sector.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+            Archive::open(file)?.verify_checksum(|_| Ok(()))
+        };
+        match verify() {
+            Ok(()) | Err(BackupError::OtherVersion { .. }) => false,
+            Err(BackupError::Io(error)) => troupemq_storage::error::is_damage(&error),
+            Err(error) => error.is_bad_file(),
+        }
+    }
+
+    pub(super) fn is_writable(&self) -> bool {
+        rustix::fs::access(&self.path, rustix::fs::Access::WRITE_OK).is_ok()
+    }
+
     /// Creates a file that only this user can read, because it will hold all payloads.
     pub(super) fn create(&self) -> io::Result<(File, Partial)> {
         let path = self.path.join(format!(
@@ -124,7 +145,7 @@ impl Folder {
         &self.path
     }
 
-    fn path_of(&self, id: &str) -> io::Result<PathBuf> {
+    pub(super) fn path_of(&self, id: &str) -> io::Result<PathBuf> {
         if is_id(id) {
             Ok(self.path.join(format!("{id}{EXTENSION}")))
         } else {

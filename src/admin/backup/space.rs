@@ -57,14 +57,14 @@ impl Backups {
     /// Deletes old scheduled backups of at least `bytes`, and returns the bytes that it could not
     /// free. Blocks on the disk.
     pub(super) fn delete_old_backups(&self, mut bytes: u64) -> u64 {
-        for backup in schedule::superseded(self) {
+        for id in schedule::superseded(self) {
             if bytes == 0 {
                 break;
             }
-            let id = backup.id;
+            let file_bytes = self.folder.path_of(&id).map_or(0, |path| size(&path));
             match self.delete_here(&id) {
                 Ok(()) => {
-                    bytes = bytes.saturating_sub(backup.bytes.unwrap_or(0));
+                    bytes = bytes.saturating_sub(file_bytes);
                     tracing::warn!(
                         id,
                         "deleted an old scheduled backup for lack of disk space; enlarge the volume or lower scheduled-backups/keep"

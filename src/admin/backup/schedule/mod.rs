@@ -24,7 +24,7 @@ pub use self::settings::ScheduleSettings;
 use super::error::BackupError;
 use super::job::{Job, Retries};
 use super::model::{Backup, BackupState};
-use super::service::Backups;
+use super::service::{Backups, Survey};
 use crate::rest::ApiError;
 use crate::rest::model::Timestamp;
 
@@ -281,26 +281,44 @@ impl Scheduler {
     }
 }
 
-/// This node's scheduled backups other than its newest, oldest first. The newest stays even if a
-/// peer has a later one, because that peer may be lost. Blocks on the disk.
-pub(super) fn superseded(backups: &Backups) -> Vec<Backup> {
+/// The ids of this node's scheduled backups other than its newest good one, in the order in which
+/// to delete them. That one stays even if a peer has a later one, because the peer may be lost.
+/// Blocks on the disk.
+pub(super) fn superseded(backups: &Backups) -> Vec<String> {
     let settings = backups.context.config().section::<ScheduleSettings>();
     let is_enabled = settings.is_some_and(|settings| settings.enabled);
     let (history, _) = read_history(&backups.context).unwrap_or_default();
-    let Some(since_ms) = history.first_attempt_ms.filter(|_| is_enabled) else {
+    let times = history.first_attempt_ms.zip(history.last_good_ms);
+    let Some((since_ms, last_good_ms)) = times.filter(|_| is_enabled) else {
         return Vec::new();
     };
-    let ids = backups.folder.ids();
-    let mut found: Vec<Backup> = ids
-        .iter()
-        .filter_map(|id| backups.describe(id))
-        .filter(|backup| is_deletable(backup, since_ms))
-        // A later file is not recorded as good yet, or has its time from a wrong clock.
-        .filter(|backup| Some(backup.created_at.0) <= history.last_good_ms)
-        .collect();
-    found.sort_by_key(|backup| backup.created_at);
-    found.pop();
-    found
+    let id_at = |at_ms| Survey::default().free_id(at_ms, ID_SUFFIX);
+    // A later file is not recorded as good yet, or has its time from a wrong clock.
+    let is_candidate = |backup: Backup| match backup.bytes {
+        _ if backup.state.is_running() => false,
+        Some(_) => is_deletable(&backup, since_ms) && backup.created_at.0 <= last_good_ms,
+        // The file does not open, so only its name tells its time.
+        None => {
+            (id_at(since_ms)..=id_at(last_good_ms)).contains(&backup.id)
+                && backups.folder.is_damaged(&backup.id)
+        }
+    };
+    let mut ids = backups.folder.ids();
+    ids.retain(|id| id.ends_with(ID_SUFFIX) && backups.describe(id).is_some_and(is_candidate));
+    // Each sample of a full volume gets here, so a file is read only if another can be deleted.
+    if ids.len() < 2 || !backups.folder.is_writable() {
+        return Vec::new();
+    }
+    ids.sort_unstable();
+    if let Some(good) = ids.iter().rposition(|id| !backups.folder.is_damaged(id)) {
+        for id in &ids[good + 1..] {
+            tracing::warn!(id, "a scheduled backup is damaged; check this node's disk");
+        }
+        // The damaged ones go first.
+        ids.rotate_left(good + 1);
+    }
+    ids.pop();
+    ids
 }
 
 /// Whether the schedule may delete a backup. Those from before `since_ms` stay, so that a new,
