@@ -207,3 +207,24 @@ async fn a_backup_and_a_trace_stop_before_messages_are_refused() {
     wait::until_async("the recording is aborted", SOON, is_aborted).await;
     assert!(!node.stderr().contains("the disk reserve is reached"));
 }
+
+#[test]
+fn the_sender_of_a_large_upload_learns_why_it_is_refused() {
+    let _permit = acquire(Weight::Node);
+    let mut node = node_with("");
+    let Some(volume) = Volume::mount(&node, 96) else {
+        return;
+    };
+    node.start();
+    let backup = api::download(&node, &api::create(&node));
+    volume.fill_except(20 * MIB);
+    let path = node.data().with_file_name("large.backup");
+    for (start, cause) in [
+        (backup, "that messages need"),
+        (Vec::new(), "not a TroupeMQ backup"),
+    ] {
+        fs::write(&path, [start, vec![1; 32 * MIB]].concat()).unwrap();
+        let command = api::command(&node, &["restore", path.to_str().unwrap()]).finish(3 * SOON);
+        assert!(command.stderr.contains(cause), "{command:?}");
+    }
+}

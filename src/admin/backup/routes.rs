@@ -6,13 +6,14 @@
 )]
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::body::SizedStream;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ContentDisposition, ContentType};
 use actix_web::web::{Data, Json, Path, Payload, ServiceConfig};
-use actix_web::{HttpResponse, delete, get, post};
+use actix_web::{HttpResponse, ResponseError, delete, get, post};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
@@ -20,7 +21,7 @@ use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::error::BackupError;
 use super::file::{HEADER_BYTES, read_header};
-use super::folder::{self, EXTENSION};
+use super::folder::{self, EXTENSION, Partial};
 use super::model::{Backup, BackupResponse};
 use super::schedule::{BackupSchedule, Scheduler};
 use super::service::Backups;
@@ -229,9 +230,28 @@ async fn upload_backup(
     caller: Caller,
 ) -> Result<Json<BackupResponse>, ApiError> {
     let backups = backups.into_inner();
+    let received = receive(&backups, &mut body).await;
+    if received
+        .as_ref()
+        .is_err_and(|error| error.status_code() != StatusCode::REQUEST_TIMEOUT)
+    {
+        // Most clients read the response only after they have sent the whole body.
+        while let Ok(Some(_)) = next_chunk(&mut body).await {}
+    }
+    let (file, partial) = received?;
+    let backup = backups.adopt(file, partial).await?;
+    caller.note(format!("backup {}", backup.id));
+    Ok(Json(BackupResponse { backup }))
+}
+
+/// Writes the body to a new file.
+async fn receive(
+    backups: &Arc<Backups>,
+    body: &mut Payload,
+) -> Result<(std::fs::File, Partial), ApiError> {
     let mut start = Vec::new();
     while (start.len() as u64) < HEADER_BYTES
-        && let Some(chunk) = next_chunk(&mut body).await?
+        && let Some(chunk) = next_chunk(body).await?
     {
         start.extend_from_slice(&chunk);
     }
@@ -253,14 +273,10 @@ async fn upload_backup(
         }
         room_bytes -= bytes;
         file.write_all(&chunk).await.map_err(BackupError::from)?;
-        next = next_chunk(&mut body).await?;
+        next = next_chunk(body).await?;
     }
     file.flush().await.map_err(BackupError::from)?;
-    let backup = backups
-        .adopt(file.into_inner().into_std().await, partial)
-        .await?;
-    caller.note(format!("backup {}", backup.id));
-    Ok(Json(BackupResponse { backup }))
+    Ok((file.into_inner().into_std().await, partial))
 }
 
 async fn next_chunk(body: &mut Payload) -> Result<Option<bytes::Bytes>, ApiError> {
