@@ -123,16 +123,23 @@ pub(super) fn open(
         .max_cached_files(Some(sizes.open_files_max))
         .worker_threads(1);
     // The engine panics on some kinds of damage.
-    let db = match catch_unwind(AssertUnwindSafe(|| builder.open())) {
-        Ok(opened) => opened.map_err(|error| StorageError::engine_read(dir, "open", error))?,
-        Err(_) => {
-            return Err(StorageError::damaged(
-                dir,
-                "open",
-                "the storage engine panicked while reading it, see the log",
-            ));
-        }
+    let opened = match catch_unwind(AssertUnwindSafe(|| builder.open())) {
+        Ok(opened) => opened.map_err(|error| StorageError::engine_read(dir, "open", error)),
+        Err(_) => Err(StorageError::damaged(
+            dir,
+            "open",
+            "the storage engine panicked while reading it, see the log",
+        )),
     };
+    let db = opened.map_err(|error| {
+        // The engine does not name the damaged file.
+        let of_files = error.is_damage().then(|| files::verify_all(dir));
+        of_files
+            .into_iter()
+            .flatten()
+            .find(StorageError::is_damage)
+            .unwrap_or(error)
+    })?;
     // The database may be new, or a process was killed between creating a name and flushing it.
     let flushed = dir
         .join(KEYSPACES)

@@ -168,6 +168,11 @@ impl StorageError {
                 dir.display(),
                 free(dir)
             )),
+            Error::Storage(LsmError::ChecksumMismatch { .. }) => Self::damaged(
+                dir,
+                doing,
+                "a checksum in a table or blob file does not match",
+            ),
             Error::Storage(what) => Self::damaged(dir, doing, what.to_string()),
             Error::JournalRecovery(what) => Self::damaged(dir, doing, what.to_string()),
             Error::Unrecoverable => Self::damaged(dir, doing, "the engine cannot recover it"),

@@ -123,6 +123,27 @@ fn the_check_repairs_or_reports_each_file_that_a_start_needs() {
 }
 
 #[test]
+fn a_refused_start_names_the_table_or_blob_file() {
+    let changes: [fn(&Path); 2] = [
+        |path| fs::write(path, "short").unwrap(),
+        |path| fs::remove_file(path).unwrap(),
+    ];
+    for folder in ["tables", "blobs"] {
+        for change in changes {
+            let dir = tempfile::tempdir().unwrap();
+            let (_, keyspace) = filled(dir.path());
+            let folder = keyspace.join(folder);
+            files(&folder).iter().for_each(|path| change(path));
+            let error = try_open(dir.path()).err().unwrap();
+            assert!(
+                matches!(&error, StorageError::Damaged { file, .. } if file.starts_with(&folder)),
+                "{error}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_damaged_segment_is_retired_so_that_no_start_replays_it() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, _) = filled(dir.path());
