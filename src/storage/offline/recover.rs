@@ -114,7 +114,7 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
 }
 
 /// The bytes that the volume lacks to hold the node's data a second time, above the default
-/// reserve. Call it before `run`.
+/// reserve and as much again for new messages. Call it before `run`.
 #[doc(hidden)]
 pub fn missing_bytes(path: &Path, recovery: &Recovery) -> u64 {
     let data_bytes: u64 = recovery
@@ -123,7 +123,7 @@ pub fn missing_bytes(path: &Path, recovery: &Recovery) -> u64 {
         .map(|name| disk_bytes(&path.join(name)))
         .sum();
     let reserve_bytes = Volume::of(path).map_or(0, default_reserve_bytes);
-    (data_bytes + reserve_bytes).saturating_sub(free_bytes(path))
+    (data_bytes + 2 * reserve_bytes).saturating_sub(free_bytes(path))
 }
 
 /// Deletes the old data that this and earlier recoveries set aside. Returns the bytes that it took.

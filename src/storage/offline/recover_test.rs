@@ -165,3 +165,16 @@ fn a_directory_in_use_a_newer_one_and_none_are_refused() {
     ));
     assert!(!nowhere.exists());
 }
+
+#[test]
+fn a_second_copy_that_leaves_no_space_for_messages_does_not_fit() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let planned = plan(dir.path(), IdentityPolicy::Stays, 1).unwrap();
+    let reserve_bytes = default_reserve_bytes(Volume::of(dir.path()).unwrap());
+    for (reserves, fits) in [(1, false), (2, true)] {
+        let free_bytes = disk_bytes(dir.path()) + reserves * reserve_bytes;
+        crate::interface::space::FREE_BYTES.set(Some(free_bytes));
+        assert_eq!(missing_bytes(dir.path(), &planned) == 0, fits);
+    }
+}
