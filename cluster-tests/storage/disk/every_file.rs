@@ -269,6 +269,24 @@ async fn a_member_with_a_damaged_file_ends_with_all_data() {
     on_one_node_of_three(&Fault::ALL, 1).await;
 }
 
+#[tokio::test]
+async fn a_log_that_ends_in_a_bad_sector_continues_in_a_new_file() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    node.stop();
+    let log = node.data().join("log/event.log");
+    std::fs::create_dir_all(log.parent().unwrap()).unwrap();
+    std::fs::write(&log, "an earlier line\n").unwrap();
+    Fault::BadSector.apply(&log, 0);
+    allow_bad_sectors(&mut node);
+    node.start();
+    create_session(node.mqtt(), "later-client").await;
+    wait::until("the event is logged", SOON, || {
+        memchr::memmem::find(&content(&log), b"later-client")
+    });
+    assert!(log.with_file_name("event-1.log").exists());
+}
+
 mod slow {
     use super::*;
 

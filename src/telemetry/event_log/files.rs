@@ -98,7 +98,19 @@ impl Files {
         if len > 0 {
             let mut last = [0];
             file.seek(SeekFrom::End(-1))?;
-            file.read_exact(&mut last)?;
+            match file.read_exact(&mut last) {
+                // Nothing can be appended to a sector that cannot be read.
+                Err(error) if error.raw_os_error().is_some() => {
+                    self.rotate()?;
+                    tracing::warn!(
+                        path = %self.path().display(),
+                        %error,
+                        "cannot read the end of a log file; starting a new one"
+                    );
+                    return self.open();
+                }
+                read => read?,
+            }
             if last != *b"\n" {
                 file.write_all(b"\n")?;
                 len += 1;
