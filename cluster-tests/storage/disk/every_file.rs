@@ -5,8 +5,11 @@
 //! or give up queued messages and count them. No node may ever deliver an old or wrong value.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Permissions};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use troupemq_mqtt::QoS;
 
@@ -21,7 +24,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
-use crate::harness::{QUIET, SOON, http, ports, wait};
+use crate::harness::{QUIET, SOON, http, ports, program, script, wait};
 
 const QUEUED: usize = 20;
 const QUEUED_BYTES: usize = 10_000;
@@ -275,8 +278,8 @@ async fn a_log_that_ends_in_a_bad_sector_continues_in_a_new_file() {
     let mut node = Node::ready(Config::default());
     node.stop();
     let log = node.data().join("log/event.log");
-    std::fs::create_dir_all(log.parent().unwrap()).unwrap();
-    std::fs::write(&log, "an earlier line\n").unwrap();
+    fs::create_dir_all(log.parent().unwrap()).unwrap();
+    fs::write(&log, "an earlier line\n").unwrap();
     Fault::BadSector.apply(&log, 0);
     allow_bad_sectors(&mut node);
     node.start();
@@ -285,6 +288,35 @@ async fn a_log_that_ends_in_a_bad_sector_continues_in_a_new_file() {
         memchr::memmem::find(&content(&log), b"later-client")
     });
     assert!(log.with_file_name("event-1.log").exists());
+}
+
+#[test]
+fn the_offline_check_does_not_take_a_lack_of_permission_for_damage() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    node.stop();
+    let segment = tree(&node.data().join("wal")).into_iter().max().unwrap();
+    let others = ["flushed", "state/version", "state/keyspaces/0/tables"];
+    for path in others
+        .map(|name| node.data().join(name))
+        .iter()
+        .chain([&segment])
+    {
+        let before = fs::metadata(path).unwrap();
+        fs::set_permissions(path, Permissions::from_mode(0o000)).unwrap();
+        let mut command = Command::new("env");
+        if before.uid() == 0 {
+            command.args(["setpriv", "--bounding-set=-all", "--inh-caps=-all"]);
+        }
+        command.arg(program()).args(["storage", "check", "--data"]);
+        let check = script::run(command.arg(node.data()), SOON);
+        fs::set_permissions(path, before.permissions()).unwrap();
+        let expected = format!("{}: Permission denied", path.display());
+        assert!(
+            check.code == Some(2) && check.stderr.contains(&expected),
+            "{check:?}"
+        );
+    }
 }
 
 mod slow {

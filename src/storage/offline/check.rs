@@ -1,5 +1,6 @@
 //! Reads all data of a stopped node and reports damage, without modifying the data.
 
+use std::fs::{self, File};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use crate::engine::{bit_flips, files, journal_check};
 use crate::file_log::engine_log::EngineLog;
 use crate::file_log::{self, FileLogs, Opening};
 use crate::file_state::FileStates;
-use crate::interface::error::{DAMAGE_ADVICE, StorageError};
+use crate::interface::error::{DAMAGE_ADVICE, StorageError, is_damage};
 use crate::interface::repair::{PurgeMarkOf, Scanned};
 use crate::store::scratch::ScratchCopy;
 use crate::store::{log_repair, read_mark};
@@ -136,6 +137,9 @@ pub fn run_with(
         // Nothing was ever written.
         return Ok(report);
     }
+    for folder in [file_log::DIRECTORY, crate::wal::DIRECTORY, "state"] {
+        check_access(&path.join(folder))?;
+    }
     let name = format!(".troupemq-check-{}", std::process::id());
     let copy = ScratchCopy::make(path, scratch, &name)?;
     // This comes first, because the engine may replace files of the copy.
@@ -146,6 +150,7 @@ pub fn run_with(
         report: &mut report,
         copy: &copy,
         original: path,
+        failure: None,
     };
     let marked = match stored.marked.then(|| read_mark(path)).transpose() {
         Ok(marked) => marked.flatten(),
@@ -175,7 +180,21 @@ pub fn run_with(
     for error in &damaged_files {
         found.add_unless_file_is_listed(error);
     }
-    Ok(report)
+    match found.failure {
+        Some(text) => Err(StorageError::Engine(text)),
+        None => Ok(report),
+    }
+}
+
+/// Fails with the first path in a tree that this user may not read.
+fn check_access(path: &Path) -> Result<(), StorageError> {
+    if let Err(error) = File::open(path)
+        && !is_damage(&error)
+    {
+        return Err(StorageError::io(path, error));
+    }
+    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
+    entries.try_for_each(|entry| check_access(&entry.path()))
 }
 
 /// The damage in the engine's files, including the parts that no read of a record needs.
@@ -386,6 +405,8 @@ struct Findings<'a> {
     report: &'a mut Report,
     copy: &'a ScratchCopy,
     original: &'a Path,
+    /// The first error that concerns permissions or resources, and so says nothing about the data.
+    failure: Option<String>,
 }
 
 impl Findings<'_> {
@@ -398,7 +419,12 @@ impl Findings<'_> {
     }
 
     fn add(&mut self, error: &StorageError) {
-        self.report.damage.push(self.text(error));
+        let text = self.text(error);
+        if matches!(error, StorageError::Io { source, .. } if !is_damage(source)) {
+            self.failure.get_or_insert(text);
+        } else {
+            self.report.damage.push(text);
+        }
     }
 
     fn add_unless_file_is_listed(&mut self, error: &StorageError) {
@@ -408,7 +434,7 @@ impl Findings<'_> {
             .next()
             .unwrap_or(&text);
         if !self.report.damage.iter().any(|it| it.starts_with(start)) {
-            self.report.damage.push(text);
+            self.add(error);
         }
     }
 
