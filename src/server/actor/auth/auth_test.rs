@@ -1,6 +1,8 @@
 //! Tests the limits, failure tracking and logging that `AuthService` adds to its authenticators.
 
+use crate::auth::scram::Directory;
 use crate::auth::{Authenticator, Principal};
+use crate::config::rbac::ScramVerifier;
 use crate::mqtt::ReasonCode;
 
 use super::*;
@@ -98,6 +100,59 @@ async fn logins_in_progress_are_bounded() {
     assert!(service.open(&request, None).is_none());
     drop(logins);
     assert!(service.open(&request, None).is_some());
+}
+
+/// Asks for the first SCRAM message, which the test's clients never send.
+struct ScramChallenge;
+
+impl Directory for ScramChallenge {
+    fn verifier(&self, _: Mechanism, _: &str) -> ScramVerifier {
+        unreachable!("no client names a user")
+    }
+
+    fn admit(&self, _: &bytestring::ByteString) -> Result<Principal, Refusal> {
+        Err(Refusal::CREDENTIALS)
+    }
+}
+
+impl Authenticator for ScramChallenge {
+    fn begin(&self, _: &Request, nonce: &dyn Fn() -> String) -> Answer {
+        Exchange::new(Mechanism::Sha256, Arc::new(Self), nonce()).step(None)
+    }
+
+    fn serves(&self, _: &str) -> bool {
+        true
+    }
+}
+
+/// Begins more logins from one address than may be in progress, and finishes none.
+fn unfinished_logins(authenticator: Box<dyn Authenticator>) -> Vec<(Reply, Login)> {
+    let chain = Chain::new(vec![authenticator], false);
+    let service = Arc::new(AuthService::new(chain, Arc::new(Metrics::new().unwrap())).unwrap());
+    let begin = |_| {
+        let request = request("u", "wrong");
+        let mut login = service.open(&request, None).expect("room");
+        (login.begin(request), login)
+    };
+    (0..2 * IN_PROGRESS_MAX).map(begin).collect()
+}
+
+#[actix_rt::test]
+async fn logins_that_wait_for_their_client_do_not_block_others() {
+    for (reply, _) in unfinished_logins(Box::new(ScramChallenge)) {
+        assert!(matches!(reply, Reply::Now(outcome) if outcome.exchange.is_some()));
+    }
+}
+
+#[actix_rt::test]
+async fn delayed_refusals_do_not_block_other_logins() {
+    let logins = unfinished_logins(Box::new(RefuseAll {
+        by_user_name: false,
+    }));
+    let delayed = logins
+        .iter()
+        .filter(|(reply, _)| matches!(reply, Reply::Later(_)));
+    assert!(delayed.count() > IN_PROGRESS_MAX);
 }
 
 #[test]
@@ -231,7 +286,6 @@ fn a_token_in_place_of_a_user_name_is_not_kept_to_be_logged() {
             .expect("room")
             .subject
             .user_name
-            .clone()
     };
     assert_eq!(name("ann").as_deref(), Some("ann"));
     assert_eq!(name("eyJhbGciOiJIUzI1NiJ9.e30.AAAA"), None);

@@ -61,7 +61,7 @@ use remote::{RemoteAnswer, RemoteAuthenticator};
 use remote_logins::{RemoteLogin, RemoteLogins};
 use watchers::Watchers;
 
-/// Concurrent authentications. Further ones are refused with 0x89.
+/// The logins that hold a `Permit`. Further ones are refused with 0x89.
 const IN_PROGRESS_MAX: usize = 10_000;
 /// The most characters of a client id or user name that are logged.
 const NAME_CHARS_MAX: usize = 100;
@@ -112,7 +112,15 @@ pub struct Login {
     exchange: Option<Exchange>,
     subject: Subject,
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// Passes to the first step.
+    permit: Option<Permit>,
 }
+
+/// Counts a login until the remote authenticators have answered. The pool has its own limit.
+///
+/// A login holds none while it waits for its client or for the delay of a refusal. A client can
+/// cause those waits at will, and would then keep all others from logging in.
+struct Permit(Arc<AuthService>);
 
 /// The client that a failure is attributed to.
 #[derive(Clone)]
@@ -486,6 +494,7 @@ impl AuthService {
             exchange: None,
             subject,
             grace: None,
+            permit: Some(Permit(Arc::clone(self))),
         })
     }
 
@@ -573,7 +582,8 @@ impl Login {
         self.first_step(request).into_reply()
     }
 
-    fn first_step(&self, request: Request) -> Step {
+    fn first_step(&mut self, request: Request) -> Step {
+        let permit = self.permit.take();
         let Self {
             service, subject, ..
         } = self;
@@ -589,7 +599,7 @@ impl Login {
                 Answer::Decided(Verdict::Refuse(Refusal::TOO_MANY_FAILURES)),
             );
         }
-        ask(service, subject, &Arc::new(request), 0)
+        ask(service, subject, &Arc::new(request), 0, permit)
     }
 
     /// Continues with the client's next step.
@@ -679,7 +689,13 @@ fn credential_bytes(request: &Request) -> usize {
 }
 
 /// Asks the remote authenticators from index `from` on, and then the chain.
-fn ask(service: &Arc<AuthService>, subject: &Subject, request: &Arc<Request>, from: usize) -> Step {
+fn ask(
+    service: &Arc<AuthService>,
+    subject: &Subject,
+    request: &Arc<Request>,
+    from: usize,
+    permit: Option<Permit>,
+) -> Step {
     let generation = service.login_generations().map_or(0, |it| it.of(request));
     for (index, remote) in service.remotes.iter().enumerate().skip(from) {
         match remote.begin(request, subject.address.as_deref()) {
@@ -705,10 +721,11 @@ fn ask(service: &Arc<AuthService>, subject: &Subject, request: &Arc<Request>, fr
                     }
                     let next = match verdict {
                         Some(verdict) => {
+                            drop(permit);
                             subject.note_remote(&remote, &request, &verdict, latest);
                             step(&service, &subject, Answer::Decided(verdict))
                         }
-                        None => ask(&service, &subject, &request, index + 1),
+                        None => ask(&service, &subject, &request, index + 1, permit),
                     };
                     next.outcome().await
                 }));
@@ -776,9 +793,9 @@ fn conclude(service: &AuthService, subject: &Subject, answer: Answer) -> (Outcom
     (Outcome { verdict, exchange }, wait)
 }
 
-impl Drop for Login {
+impl Drop for Permit {
     fn drop(&mut self) {
-        self.service.in_progress.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_progress.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
