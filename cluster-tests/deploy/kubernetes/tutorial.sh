@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one step of docs/tutorial.md in the current folder, without Kubernetes. The test in running.rs starts and stops the nodes.
+# Runs one step of docs/tutorial.md in the current folder, without Kubernetes. The test in cluster.rs starts and stops the nodes.
 #
 # usage: tutorial.sh install                     writes values.yaml and secrets.yaml to target/tutorial
 #        tutorial.sh send|resume FIRST SECOND    runs the clients against these addresses of the first two pods
@@ -28,7 +28,7 @@ blocks() {
   ' "$repository/docs/tutorial.md"
 }
 
-# Runs the commands of a section, with local paths, the addresses of `ip` in running.rs, and smaller loads.
+# Runs the commands of a section, with local paths, the addresses of `ip` in cluster.rs, and smaller loads.
 follow() {
   local script
   script=$(blocks sh "$1" | sed -e '/pip install/d; /^sleep /d; s/--devices 300 --duration 60/--devices 9 --duration 1/; s|../../k8s/fleet.sh -n mqtt|fleet|' \
