@@ -223,7 +223,6 @@ bench-program: build
 	@install -D target/release/troupemq target/bench/troupemq
 
 # benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run on a quiet machine writes benches/RESULTS.md.
-bench: TEST_COMMANDS += openssl:openssl
 bench: bench-program test-commands ## Compare with the installed RabbitMQ, NATS and mosquitto, or with PEERS="/path/flashmq ..."
 	$(BENCH) side-by-side
 
