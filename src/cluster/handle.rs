@@ -135,6 +135,22 @@ impl Cluster {
         self.submit_in_sequence(shard, command, None)
     }
 
+    /// Waits until the local replica has applied this node's earlier commands, apart from
+    /// acknowledgements. That can be one commit sooner than the outcome of a no-op, but it does not
+    /// show that the replica is current.
+    #[doc(hidden)]
+    pub async fn earlier_commands_applied(&self, shard: ShardId) -> Result<(), SubmitError> {
+        let barrier = self
+            .shard(shard)
+            .and_then(|(shard, _)| shard.submitter.barrier());
+        // The no-op also ends the leader's wait for more commands.
+        let no_op = self.submit(shard, Command::no_op());
+        match barrier {
+            Some(applied) => applied.await.map_err(|_| SubmitError::Unknown),
+            None => no_op.await.map(drop),
+        }
+    }
+
     /// Like `submit`, for a command whose effect ends with this process. On a single node, the
     /// outcome does not wait for fsync.
     pub fn submit_volatile(

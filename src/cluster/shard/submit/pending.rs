@@ -19,6 +19,7 @@ use std::sync::Arc;
 use ahash::AHashMap;
 use bytes::Bytes;
 use bytestring::ByteString;
+use tokio::sync::oneshot;
 
 use crate::error::SubmitError;
 use crate::mqtt::ReasonCode;
@@ -73,6 +74,8 @@ pub struct Pending {
 struct Sent {
     batch: Batch,
     waiters: Vec<Option<Waiter>>,
+    /// Each is signalled when the batch is applied, or dropped when its waiters fail.
+    barriers: Vec<oneshot::Sender<()>>,
     bytes: usize,
     bulk_bytes: usize,
     submitted_ms: u64,
@@ -270,6 +273,22 @@ impl Pending {
         Ok(needs_timer || self.has_next())
     }
 
+    /// Returns a signal that the commands in flight are applied, apart from acknowledgements.
+    /// Returns `None` if there are none, or if later commands are unsent.
+    pub(super) fn barrier(&mut self) -> Option<oneshot::Receiver<()>> {
+        if self.unsent.len() > self.ahead || !self.bulk.is_empty() {
+            return None;
+        }
+        // Acknowledgements come first in a batch.
+        let last = self
+            .sent
+            .iter_mut()
+            .rfind(|sent| !sent.batch.commands.last().is_some_and(is_acknowledgement))?;
+        let (sender, applied) = oneshot::channel();
+        last.barriers.push(sender);
+        Some(applied)
+    }
+
     /// Releases the held commands if they are due.
     pub(super) fn release_due(&mut self, now_ms: u64) {
         self.held_until_ms = self.held_until_ms.filter(|until_ms| *until_ms > now_ms);
@@ -460,6 +479,7 @@ impl Pending {
         Sent {
             batch,
             waiters,
+            barriers: Vec::new(),
             bytes,
             bulk_bytes,
             submitted_ms,
@@ -561,6 +581,9 @@ impl Pending {
             self.bytes -= done.bytes;
             self.bulk_bytes -= done.bulk_bytes;
             self.progress_ms = now_ms;
+            for barrier in done.barriers {
+                let _ = barrier.send(());
+            }
             replies.extend(
                 done.waiters
                     .into_iter()
@@ -602,6 +625,7 @@ impl Pending {
         let late = |submitted_ms: u64| now_ms.saturating_sub(submitted_ms) >= GIVE_UP_MS;
         let mut replies = Replies::new();
         for sent in self.sent.iter_mut().filter(|sent| late(sent.submitted_ms)) {
+            sent.barriers.clear();
             let waiters = sent.waiters.iter_mut().filter_map(Option::take);
             replies.extend(waiters.map(|waiter| waiter.failed(SubmitError::Unknown)));
         }

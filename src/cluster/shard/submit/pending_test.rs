@@ -678,3 +678,47 @@ fn a_run_is_bounded_and_takes_only_small_messages() {
             && RunCommand::new(command()).is_err()
     );
 }
+
+#[test]
+fn a_barrier_waits_for_the_commands_in_flight_but_not_for_acknowledgements() {
+    let mut pending = pending();
+    assert!(pending.barrier().is_none());
+    for _ in 0..2 {
+        push(&mut pending, 0);
+        assert!(pending.barrier().is_none(), "a command is unsent");
+        send(&mut pending);
+    }
+    let acknowledge = Command::Acknowledge {
+        client: "a".into(),
+        connection: ConnectionRef {
+            node: 1,
+            incarnation: 100,
+            connection: 1,
+        },
+        steps: Vec::new(),
+    };
+    pending.push(Cut::Small(acknowledge), None, 0).unwrap();
+    send(&mut pending);
+
+    let mut applied = pending.barrier().unwrap();
+    pending.complete(vec![answer(1)], 1, 0);
+    assert_eq!(applied.try_recv(), Err(TryRecvError::Empty));
+    pending.complete(vec![answer(2)], 2, 0);
+    assert_eq!(applied.try_recv(), Ok(()));
+}
+
+#[test]
+fn a_barrier_fails_with_its_commands() {
+    let failures: [fn(&mut Pending) -> Replies; 2] = [
+        |pending| pending.give_up(GIVE_UP_MS),
+        |pending| pending.renew(101),
+    ];
+    for fail in failures {
+        let mut pending = pending();
+        push(&mut pending, 0);
+        send(&mut pending);
+        let mut applied = pending.barrier().unwrap();
+        fail(&mut pending);
+        assert_eq!(applied.try_recv(), Err(TryRecvError::Closed));
+    }
+}

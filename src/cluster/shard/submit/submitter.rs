@@ -152,6 +152,11 @@ impl Submitter {
         Ok(waiting)
     }
 
+    /// See [`Pending::barrier`].
+    pub(crate) fn barrier(&self) -> Option<oneshot::Receiver<()>> {
+        self.pending.lock().barrier()
+    }
+
     /// Withdraws a connection's connect command. Returns false if it may still take effect.
     pub fn withdraw_connect(&self, connection: ConnectionRef) -> bool {
         self.pending.lock().withdraw_connect(connection)

@@ -55,7 +55,7 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         let Some(plan) = windows.plan(usage, request) else {
             return;
         };
-        let reading = match probe::read(&node, &receiver, plan.catch_up, via_outbox).await {
+        let reading = match probe::read(&node, &receiver, plan, via_outbox).await {
             Probed::Gone => return windows.stop(usage),
             Probed::Reading(QueueReading {
                 fill,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-use troupemq_core::backpressure::fraction;
+use troupemq_core::backpressure::{Plan, fraction};
 
 use crate::actor::context::ServerContext;
 use crate::actor::flow::receiver_window::Usage;
@@ -114,19 +114,19 @@ pub(super) enum Probed {
     Failed,
 }
 
-/// Reads a receiver's queue. Without `catch_up`, a replicated queue is read without a round trip,
+/// Reads a receiver's queue. Without `Plan::catch_up`, a replicated queue is read without a round trip,
 /// so the reading may lack recent messages.
 pub(super) async fn read(
     node: &ServerContext,
     receiver: &Watched,
-    catch_up: bool,
+    plan: Plan,
     via_outbox: bool,
 ) -> Probed {
     let Some(cluster) = node.cluster().filter(|_| receiver.is_connected(node)) else {
         return Probed::Gone;
     };
     let shard = receiver.shard(node);
-    if catch_up && !reach_queue(node, cluster, receiver, via_outbox).await {
+    if plan.catch_up && !reach_queue(node, cluster, receiver, plan, via_outbox).await {
         return Probed::Failed;
     }
     let connection = match receiver {
@@ -156,9 +156,14 @@ async fn reach_queue(
     node: &ServerContext,
     cluster: &Cluster,
     receiver: &Watched,
+    plan: Plan,
     via_outbox: bool,
 ) -> bool {
     let shard = receiver.shard(node);
+    // A late view cannot overfill a queue. Only a node that drops messages needs a current one.
+    if let Some(shard) = shard.filter(|_| !via_outbox && !plan.needs_limit) {
+        return cluster.earlier_commands_applied(shard).await.is_ok();
+    }
     let all = || (0..cluster.shards()).map(ShardId);
     // A no-op that is applied after this node's earlier commands.
     let barrier = |shard| cluster.submit(shard, Command::no_op());
