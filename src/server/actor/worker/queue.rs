@@ -143,7 +143,7 @@ struct Entries {
     read: QueueRead,
     /// The most entries that the read could return. It may be less than requested.
     allowed: usize,
-    /// Only the stored window holds back a QoS 1 entry, or any entry behind suspended ones.
+    /// Only the stored window holds an entry back.
     is_window_short: bool,
 }
 
@@ -669,13 +669,10 @@ impl Queue {
             let handed = state.handed_out(grant.client(), after);
             let limit = self.ahead.limit(grant.window, current.window());
             let allowed = max.min(limit.saturating_sub(handed));
-            let next = current.queue.entries.get(limit).filter(|_| allowed < max);
             Entries {
                 read: state.read_queue(grant.client(), after, allowed),
                 allowed,
-                is_window_short: next.is_some_and(|slot| {
-                    slot.qos() == QoS::AtLeastOnce || self.own.suspended.get() > 0
-                }),
+                is_window_short: allowed < max && current.queue.entries.len() > limit,
             }
         };
         self.local
