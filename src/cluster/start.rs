@@ -101,7 +101,7 @@ impl ClusterState {
         // commits that it forgot (see `membership`).
         let was_there = |group| identity.cluster_id.is_some() && storage.votes_in(group);
         let may_vote = |group| Arc::new(AtomicBool::new(was_there(group) || transport.is_none()));
-        let rounds = Arc::new(Rounds::default());
+        let rounds = Arc::new(Rounds::new(transport.is_none()));
         let network = |group| Network {
             transport: transport.clone(),
             node: id,

@@ -35,6 +35,7 @@ const BUSY: Duration = Duration::from_millis(100);
 pub struct Rounds {
     state: Mutex<State>,
     pub started: Notify,
+    pub is_single_node: bool,
 }
 
 #[derive(Default)]
@@ -74,6 +75,13 @@ impl Default for MessageRate {
 }
 
 impl Rounds {
+    pub fn new(is_single_node: bool) -> Self {
+        Self {
+            is_single_node,
+            ..Self::default()
+        }
+    }
+
     /// Makes the group's next append part of the current round, or of a new one.
     pub fn join(&self, group: u16, now: Instant) {
         let mut state = self.state.lock();

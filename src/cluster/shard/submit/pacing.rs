@@ -216,6 +216,8 @@ impl<'a> Pacer<'a> {
     fn is_for_round(&self, entry: Pace, now: Instant) -> bool {
         match entry.wait {
             Wait::Nothing => false,
+            // Without replication, the wait costs active clients more than the shared flush saves.
+            Wait::Expected if self.rounds.is_single_node => false,
             Wait::Expected => entry.has_messages && entry.active >= ROUND_ACTIVE_MIN,
             Wait::Round => entry.next_round.is_some() && self.several_until > Some(now),
         }

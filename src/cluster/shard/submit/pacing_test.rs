@@ -222,9 +222,14 @@ fn waiting_messages_join_the_round_of_another_shard_unless_they_just_had_one() {
 }
 
 #[test]
-fn an_active_publisher_starts_a_round_only_with_many_messages() {
-    for (messages, starts) in [(ROUND_ACTIVE_MIN - 1, false), (ROUND_ACTIVE_MIN, true)] {
-        let node = Node::busy();
+fn an_active_publisher_starts_a_round_only_with_many_messages_in_a_cluster() {
+    for (messages, is_single_node, starts) in [
+        (ROUND_ACTIVE_MIN - 1, false, false),
+        (ROUND_ACTIVE_MIN, false, true),
+        (ROUND_ACTIVE_MIN, true, false),
+    ] {
+        let mut node = Node::busy();
+        node.rounds.is_single_node = is_single_node;
         let mut leader = Leader::new(&node, 1);
         for ms in [20, 23] {
             assert_eq!(leader.receive(ms, vec![message(1); messages]), ms);
