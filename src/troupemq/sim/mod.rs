@@ -19,6 +19,7 @@ mod faults;
 mod network;
 mod node;
 mod oracle;
+mod panics;
 mod payload;
 mod pipe;
 mod plan;

@@ -18,6 +18,7 @@ use super::faults::Faults;
 use super::network::Network;
 use super::node::{Exit, GROUPS, SHARDS, SimNode, VOTERS_MAX};
 use super::oracle::Oracle;
+use super::panics;
 use super::plan::{Feature, Plan};
 use super::setup::{Setup, TENANT_LISTENER};
 use super::trace::Trace;
@@ -75,6 +76,7 @@ impl World {
     }
 
     pub(super) fn with_plan(seed: u64, plan: Plan, options: &Options) -> Self {
+        panics::record();
         let plan = Rc::new(plan);
         fault_injection::exempt_from_queue_limit(if plan.is_drawn() {
             workload::WATCHERS
@@ -417,6 +419,9 @@ impl World {
             } else {
                 self.oracle.node_serves(node, now_ms - STEP_MS);
             }
+        }
+        if let Some(panic) = panics::take() {
+            self.oracle.fail(format!("a task {panic}"));
         }
         self.check_channels();
         // These nodes have read their disks, and have not yet heard a term from a peer.
