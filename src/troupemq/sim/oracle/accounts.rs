@@ -20,8 +20,8 @@ const EXPIRY_MARGIN_MS: u64 = 500;
 /// The queue of one client, through all its sessions.
 #[derive(Default)]
 struct Account {
-    /// The times in which the queue certainly existed. The last is open until the client does
-    /// something to end it.
+    /// The times in which the queue certainly existed. Each SUBACK begins one, which is open until
+    /// the client does something to end the queue.
     periods: Vec<(u64, u64)>,
     delivered: BTreeSet<usize>,
     /// Deliveries whose PUBACK the broker may not have stored when their connection ended.
@@ -33,8 +33,8 @@ struct Account {
 }
 
 impl Account {
-    fn end_period(&mut self, now_ms: u64) {
-        if let Some((_, until_ms)) = self.periods.last_mut() {
+    fn end_periods(&mut self, now_ms: u64) {
+        for (_, until_ms) in &mut self.periods {
             *until_ms = now_ms.min(*until_ms);
         }
     }
@@ -108,7 +108,7 @@ impl Accounts {
             .filter(|_| queue_of(profile).0 == profile.id)
         {
             account.clean_start_ms = now_ms;
-            account.end_period(now_ms);
+            account.end_periods(now_ms);
         }
     }
 
@@ -122,7 +122,7 @@ impl Accounts {
         account.unconfirmed += 2 * u64::from(queue.receive_maximum);
         account.has_left |= how == Ending::Disconnect;
         if how == Ending::Disconnect && queue.session_expiry_s == 0 {
-            account.end_period(now_ms);
+            account.end_periods(now_ms);
         }
     }
 
@@ -236,5 +236,26 @@ impl Accounts {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+    use crate::sim::{Scenario, workload};
+
+    #[test]
+    fn a_disconnect_ends_a_shared_queue_that_outlived_an_earlier_connection() {
+        let mut rng = SeedableRng::seed_from_u64(1);
+        let profiles = workload::profiles(&Scenario::EndingQueues.plan(&mut rng), 3, &mut rng);
+        let client = profiles.iter().position(|it| it.id == "quits").unwrap();
+        let mut accounts = Accounts::new(&profiles);
+        for (now_ms, how) in [(10, Ending::ByNode), (30, Ending::Disconnect)] {
+            accounts.subscribed(client, &profiles[client], now_ms);
+            accounts.ended(client, &profiles[client], how, now_ms + 10);
+        }
+        assert_eq!(accounts.accounts[&client].periods, [(10, 40), (30, 40)]);
     }
 }
