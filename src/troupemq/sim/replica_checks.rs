@@ -1,5 +1,7 @@
 //! Checks on the nodes' replicas, which clients cannot observe directly.
 
+use std::collections::BTreeMap;
+
 use crate::replica::{ShardId, State};
 
 use super::node::{SHARDS, SimNode};
@@ -16,6 +18,7 @@ const OUTBOX_REST_MAX: u64 = 20_000;
 /// A node reports its applied index just after it changes its state. So replicas count as different
 /// only after this many comparisons in a row.
 const MISMATCHES_MAX: u32 = 3;
+const TRACED_BYTES_MAX: usize = 1_000;
 
 impl World {
     /// Checks that a node's Raft terms never decrease while it keeps its disk. A node that forgets
@@ -110,6 +113,27 @@ impl World {
             .collect()
     }
 
+    /// Adds the records that only some replicas have to the trace.
+    fn trace_differences(&mut self, shard: ShardId) {
+        let mut holders = BTreeMap::<_, Vec<usize>>::new();
+        for node in &self.nodes {
+            node.read(shard, |state| {
+                for record in state.records() {
+                    holders.entry(record).or_default().push(node.index);
+                }
+            });
+        }
+        holders.retain(|_, nodes| nodes.len() < self.nodes.len());
+        for ((key, value), nodes) in holders {
+            let key = key.escape_ascii();
+            let value = value[..value.len().min(TRACED_BYTES_MAX)].escape_ascii();
+            self.oracle.trace.record(
+                self.now_ms,
+                format_args!("only nodes {nodes:?} have {key}: {value}"),
+            );
+        }
+    }
+
     /// Checks that idle replicas converge and that no messages, commands or payloads are left over.
     pub(super) fn check_idle_replicas(&mut self) {
         for shard in (0..SHARDS).map(ShardId) {
@@ -132,6 +156,7 @@ impl World {
             }
             let digests = self.digests(shard);
             if differ(&digests) {
+                self.trace_differences(shard);
                 self.oracle.fail(format!(
                     "replicas of shard {} differ: {digests:x?}",
                     shard.0
