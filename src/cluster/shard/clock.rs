@@ -21,6 +21,8 @@ use crate::replica::NodeId;
 /// Differences between clocks up to this are ignored. The errors add up: a message's time is
 /// converted twice for each of the up to three shards that it passes.
 const TOLERANCE_MS: i64 = 200;
+/// Bounds that are further apart than this do not show that the wall clock is right.
+pub(crate) const PRECISE_MS: i64 = 500;
 /// A stamp that seems older than this when it is applied is a reason to measure again.
 const STAMP_AGE_MS_MAX: i64 = 300;
 /// The cached skew is used until the wall clock has moved this far against the monotonic clock.
@@ -118,7 +120,11 @@ impl Estimate {
                     .latest
                     .is_none_or(|latest| offset <= latest + TOLERANCE_MS)
         };
-        if self.latest.is_some() && fits(0) {
+        // A wrong wall clock also fits between the wide bounds of a slow measurement.
+        let may_reset = self
+            .latest
+            .is_some_and(|latest| latest - earliest <= PRECISE_MS || !fits(self.skew_ms));
+        if may_reset && fits(0) {
             self.skew_ms = 0;
         } else if !fits(self.skew_ms) {
             self.skew_ms = earliest - now.wall;
@@ -316,6 +322,14 @@ mod tests {
             estimate.correct(now);
             assert_eq!(estimate.skew_ms, -4_000);
         }
+    }
+
+    #[test]
+    fn a_slow_first_measurement_keeps_the_stored_skew() {
+        let now = Reading::of(START_MS + 4_000, 0);
+        let mut estimate = loaded(-4_000, now);
+        estimate.limit(START_MS + 5_000, now);
+        assert_eq!((estimate.lead(now), estimate.skew_ms), (START_MS, -4_000));
     }
 
     #[test]

@@ -8,13 +8,14 @@ use crate::env::clock::{sleep_aligned, wall_ms};
 use crate::group::Group;
 use crate::replica::{Command, since};
 use crate::shard::Shard;
+use crate::shard::clock::PRECISE_MS;
 use crate::state::ClusterState;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval while the stamps give no reason to measure earlier.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(600);
 /// A measurement that took longer is imprecise, and is repeated after `MEASURE_RETRY`.
-pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_millis(PRECISE_MS.unsigned_abs());
 const MEASURE_RETRY: Duration = Duration::from_secs(1);
 /// A skew of at least this is logged.
 const LOGGED_SKEW_MS: u64 = 5_000;
