@@ -146,6 +146,8 @@ impl Report<'_> {
 }
 
 #[cfg(test)]
+mod backpressure_test;
+#[cfg(test)]
 mod cluster_events_test;
 #[cfg(test)]
 mod counts;

@@ -162,7 +162,11 @@ async fn reach_queue(
     let shard = receiver.shard(node);
     // A late view cannot overfill a queue. Only a node that drops messages needs a current one.
     if let Some(shard) = shard.filter(|_| !via_outbox && !plan.needs_limit) {
-        return cluster.earlier_commands_applied(shard).await.is_ok();
+        // Without new messages, the commit only tells a stalled receiver from a stalled shard.
+        // An empty queue is never stalled.
+        let is_idle =
+            plan.request.seen == 0 && stored(node, receiver).is_none_or(|it| it.messages == 0);
+        return is_idle || cluster.earlier_commands_applied(shard).await.is_ok();
     }
     let all = || (0..cluster.shards()).map(ShardId);
     // A no-op that is applied after this node's earlier commands.

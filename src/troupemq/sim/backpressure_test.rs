@@ -1,0 +1,45 @@
+//! A receiver stays monitored until its grace can be renewed. That must cost no commits.
+
+use crate::cluster::Protocol;
+use crate::mqtt::QoS;
+
+use super::Options;
+use super::plan::Plan;
+use super::test_kit::*;
+use super::world::World;
+
+#[test]
+fn a_slow_receiver_that_has_caught_up_leaves_the_logs_idle() {
+    let mut plan = Plan::fixed(&[], &[], 0);
+    plan.queues.messages_max = 40;
+    plan.queues.in_flight_max = Some(1);
+    let mut world = World::with_plan(1, plan, &Options::default());
+    for node in &mut world.nodes {
+        node.drift_ppm = 0;
+    }
+    for client in &mut world.clients {
+        client.quiet = true;
+        client.profile.ack_delay_ms = 0;
+    }
+    let mut world = balance(world, Protocol::default());
+    connect_clients(&mut world, &[0]);
+
+    let slow = client(&world, "all-1");
+    world.clients[slow].profile.ack_delay_ms = 1_000;
+    let mut longest_ms = 0;
+    for _ in 0..30 {
+        let sent_ms = world.now_ms;
+        let message = publish(&mut world, QoS::AtLeastOnce, None);
+        run_until(&mut world, |world| {
+            world.oracle.messages[message].acked_ms.is_some()
+        });
+        longest_ms = longest_ms.max(world.now_ms - sent_ms);
+    }
+    assert!(longest_ms > 200, "the publisher was never held back");
+
+    world.clients[slow].profile.ack_delay_ms = 0;
+    run_for(&mut world, 8_000);
+    let applied = world.nodes[0].groups();
+    run_for(&mut world, 1_000);
+    assert_eq!(world.nodes[0].groups(), applied);
+}
