@@ -195,6 +195,28 @@ impl Monitored {
     }
 }
 
+fn note_delayed(
+    monitors: &mut AHashMap<ReceiverKey, Monitored>,
+    full: impl Iterator<Item = ReceiverKey>,
+    others: &[Other],
+) -> Delayed {
+    let mut delayed = Delayed::new();
+    for key in full {
+        let Some(receiver) = monitors.get_mut(&key) else {
+            continue;
+        };
+        for other in others.iter().filter(|other| other.key != key) {
+            delayed.push(Arc::clone(
+                receiver
+                    .delayed
+                    .entry(other.key)
+                    .or_insert_with(|| Arc::new(other.clone())),
+            ));
+        }
+    }
+    delayed
+}
+
 /// The windows of all receivers that this node publishes to.
 #[derive(Debug, Default)]
 pub(crate) struct ReceiverWindows {
@@ -329,20 +351,7 @@ impl ReceiverWindows {
             receiver.wanted.notify_one();
             usage.restrict();
         }
-        let mut delayed = Delayed::new();
-        for key in full {
-            let Some(receiver) = monitors.get_mut(&key) else {
-                continue;
-            };
-            for other in others.iter().filter(|other| other.key != key) {
-                delayed.push(Arc::clone(
-                    receiver
-                        .delayed
-                        .entry(other.key)
-                        .or_insert_with(|| Arc::new(other.clone())),
-                ));
-            }
-        }
+        let delayed = note_delayed(&mut monitors, full, others);
         Wait {
             receiver: usage.key(),
             turn,
@@ -350,6 +359,11 @@ impl ReceiverWindows {
             backlog_len,
             delayed,
         }
+    }
+
+    /// Like `wait`, for a message that waits behind one that is already queued at `full`.
+    pub(crate) fn delay(&self, full: ReceiverKey, others: &[Other]) -> Delayed {
+        note_delayed(&mut self.monitors.lock(), std::iter::once(full), others)
     }
 
     /// Gives a publisher the place of its last wait, whose turn found no room. More publishers are

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use troupemq_core::backpressure::{FULL, Monitor, Verdict, fraction};
 
 use crate::actor::context::ServerContext;
-use crate::actor::flow::receiver_window::{Other, ReceiverKey, Usage, Wait};
+use crate::actor::flow::receiver_window::{Delayed, Other, ReceiverKey, Usage, Wait};
 use crate::actor::mailbox::clock;
 use crate::config::Backpressure;
 use crate::mqtt::{Message, QoS};
@@ -183,6 +183,14 @@ fn wait_or_drop<'a>(
         return Err(windows.wait(usage, full.iter().map(|usage| usage.key()), &others));
     }
     Ok(overflowing)
+}
+
+/// Makes `full` use its grace while a message waits behind an earlier one for it.
+pub(crate) fn delay(node: &ServerContext, full: ReceiverKey, matches: &Matches) -> Delayed {
+    if node.resources().backpressure != Backpressure::Auto {
+        return Delayed::new();
+    }
+    node.limits.windows.delay(full, &emptiest(node, matches))
 }
 
 fn all(node: &ServerContext, matches: &Matches) -> impl Iterator<Item = (Watched, QoS)> {

@@ -4,7 +4,8 @@
 //! other receivers.
 //!
 //! Messages wait in one backlog per receiver. Those of one topic are always in the same backlog,
-//! which keeps their order.
+//! which keeps their order. So are those for one shared subscription with `hash_clientid`, whose
+//! order spans topics.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,7 +21,9 @@ use tokio::sync::oneshot;
 use crate::actor::client::Client;
 use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
 use crate::actor::mailbox::byte_budget::Charge;
-use crate::mqtt::QoS;
+use crate::actor::publish::backpressure;
+use crate::mqtt::{GroupId, Message, QoS};
+use crate::routing::affinity::Affinity;
 
 use super::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
 
@@ -41,6 +44,8 @@ const REGROUP_MS: u64 = 250;
 pub(super) struct Held {
     backlogs: Vec<Backlog>,
     topics: AHashMap<ByteString, HeldTopic>,
+    /// The backlog of each group in `HeldTopic::groups`, and the number of its topics.
+    groups: AHashMap<GroupId, (ReceiverKey, usize)>,
     bytes: usize,
 }
 
@@ -64,10 +69,59 @@ struct HeldTopic {
     messages: usize,
     /// Those of them with QoS 0.
     qos0: usize,
-    _delayed: Delayed,
+    /// Its shared subscriptions with `hash_clientid`.
+    groups: Vec<GroupId>,
+    delayed: Delayed,
 }
 
 impl Held {
+    /// Assigns a topic to a backlog, and returns the memory that this takes.
+    fn add_topic(
+        &mut self,
+        name: &ByteString,
+        backlog: ReceiverKey,
+        groups: Vec<GroupId>,
+        delayed: Delayed,
+    ) -> usize {
+        for group in &groups {
+            self.groups.entry(group.clone()).or_insert((backlog, 0)).1 += 1;
+        }
+        let bytes = size_of_val(groups.as_slice()) + size_of_val(delayed.as_slice());
+        let topic = HeldTopic {
+            backlog,
+            messages: 0,
+            qos0: 0,
+            groups,
+            delayed,
+        };
+        self.topics.insert(name.clone(), topic);
+        bytes
+    }
+
+    /// Merges the backlogs that have messages for these groups, and returns the result.
+    fn merge_backlogs(&mut self, groups: &[GroupId]) -> Option<ReceiverKey> {
+        let keys: Vec<_> = groups
+            .iter()
+            .filter_map(|it| Some(self.groups.get(it)?.0))
+            .collect();
+        let is_wanted = |it: &Backlog| keys.contains(&it.receiver);
+        let first = self.backlogs.iter().position(is_wanted)?;
+        let others: Vec<_> = self
+            .backlogs
+            .extract_if(first + 1.., |it| is_wanted(it))
+            .collect();
+        let merged = &mut self.backlogs[first];
+        for other in others {
+            let of_topics = self.topics.values_mut().map(|it| &mut it.backlog);
+            of_topics
+                .chain(self.groups.values_mut().map(|(backlog, _)| backlog))
+                .filter(|backlog| **backlog == other.receiver)
+                .for_each(|backlog| *backlog = merged.receiver);
+            merged.messages.extend(other.messages);
+        }
+        Some(merged.receiver)
+    }
+
     /// Stops counting a message that has left its backlog.
     fn remove(&mut self, request: &PublishRequest, bytes: usize) {
         self.bytes -= bytes;
@@ -76,9 +130,16 @@ impl Held {
         };
         topic.messages -= 1;
         topic.qos0 -= usize::from(request.message.qos == QoS::AtMostOnce);
-        if topic.messages == 0 {
-            self.topics.remove(&request.message.topic);
+        if topic.messages > 0 {
+            return;
         }
+        for group in &topic.groups {
+            match self.groups.get_mut(group) {
+                Some((_, topics)) if *topics > 1 => *topics -= 1,
+                _ => _ = self.groups.remove(group),
+            }
+        }
+        self.topics.remove(&request.message.topic);
     }
 }
 
@@ -88,7 +149,7 @@ impl Client {
         if self.holds_messages() {
             self.with_held(|client, held| client.offer_behind(held, request));
         } else if let Some(wait) = self.route(&request, Some((false, &[]))) {
-            self.with_held(|client, held| client.hold(held, request, Some(wait)));
+            self.with_held(|client, held| client.hold(held, request, wait));
         }
     }
 
@@ -105,7 +166,7 @@ impl Client {
         change(self, &mut held);
         debug_assert_eq!(
             held.backlogs.is_empty(),
-            held.topics.is_empty() && held.bytes == 0
+            held.topics.is_empty() && held.groups.is_empty() && held.bytes == 0
         );
         self.extras.get_mut().inbound.held = Some(held).filter(|held| !held.backlogs.is_empty());
         self.local
@@ -124,7 +185,16 @@ impl Client {
             .get(&message.topic)
             .is_some_and(|topic| message.qos != QoS::AtMostOnce || message.retain || topic.qos0 > 0)
         {
-            return self.hold(held, request, None);
+            return self.append(held, request, 0);
+        }
+        if !held.groups.is_empty()
+            && let groups = self.ordered_groups(message)
+            && let Some(backlog) = held.merge_backlogs(&groups)
+        {
+            let matches = self.local.matches(self.connection.connection, message);
+            let delayed = backpressure::delay(self.local.node(), backlog, &matches);
+            let topic_bytes = held.add_topic(&message.topic, backlog, groups, delayed);
+            return self.append(held, request, topic_bytes);
         }
         let behind: Vec<ReceiverKey> = held
             .backlogs
@@ -132,46 +202,49 @@ impl Client {
             .map(|backlog| backlog.receiver)
             .collect();
         if let Some(wait) = self.route_alone(&request, Some((false, &behind))) {
-            self.hold(held, request, Some(wait));
+            self.hold(held, request, wait);
         }
     }
 
-    /// Appends a message to the backlog of its topic. The first of a topic comes with a `wait`.
-    fn hold(&self, held: &mut Held, request: PublishRequest, wait: Option<Wait>) {
-        let mut bytes = request.message.size_bytes() + OVERHEAD_BYTES;
-        if let Some(Wait {
-            receiver,
-            turn,
-            place,
-            backlog_len,
-            delayed,
-        }) = wait
-        {
-            bytes += size_of_val(delayed.as_slice());
-            held.topics.insert(
-                request.message.topic.clone(),
-                HeldTopic {
-                    backlog: receiver,
-                    messages: 0,
-                    qos0: 0,
-                    _delayed: delayed,
-                },
-            );
-            if held
-                .backlogs
-                .iter()
-                .all(|backlog| backlog.receiver != receiver)
-            {
-                held.backlogs.push(Backlog {
-                    receiver,
-                    messages: VecDeque::new(),
-                    turn,
-                    place: Some(place),
-                    len: backlog_len,
-                    since_ms: self.now.mono_ms,
-                });
-            }
+    /// The shared subscriptions that queue a message, and keep the order of its publisher.
+    fn ordered_groups(&self, message: &Message) -> Vec<GroupId> {
+        let matches = self.local.matches(self.connection.connection, message);
+        let queued = matches
+            .groups
+            .iter()
+            .filter(|it| it.qos.min(message.qos) != QoS::AtMostOnce);
+        queued
+            .filter(|it| {
+                matches!(
+                    self.local.node().affinity(&it.group),
+                    Some(Affinity::Publisher)
+                )
+            })
+            .map(|it| it.group.clone())
+            .collect()
+    }
+
+    /// Holds the first message of a topic.
+    fn hold(&self, held: &mut Held, request: PublishRequest, wait: Wait) {
+        let receiver = wait.receiver;
+        let groups = self.ordered_groups(&request.message);
+        let topic_bytes = held.add_topic(&request.message.topic, receiver, groups, wait.delayed);
+        if held.backlogs.iter().all(|it| it.receiver != receiver) {
+            held.backlogs.push(Backlog {
+                receiver,
+                messages: VecDeque::new(),
+                turn: wait.turn,
+                place: Some(wait.place),
+                len: wait.backlog_len,
+                since_ms: self.now.mono_ms,
+            });
         }
+        self.append(held, request, topic_bytes);
+    }
+
+    /// Appends a message to the backlog of its topic.
+    fn append(&self, held: &mut Held, request: PublishRequest, topic_bytes: usize) {
+        let bytes = request.message.size_bytes() + OVERHEAD_BYTES + topic_bytes;
         let topic = held.topics.get_mut(&request.message.topic);
         let found = topic.and_then(|topic| {
             Some((
@@ -258,10 +331,7 @@ impl Client {
                 windows.keep_place(&mut wait, place);
             }
             if let Some(topic) = topic {
-                *topic = HeldTopic {
-                    _delayed: wait.delayed,
-                    ..*topic
-                };
+                topic.delayed = wait.delayed;
             }
             wait.backlog_len
                 .store(backlog.messages.len(), Ordering::Relaxed);
