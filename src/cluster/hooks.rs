@@ -9,6 +9,10 @@ use crate::replica::{NodeId, QueueEvent, ShardId, State, StoredLimits};
 pub trait Hooks: Send + Sync + 'static {
     /// The local replica of the shard was loaded at startup or replaced by a snapshot.
     fn shard_loaded(&self, shard: ShardId, state: &State);
+    /// Follows `shard_loaded` if a snapshot has replaced `former`. The entries in between have no
+    /// events.
+    #[doc(hidden)]
+    fn shard_replaced(&self, _shard: ShardId, _former: &State, _state: &State) {}
     /// Events of applied entries, in log order. Never called concurrently for one shard. `leads` is
     /// true if this node leads the shard. Local submissions complete after this returns, so routing
     /// is up to date when a CONNACK or SUBACK is sent.

@@ -435,11 +435,13 @@ impl Machine for Shard {
         // the store.
         incoming.make_current(applied).map_err(io::Error::other)?;
         records.installed.store(true, Ordering::Release);
+        state.count_retained_change_after(&present);
         let previous = std::mem::replace(&mut *present, state);
         // Readers may continue now. Only this task writes.
         let present = RwLockWriteGuard::downgrade(present);
         self.clock.follow(present.last_at_ms());
         self.hooks.shard_loaded(self.id, &present);
+        self.hooks.shard_replaced(self.id, &previous, &present);
         drop(present);
         // Freeing every session takes long, so it must not happen under the lock.
         drop(previous);

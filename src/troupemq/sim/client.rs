@@ -756,6 +756,21 @@ impl SimClient {
         Some(self.publish(message, now_ms, oracle))
     }
 
+    /// Publishes a value or a deletion on `topic`.
+    #[cfg(test)]
+    pub fn retain_now(
+        &mut self,
+        (topic, qos, is_deletion): (&str, QoS, bool),
+        now_ms: u64,
+        oracle: &mut Oracle,
+    ) {
+        let message = Published {
+            is_deletion,
+            ..self.message(topic.to_owned(), qos)
+        };
+        self.publish(message, now_ms, oracle);
+    }
+
     /// A small message that does not expire.
     fn message(&self, topic: String, qos: QoS) -> Published {
         Published {

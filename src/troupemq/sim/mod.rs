@@ -162,6 +162,8 @@ mod silence_test;
 #[cfg(test)]
 mod sim_test;
 #[cfg(test)]
+mod skipped_values_test;
+#[cfg(test)]
 mod stale_disk_test;
 #[cfg(test)]
 mod test_kit;

@@ -26,7 +26,8 @@ pub(crate) struct RetainedStore {
     pub claims: Claims,
     /// A message counts for the tenant that published it.
     pub tenants: UsageByTenant,
-    /// The log index of the last `QueueEvent::Retained` since this replica was loaded.
+    /// The log index of the last `QueueEvent::Retained` since this replica was loaded. See also
+    /// `State::count_retained_change_after`.
     pub changed_index: u64,
 }
 

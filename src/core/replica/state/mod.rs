@@ -372,6 +372,31 @@ impl State {
         self.retained.changed_index
     }
 
+    /// Makes a snapshot that replaces `former` count as the next change of retained messages. It is
+    /// at least one entry ahead, so later changes have higher indexes.
+    #[doc(hidden)]
+    pub fn count_retained_change_after(&mut self, former: &Self) {
+        self.retained.changed_index = former.retained.changed_index + 1;
+    }
+
+    /// Each topic's retained message in `former` and in this state, in shard time. Topics whose
+    /// message has only expired are left out.
+    #[doc(hidden)]
+    pub fn retained_beside<'a>(
+        &'a self,
+        former: &'a Self,
+    ) -> impl Iterator<Item = (Option<&'a Message>, Option<&'a Message>)> {
+        let (old, new) = (&former.retained.tree, &self.retained.tree);
+        let kept = new
+            .iter()
+            .map(|message| (old.get(&message.topic).map(|it| &**it), Some(&**message)));
+        let removed = old
+            .iter()
+            .filter(|it| new.get(&it.topic).is_none() && !it.is_expired(self.last_at_ms()))
+            .map(|message| (Some(&**message), None));
+        kept.chain(removed)
+    }
+
     /// The unexpired messages among the next `max` retained messages that match `filter`. `after`
     /// must match the filter.
     pub fn retained_range(

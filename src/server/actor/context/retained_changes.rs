@@ -6,14 +6,16 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use bytestring::ByteString;
 use parking_lot::Mutex;
 
 use super::ServerContext;
 use super::live::LIVE_ARBITER;
 use crate::actor::flow::sent_values::Value;
+use crate::actor::mailbox::clock;
 use crate::cluster::node_id;
 use crate::mqtt::Message;
-use crate::replica::{ConnectionRef, ShardId};
+use crate::replica::{ConnectionRef, ShardId, State};
 
 /// At least this many deletions are remembered.
 const DELETIONS_MIN: usize = 32 * 1024;
@@ -42,6 +44,8 @@ struct Reports {
     indexes: BTreeMap<ShardId, u64>,
     /// Hashes of the topics whose last change was a client's deletion, in two generations.
     deleted: [BTreeSet<u64>; 2],
+    /// When a snapshot last replaced each shard's replica. `deleted` lacks what the snapshot skipped.
+    replaced_at_ms: BTreeMap<ShardId, u64>,
 }
 
 impl RetainedChanges {
@@ -65,6 +69,12 @@ impl RetainedChanges {
             .iter()
             .any(|topics| topics.contains(&hash))
     }
+
+    /// Whether a snapshot may have skipped the deletion of a message from that time.
+    pub(crate) fn has_skipped_since(&self, shard: ShardId, wall_ms: u64) -> bool {
+        let replaced_at_ms = &self.reports.lock().replaced_at_ms;
+        replaced_at_ms.get(&shard).is_some_and(|at| *at >= wall_ms)
+    }
 }
 
 impl Reports {
@@ -87,18 +97,42 @@ impl ServerContext {
     /// Reports a change to this node's subscribers of its topic. A subscription that this misses
     /// reads the replica afterwards.
     pub(crate) fn report_retained(&self, message: &Message, former: Option<&Message>) {
-        let reports = &self.retained_changes.reports;
-        reports.lock().note_deletion(message);
+        self.retained_changes.reports.lock().note_deletion(message);
         // Subscribers are not told of an operator's deletion.
-        let Some(publisher) = message.publisher() else {
-            return;
-        };
+        if let Some(publisher) = message.publisher() {
+            self.report_change(&message.topic, Some(publisher), former, Some(message));
+        }
+    }
+
+    /// Reports each topic that differs between a replica and the snapshot that has replaced it. The
+    /// snapshot does not say who deleted a message, so an operator's deletion is reported too.
+    pub(crate) fn report_skipped_retained(&self, shard: ShardId, former: &State, state: &State) {
+        let changes = &self.retained_changes;
+        let now_ms = clock::wall_ms();
+        changes.reports.lock().replaced_at_ms.insert(shard, now_ms);
+        for (old, new) in state.retained_beside(former) {
+            if let Some(message) = new.or(old)
+                && old.map(Value::of) != new.map(Value::of)
+            {
+                if let Some(new) = new {
+                    changes.reports.lock().note_deletion(new);
+                }
+                let publisher = new.and_then(Message::publisher);
+                self.report_change(&message.topic, publisher, old, new);
+            }
+        }
+        changes.set_reported(shard, state.retained_changed_index());
+    }
+
+    fn report_change(
+        &self,
+        topic: &str,
+        publisher: Option<&ByteString>,
+        former: Option<&Message>,
+        message: Option<&Message>,
+    ) {
         let mut by_arbiter: BTreeMap<usize, Vec<u64>> = BTreeMap::new();
-        for found in &self
-            .routing
-            .matches(&message.topic, Some(publisher))
-            .clients
-        {
+        for found in &self.routing.matches(topic, publisher).clients {
             if let Some(key) = found
                 .route
                 .state()
@@ -115,13 +149,13 @@ impl ServerContext {
         if by_arbiter.is_empty() {
             return;
         }
-        let topic: Arc<str> = Arc::from(&*message.topic);
+        let topic: Arc<str> = Arc::from(topic);
         let former = former.map_or(Value::NONE, Value::of);
-        let value = Value::of(message);
+        let value = message.map_or(Value::NONE, Value::of);
         if by_arbiter.remove(&LIVE_ARBITER).is_some() {
             self.live.retained_changed(&topic, former, value);
         }
-        let mut reports = reports.lock();
+        let mut reports = self.retained_changes.reports.lock();
         for (arbiter, connections) in by_arbiter {
             let change = Change {
                 topic: Arc::clone(&topic),

@@ -107,6 +107,10 @@ impl Hooks for NodeHooks {
             .each(|observer| observer.shard_loaded(shard, state));
     }
 
+    fn shard_replaced(&self, shard: ShardId, former: &State, state: &State) {
+        self.0.report_skipped_retained(shard, former, state);
+    }
+
     fn pressed(&self) -> bool {
         self.0.is_backpressured()
     }

@@ -76,6 +76,8 @@ pub(crate) struct Entry {
     pub(crate) has_deletion: bool,
     /// The time of the last message without RETAIN that was sent on the topic.
     pub(crate) unretained_at_ms: u64,
+    /// The time of the message `sent`, if this connection sent it and it never expires.
+    pub(crate) lasting_since_ms: Option<u64>,
     /// The subscriber was sent a value that it cannot have discarded as a duplicate.
     has_delivery: bool,
     /// `Stored::changed_index` when the stored value was found equal to `sent`.
@@ -90,6 +92,7 @@ impl Entry {
             expected: Value::NONE,
             has_deletion: false,
             unretained_at_ms: 0,
+            lasting_since_ms: None,
             has_delivery: false,
             agreed_index: None,
         }
@@ -159,6 +162,7 @@ impl SentValues {
             let value = Value::of(message);
             self.update(topic, value, |entry| {
                 entry.sent = value;
+                entry.lasting_since_ms = lasting_since_ms(message);
                 entry.has_delivery = true;
                 entry.has_deletion |= value == Value::NONE;
                 entry.unretained_at_ms = 0;
@@ -175,6 +179,7 @@ impl SentValues {
         self.update(&message.topic, value, |entry| {
             let is_certain = !entry.has_delivery || entry.sent == value;
             entry.sent = if is_certain { value } else { Value::UNKNOWN };
+            entry.lasting_since_ms = lasting_since_ms(message);
             entry.has_deletion |= value == Value::NONE;
             entry.unretained_at_ms = 0;
         });
@@ -343,6 +348,11 @@ impl SentValues {
 /// never retained.
 pub(crate) fn is_retained(message: &Message) -> bool {
     message.retain && message.publisher().is_some()
+}
+
+fn lasting_since_ms(message: &Message) -> Option<u64> {
+    let is_lasting = message.message_expiry_interval.is_none();
+    is_lasting.then_some(message.received_at_ms)
 }
 
 fn entry_bytes(topic: &str) -> usize {

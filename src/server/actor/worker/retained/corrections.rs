@@ -184,9 +184,8 @@ pub(crate) fn next_correction(
         let correction = match stored {
             Some(stored) => (stored.received_at_ms > entry.unretained_at_ms).then_some(stored),
             // Subscribers are not told that a message has expired.
-            None => (entry.unretained_at_ms == 0
-                && (entry.has_deletion || node.retained_changes.was_deleted(&topic)))
-            .then(|| deletion(&topic)),
+            None => (entry.unretained_at_ms == 0 && may_be_deleted(node, &topic, &entry))
+                .then(|| deletion(&topic)),
         };
         if let Some(message) = &correction
             && !exceeds_limit(node, &entry, message)
@@ -194,6 +193,15 @@ pub(crate) fn next_correction(
             return correction;
         }
     }
+}
+
+/// Whether a deletion explains why the replica lacks the message that was sent.
+fn may_be_deleted(node: &ServerContext, topic: &str, entry: &Entry) -> bool {
+    let changes = &node.retained_changes;
+    let is_skipped = |since_ms| changes.has_skipped_since(node.shard_of(topic), since_ms);
+    entry.has_deletion
+        || changes.was_deleted(topic)
+        || entry.lasting_since_ms.is_some_and(is_skipped)
 }
 
 /// Whether a limit keeps the sent message from being retained. The stored one is then the older.
