@@ -756,19 +756,19 @@ impl SimClient {
         Some(self.publish(message, now_ms, oracle))
     }
 
-    /// Publishes a value or a deletion on `topic`.
+    /// Publishes a value or a deletion on `topic`, and returns its number.
     #[cfg(test)]
     pub fn retain_now(
         &mut self,
         (topic, qos, is_deletion): (&str, QoS, bool),
         now_ms: u64,
         oracle: &mut Oracle,
-    ) {
+    ) -> usize {
         let message = Published {
             is_deletion,
             ..self.message(topic.to_owned(), qos)
         };
-        self.publish(message, now_ms, oracle);
+        self.publish(message, now_ms, oracle)
     }
 
     /// A small message that does not expire.

@@ -1,12 +1,18 @@
 //! Subscribers get the last retained values although their node has skipped the changes by
 //! installing a snapshot.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+
 use crate::cluster::Protocol;
 use crate::mqtt::QoS::{self, AtLeastOnce, AtMostOnce};
-use crate::replica::ShardId;
+use crate::mqtt::{Message, Origin};
+use crate::replica::{Command, ShardId};
 
 use super::Options;
 use super::node::SHARDS;
+use super::oracle::{Ending, Published};
 use super::plan::{Feature, Plan};
 use super::test_kit::*;
 use super::trace::Trace;
@@ -20,6 +26,8 @@ const GROUP: u16 = 1;
 /// A snapshot is taken every 200 entries, and the last 50 stay in the log. So a replica that stops
 /// this far after one soon needs the next, before its node is declared dead.
 const ENTRIES_BEFORE_CUT: u64 = 125;
+/// Its values have a Message Expiry Interval.
+const EXPIRING: &str = "v/expiring";
 
 /// A topic without its last level, a QoS, and whether the message is a deletion.
 type Change = (&'static str, QoS, bool);
@@ -31,7 +39,10 @@ fn retain(world: &mut World, publisher: &str, (name, qos, is_deletion): Change) 
         .unwrap();
     let publisher = client(world, publisher);
     let change = (topic.as_str(), qos, is_deletion);
-    world.clients[publisher].retain_now(change, world.now_ms, &mut world.oracle);
+    let message = world.clients[publisher].retain_now(change, world.now_ms, &mut world.oracle);
+    if name == EXPIRING && !is_deletion {
+        world.oracle.messages[message].expiry_s = Some(86_400);
+    }
 }
 
 /// Adds entries to the shard's log.
@@ -71,10 +82,9 @@ fn subscribed() -> (World, usize) {
     (world, home)
 }
 
-/// Makes the changes while the subscribers' node is cut off, until it needs a snapshot. Returns the
-/// topics of the messages that each subscriber gets after that. The oracle checks their values.
-fn topics_after_skipping(changes: &[Change]) -> [Vec<String>; 2] {
-    let (mut world, home) = subscribed();
+/// Makes the changes while the subscribers' node is cut off, and returns when that node has
+/// installed a snapshot. The trace begins when the links recover.
+fn skip((mut world, home): (World, usize), changes: &[Change]) -> World {
     let leader = leader(&world, GROUP);
     let indexes = |world: &World| {
         let (_, applied, snapshot) = world.nodes[leader].groups()[usize::from(GROUP)];
@@ -85,7 +95,6 @@ fn topics_after_skipping(changes: &[Change]) -> [Vec<String>; 2] {
         indexes(world).0 >= snapshot + ENTRIES_BEFORE_CUT
     });
     let snapshots = world.oracle.coverage.count("snapshots installed");
-    let connections = world.oracle.coverage.count("connections accepted");
 
     isolate(&mut world, home);
     for change in changes {
@@ -100,19 +109,29 @@ fn topics_after_skipping(changes: &[Change]) -> [Vec<String>; 2] {
     write_for(&mut world, 500);
     world.oracle.trace = Trace::new(false);
     world.net.heal();
-    run_for(&mut world, 5_000);
+    run_until(&mut world, |world| {
+        world.oracle.coverage.count("snapshots installed") > snapshots
+    });
+    world
+}
 
-    let coverage = &world.oracle.coverage;
-    assert!(coverage.count("snapshots installed") > snapshots);
-    assert_eq!(coverage.count("connections accepted"), connections);
-    let events = world.oracle.trace.last(usize::MAX);
+/// The topics of the messages that each subscriber gets until the cluster is idle, in which time
+/// there are that many `connects`. The oracle checks the values.
+fn received(mut world: World, connects: u64) -> [Vec<String>; 2] {
+    let accepted = |world: &World| world.oracle.coverage.count("connections accepted");
+    let before = accepted(&world);
+    // This also connects an offline subscriber, and at last publishes on `v/0`.
     world.recover_and_check();
     assert_eq!(world.oracle.failure, None);
+    assert_eq!(accepted(&world), before + connects);
+    let events = world.oracle.trace.last(usize::MAX);
     SUBSCRIBERS.map(|id| {
         let delivery = format!(" {id} gets ");
         let name = |event: &String| {
-            let (_, rest) = event.split_once(&delivery)?.1.split_once(" on ")?;
-            Some(rest.rsplit_once('/')?.0.to_owned())
+            let (label, rest) = event.split_once(&delivery)?.1.split_once(" on ")?;
+            let (name, _) = rest.rsplit_once('/')?;
+            let kind = if label.is_empty() { " deleted" } else { "" };
+            (name != "v").then(|| format!("{name}{kind}"))
         };
         let mut names: Vec<String> = events.iter().filter_map(name).collect();
         names.sort();
@@ -123,20 +142,69 @@ fn topics_after_skipping(changes: &[Change]) -> [Vec<String>; 2] {
 #[test]
 fn a_skipped_value_is_sent_once_and_an_unchanged_one_is_not_repeated() {
     let changes = [("v/new", AtMostOnce, false), ("v/old", AtMostOnce, false)];
-    assert_eq!(topics_after_skipping(&changes), [["v/new", "v/old"]; 2]);
+    let world = skip(subscribed(), &changes);
+    assert_eq!(received(world, 0), [["v/new", "v/old"]; 2]);
 }
 
 #[test]
 fn a_skipped_deletion_is_sent() {
-    let changes = [("v/old", AtMostOnce, true)];
-    assert_eq!(topics_after_skipping(&changes), [["v/old"]; 2]);
+    let world = skip(subscribed(), &[("v/old", AtMostOnce, true)]);
+    assert_eq!(received(world, 0), [["v/old deleted"]; 2]);
 }
 
 /// Neither the old replica nor the snapshot has the topic.
+fn skip_value_and_deletion(name: &'static str) -> World {
+    let changes = [(name, AtLeastOnce, false), (name, AtMostOnce, true)];
+    skip(subscribed(), &changes)
+}
+
 #[test]
 fn a_queued_value_is_followed_by_its_skipped_deletion() {
-    let changes = [("v/new", AtLeastOnce, false), ("v/new", AtMostOnce, true)];
-    let [clean, persistent] = topics_after_skipping(&changes);
+    for name in ["v/new", EXPIRING] {
+        let [clean, persistent] = received(skip_value_and_deletion(name), 0);
+        assert_eq!(clean, [""; 0]);
+        assert_eq!(persistent, [name.to_owned(), format!("{name} deleted")]);
+    }
+}
+
+#[test]
+fn a_session_that_reconnects_first_still_gets_the_skipped_deletion() {
+    let mut world = skip_value_and_deletion("v/new");
+    let subscriber = client(&world, "values");
+    let is_value = |it: &Published| it.topic.starts_with("v/new/");
+    let value = world.oracle.messages.iter().position(is_value).unwrap();
+    run_until(&mut world, |world| {
+        has(world, "values", value) && world.clients[subscriber].is_at_rest()
+    });
+    world.clients[subscriber].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
+    world.oracle.trace = Trace::new(false);
+    let [_, persistent] = received(world, 1);
+    assert_eq!(persistent, ["v/new deleted"]);
+}
+
+/// No client has deleted the value, and the snapshot precedes the subscriber's connection.
+#[test]
+fn a_snapshot_causes_no_deletion_for_a_later_connection() {
+    let (mut world, home) = subscribed();
+    let away = client(&world, "values");
+    world.clients[away].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
+    world.clients[away].next_connect_ms = u64::MAX;
+    run_for(&mut world, 200);
+    retain(&mut world, "racer-1", ("v/new", AtLeastOnce, false));
+    run_for(&mut world, 2_000);
+    let stored = world.nodes[home].read(SHARD, |state| state.retained_matching("v/new/+", 0));
+    let message = Arc::new(Message {
+        payload: Bytes::new(),
+        origin: Origin::Broker,
+        ..Message::clone(&stored.unwrap()[0])
+    });
+    world.nodes[home].spawn(&world.net, |node| async move {
+        let cluster = node.cluster().unwrap();
+        let deleted = cluster.submit_everywhere(SHARD, Command::Retain { message });
+        deleted.await.unwrap();
+    });
+    run_for(&mut world, 200);
+    let [clean, persistent] = received(skip((world, home), &[]), 1);
     assert_eq!(clean, [""; 0]);
-    assert_eq!(persistent, ["v/new", "v/new"]);
+    assert_eq!(persistent, ["v/new"]);
 }

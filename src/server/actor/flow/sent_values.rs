@@ -76,8 +76,9 @@ pub(crate) struct Entry {
     pub(crate) has_deletion: bool,
     /// The time of the last message without RETAIN that was sent on the topic.
     pub(crate) unretained_at_ms: u64,
-    /// The time of the message `sent`, if this connection sent it and it never expires.
-    pub(crate) lasting_since_ms: Option<u64>,
+    /// When the message `sent` was published, and when it expires. Both are 0 unless this
+    /// connection has sent it.
+    pub(crate) lifetime_ms: (u64, u64),
     /// The subscriber was sent a value that it cannot have discarded as a duplicate.
     has_delivery: bool,
     /// `Stored::changed_index` when the stored value was found equal to `sent`.
@@ -92,7 +93,7 @@ impl Entry {
             expected: Value::NONE,
             has_deletion: false,
             unretained_at_ms: 0,
-            lasting_since_ms: None,
+            lifetime_ms: (0, 0),
             has_delivery: false,
             agreed_index: None,
         }
@@ -162,7 +163,7 @@ impl SentValues {
             let value = Value::of(message);
             self.update(topic, value, |entry| {
                 entry.sent = value;
-                entry.lasting_since_ms = lasting_since_ms(message);
+                entry.lifetime_ms = lifetime_ms(message);
                 entry.has_delivery = true;
                 entry.has_deletion |= value == Value::NONE;
                 entry.unretained_at_ms = 0;
@@ -179,7 +180,7 @@ impl SentValues {
         self.update(&message.topic, value, |entry| {
             let is_certain = !entry.has_delivery || entry.sent == value;
             entry.sent = if is_certain { value } else { Value::UNKNOWN };
-            entry.lasting_since_ms = lasting_since_ms(message);
+            entry.lifetime_ms = lifetime_ms(message);
             entry.has_deletion |= value == Value::NONE;
             entry.unretained_at_ms = 0;
         });
@@ -288,6 +289,13 @@ impl SentValues {
         });
     }
 
+    /// Records a deletion for each topic that `may_be_deleted`, so that `unconfirmed` includes it.
+    pub(crate) fn assume_deletions(&mut self, may_be_deleted: impl Fn(&str, &Entry) -> bool) {
+        for (topic, entry) in self.maps().into_iter().flatten() {
+            entry.has_deletion = entry.has_deletion || may_be_deleted(topic, entry);
+        }
+    }
+
     /// The topics that differ from the `stored` values, those that have differed longest first.
     pub(crate) fn unconfirmed(
         &self,
@@ -350,9 +358,9 @@ pub(crate) fn is_retained(message: &Message) -> bool {
     message.retain && message.publisher().is_some()
 }
 
-fn lasting_since_ms(message: &Message) -> Option<u64> {
-    let is_lasting = message.message_expiry_interval.is_none();
-    is_lasting.then_some(message.received_at_ms)
+fn lifetime_ms(message: &Message) -> (u64, u64) {
+    let expires_at_ms = message.expires_at_ms().unwrap_or(u64::MAX);
+    (message.received_at_ms, expires_at_ms)
 }
 
 fn entry_bytes(topic: &str) -> usize {

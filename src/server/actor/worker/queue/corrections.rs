@@ -82,7 +82,8 @@ impl Queue {
         let local = Rc::clone(&self.local);
         let next = || {
             let all = &mut local.corrections.borrow_mut().by_connection;
-            next_correction(local.node(), all.get_mut(&grant.connection.connection)?)
+            let values = all.get_mut(&grant.connection.connection)?;
+            next_correction(local.node(), values, grant.facts.connected_at_ms)
         };
         let mut wildcards = None;
         while !batch.is_full()

@@ -104,7 +104,7 @@ impl Local {
                     |_| true,
                     || node.retained_changes.barriers.lock().request(),
                 );
-                std::iter::from_fn(|| next_correction(node, values)).collect()
+                std::iter::from_fn(|| next_correction(node, values, 0)).collect()
             });
         }
         corrections.keep_within_budget(self);
@@ -173,6 +173,7 @@ impl Corrections {
 pub(crate) fn next_correction(
     node: &ServerContext,
     values: &mut SentValues,
+    connected_at_ms: u64,
 ) -> Option<Arc<Message>> {
     loop {
         let (topic, entry) = values.pop_due()?;
@@ -184,8 +185,9 @@ pub(crate) fn next_correction(
         let correction = match stored {
             Some(stored) => (stored.received_at_ms > entry.unretained_at_ms).then_some(stored),
             // Subscribers are not told that a message has expired.
-            None => (entry.unretained_at_ms == 0 && may_be_deleted(node, &topic, &entry))
-                .then(|| deletion(&topic)),
+            None => (entry.unretained_at_ms == 0
+                && may_be_deleted(node, &topic, &entry, connected_at_ms))
+            .then(|| deletion(&topic)),
         };
         if let Some(message) = &correction
             && !exceeds_limit(node, &entry, message)
@@ -196,12 +198,26 @@ pub(crate) fn next_correction(
 }
 
 /// Whether a deletion explains why the replica lacks the message that was sent.
-fn may_be_deleted(node: &ServerContext, topic: &str, entry: &Entry) -> bool {
-    let changes = &node.retained_changes;
-    let is_skipped = |since_ms| changes.has_skipped_since(node.shard_of(topic), since_ms);
+fn may_be_deleted(node: &ServerContext, topic: &str, entry: &Entry, connected_at_ms: u64) -> bool {
     entry.has_deletion
-        || changes.was_deleted(topic)
-        || entry.lasting_since_ms.is_some_and(is_skipped)
+        || node.retained_changes.was_deleted(topic)
+        || may_have_skipped_deletion(node, topic, entry, connected_at_ms)
+}
+
+/// Whether a snapshot may hide the deletion of an unexpired message that was sent. The message may
+/// also never have been stored, so only a snapshot during this connection counts.
+pub(super) fn may_have_skipped_deletion(
+    node: &ServerContext,
+    topic: &str,
+    entry: &Entry,
+    connected_at_ms: u64,
+) -> bool {
+    let (published_at_ms, expires_at_ms) = entry.lifetime_ms;
+    let since_ms = published_at_ms.max(connected_at_ms);
+    clock::wall_ms() < expires_at_ms
+        && node
+            .retained_changes
+            .has_skipped_since(node.shard_of(topic), since_ms)
 }
 
 /// Whether a limit keeps the sent message from being retained. The stored one is then the older.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 
-use super::corrections::read_stored;
+use super::corrections::{may_have_skipped_deletion, read_stored};
 use crate::actor::flow::sent_values::Value;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::worker::hub::Local;
@@ -72,11 +72,14 @@ impl Local {
             }
         }
         let Some(sent) = all
-            .get(&number)
+            .get_mut(&number)
             .filter(|_| cluster.cluster_version() >= since::UNCONFIRMED_VALUES)
         else {
             return;
         };
+        sent.assume_deletions(|topic, entry| {
+            may_have_skipped_deletion(node, topic, entry, identity.facts.connected_at_ms)
+        });
         let stored = |topic: &str| {
             let (message, _) = read_stored(node, topic)?;
             Some(message.as_deref().map_or(Value::NONE, Value::of))
