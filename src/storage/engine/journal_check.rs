@@ -191,7 +191,7 @@ fn check_one(
     tracing::warn!(
         file = %path.display(),
         at,
-        "truncating an incomplete, unacknowledged write at the end of the journal"
+        "truncating an incomplete write at the end of the journal"
     );
     OpenOptions::new()
         .write(true)

@@ -10,8 +10,7 @@ pub(crate) const DAMAGE_ADVICE: &str = " (run `troupemq storage check` to list a
      `troupemq storage recover` refills it from them, and otherwise restore a backup)";
 
 /// Replaces `DAMAGE_ADVICE` for a node that cannot be refilled.
-pub(crate) const LONE_ADVICE: &str =
-    "; this node has no peers, so restore a backup or run `troupemq storage recover --lose-all`";
+pub(crate) const LONE_ADVICE: &str = "; this node has no peers, so empty it with `troupemq storage recover --lose-all`, start it and restore a backup";
 
 /// Ends the report of damage that costs one record (`repair`).
 const REPAIRABLE: &str = " (one stored message is affected)";

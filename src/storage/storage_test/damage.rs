@@ -443,7 +443,7 @@ fn to_tables(dir: &Path) {
 #[test]
 fn the_advice_on_damage_depends_on_whether_the_node_has_peers() {
     for (peers, advice) in [
-        (vec![], "has no peers, so restore a backup"),
+        (vec![], "has no peers, so empty it with"),
         (vec!["node-2".to_owned()], "refills it from them"),
     ] {
         let dir = tempfile::tempdir().unwrap();

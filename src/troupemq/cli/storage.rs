@@ -259,7 +259,8 @@ fn print_report(
             );
             write_line(
                 out,
-                "this is a single-node cluster, so no peer can refill it; if it does not start, restore the directory from a backup",
+                "this is a single-node cluster, so no peer can refill it; if it does not start, empty it with \
+                 `troupemq storage recover --lose-all`, start it and restore a backup",
             );
         }
         Some(others @ [_, _, ..]) => write_line(
@@ -351,8 +352,8 @@ fn recover(
     if *yes { 0 } else { EXIT_DAMAGED }
 }
 
-const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Restore the directory \
-    from a backup, or use --lose-all to set all data aside and start as a new, empty node.";
+const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Use --lose-all \
+    to set all data aside. Then start the node, which is empty, and restore a backup.";
 
 fn print_recovery(
     recovery: &Recovery,
