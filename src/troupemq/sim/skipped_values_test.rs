@@ -12,7 +12,7 @@ use crate::replica::{Command, ShardId};
 
 use super::Options;
 use super::node::SHARDS;
-use super::oracle::{Ending, Published};
+use super::oracle::Ending;
 use super::plan::{Feature, Plan};
 use super::test_kit::*;
 use super::trace::Trace;
@@ -171,10 +171,10 @@ fn a_queued_value_is_followed_by_its_skipped_deletion() {
 fn a_session_that_reconnects_first_still_gets_the_skipped_deletion() {
     let mut world = skip_value_and_deletion("v/new");
     let subscriber = client(&world, "values");
-    let is_value = |it: &Published| it.topic.starts_with("v/new/");
-    let value = world.oracle.messages.iter().position(is_value).unwrap();
     run_until(&mut world, |world| {
-        has(world, "values", value) && world.clients[subscriber].is_at_rest()
+        let events = world.oracle.trace.last(usize::MAX);
+        events.iter().any(|event| event.contains(" values gets m"))
+            && world.clients[subscriber].is_at_rest()
     });
     world.clients[subscriber].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
     world.oracle.trace = Trace::new(false);
