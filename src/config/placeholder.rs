@@ -81,8 +81,10 @@ pub(super) fn expand(
 /// environment variable.
 #[doc(hidden)]
 pub fn is_column_placeholder(name: &str) -> bool {
-    let base = name.split(['.', '[']).next().unwrap_or_default();
-    matches!(base, "topic" | "payload")
+    let path = name
+        .strip_prefix("topic")
+        .or_else(|| name.strip_prefix("payload"));
+    path.is_some_and(|path| path.is_empty() || path.starts_with(['.', '[']))
         || matches!(
             name,
             "received_at" | "client_id" | "qos" | "retain" | "properties"
@@ -182,23 +184,19 @@ fn escape_if_plain(value: String) -> String {
 /// Splits at the first `${...}` that closes on the same line, into (before, inside, after). Skips
 /// `${{...}}`, which is filled in per client.
 fn next_placeholder(text: &str, keep: impl Fn(&str, usize) -> bool) -> Option<(&str, &str, &str)> {
-    let mut from = 0;
-    while let Some(found) = text.get(from..)?.find(OPEN) {
-        let start = from + found;
-        let inside = text.get(start + OPEN.len()..)?;
-        match inside.find(['}', '\n']) {
-            Some(end)
-                if inside.as_bytes().get(end) == Some(&b'}')
-                    && !inside.starts_with('{')
-                    && !keep(inside.get(..end)?, start) =>
-            {
-                return Some((
-                    text.get(..start)?,
-                    inside.get(..end)?,
-                    inside.get(end + 1..)?,
-                ));
-            }
-            _ => from = start + OPEN.len(),
+    let mut end = 0;
+    for (start, _) in text.match_indices(OPEN) {
+        let from = start + OPEN.len();
+        // Nested openings share their end, so each byte is searched only once.
+        if end < from {
+            end = from + text.get(from..)?.find(['}', '\n'])?;
+        }
+        let inside = text.get(from..end)?;
+        if text.as_bytes().get(end) == Some(&b'}')
+            && !inside.starts_with('{')
+            && !keep(inside, start)
+        {
+            return Some((text.get(..start)?, inside, text.get(end + 1..)?));
         }
     }
     None

@@ -15,12 +15,20 @@ pub(crate) enum Piece<'a> {
 pub(crate) fn split(text: &str, is_placeholder: impl Fn(&str) -> bool) -> Vec<Piece<'_>> {
     let mut pieces = Vec::new();
     let mut done = 0;
+    let mut end = 0;
     for (start, open) in text.match_indices("${") {
-        let inside = text
-            .get(start + open.len()..)
-            .filter(|_| start >= done)
-            .and_then(|rest| rest.split_once('}'));
-        let Some((name, after)) = inside.filter(|(name, _)| is_placeholder(name)) else {
+        let from = start + open.len();
+        // Nested openings share their end, so each byte is searched only once.
+        if end < from {
+            let Some(len) = text.get(from..).and_then(|rest| rest.find('}')) else {
+                break;
+            };
+            end = from + len;
+        }
+        let Some(name) = text
+            .get(from..end)
+            .filter(|name| start >= done && is_placeholder(name))
+        else {
             continue;
         };
         pieces.extend(
@@ -29,7 +37,7 @@ pub(crate) fn split(text: &str, is_placeholder: impl Fn(&str) -> bool) -> Vec<Pi
                 .map(Piece::Text),
         );
         pieces.push(Piece::Placeholder(name));
-        done = text.len() - after.len();
+        done = end + 1;
     }
     pieces.extend(
         text.get(done..)

@@ -35,11 +35,14 @@ pub enum Piece {
 }
 
 impl Template {
-    /// Parses a template. An unknown placeholder stays literal text and is added to `unknown`.
+    /// Parses a template. An unknown placeholder stays literal text and is added to `unknown`,
+    /// unless it is inside another one.
     pub(crate) fn parse(text: &str, unknown: &mut Vec<String>) -> Self {
         let mut pieces = Vec::new();
         let mut literal = String::new();
         let mut rest = text;
+        // Each byte is searched for `CLOSE` only once, which keeps time and memory linear.
+        let mut unsearched_len = text.len();
         while let Some(c) = rest.chars().next() {
             let after = rest.get(c.len_utf8()..).unwrap_or_default();
             if c == ESCAPE && after.starts_with(['$', ESCAPE]) {
@@ -48,16 +51,8 @@ impl Template {
                 rest = after.get(escaped..).unwrap_or_default();
                 continue;
             }
-            if let Some((name, behind)) = rest
-                .strip_prefix(OPEN)
-                .and_then(|inside| inside.split_once(CLOSE))
-            {
-                let piece = match name.to_ascii_lowercase().as_str() {
-                    "clientid" => Some(Piece::ClientId),
-                    "username" => Some(Piece::UserName),
-                    _ => None,
-                };
-                if let Some(piece) = piece {
+            if let Some(inside) = rest.strip_prefix(OPEN) {
+                if let Some((piece, behind)) = known_placeholder(inside) {
                     if !literal.is_empty() {
                         pieces.push(Piece::Text(std::mem::take(&mut literal).into()));
                     }
@@ -65,7 +60,11 @@ impl Template {
                     rest = behind;
                     continue;
                 }
-                unknown.push(name.to_owned());
+                if rest.len() <= unsearched_len {
+                    let closed = inside.split_once(CLOSE);
+                    unknown.extend(closed.map(|(name, _)| name.to_owned()));
+                    unsearched_len = closed.map_or(0, |(_, behind)| behind.len());
+                }
             }
             literal.push(c);
             rest = after;
@@ -156,6 +155,17 @@ impl Template {
     }
 }
 
+/// The placeholder whose name starts `inside`, and the text after it.
+fn known_placeholder(inside: &str) -> Option<(Piece, &str)> {
+    [("clientid", Piece::ClientId), ("username", Piece::UserName)]
+        .into_iter()
+        .find_map(|(known, piece)| {
+            let (name, rest) = inside.split_at_checked(known.len())?;
+            let behind = rest.strip_prefix(CLOSE)?;
+            name.eq_ignore_ascii_case(known).then_some((piece, behind))
+        })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,6 +194,17 @@ mod tests {
         let mut unknown = Vec::new();
         Template::parse("${{other}}/${{clientid}}", &mut unknown);
         assert_eq!(unknown, ["other"]);
+    }
+
+    #[test]
+    fn nested_unknown_placeholders_are_reported_once() {
+        for (end, count) in [("", 0), ("}}", 1), ("}}${{other}}", 2), ("clientid}}", 1)] {
+            let text = OPEN.repeat(1000) + end;
+            let mut unknown = Vec::new();
+            let template = Template::parse(&text, &mut unknown);
+            assert_eq!(unknown.len(), count, "{end}");
+            assert_eq!(template.sample(), text.replace("${{clientid}}", SAMPLE));
+        }
     }
 
     proptest::proptest! {
