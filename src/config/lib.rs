@@ -53,6 +53,9 @@ use std::path::Path;
 
 pub use diagnostic::{ConfigErrors, Diagnostic, Level};
 pub use extension_file::{ExtensionFile, ExtensionWatcher, LoadedExtension, parse_extension};
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use extensions::properties::fuzz_properties;
 use load::read_bounded;
 pub use load::{Config, Loaded};
 #[doc(hidden)]

@@ -16,6 +16,9 @@
 
 pub mod bridge;
 mod bridging;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzz;
 pub mod http_auth;
 pub mod http_client;
 mod http_headers;

@@ -1,4 +1,4 @@
-//! Fuzzes the decoders of stored data: record envelopes, engine journals and state records.
+//! Fuzzes the decoders of stored data: files, record envelopes, engine journals and state records.
 
 #![allow(clippy::expect_used, reason = "fuzz targets are test code")]
 
@@ -23,6 +23,21 @@ pub fn stored_record(data: &[u8]) {
             }
         }
         _ => records(&mut draw),
+    }
+}
+
+/// The first byte selects the format, and the second is a parameter for it.
+#[doc(hidden)]
+pub fn stored_file(data: &[u8]) {
+    let [format, parameter, content @ ..] = data else {
+        return;
+    };
+    match format % 5 {
+        0 => crate::wal::fuzz_frame(content),
+        1 => crate::wal::fuzz_summary(content),
+        2 => crate::file_state::fuzz_run(*parameter, content),
+        3 => crate::engine::manifest::fuzz_manifest(content),
+        _ => crate::engine::bit_flips::fuzz_bit_flips(usize::from(*parameter), content),
     }
 }
 

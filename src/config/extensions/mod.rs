@@ -5,7 +5,7 @@
 
 pub(crate) mod dns;
 mod prometheus;
-mod properties;
+pub(crate) mod properties;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -178,6 +178,12 @@ fn unescape(text: &str) -> String {
     out
 }
 
+/// Checks that each entry starts on a later line than the one before.
+#[cfg(any(test, feature = "fuzzing"))]
+pub fn fuzz_properties(text: &str) {
+    assert!(parse(text).is_sorted_by(|one, next| one.line < next.line));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

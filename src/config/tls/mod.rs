@@ -8,6 +8,9 @@ pub(crate) mod expiry;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod fixture;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod jks;
 mod key_exchange;
 mod legacy;

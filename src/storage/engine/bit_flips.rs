@@ -342,3 +342,31 @@ fn lengths(header: &[u8]) -> Option<(usize, usize)> {
 pub(crate) fn flip(bytes: &mut [u8], bit: usize) {
     bytes[bit / 8] ^= 1 << (bit % 8);
 }
+
+/// Reads `data` as a journal, and as a block or blob with a valid checksum in which `bit` flips.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz_bit_flips(bit: usize, data: &[u8]) {
+    let mut journal = data.to_vec();
+    let bits = wrong_bits_of_journal(&mut journal);
+    assert!(bits.iter().all(|wrong| wrong / 8 < data.len()));
+
+    let block = data
+        .split_first_chunk()
+        .and_then(|(head, rest)| Some((Header::of_block(head)?, rest)));
+    let blob = data
+        .split_first_chunk()
+        .and_then(|(head, rest)| Some((Header::of_blob(head)?, rest)));
+    let Some((mut header, rest)) = block.or(blob) else {
+        return;
+    };
+    let mut body = rest.to_vec();
+    body.truncate(usize::try_from(header.body_len).unwrap_or(usize::MAX));
+    if bit / 8 < body.len() {
+        header.checksum = xxh3_128(&body);
+        flip(&mut body, bit);
+        match header.wrong_bit(&mut body) {
+            Some(found) => assert_eq!(found, bit),
+            None => assert!(header.key_len.is_some() || body.len() > BLOCK_BYTES_MAX),
+        }
+    }
+}

@@ -168,3 +168,19 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
 fn read(path: &Path) -> Result<Vec<u8>, StorageError> {
     disk::read(path).map_err(|error| StorageError::unreadable(path, "byte 0", error))
 }
+
+/// Reads `data` as `current` and as a manifest, without its checksum.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz_manifest(data: &[u8]) {
+    let _ = parse_current(data);
+    let manifest = Manifest {
+        path: PathBuf::from("keyspace/v1"),
+        bytes: data.to_vec(),
+        checksum: 0,
+    };
+    assert!(
+        manifest
+            .files()
+            .is_none_or(|files| files.len() < data.len())
+    );
+}

@@ -152,6 +152,24 @@ fn take_number(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
+/// Checks that a run survives a round trip. `last` is the last byte of its last key.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz_run(last: u8, value: &[u8]) {
+    let key = [[last].as_slice(), SUFFIX].concat();
+    let Some(run) = Run::decode(&key, value) else {
+        return;
+    };
+    let mut encoded = Vec::new();
+    for (byte, item) in &run.items {
+        assert!(are_siblings(&[*byte], &[last]));
+        item.encode(&mut encoded);
+    }
+    assert_eq!(
+        Run::decode(&key, &encoded).map(|again| again.items),
+        Some(run.items)
+    );
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

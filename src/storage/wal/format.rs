@@ -220,6 +220,28 @@ impl<'a> Body<'a> {
     }
 }
 
+/// Reads `data` as a frame, and as the body of a frame with a valid checksum.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz_frame(data: &[u8]) {
+    let _ = Body::claimed_bytes(data);
+    let _ = Body::of(data, Body::claimed_number(data).unwrap_or_default(), 0);
+    let mut frame = Frame::default();
+    frame.0.extend_from_slice(data);
+    let (stored, mut body) = frame.seal(1, 2);
+    assert_eq!(Body::of(stored, 1, 2).map(|read| read.bytes), Some(data));
+    let mut after_header = body;
+    if after_header.header().is_some() {
+        body = after_header;
+    }
+    let records = body.bytes;
+    let mut again = Frame::default();
+    while let Some((record, at)) = body.record() {
+        assert!(stored[at..].starts_with(record.bytes));
+        again.push(record);
+    }
+    assert!(records.starts_with(&again.0[FRAME_HEAD_BYTES..]));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -40,6 +40,8 @@ pub(crate) use messages::MessageWriter;
 pub(crate) use rebuild::Applied;
 pub(crate) use summary::FILE_NAME as SUMMARY_FILE;
 pub(crate) use writer::Writer;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) use {format::fuzz_frame, summary::fuzz_summary};
 
 /// The folder in the data directory.
 pub(crate) const DIRECTORY: &str = "wal";

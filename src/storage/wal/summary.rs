@@ -133,6 +133,13 @@ impl Wal {
     }
 }
 
+/// Checks that a summary with this content survives a round trip.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz_summary(content: &[u8]) {
+    let stored = seal(FILE_NAME.as_bytes(), content);
+    assert!(Summary::decode(&stored).is_none_or(|summary| summary.encode() == stored));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -102,7 +102,7 @@ macro_rules! replayed {
 
 replayed! {
     decode_v3_1 decode_v3_1_1 decode_v5 session topic_match config websocket proxy replica peer_frame stored_record reassembly
-    capture backup mosquitto user_import credentials http_head bridge_packet kubemq_topic
+    capture backup mosquitto user_import credentials http_head bridge_packet kubemq_topic stored_file key_store short_text
 }
 
 /// Every cargo-fuzz target must be replayed, and every input folder must have a target.
