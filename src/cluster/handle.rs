@@ -556,6 +556,13 @@ impl Cluster {
         self.inner.node.is_established()
     }
 
+    /// The size of the largest snapshot that this node has refused again for lack of disk space
+    /// since the last call, or 0. A leader repeats its offer for as long as it is needed.
+    #[doc(hidden)]
+    pub fn take_refused_snapshot_bytes(&self) -> u64 {
+        self.inner.node.take_refused_snapshot_bytes()
+    }
+
     /// Whether no link goes through a relay.
     #[cfg(test)]
     pub fn links_are_direct(&self) -> bool {

@@ -9,8 +9,9 @@ use super::segments::bytes_in;
 use super::volume::Volume;
 use super::{MIB, create_session, drain, payload};
 use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
 use crate::harness::node::Node;
-use crate::harness::permit::Weight;
+use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::Finished;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, program, script, wait};
@@ -100,7 +101,7 @@ fn wait_for_shortage(node: &Node) -> (String, usize) {
     (reason, missing_bytes)
 }
 
-fn recover(node: &Node, options: &[&str]) -> Finished {
+pub(super) fn recover(node: &Node, options: &[&str]) -> Finished {
     let finished = script::run(
         Command::new(program())
             .args(["storage", "recover", "--yes", "--data"])
@@ -195,4 +196,18 @@ async fn a_recovered_or_wiped_node_is_refilled_or_says_how_much_space_is_missing
     trio.wait_ready_one(2);
     assert_has_the_room_of_its_peers(&trio);
     drain_from_node3(&trio, numbers).await;
+}
+
+#[test]
+fn the_recovery_of_a_single_node_warns_that_a_restore_will_not_fit() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    let Some(volume) = Volume::mount(&node, 48) else {
+        return;
+    };
+    node.start();
+    node.stop();
+    volume.fill_except(10 * MIB);
+    let warning = recover(&node, &["--lose-all"]).stderr;
+    assert!(warning.contains("will not fit"), "{warning}");
 }

@@ -6,7 +6,9 @@ use std::ops::Range;
 use serde_json::json;
 use troupemq_mqtt::{QoS, ReasonCode};
 
+use super::catch_up::recover;
 use super::faults::Fault;
+use super::reserve::{LONG_QUEUES, fill};
 use super::volume::Volume;
 use super::{MIB, create_session, drain, payload};
 use crate::admin::backup::api::{self, BACKUPS, with_api};
@@ -15,6 +17,7 @@ use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
 const SCHEDULE: &str = "<scheduled-backups><interval>1</interval></scheduled-backups>";
@@ -124,6 +127,55 @@ async fn the_newest_good_backup_stays_and_later_damaged_ones_are_deleted() {
         [flipped, cut, good, old].map(|path| path.exists()),
         [false, false, true, false]
     );
+}
+
+#[tokio::test]
+async fn an_old_scheduled_backup_gives_way_to_the_refill_of_an_empty_replica() {
+    let mut trio = Trio::new(Weight::Cluster, |config| {
+        config.mqtt = LONG_QUEUES.to_owned();
+        config.more += SCHEDULE;
+    });
+    let volumes = trio.nodes.iter().map(|node| Volume::mount(node, 48));
+    let Some(volumes) = volumes.collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    trio.start_all();
+    let backups = |node: &Node| {
+        let mut files: Vec<_> = fs::read_dir(node.data().join("backup"))
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.extension().is_some_and(|it| it == "backup"))
+            .collect();
+        files.sort();
+        files
+    };
+    // The last file may not be recorded yet.
+    let owner = wait::until("a node has three backups", 3 * SOON, || {
+        trio.nodes.iter().position(|node| backups(node).len() >= 3)
+    });
+    for node in &mut trio.nodes {
+        node.stop();
+        node.config.more = node
+            .config
+            .more
+            .replace("<interval>1<", "<interval>604800<");
+    }
+    trio.start_all();
+    trio.nodes[owner].stop();
+    let peer = &trio.nodes[(owner + 1) % 3];
+    create_session(peer.mqtt(), "large").await;
+    fill((peer.mqtt(), peer.http()), "large".to_owned(), 100_000, 4).await;
+
+    let node = &mut trio.nodes[owner];
+    recover(node, &["--delete"]);
+    let files = backups(node);
+    // The oldest file leaves more than the reserve and the headroom, but less than the snapshot.
+    volumes[owner].fill_except(22 * MIB);
+    fs::rename(node.data().join("filler"), &files[0]).unwrap();
+    node.launch();
+    trio.wait_ready_one(owner);
+    assert!(!files[0].exists() && files.last().unwrap().exists());
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
-//! The facts that a backup's file lacks: the result of its last restore, and its number of access
-//! items. They are kept in the data directory, so that they outlive the process.
+//! The facts that a backup's file lacks: the result of its last restore, its number of access
+//! items, and whose schedule took it. They are kept in the data directory, so that they outlive the
+//! process.
 //!
 //! A restore stores the result "interrupted" before it changes anything, and replaces it at its
 //! end. The backup folder is not used, because it may be read-only or outlive the cluster. All
@@ -60,7 +61,18 @@ struct ContentsRecord {
     access_items: u64,
 }
 
-/// One file per backup id and kind of record. The caller has checked the ids.
+/// The schedule's history at this node's last scheduled backup. The JSON of this type is a data
+/// format.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ScheduleRecord {
+    cluster_id: String,
+    first_attempt_ms: u64,
+    last_good_ms: u64,
+}
+
+/// One file per backup id and kind of record, and one for the schedule. The caller has checked the
+/// ids.
 pub(super) struct Records {
     folder: PathBuf,
 }
@@ -139,10 +151,45 @@ impl Records {
         )
     }
 
+    /// The times of a cluster's first scheduled attempt and of this node's last good backup in it.
+    pub(super) fn schedule_times(&self, cluster_id: &str) -> Option<(u64, u64)> {
+        let record: ScheduleRecord =
+            serde_json::from_slice(&fs::read(self.schedule_path()).ok()?).ok()?;
+        (record.cluster_id == cluster_id).then_some((record.first_attempt_ms, record.last_good_ms))
+    }
+
+    /// The write is not atomic, because an unreadable record only keeps old backups.
+    pub(super) fn write_schedule_times(
+        &self,
+        cluster_id: String,
+        first_attempt_ms: u64,
+        last_good_ms: u64,
+    ) -> io::Result<()> {
+        if !self.folder.parent().is_some_and(Path::exists) {
+            return Ok(());
+        }
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.folder)?;
+        let json = serde_json::to_vec(&ScheduleRecord {
+            cluster_id,
+            first_attempt_ms,
+            last_good_ms,
+        })?;
+        let mut file = File::create(self.schedule_path())?;
+        file.write_all(&json)?;
+        file.sync_all()
+    }
+
     pub(super) fn delete(&self, id: &str) {
         // Most backups have none, and `read` ignores that of another backup.
         let _ = fs::remove_file(self.path_of(id));
         let _ = fs::remove_file(self.contents_path_of(id));
+    }
+
+    fn schedule_path(&self) -> PathBuf {
+        self.folder.join("schedule.json")
     }
 
     fn contents_path_of(&self, id: &str) -> PathBuf {
@@ -158,6 +205,19 @@ impl Records {
 mod tests {
     use super::super::model::{ItemKind, LeftOutReason};
     use super::*;
+
+    #[test]
+    fn the_schedule_record_keeps_its_format_and_applies_to_one_cluster() {
+        let data = tempfile::tempdir().unwrap();
+        let records = Records::new(data.path());
+        records.write_schedule_times("x".into(), 1, 2).unwrap();
+        assert_eq!(
+            fs::read_to_string(data.path().join("backup/schedule.json")).unwrap(),
+            r#"{"clusterId":"x","firstAttemptMs":1,"lastGoodMs":2}"#
+        );
+        assert_eq!(records.schedule_times("x"), Some((1, 2)));
+        assert_eq!(records.schedule_times("y"), None);
+    }
 
     #[test]
     fn the_format_of_a_record_never_changes() {

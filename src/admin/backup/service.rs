@@ -122,7 +122,7 @@ struct Activity {
 pub(super) struct Backups {
     pub context: ServiceContext,
     pub folder: Folder,
-    records: Records,
+    pub records: Records,
     activities: Mutex<BTreeMap<String, Activity>>,
     is_busy: AtomicBool,
     /// Held from choosing an id until it is listed.
@@ -634,7 +634,7 @@ impl Backups {
         self.records.read(id, created_at_ms).filter(is_own)
     }
 
-    fn cluster_id(&self) -> Option<String> {
+    pub(super) fn cluster_id(&self) -> Option<String> {
         self.context.node().cluster()?.status().cluster_id
     }
 

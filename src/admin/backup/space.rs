@@ -1,4 +1,4 @@
-//! Deletes old files when messages or a new backup need their space.
+//! Deletes old files when messages, a snapshot or a new backup need their space.
 //!
 //! Rotated event logs go first, then scheduled backups, each from the oldest, and last the current
 //! event log. The audit log and the files that an operator has asked for stay. So does set-aside

@@ -29,6 +29,8 @@ pub(super) struct DiskRoom {
     freeing: tokio::sync::Mutex<()>,
     /// The space of the folders that `storage recover` left, at the last shortage.
     set_aside_bytes: AtomicU64,
+    /// See `Cluster::take_refused_snapshot_bytes`.
+    refused_snapshot_bytes: AtomicU64,
     /// The monotonic time of the last warning.
     warned_ms: Mutex<Option<u64>>,
 }
@@ -130,12 +132,24 @@ impl ClusterState {
             return true;
         };
         if room_bytes < bytes {
+            // At the first refusal, other groups may not have dropped their old copies yet.
+            if group.transfers().shortage().is_some() {
+                self.disk_room
+                    .refused_snapshot_bytes
+                    .fetch_max(bytes, Ordering::Relaxed);
+            }
             group.transfers().set_shortage(Some(Shortage {
                 needed_bytes: bytes,
                 room_bytes,
             }));
         }
         room_bytes >= bytes
+    }
+
+    pub(crate) fn take_refused_snapshot_bytes(&self) -> u64 {
+        self.disk_room
+            .refused_snapshot_bytes
+            .swap(0, Ordering::Relaxed)
     }
 
     /// Drops a group's copy if no client depends on it. A node that lags stops serving soon.

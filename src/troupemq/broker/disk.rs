@@ -90,6 +90,9 @@ impl DiskMonitor {
             space.volume.total_bytes,
             space.volume.free_bytes,
             space.available_bytes,
+            cluster
+                .take_refused_snapshot_bytes()
+                .saturating_sub(space.snapshot_room_bytes()),
         );
         // Peers ignore the disk of a node that is still catching up, and that node reports a lack
         // of space itself.

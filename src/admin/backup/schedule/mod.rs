@@ -200,9 +200,15 @@ impl Scheduler {
         written?;
         match recorded.flatten() {
             Ok(history) if history.last_good_ms == Some(created_at_ms) => {
-                if let Ok(Err(error)) =
-                    job.block_on(self.prune(id, history.first_attempt_ms.unwrap_or(created_at_ms)))
+                let since_ms = history.first_attempt_ms.unwrap_or(created_at_ms);
+                let records = &self.backups.records;
+                if let Some(cluster_id) = self.backups.cluster_id()
+                    && let Err(error) =
+                        records.write_schedule_times(cluster_id, since_ms, created_at_ms)
                 {
+                    tracing::warn!(%error, "cannot record the backup schedule on this node");
+                }
+                if let Ok(Err(error)) = job.block_on(self.prune(id, since_ms)) {
                     tracing::warn!(
                         %error,
                         "cannot list the old backups; the next scheduled backup deletes them"
@@ -287,9 +293,7 @@ impl Scheduler {
 pub(super) fn superseded(backups: &Backups) -> Vec<String> {
     let settings = backups.context.config().section::<ScheduleSettings>();
     let is_enabled = settings.is_some_and(|settings| settings.enabled);
-    let (history, _) = read_history(&backups.context).unwrap_or_default();
-    let times = history.first_attempt_ms.zip(history.last_good_ms);
-    let Some((since_ms, last_good_ms)) = times.filter(|_| is_enabled) else {
+    let Some((since_ms, last_good_ms)) = is_enabled.then_some(backups).and_then(known_times) else {
         return Vec::new();
     };
     let id_at = |at_ms| Survey::default().free_id(at_ms, ID_SUFFIX);
@@ -319,6 +323,19 @@ pub(super) fn superseded(backups: &Backups) -> Vec<String> {
     }
     ids.pop();
     ids
+}
+
+/// The times of the schedule's first attempt and last good backup. The replica is empty or outdated
+/// while the node catches up, so the node's own record counts too. Blocks on the disk.
+fn known_times(backups: &Backups) -> Option<(u64, u64)> {
+    let (history, _) = read_history(&backups.context).unwrap_or_default();
+    backups
+        .cluster_id()
+        .and_then(|id| backups.records.schedule_times(&id))
+        .filter(|(_, last_good_ms)| *last_good_ms <= wall_ms())
+        .into_iter()
+        .chain(history.first_attempt_ms.zip(history.last_good_ms))
+        .max_by_key(|(_, last_good_ms)| *last_good_ms)
 }
 
 /// Whether the schedule may delete a backup. Those from before `since_ms` stay, so that a new,

@@ -201,15 +201,27 @@ impl DiskBudget {
         Some(samples.smallest?.saturating_sub(samples.reserved_bytes))
     }
 
-    /// Recomputes the headroom from a new sample of this node's volume.
+    /// Recomputes the headroom from a new sample of this node's volume. `lacking_bytes` is what a
+    /// snapshot needs in addition to `free_bytes`.
     #[doc(hidden)]
-    pub fn sample_headroom(&self, total_bytes: u64, free_bytes: u64, available_bytes: u64) {
+    pub fn sample_headroom(
+        &self,
+        total_bytes: u64,
+        free_bytes: u64,
+        available_bytes: u64,
+        lacking_bytes: u64,
+    ) {
         let refuse_below_bytes = free_bytes.saturating_sub(available_bytes);
         let headroom_bytes = (total_bytes / 8).min(HEADROOM_BYTES_MAX);
         self.headroom.send_if_modified(|headroom| {
             headroom.delete_below_bytes = refuse_below_bytes.saturating_add(headroom_bytes);
             headroom.stop_below_bytes = refuse_below_bytes.saturating_add(headroom_bytes / 2);
-            available_bytes < headroom_bytes
+            if lacking_bytes > 0 {
+                headroom.delete_below_bytes = headroom
+                    .delete_below_bytes
+                    .max(free_bytes.saturating_add(lacking_bytes));
+            }
+            available_bytes < headroom_bytes || lacking_bytes > 0
         });
     }
 
@@ -249,6 +261,17 @@ mod tests {
             charges.iter().filter(|charge| charge.should_slow).count(),
             7
         );
+    }
+
+    #[test]
+    fn a_refused_snapshot_raises_the_limit_for_old_files_for_one_sample() {
+        let budget = DiskBudget::default();
+        let mut headroom = budget.headroom();
+        for (lacking_bytes, is_short, limit) in [(50, true, 450), (0, false, 200)] {
+            budget.sample_headroom(800, 400, 300, lacking_bytes);
+            assert_eq!(headroom.has_changed().unwrap(), is_short);
+            assert_eq!(headroom.borrow_and_update().delete_below_bytes, limit);
+        }
     }
 
     #[test]
