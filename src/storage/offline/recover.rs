@@ -25,8 +25,8 @@ pub struct Recovery {
     pub aside: PathBuf,
     /// The names of the files and folders that are moved.
     pub moved: Vec<String>,
-    /// The node's identity. `None` if the identity file is unreadable, in which case it is moved
-    /// too.
+    /// The node's identity. `None` if the identity file is unreadable and its copy cannot replace
+    /// it, in which case it is moved too.
     pub identity: Option<Identity>,
     /// Why the identity file is unreadable.
     pub identity_fault: Option<String>,
@@ -67,6 +67,11 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
     // Check first, because `claim` would create a missing directory.
     drop(Directory::inspect_node(path)?);
     let _directory = Directory::claim(path)?;
+    // The copy is used only beside the state, so repair the file before the state is moved.
+    let file = IdentityFile::in_directory(path);
+    if let Some((stored, _)) = file.replacement() {
+        file.write(&stored)?;
+    }
     let (recovery, stored) = planned(path, policy, now_ms)?;
     let io = |error| StorageError::io(path, error);
     if !recovery.moved.is_empty() {
@@ -108,7 +113,7 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
             allows_wal: false,
             repair: Default::default(),
         };
-        IdentityFile::in_directory(path).write(&empty)?;
+        file.write(&empty)?;
     }
     Ok(recovery)
 }
@@ -141,7 +146,12 @@ fn planned(
     policy: IdentityPolicy,
     now_ms: u64,
 ) -> Result<(Recovery, Option<Stored>), StorageError> {
-    let (stored, identity_fault) = match IdentityFile::in_directory(path).read() {
+    let file = IdentityFile::in_directory(path);
+    let read = match file.replacement() {
+        Some((stored, _)) => Ok(Some(stored)),
+        None => file.read(),
+    };
+    let (stored, identity_fault) = match read {
         Ok(Some(stored)) => (Some(stored), None),
         Ok(None) => (None, Some("it is missing".to_owned())),
         Err(StorageError::Damaged { what, .. }) => (None, Some(what)),
@@ -158,7 +168,8 @@ fn planned(
     }
     let moved = names
         .into_iter()
-        .filter(|name| path.join(name).exists())
+        // `run` replaces a missing identity file before it moves anything.
+        .filter(|name| path.join(name).exists() || (*name == FILE_NAME && stored.is_some()))
         .map(str::to_owned)
         .collect();
     let identity = stored.as_ref().map(|stored| stored.identity.clone());

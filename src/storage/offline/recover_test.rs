@@ -137,10 +137,35 @@ fn a_node_without_a_valid_identity_starts_as_with_an_empty_directory() {
         let dir = tempfile::tempdir().unwrap();
         filled(dir.path());
         damage(&dir.path().join("identity")).unwrap();
+        damage(&dir.path().join("identity-copy")).unwrap();
         assert!(open(dir.path()).is_err());
         let done = run(dir.path(), IdentityPolicy::Stays, 3).unwrap();
         assert!(done.identity.is_none() && done.identity_fault.is_some());
         assert_eq!(open(dir.path()).unwrap().identity().cluster_id, None);
+    }
+}
+
+#[test]
+fn the_copy_replaces_a_damaged_identity() {
+    for damage in [
+        |path: &Path| fs::write(path, "x"),
+        |path: &Path| fs::remove_file(path),
+    ] {
+        for policy in [IdentityPolicy::Stays, IdentityPolicy::IsNew] {
+            let dir = tempfile::tempdir().unwrap();
+            filled(dir.path());
+            open(dir.path())
+                .unwrap()
+                .set_peer_names(Vec::new())
+                .unwrap();
+            damage(&dir.path().join("identity")).unwrap();
+            let planned = plan(dir.path(), policy, 1).unwrap();
+            assert!(planned.is_alone());
+            assert_eq!(run(dir.path(), policy, 1).unwrap(), planned);
+            undone(dir.path(), &planned);
+            let cluster_id = open(dir.path()).unwrap().identity().cluster_id;
+            assert_eq!(cluster_id.is_some(), policy == IdentityPolicy::Stays);
+        }
     }
 }
 

@@ -314,11 +314,7 @@ fn recover(
         Ok(planned) => planned,
         Err(error) => return unusable(&error.to_string(), err),
     };
-    let missing_bytes = if planned.is_alone() {
-        0
-    } else {
-        recover::missing_bytes(data, &planned)
-    };
+    let missing_bytes = recover::missing_bytes(data, &planned);
     let recovery = match if *yes {
         recover::run(data, policy, now_ms)
     } else {
