@@ -18,6 +18,7 @@ mod file_check;
 mod large;
 mod log;
 mod lost_tail;
+mod missing_writes;
 pub(crate) mod names;
 pub(crate) mod power;
 mod power_cut;

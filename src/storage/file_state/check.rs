@@ -2,8 +2,8 @@
 //! one.
 
 use super::view::{Detail, View};
-use super::{FileStates, Shared};
-use crate::interface::error::StorageError;
+use super::{FileStates, Shared, place};
+use crate::interface::error::{StorageError, closed};
 use crate::interface::repair::{Checked, Scanned};
 
 /// A record counts as at least this many bytes, because small ones cost CPU time rather than reads.
@@ -28,9 +28,27 @@ impl FileStates {
         };
         View::current(&self.shared, group)?.scan(Detail::Value, &mut visit, &mut report)
     }
+
+    /// See `Shared::check_writes`.
+    pub(crate) fn check_writes(&self, group: u16) -> Result<(), StorageError> {
+        self.shared.check_writes(group)
+    }
 }
 
 impl Shared {
+    /// Fails if the group lacks a write, other than its last ones.
+    pub(super) fn check_writes(&self, group: u16) -> Result<(), StorageError> {
+        let versions = self.references.get(usize::from(group)).ok_or_else(closed)?;
+        if versions.current.read().writes.is_complete() {
+            return Ok(());
+        }
+        Err(StorageError::damaged(
+            &self.dir,
+            place(group, "writes"),
+            "earlier writes are missing, because a journal was damaged, cut or deleted",
+        ))
+    }
+
     /// See `StateStore::check`.
     pub(super) fn check_step(
         &self,

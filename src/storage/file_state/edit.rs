@@ -310,10 +310,10 @@ impl<'a> Edit<'a> {
             }
         }
         let changed = self.tally.store(&mut self.batch, &self.keyspace);
-        self.shared.commit_with(
+        self.shared.commit(
             self.batch,
             &place(self.group, "write"),
-            self.versions,
+            (&self.keyspace, self.versions),
             |references| references.update(changed),
         )?;
         self.garbage.add(&self.deleted);

@@ -251,8 +251,12 @@ impl Incoming for FileIncoming {
             &self.group.to_be_bytes(),
             &self.number.to_be_bytes(),
         );
-        self.shared
-            .commit(batch, &place(self.group, "change of generation"))?;
+        self.shared.commit(
+            batch,
+            &place(self.group, "change of generation"),
+            (&keyspace, &self.versions),
+            |_| {},
+        )?;
         self.shared
             .garbage
             .get(usize::from(self.group))

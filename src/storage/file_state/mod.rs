@@ -22,6 +22,7 @@ mod repair;
 mod retired;
 mod run;
 mod view;
+mod write_chain;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,6 +44,8 @@ use crate::interface::stats::{self, Health};
 use crate::wal::Wal;
 
 pub(crate) use file_check::StateFile;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) use run::fuzz_run;
 
 use edit::Edit;
 use file_check::BitCorrection;
@@ -461,6 +464,8 @@ impl FileState {
     /// would otherwise fail, without end.
     fn scan_in(&self, detail: Detail, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
         let view = View::current(&self.shared, self.group)?;
+        self.shared
+            .stop_on_error(self.shared.check_writes(self.group))?;
         let scanned = view.scan(
             detail,
             &mut |key, value| visit(key, value).map(|()| true),
@@ -644,29 +649,27 @@ impl Shared {
         StorageError::engine_read(&self.dir, place, error)
     }
 
-    /// An error poisons the storage, because the engine may or may not have kept the batch.
-    fn commit(&self, batch: OwnedWriteBatch, place: &str) -> Result<(), StorageError> {
-        self.commit_with(batch, place, &Versions::default(), |_| {})
-    }
-
-    /// Like `commit`. A reader sees the batch and what `update` does to the group's references, or
-    /// neither.
-    fn commit_with(
+    /// An error poisons the storage, because the engine may or may not have kept the batch. A
+    /// reader sees the batch and what `update` does to the generation's references, or neither.
+    fn commit(
         &self,
-        batch: OwnedWriteBatch,
+        mut batch: OwnedWriteBatch,
         place: &str,
-        versions: &Versions,
+        (keyspace, versions): (&Keyspace, &Versions),
         update: impl FnOnce(&mut References),
     ) -> Result<(), StorageError> {
         let _no_flush = self.flushed.read();
         let mut current = versions.current.write();
+        let writes = current.writes.extend(&mut batch, keyspace);
         self.stop_on_error(
             batch
                 .commit()
                 .map_err(|error| self.engine_error(place, error)),
         )?;
         self.written.fetch_add(1, Ordering::Release);
-        update(versions.edit(&mut current));
+        let references = versions.edit(&mut current);
+        references.writes = writes;
+        update(references);
         Ok(())
     }
 

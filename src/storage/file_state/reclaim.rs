@@ -151,7 +151,7 @@ impl Shared {
     }
 
     /// Flushes all memtables when the engine has sealed a journal, so that it deletes that journal.
-    /// A start cannot tell if the oldest journal is missing, and would lack its records.
+    /// The background check cannot tell if the oldest journal is missing, and a start would fail.
     fn flush_sealed_journals(&self) -> Result<(), StorageError> {
         let _maintenance = self.maintenance.lock();
         let engine = self.engine()?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use fjall::{Keyspace, OwnedWriteBatch};
 use parking_lot::{Mutex, RwLock};
 
+use super::write_chain::WriteChain;
 use super::{RESERVED, put, run};
 use crate::engine::record::unseal;
 use crate::interface::error::StorageError;
@@ -47,6 +48,7 @@ pub(super) struct Referenced {
 pub(super) struct References {
     pub(super) segments: BTreeMap<u64, Referenced>,
     classes: BTreeSet<Class>,
+    pub(super) writes: WriteChain,
 }
 
 impl References {
@@ -63,6 +65,7 @@ impl References {
             let (key, stored) = record
                 .into_inner()
                 .map_err(|error| StorageError::engine_read(dir, place, error))?;
+            loaded.writes = loaded.writes.read(&key);
             let malformed = || damaged("a record of references is malformed".to_owned());
             if let Some(class) = key.strip_prefix(CLASS_PREFIX) {
                 loaded

@@ -220,7 +220,13 @@ fn check_states(
     let open = |closed_at, wal| {
         FileStates::open(dir.clone(), groups, true, closed_at, Arc::default(), wal)
     };
-    let states = open(closed_at, wal).or_else(|error| {
+    // Only in the journals as they are, because skipping a damaged batch leaves a gap too.
+    let states = open(closed_at, wal).inspect(|states| {
+        (0..groups)
+            .filter_map(|group| states.check_writes(group).err())
+            .for_each(|error| found.add(&error));
+    });
+    let states = states.or_else(|error| {
         found.add(&error);
         skip_damaged_batches(&dir, closed_at.is_some(), &error, found, visit);
         open(None, Arc::new(Wal::all_retired(&copy.path, groups)))
