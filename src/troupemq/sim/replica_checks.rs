@@ -50,9 +50,14 @@ impl World {
             .map(|node| (node, node.groups()))
             .collect();
         for (shard, mismatches) in (0..SHARDS).map(ShardId).zip(&mut self.mismatches) {
-            let mut replicas: Vec<(u64, u64, usize)> = (serving.iter())
-                .filter_map(|(node, groups)| {
-                    let (_, applied, _) = groups.get(usize::from(shard.0) + 1)?;
+            let positions: Vec<(&SimNode, u64)> = (serving.iter())
+                .filter_map(|(node, groups)| Some((*node, groups.get(usize::from(shard.0) + 1)?.1)))
+                .collect();
+            // A digest reads all records, so it is only worth it beside another.
+            let is_shared = |index| positions.iter().filter(|it| it.1 == index).count() > 1;
+            let mut replicas: Vec<(u64, u64, usize)> = (positions.iter())
+                .filter(|(_, applied)| is_shared(*applied))
+                .filter_map(|(node, applied)| {
                     let digest = node.read(shard, |state| {
                         (state.incomplete_events().len() == 0).then(|| state.digest())
                     })??;

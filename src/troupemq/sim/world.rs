@@ -30,6 +30,8 @@ const STEP_MS: u64 = 5;
 /// Time limits for the cluster to become ready, and to become idle after all faults have ended.
 const READY_MS_MAX: u64 = 60_000;
 const REST_MS_MAX: u64 = 180_000;
+/// The last part of that time, in which slow subscribers acknowledge at once.
+const PROMPT_MS: u64 = 20_000;
 /// The system counts as idle after this long without a delivery. A dispatcher takes up to 10 s to
 /// resend an entry that a broken link lost.
 const REST_MS: u64 = 11_000;
@@ -196,7 +198,9 @@ impl World {
             self.step();
         }
         self.recover_and_check();
-        restore.iter_mut().for_each(|it| it.finish(self));
+        if !self.awaits_operator() {
+            restore.iter_mut().for_each(|it| it.finish(self));
+        }
     }
 
     pub(super) fn until(&mut self, what: &str, ms_max: u64, condition: impl Fn(&Self) -> bool) {
@@ -265,13 +269,20 @@ impl World {
                 connection.abandon_ms = None;
             }
         }
+        // Drawn faults can damage a majority, from which the manual promises no recovery.
+        let by_ms = self.now_ms + REST_MS_MAX;
+        let needs_operator = |world: &Self| {
+            world.plan.is_drawn() && world.now_ms >= by_ms && world.awaits_operator()
+        };
         // A paused node still reports its old state, so also wait for it to resume.
         self.until("all nodes to be ready", REST_MS_MAX, |world| {
-            world.all_are_ready() && world.nodes.iter().all(|node| !node.is_paused(world.now_ms))
+            let is_paused = |node: &SimNode| node.is_paused(world.now_ms);
+            (world.all_are_ready() && !world.nodes.iter().any(is_paused)) || needs_operator(world)
         });
-        self.until("all clients to be idle", REST_MS_MAX, |world| {
-            world.clients.iter().all(SimClient::is_at_rest)
-        });
+        if needs_operator(self) {
+            return self.oracle.coverage.hit("runs that need an operator");
+        }
+        self.await_idle_clients();
         let mut delivered = (
             self.oracle.coverage.count("messages delivered"),
             self.now_ms,
@@ -291,6 +302,21 @@ impl World {
             self.check_rest();
         }
         self.check_publishing();
+    }
+
+    /// A slow subscriber with a small window can need longer for its backlog than the whole wait, so
+    /// it acknowledges at once near the end.
+    fn await_idle_clients(&mut self) {
+        const WHAT: &str = "all clients to be idle";
+        let are_idle = |world: &Self| world.clients.iter().all(SimClient::is_at_rest);
+        let prompt_from_ms = self.now_ms + REST_MS_MAX - PROMPT_MS;
+        self.until(WHAT, REST_MS_MAX, |world| {
+            are_idle(world) || world.now_ms >= prompt_from_ms
+        });
+        for client in self.clients.iter_mut().filter(|it| !it.is_at_rest()) {
+            client.profile.ack_delay_ms = 0;
+        }
+        self.until(WHAT, PROMPT_MS, are_idle);
     }
 
     /// Checks that the drained cluster accepts messages, whatever limits it had reached.
@@ -341,7 +367,7 @@ impl World {
                 return;
             }
         }
-        self.oracle.at_rest(&online);
+        self.oracle.at_rest(&online, self.now_ms);
         let of_shard =
             |shard| self.nodes[0].read(ShardId(shard), |state| state.retained_matching("#", 0));
         let retained: Vec<_> = (0..SHARDS).filter_map(of_shard).flatten().collect();

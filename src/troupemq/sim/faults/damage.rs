@@ -2,6 +2,7 @@
 
 use rand::Rng;
 
+use crate::sim::node::{SHARDS, SimNode, VOTERS_MAX};
 use crate::sim::plan::Feature;
 use crate::sim::segments::Extent;
 use crate::sim::world::World;
@@ -21,6 +22,20 @@ impl World {
         self.crash(node, false);
         self.nodes[node].restart_at_ms = Some(self.now_ms + 100);
         self.faults.refilling.push(node);
+    }
+
+    /// Whether too many nodes cannot load the same shard to leave it a majority, and each of them
+    /// names the operator's command.
+    pub(in crate::sim) fn awaits_operator(&self) -> bool {
+        (1..=SHARDS).any(|group| {
+            let waits = |node: &&SimNode| {
+                node.is_quarantined(group)
+                    && node
+                        .waiting_for()
+                        .is_some_and(|it| it.contains("accept-loss"))
+            };
+            2 * self.nodes.iter().filter(waits).count() >= self.nodes.len().min(VOTERS_MAX)
+        })
     }
 
     fn has_damage(&self) -> bool {

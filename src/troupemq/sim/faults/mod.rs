@@ -158,7 +158,7 @@ impl World {
             3_000
         };
         self.nodes[node].restart_at_ms = Some(self.now_ms + self.rng.random_range(50..longest));
-        self.oracle.node_crashed(self.now_ms);
+        self.oracle.node_ends(node, self.now_ms);
     }
 
     fn all_lose_power(&mut self) {
@@ -177,7 +177,7 @@ impl World {
         self.fault("restarts in order", format_args!("node {node}"));
         let net = std::rc::Rc::clone(&self.net);
         self.nodes[node].begin_stop(&net);
-        self.oracle.node_crashed(self.now_ms);
+        self.oracle.node_ends(node, self.now_ms);
     }
 
     fn pause(&mut self) {

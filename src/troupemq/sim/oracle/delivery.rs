@@ -48,9 +48,13 @@ impl Session {
                 });
             *qos != QoS::AtMostOnce && matches(plain, &published.topic)
         };
+        // The watcher gets no reports of retained messages.
+        let is_checked_when_clean =
+            !published.retain && (published.expiry_s.is_none() || published.sends == 1);
         published.qos != QoS::AtMostOnce
-            && !published.retain
-            && (published.expiry_s.is_none() || published.sends == 1)
+            // A deletion has no payload that names it.
+            && !published.is_deletion
+            && (profile.persistent || is_checked_when_clean)
             && published.acked_ms.is_some()
             && self
                 .subscribed_ms
@@ -201,8 +205,9 @@ impl Deliveries {
         {
             return Ok(false);
         }
-        // QoS 0 has no order guarantee across the publisher's connections.
-        if published.qos == QoS::AtMostOnce {
+        // QoS 0 has no order guarantee across the publisher's connections. Nor has a birth message,
+        // which a device does not send again.
+        if published.qos == QoS::AtMostOnce || published.birth_of.is_some() {
             return Ok(false);
         }
         let newest = session.newest.entry(stream(published)).or_insert(message);

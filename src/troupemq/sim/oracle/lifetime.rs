@@ -1,5 +1,5 @@
 //! Checks that a message lives for its Message Expiry Interval, whatever a wall clock did before it
-//! was published.
+//! was published, or while a session's queue stored it.
 
 use super::Published;
 
@@ -10,7 +10,7 @@ const DRIFT_PERCENT: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Lifetimes {
-    stepped_ms: Option<u64>,
+    steps_ms: Vec<u64>,
     /// The lowest and the highest offset that any wall clock has had.
     offsets_ms: (i64, i64),
     /// The last time at which no majority knew the shards' time.
@@ -19,7 +19,7 @@ pub(super) struct Lifetimes {
 
 impl Lifetimes {
     pub(super) fn clock_stepped(&mut self, now_ms: u64) {
-        self.stepped_ms = Some(now_ms);
+        self.steps_ms.push(now_ms);
     }
 
     pub(super) fn clock_read(&mut self, offset_ms: i64) {
@@ -36,23 +36,27 @@ impl Lifetimes {
     }
 
     /// Checks the lifetime that the broker says a message has left, which is 0 if it has expired.
-    /// Returns false if a clock step during the message's life prevents the check.
+    /// Returns false if a clock step while the message was in memory prevents the check.
     pub(super) fn check(
         &self,
         message: usize,
         published: &Published,
         left_s: u32,
+        is_stored: bool,
         now_ms: u64,
     ) -> Result<bool, String> {
         let Some(expiry_s) = published.expiry_s else {
             return Ok(false);
         };
-        let is_in_its_life =
-            |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms >= published.first_sent_ms);
-        if is_in_its_life(self.stepped_ms) {
+        // An earlier copy of a resent message can be stored after the acknowledgement.
+        let stored_ms = published
+            .acked_ms
+            .filter(|_| is_stored && published.sends == 1);
+        let in_memory_ms = published.first_sent_ms..=stored_ms.unwrap_or(now_ms);
+        if self.steps_ms.iter().any(|at| in_memory_ms.contains(at)) {
             return Ok(false);
         }
-        let clocks_ms = if is_in_its_life(self.unknown_ms) {
+        let clocks_ms = if self.unknown_ms >= Some(published.first_sent_ms) {
             self.offsets_ms.1.abs_diff(self.offsets_ms.0)
         } else {
             0

@@ -385,9 +385,9 @@ impl Oracle {
         }
     }
 
-    /// Records that a node's process has ended.
-    pub fn node_crashed(&mut self, now_ms: u64) {
-        self.wills.node_crashed(now_ms);
+    /// Records that a node's process has ended, or begins to stop.
+    pub fn node_ends(&mut self, node: usize, now_ms: u64) {
+        self.wills.node_ends(node, now_ms);
     }
 
     /// Records that a majority of the voters may be down or still starting.
@@ -554,7 +554,8 @@ impl Oracle {
         )? {
             self.coverage.hit("messages told as expired");
         }
-        self.check_lifetime(message, 0, now_ms)
+        let is_stored = (self.profiles.iter()).any(|it| it.persistent && it.id == receiver);
+        self.check_lifetime(message, 0, is_stored, now_ms)
             .map_err(|what| format!("{what} (queued for {receiver})"))
     }
 
@@ -591,10 +592,16 @@ impl Oracle {
         self.deliveries.has_received(client, message)
     }
 
-    fn check_lifetime(&mut self, message: usize, left_s: u32, now_ms: u64) -> Result<(), String> {
+    fn check_lifetime(
+        &mut self,
+        message: usize,
+        left_s: u32,
+        is_stored: bool,
+        now_ms: u64,
+    ) -> Result<(), String> {
         if self
             .lifetimes
-            .check(message, &self.messages[message], left_s, now_ms)?
+            .check(message, &self.messages[message], left_s, is_stored, now_ms)?
         {
             self.coverage.hit("lifetimes checked");
         }
@@ -619,6 +626,11 @@ impl Oracle {
         }
         if published.sends == 0 {
             return Err(format!("m{message} was delivered before it was published"));
+        }
+        // A copy with RETAIN comes from the store, and not from the session's queue.
+        if published.retain && !publish.retain && self.profiles[client].persistent {
+            self.deliveries
+                .delivered(&self.messages, client, message, publish.qos, packet_id)?;
         }
         if let Some(connection) = published.birth_of {
             // A message that is still on its way may follow a newer retained one.
@@ -666,7 +678,7 @@ impl Oracle {
             .properties
             .message_expiry_interval
             .map_or(Ok(()), |left_s| {
-                self.check_lifetime(message, left_s, now_ms)
+                self.check_lifetime(message, left_s, false, now_ms)
             })
     }
 
@@ -681,14 +693,14 @@ impl Oracle {
     }
 
     /// Checks that nothing is missing. All faults must have ended, and all clients must be idle.
-    pub fn at_rest(&mut self, online: &[usize]) {
+    pub fn at_rest(&mut self, online: &[usize], now_ms: u64) {
         let missing = self
             .deliveries
             .at_rest(
                 &self.messages,
                 &self.profiles,
                 &self.expiries,
-                self.plan.may_fill_queues(),
+                self.plan.may_have_dropped(now_ms),
             )
             .and_then(|()| {
                 let owed = self.deliveries.clean_sessions_at_rest(

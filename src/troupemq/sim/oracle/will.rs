@@ -1,10 +1,12 @@
 //! Checks that a will is published exactly once if its connection ends without a DISCONNECT, and
 //! otherwise never.
 
+use std::collections::BTreeMap;
+
 use super::super::workload::{Profile, Role};
 use super::Ending;
 
-/// A DISCONNECT sent within this time of a node's crash, or of the end of its lease, may not take
+/// A DISCONNECT sent within this time of its node's crash, or of the end of its lease, may not take
 /// effect.
 const UNREAD_MS: u64 = 3_000;
 
@@ -15,7 +17,7 @@ struct Will {
     /// Whether the CONNACK arrived, so that the broker has stored the will.
     connected: bool,
     ended: Option<(Ending, u64)>,
-    /// Whether a node crashed, or its own lost its lease, at about the time the connection ended.
+    /// Whether its node crashed or lost its lease at about the time the connection ended.
     doubtful: bool,
     /// The packet identifier of its delivery.
     seen: Option<u16>,
@@ -24,7 +26,8 @@ struct Will {
 #[derive(Default)]
 pub(super) struct Wills {
     all: Vec<Will>,
-    last_crash_ms: Option<u64>,
+    /// When each node's process last ended, or began to stop.
+    ends_ms: BTreeMap<usize, u64>,
 }
 
 impl Wills {
@@ -57,16 +60,16 @@ impl Wills {
 
     pub(super) fn ended(&mut self, will: Option<usize>, how: Ending, now_ms: u64) {
         if let Some(will) = will {
-            self.all[will].ended = Some((how, now_ms));
-            self.all[will].doubtful |= self.last_crash_ms.is_some_and(|at| now_ms < at + UNREAD_MS);
+            let will = &mut self.all[will];
+            let end_ms = self.ends_ms.get(&will.node);
+            will.ended = Some((how, now_ms));
+            will.doubtful |= end_ms.is_some_and(|at| now_ms < at + UNREAD_MS);
         }
     }
 
-    pub(super) fn node_crashed(&mut self, now_ms: u64) {
-        self.last_crash_ms = Some(now_ms);
-        for will in &mut self.all {
-            will.doubtful |= will.ended.is_some_and(|(_, at)| now_ms < at + UNREAD_MS);
-        }
+    pub(super) fn node_ends(&mut self, node: usize, now_ms: u64) {
+        self.ends_ms.insert(node, now_ms);
+        self.node_is_stale(node, now_ms);
     }
 
     pub(super) fn node_is_stale(&mut self, node: usize, now_ms: u64) {
