@@ -153,6 +153,13 @@ async fn holds(address: std::net::SocketAddr, acknowledged: [(QoS, usize); 2]) {
     let mut counts = [0, 0];
     while let Ok(message) = client.try_message(std::time::Duration::from_secs(3)).await {
         let at = usize::from(message.topic.as_bytes().ends_with(b"2"));
+        let (_, count) = acknowledged[at];
+        // If the unacknowledged message was queued but not retained, a correction follows it.
+        if message.retain && counts[at] == count + 1 {
+            println!("{}: a correction", message.topic);
+            assert_eq!(&*message.payload, (count - 1).to_string().as_bytes());
+            continue;
+        }
         assert_eq!(
             &*message.payload,
             counts[at].to_string().as_bytes(),
