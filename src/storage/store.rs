@@ -724,11 +724,7 @@ impl Files {
         };
         let groups = stored.identity.shards.saturating_add(1);
         let corrects_bits = purge_mark_of.is_some();
-        let correct_bits = || {
-            let state = directory.state();
-            corrects_bits
-                && (bit_flips::correct_tables(&state) | bit_flips::correct_journals(&state))
-        };
+        let correct_bits = || corrects_bits && bit_flips::correct_all(&directory.state());
         if initialised {
             Self::reset_full_journals(path, &directory, closed_at.is_some());
         }

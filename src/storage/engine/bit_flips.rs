@@ -2,7 +2,7 @@
 //!
 //! The engine refuses a whole batch or block for one wrong bit, and that unit can hold any kind of
 //! record. A bit is written only if the engine's own checksum of the unit, of 64 or 128 bits, then
-//! matches. Other damage is left for the engine to report.
+//! matches, or if the bit has only one valid value. Other damage is left for the engine to report.
 //!
 //! A table starts with its blocks, and a blob file with its blobs, in little endian.
 //! `journal_check` describes a journal.
@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::KEYSPACES;
 use super::journal_check::{START_LEN, TAG_ITEM, batch_len, journals};
 use super::manifest::{self, Manifest};
 use super::record::flipped_bit;
+use super::{KEYSPACES, files};
 use crate::interface::error::StorageError;
 
 /// Each bit of a damaged block is tried, which takes quadratic time. Larger values are in blob
@@ -180,9 +180,16 @@ pub(crate) fn list_damaged_blocks(dir: &Path, report: &mut dyn FnMut(StorageErro
     }
 }
 
-/// Corrects the journals of the closed database at `dir`. Returns whether it changed one.
-pub(crate) fn correct_journals(dir: &Path) -> bool {
-    let mut has_changed = false;
+/// Corrects all files of the closed database at `dir`. Returns whether it changed one.
+pub(crate) fn correct_all(dir: &Path) -> bool {
+    let mut has_changed = correct_tables(dir);
+    if let Ok(Some(damage)) = files::repair_version(dir) {
+        tracing::warn!(
+            damage = damage.finding(),
+            "wrote a damaged file again; check this node's disk"
+        );
+        has_changed = true;
+    }
     for (_, path) in journals(dir).unwrap_or_default() {
         has_changed |= correct(
             &path,
@@ -192,7 +199,7 @@ pub(crate) fn correct_journals(dir: &Path) -> bool {
     has_changed
 }
 
-/// Like `correct_journals`, for a scratch copy. Returns an error for each bit.
+/// Corrects the journals of a scratch copy. Returns an error for each bit.
 pub(crate) fn list_and_correct_journals(dir: &Path) -> Vec<StorageError> {
     let mut found = Vec::new();
     for (_, path) in journals(dir).unwrap_or_default() {
@@ -304,6 +311,10 @@ fn wrong_bits_of_journal(journal: &mut [u8]) -> Vec<usize> {
             return bits;
         };
         bits.extend(suspects.iter().map(|bit| at * 8 + bit));
+        // The engine never sets the highest bit of a sequence number.
+        if batch[START_LEN - 1] == 0x80 {
+            bits.push((at + START_LEN) * 8 - 1);
+        }
         at += len;
     }
 }

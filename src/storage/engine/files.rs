@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use lsm_tree::{AbstractTree, Config, SeqNo, SequenceNumberCounter};
 
 use super::manifest::{self, Manifest};
-use super::{KEYSPACES, disk};
+use super::{KEYSPACES, disk, folder};
 use crate::interface::error::StorageError;
 
 /// The content of the file `version`.
@@ -37,7 +37,21 @@ pub(super) fn check_complete(dir: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-pub(crate) fn check_version(dir: &Path) -> Result<(), StorageError> {
+/// Writes the file `version` again if it is damaged, and returns that damage. The format of the
+/// data directory determines its content.
+pub(crate) fn repair_version(dir: &Path) -> Result<Option<StorageError>, StorageError> {
+    match check_version(dir) {
+        Err(damage)
+            if damage.is_damage()
+                && folder::replace_file(&dir.join("version"), VERSION).is_ok() =>
+        {
+            Ok(Some(damage))
+        }
+        checked => checked.map(|()| None),
+    }
+}
+
+fn check_version(dir: &Path) -> Result<(), StorageError> {
     let path = dir.join("version");
     let found =
         disk::read(&path).map_err(|error| StorageError::unreadable(&path, "byte 0", error))?;

@@ -40,6 +40,8 @@ const TAG_END: u8 = 3;
 const TAG_CLEAR: u8 = 4;
 pub(super) const START_LEN: usize = 1 + 4 + 8;
 const END_MAGIC: &[u8] = b"FJL\x03";
+/// The engine panics at 2^63. A lower number that is too high does no harm in the last batch.
+const SEQNO_MAX: u64 = 3 << 61;
 const CHUNK: usize = 64 * 1024;
 
 /// Which later batch in the same file proves that everything before it was flushed.
@@ -203,14 +205,14 @@ fn check_one(
 /// The numbers of the previous batch.
 #[derive(Debug, Default)]
 pub(super) struct Last {
-    pub(super) seqno: Option<u64>,
+    seqno: Option<u64>,
     number: Option<u64>,
 }
 
 impl Last {
     /// Advances to `batch`, or returns why it cannot follow the previous one.
     pub(super) fn follow(&mut self, batch: &Batch) -> Option<&'static str> {
-        if Some(batch.seqno) <= self.seqno {
+        if Some(batch.seqno) <= self.seqno || batch.seqno > SEQNO_MAX {
             return Some("the sequence number of this batch, or of the one before, is wrong");
         }
         self.seqno = Some(batch.seqno);
@@ -292,7 +294,7 @@ fn batch_within(rest: &[u8], key: Option<&[u8]>) -> Option<usize> {
 }
 
 pub(super) struct Batch {
-    seqno: u64,
+    pub(super) seqno: u64,
     pub(super) len: u64,
     has_key: bool,
     /// The last eight bytes of the requested key's value.
@@ -461,6 +463,14 @@ mod tests {
                     "{at}: {error}"
                 ),
             }
+        }
+    }
+
+    #[test]
+    fn a_sequence_number_that_the_engine_cannot_continue_is_refused() {
+        for seqno in [(1 << 63) - 1, 1 << 63, u64::MAX] {
+            let error = outcome(&batch(seqno, b"k", b"v"), ANY, false).unwrap_err();
+            assert!(error.contains("sequence number"), "{error}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Verifies the journals of an open database in steps, from the disk, while the engine appends to
 //! them. `journal_check` has their format.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
@@ -17,8 +17,8 @@ pub(crate) struct LiveJournals {
     paths: VecDeque<PathBuf>,
     offset: u64,
     last: Last,
-    /// The newest record that was in no table at the beginning. The journals must reach it.
-    needed_seqno: Option<u64>,
+    /// The batches that were in no table at the beginning, and have not been read yet.
+    needed_seqnos: BTreeSet<u64>,
     /// The rest of a preallocated journal is not on the disk.
     allocated_bytes: u64,
 }
@@ -31,17 +31,12 @@ enum Outcome {
 
 impl LiveJournals {
     pub(crate) fn of(db: &Database, dir: &Path) -> Result<Self, StorageError> {
-        let keyspaces = super::all_keyspaces(db)
-            .map_err(|error| StorageError::engine(dir, "journal", error))?;
-        let needed_seqno = keyspaces
-            .iter()
-            .filter_map(|keyspace| keyspace.tree.get_highest_memtable_seqno())
-            .max();
+        let needed_seqnos = memtable_seqnos(db, dir)?;
         Ok(Self {
             paths: consecutive_journals(dir)?.into(),
             offset: 0,
             last: Last::default(),
-            needed_seqno,
+            needed_seqnos,
             allocated_bytes: journal_bytes(dir),
         })
     }
@@ -57,6 +52,8 @@ impl LiveJournals {
             // This waits for a batch that is being written.
             super::check_worker(db)
                 .map_err(|error| StorageError::engine(&path, "journal", error))?;
+            // The engine may have written tables and deleted their journal meanwhile.
+            self.needed_seqnos = &self.needed_seqnos & &memtable_seqnos(db, &path)?;
             outcome = self.read(&path);
         }
         let bytes = self.offset - start;
@@ -68,7 +65,7 @@ impl LiveJournals {
             Ok(Outcome::More | Outcome::Fault(_)) => return Ok(Some(bytes)),
             Ok(Outcome::End) => {}
             // The engine has deleted it, because tables hold its records.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.needed_seqno = None,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(StorageError::unreadable(&path, place, error)),
         }
         self.paths.pop_front();
@@ -84,6 +81,7 @@ impl LiveJournals {
             if let Some(fault) = self.last.follow(&batch) {
                 return Ok(Outcome::Fault(fault));
             }
+            self.needed_seqnos.remove(&batch.seqno);
             self.offset += batch.len;
             if self.offset >= pause_at {
                 return Ok(Outcome::More);
@@ -93,9 +91,30 @@ impl LiveJournals {
         if !only_zeros(&mut DiskReader::open(path, self.offset)?.take(rest_bytes))? {
             return Ok(Outcome::Fault("a batch is unreadable"));
         }
-        if self.paths.len() == 1 && self.last.seqno < self.needed_seqno {
-            return Ok(Outcome::Fault("later batches are missing"));
+        if self.paths.len() == 1 && !self.needed_seqnos.is_empty() {
+            return Ok(Outcome::Fault(
+                "a batch is missing, or its sequence number is wrong",
+            ));
         }
         Ok(Outcome::End)
     }
+}
+
+/// The sequence numbers of the batches that a start would have to replay. Of a memtable that is
+/// being flushed, the engine shows at most the highest.
+fn memtable_seqnos(db: &Database, path: &Path) -> Result<BTreeSet<u64>, StorageError> {
+    let keyspaces =
+        super::all_keyspaces(db).map_err(|error| StorageError::engine(path, "journal", error))?;
+    let mut seqnos = BTreeSet::new();
+    for keyspace in keyspaces {
+        seqnos.extend(
+            keyspace
+                .tree
+                .active_memtable()
+                .iter()
+                .map(|it| it.key.seqno),
+        );
+        seqnos.extend(keyspace.tree.get_highest_memtable_seqno());
+    }
+    Ok(seqnos)
 }

@@ -66,7 +66,10 @@ impl FileStates {
     ) -> Result<u64, StorageError> {
         let (keyspace, file, error) = match pending.pop() {
             None => return Ok(0),
-            Some(StateFile::Version) => return files::check_version(&self.shared.dir).map(|()| 0),
+            Some(StateFile::Version) => {
+                repaired.extend(files::repair_version(&self.shared.dir)?);
+                return Ok(0);
+            }
             Some(StateFile::Manifest(keyspace)) => match listed_files(&keyspace) {
                 Ok(files) => {
                     pending.extend(files.into_iter().map(|file| StateFile::Listed {

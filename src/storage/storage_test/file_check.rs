@@ -79,7 +79,7 @@ fn the_check_repairs_or_reports_each_file_that_a_start_needs() {
         ("log-summary", true),
         ("state/0.jnl", true),
         ("flushed", false),
-        ("state/version", false),
+        ("state/version", true),
         ("state/keyspaces/0/current", false),
         ("current", false),
         ("tables", false),
@@ -119,6 +119,45 @@ fn the_check_repairs_or_reports_each_file_that_a_start_needs() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn the_check_replaces_a_journal_whose_first_sequence_number_is_too_low() {
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, _) = filled(dir.path());
+    assert!(storage.file_states().replace_journals().unwrap());
+    write(&storage, "first", 100);
+    write(&storage, "second", 100);
+    assert_eq!(pass(&storage).0, 0);
+    overwrite(&dir.path().join("state/1.jnl"), 5, &[0]);
+    let (repaired, errors) = pass(&storage);
+    assert_eq!((repaired, errors.len()), (1, 0), "{errors:?}");
+    drop(storage);
+    assert_eq!(records(&open(dir.path()).state(2).unwrap()).len(), 12);
+}
+
+#[test]
+fn a_start_corrects_the_version_file_and_the_highest_bit_of_a_sequence_number() {
+    let changes: [fn(&Path); 3] = [
+        |state| fs::write(state.join("version"), "").unwrap(),
+        |state| fs::remove_file(state.join("version")).unwrap(),
+        |state| {
+            let path = state.join("0.jnl");
+            let bytes = fs::read(&path).unwrap();
+            // Batches begin with 1 and end with the magic. The journal's rest is preallocated.
+            let mut windows = bytes[..bytes.len().min(100_000)].windows(5);
+            let last_batch = windows.rposition(|it| it == b"FJL\x03\x01").unwrap() as u64 + 4;
+            overwrite(&path, last_batch + 12, &[0x80]);
+        },
+    ];
+    for change in changes {
+        let dir = tempfile::tempdir().unwrap();
+        drop(filled(dir.path()));
+        change(&dir.path().join("state"));
+        let storage = start(dir.path()).unwrap();
+        write(&storage, "later", 100);
+        assert_eq!(records(&storage.state(2).unwrap()).len(), 11);
     }
 }
 

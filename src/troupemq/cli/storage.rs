@@ -255,7 +255,7 @@ fn print_report(
         Some([]) => {
             write_line(
                 out,
-                "start the node: it corrects single flipped bits in its records, and refuses to start with other damage",
+                "start the node: it corrects single flipped bits in its records and the file state/version, and refuses to start with other damage",
             );
             write_line(
                 out,
