@@ -1,9 +1,12 @@
 //! Runs blocking work off the async threads. A simulated node has one thread and runs it inline.
 
-use std::sync::LazyLock;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, LazyLock};
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinError;
+
+use crate::storage::Storage;
 
 /// Has only blocking threads. A thread cannot raise its priority again, so they are not shared with
 /// other work.
@@ -63,9 +66,36 @@ pub fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     tokio::task::spawn_blocking(work);
 }
 
+/// Like `spawn_detached`. A panic stops the storage, because nobody else would notice it.
+pub(crate) fn spawn_write(storage: Arc<Storage>, write: impl FnOnce() + Send + 'static) {
+    spawn_detached(move || {
+        if catch_unwind(AssertUnwindSafe(write)).is_err() {
+            storage.stop("a write of the state panicked, see the log".to_owned());
+        }
+    });
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+    use crate::storage::Mode;
+
+    #[test]
+    fn a_panic_in_a_detached_write_stops_the_storage() {
+        let storage = Arc::new(Storage::open("".as_ref(), Mode::InMemory, "a", 1, 0).unwrap());
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let (began, has_begun) = tokio::sync::oneshot::channel();
+        runtime.block_on(async {
+            spawn_write(Arc::clone(&storage), move || {
+                began.send(()).unwrap();
+                panic!("injected");
+            });
+            has_begun.await.unwrap();
+        });
+        // This waits for the blocking threads.
+        drop(runtime);
+        assert!(storage.failure().unwrap().contains("panicked"));
+    }
 
     #[tokio::test]
     async fn only_reads_run_at_a_lower_priority() {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::outage::Outage;
-use crate::env::blocking::spawn_detached;
+use crate::env::blocking::spawn_write;
 use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
@@ -380,7 +380,7 @@ fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
     }
     let node = Arc::clone(node);
     let flushing = Arc::clone(flushing);
-    spawn_detached(move || {
+    spawn_write(Arc::clone(&node.storage), move || {
         let written = node
             .groups
             .iter()
