@@ -499,6 +499,14 @@ impl SimNode {
             })
     }
 
+    /// Whether this node counts `id` as a voter of the group.
+    pub fn has_voter(&self, group: u16, id: NodeId) -> bool {
+        self.query(Cluster::status).is_some_and(|status| {
+            let group = status.groups.get(usize::from(group));
+            group.is_some_and(|it| it.voters.contains(&id))
+        })
+    }
+
     pub fn waiting_for(&self) -> Option<String> {
         self.query(Cluster::status)
             .and_then(|status| status.waiting_for)

@@ -178,10 +178,10 @@ impl Plan {
         self.queues.has_small_budgets || self.queues.messages_max < 1_000
     }
 
-    /// Whether a session or shared subscription may have dropped an acknowledged message by this
-    /// time. A step of the clocks can end a grace period if the nodes restart.
-    pub fn may_have_dropped(&self, now_ms: u64) -> bool {
-        let is_in_grace_period = now_ms < u64::from(self.queues.grace_period_s) * 1_000
+    /// Whether a session or shared subscription may have dropped an acknowledged message in a run
+    /// of this length. A step of the clocks can end a grace period if the nodes restart.
+    pub fn may_have_dropped(&self, run_ms: u64) -> bool {
+        let is_in_grace_period = run_ms < u64::from(self.queues.grace_period_s) * 1_000
             && !self.queues.has_small_budgets
             && !self.steps_clocks();
         self.may_fill_queues() && !is_in_grace_period && self.queues.strategy != "reject"

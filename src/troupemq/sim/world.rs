@@ -367,7 +367,7 @@ impl World {
                 return;
             }
         }
-        self.oracle.at_rest(&online, self.now_ms);
+        self.oracle.at_rest(&online, self.steps * STEP_MS);
         let of_shard =
             |shard| self.nodes[0].read(ShardId(shard), |state| state.retained_matching("#", 0));
         let retained: Vec<_> = (0..SHARDS).filter_map(of_shard).flatten().collect();

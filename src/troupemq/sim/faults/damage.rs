@@ -24,12 +24,13 @@ impl World {
         self.faults.refilling.push(node);
     }
 
-    /// Whether too many nodes cannot load the same shard to leave it a majority, and each of them
+    /// Whether too many voters cannot load the same shard to leave it a majority, and each of them
     /// names the operator's command.
     pub(in crate::sim) fn awaits_operator(&self) -> bool {
         (1..=SHARDS).any(|group| {
             let waits = |node: &&SimNode| {
                 node.is_quarantined(group)
+                    && self.nodes.iter().any(|it| it.has_voter(group, node.id()))
                     && node
                         .waiting_for()
                         .is_some_and(|it| it.contains("accept-loss"))

@@ -693,14 +693,14 @@ impl Oracle {
     }
 
     /// Checks that nothing is missing. All faults must have ended, and all clients must be idle.
-    pub fn at_rest(&mut self, online: &[usize], now_ms: u64) {
+    pub fn at_rest(&mut self, online: &[usize], run_ms: u64) {
         let missing = self
             .deliveries
             .at_rest(
                 &self.messages,
                 &self.profiles,
                 &self.expiries,
-                self.plan.may_have_dropped(now_ms),
+                self.plan.may_have_dropped(run_ms),
             )
             .and_then(|()| {
                 let owed = self.deliveries.clean_sessions_at_rest(
