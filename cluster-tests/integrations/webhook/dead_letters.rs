@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::Value;
 use troupemq_mqtt::QoS;
 
-use super::receiver::{Receiver, Request};
+use super::receiver::{HANG, Receiver, Request};
 use super::section;
 use crate::admin::backup::api as backup;
 use crate::admin::rest::api::Api;
@@ -76,6 +76,32 @@ async fn a_replay_sends_the_same_messages_and_keeps_those_that_fail_again() {
     assert_eq!(payloads, ["0", "1", "2", "good"]);
     assert!(receiver.accepted().iter().all(|it| tried.contains(it)));
     assert_eq!(api.texts(PATH, "payload").await, ["bad"]);
+}
+
+#[tokio::test]
+async fn a_slow_replay_shows_its_failures_before_it_ends() {
+    let _permit = acquire(Weight::Node);
+    let hangs = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&hangs);
+    let receiver = Receiver::start(move |request| {
+        if request.payloads() == ["good"] {
+            (200, "")
+        } else if flag.load(Ordering::Relaxed) {
+            (HANG, "")
+        } else {
+            (500, "")
+        }
+    });
+    let node = start(&receiver, "<timeout-ms>2100</timeout-ms>");
+    publish_all(&node, "t", ["0", "1", "good"]).await;
+    wait_moved(&node, 2);
+    hangs.store(true, Ordering::Relaxed);
+    let (_, output) = replay(&node, NAME);
+    assert!(
+        output.starts_with("0 replayed, 2 remain")
+            && output.contains("so far 0 replayed, 1 refused: "),
+        "{output}"
+    );
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! `troupemq connector`.
 
+use std::io;
+
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::Deserialize;
@@ -9,6 +11,7 @@ use super::Error;
 use super::api::{Api, CommonArgs, LONG, parse, segment};
 use super::output;
 use super::queue::{self, Peek};
+use crate::cli::write_line;
 use crate::edge::rest::model::Connector;
 
 #[derive(Debug, Args)]
@@ -139,6 +142,20 @@ struct ReplayResult {
     cursor: Option<String>,
 }
 
+impl ReplayResult {
+    fn print_progress(&self) {
+        let cause = self.last_error.as_deref().map(output::visible);
+        let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
+        write_line(
+            &mut io::stderr(),
+            format_args!(
+                "so far {} replayed, {} refused{cause}",
+                self.replayed, self.refused
+            ),
+        );
+    }
+}
+
 fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
     let path = format!("connectors/{}/dead-letters/replay", segment(name)?);
     let mut total = ReplayResult::default();
@@ -147,13 +164,21 @@ fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
             .request(Method::POST, &path)
             .query(&[("cursor", &total.cursor)])
             .timeout(LONG);
-        let part: ReplayResult = parse(&api.json(request)?)?;
+        let answer = api.json(request);
+        if answer.is_err() && total.replayed > 0 {
+            total.print_progress();
+        }
+        let part: ReplayResult = parse(&answer?)?;
         total.replayed += part.replayed;
         total.refused += part.refused;
         total.last_error = part.last_error.or(total.last_error);
         total.cursor = part.cursor;
         if total.cursor.is_none() {
             break;
+        }
+        // The replay goes on, because later dead letters may pass. The user can tell an outage.
+        if part.refused > 0 {
+            total.print_progress();
         }
     }
     let ReplayResult {
