@@ -45,12 +45,16 @@ async fn store(node: &Node, numbers: Range<usize>) {
     }
 }
 
-fn restart_with_a_weekly_schedule(node: &mut Node) {
+fn stop_and_schedule_weekly(node: &mut Node) {
     node.stop();
     node.config.more = node
         .config
         .more
         .replace("<interval>1<", "<interval>604800<");
+}
+
+fn restart_with_a_weekly_schedule(node: &mut Node) {
+    stop_and_schedule_weekly(node);
     node.start();
 }
 
@@ -154,13 +158,7 @@ async fn an_old_scheduled_backup_gives_way_to_the_refill_of_an_empty_replica() {
     let owner = wait::until("a node has three backups", 3 * SOON, || {
         trio.nodes.iter().position(|node| backups(node).len() >= 3)
     });
-    for node in &mut trio.nodes {
-        node.stop();
-        node.config.more = node
-            .config
-            .more
-            .replace("<interval>1<", "<interval>604800<");
-    }
+    trio.nodes.iter_mut().for_each(stop_and_schedule_weekly);
     trio.start_all();
     trio.nodes[owner].stop();
     let peer = &trio.nodes[(owner + 1) % 3];
