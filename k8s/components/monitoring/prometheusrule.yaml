@@ -182,7 +182,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: "The connector {{ $labels.connector }} could not pass on some messages"
-            description: "The log has the cause."
+            description: "The log has the cause. Correct it, and run troupemq connector replay for the dead letters."
         - alert: TroupeMQCertificateExpiring
           expr: troupemq_tls_expiry_timestamp_seconds{namespace="mqtt",service="troupemq-peers"} and troupemq_tls_expiry_warning_timestamp_seconds{namespace="mqtt",service="troupemq-peers"} < time()
           labels: {severity: warning}

@@ -276,7 +276,7 @@ fn remote_rules(base: &str) -> Vec<Rule> {
         Rule::number(
             &at("mqtt/max-packet-size"),
             1..=268_435_460,
-            "A larger message is dropped instead of sent.",
+            "A larger message becomes a dead letter.",
         )
         .if_absent("the limit that an MQTT 5 broker announces")
         .unit("bytes"),

@@ -132,7 +132,7 @@ fn to_kafka(mapping: &str) -> Vec<Rule> {
         Rule::number(
             &at("kafka-max-request-size-bytes"),
             1..=i64::from(i32::MAX),
-            "A larger record is dropped.",
+            "A larger record becomes a dead letter.",
         )
         .default(1_048_576)
         .unit("bytes")

@@ -58,7 +58,7 @@ pub enum RemoteCommand {
     Subscriptions(subscriptions::SubscriptionsArgs),
     /// List shared subscriptions, and inspect or purge one
     Shared(subscriptions::SharedArgs),
-    /// List connectors, and inspect or purge a backlog
+    /// List connectors, inspect or purge a backlog, and replay dead letters
     Connector(connector::ConnectorArgs),
     /// Manage KubeMQ channels
     Channel(channel::ChannelArgs),
