@@ -67,6 +67,21 @@ fn nothing_acknowledged_is_lost_under_faults() {
     panic!("no seed covers {missing:?}");
 }
 
+/// A known fault. Two nodes restart, one with a wall clock that is 4.4 s behind, while the third is
+/// paused. When that one resumes, a message expires about that much too early. Any change to the
+/// runs can make this seed pass without a fix.
+#[test]
+#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
+fn seed_10472_still_expires_a_message_early() {
+    let failure = run(10_472, &Options::default()).failure;
+    assert!(
+        failure
+            .as_ref()
+            .is_some_and(|it| it.contains("expires early")),
+        "{failure:?}"
+    );
+}
+
 /// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed
 /// does, so a change to the broker that alters the runs does not hide a fault.
 const AIMED_SEEDS: std::ops::Range<u64> = 1..6;
