@@ -2,7 +2,7 @@
 //! limits and the end of dead incarnations. Every node updates its readiness, flushes its state and
 //! takes snapshots by log size.
 
-mod clock_sync;
+pub(super) mod clock_sync;
 mod outage;
 pub mod peer_time;
 

@@ -13,7 +13,7 @@ use crate::protocol::control::Progress;
 use crate::protocol::lease::Phase;
 use crate::replica::{Incarnation, NodeId, ShardId, since};
 use crate::state::ClusterState;
-use crate::state::queries::commit_no_op;
+use crate::tasks::shard_tick::clock_sync;
 use crate::transport::Transport;
 use crate::visibility::tracker::Tracker;
 
@@ -90,14 +90,12 @@ fn send_requests(
 }
 
 /// Commits a no-op to every shard. The local replicas then have everything that was committed
-/// before.
+/// before, and this node knows each shard's time.
 async fn pass_barrier(node: &ClusterState, wanted: (Incarnation, u64)) {
-    let committed = join_all(
-        node.groups
-            .iter()
-            .filter(|group| group.shard().is_some())
-            .map(|group| commit_no_op(node, group)),
-    );
+    let committed = join_all(node.groups.iter().filter_map(|group| {
+        let shard = node.shard(group.shard()?)?;
+        Some(clock_sync::catch_up(shard, group))
+    }));
     if committed.await.into_iter().all(|is_committed| is_committed) {
         node.track(|tracker| tracker.passed_barrier(wanted));
     } else {

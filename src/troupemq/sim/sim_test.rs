@@ -67,19 +67,12 @@ fn nothing_acknowledged_is_lost_under_faults() {
     panic!("no seed covers {missing:?}");
 }
 
-/// A known fault. Two nodes restart, one with a wall clock that is 4.4 s behind, while the third is
-/// paused. When that one resumes, a message expires about that much too early. Any change to the
-/// runs can make this seed pass without a fix.
+/// Two nodes restart, one with a wall clock that is 4.4 s behind, while the third is paused. Its
+/// estimate of the shards' time is then ahead by that much.
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
-fn seed_10472_still_expires_a_message_early() {
-    let failure = run(10_472, &Options::default()).failure;
-    assert!(
-        failure
-            .as_ref()
-            .is_some_and(|it| it.contains("expires early")),
-        "{failure:?}"
-    );
+fn a_resumed_node_expires_no_message_early() {
+    assert_eq!(run(10_472, &Options::default()).failure, None);
 }
 
 /// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed

@@ -76,6 +76,18 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
     }
 }
 
+/// Commits a no-op and measures the shard's time with it. Returns whether it was applied here.
+///
+/// A node calls this before it serves again. The others may have restarted meanwhile without
+/// counting all of their downtime, and its old estimate would then expire messages early.
+pub(crate) async fn catch_up(shard: &Shard, group: &Group) -> bool {
+    if measure(shard, group).await.is_none() {
+        return false;
+    }
+    // The first round trip includes the entries that this node had missed, so it can be imprecise.
+    !shard.clock.may_be_ahead() || measure(shard, group).await.is_some()
+}
+
 /// Bounds the shard's time from above, and returns the round trip. The leader stamps a command
 /// after it is submitted, so that stamp is at most one round trip old.
 async fn measure(shard: &Shard, group: &Group) -> Option<Duration> {
