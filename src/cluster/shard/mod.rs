@@ -440,6 +440,7 @@ impl Machine for Shard {
         // Readers may continue now. Only this task writes.
         let present = RwLockWriteGuard::downgrade(present);
         self.clock.follow(present.last_at_ms());
+        present.set_local_skew_ms(self.clock.skew_ms());
         self.hooks.shard_loaded(self.id, &present);
         self.hooks.shard_replaced(self.id, &previous, &present);
         drop(present);
