@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::env::blocking::blocking;
 use crate::env::clock::{monotonic_ms, sleep_aligned, wall_ms};
+use crate::env::random::random;
 use crate::replica::Incarnation;
 use crate::state::ClusterState;
 use crate::visibility::tracker::Tracker;
@@ -17,6 +18,8 @@ use crate::visibility::tracker::Tracker;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The clients are closed after this time even if the new incarnation is not stored yet.
 const STORE_WAIT: Duration = Duration::from_millis(500);
+/// The range of the random step in `successor`. The wall clock passes it in under five hours.
+const STEP_MAX: u64 = 1 << 24;
 
 pub async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
@@ -87,13 +90,28 @@ fn newest_known(node: &ClusterState) -> Incarnation {
         .unwrap_or(0)
 }
 
+/// An incarnation after `newest`.
+///
+/// If `newest` is not the node's `own`, it comes from before the loss of a disk. The replicas may
+/// still be catching up, so the next numbers may have been used too. With one of those, the node
+/// would keep the connections and leases of an earlier process alive. So it takes a random step.
+fn successor(own: Incarnation, newest: Incarnation) -> Incarnation {
+    let step = if newest > own {
+        random::<u64>() % STEP_MAX
+    } else {
+        0
+    };
+    newest.saturating_add(1 + step)
+}
+
 /// Stores an incarnation newer than all known ones, and then has the old incarnation's connections
 /// closed.
 async fn renew(node: &ClusterState, newest: Incarnation, reason: &str) {
     let storage = Arc::clone(&node.storage);
     node.resign();
+    let lowest = successor(node.incarnation(), newest);
     let mut storing = pin!(blocking(
-        move || storage.renew_incarnation(wall_ms().max(newest.saturating_add(1)))
+        move || storage.renew_incarnation(wall_ms().max(lowest))
     ));
     let stored = match timeout(STORE_WAIT, &mut storing).await {
         Ok(stored) => stored,
@@ -120,5 +138,17 @@ async fn renew(node: &ClusterState, newest: Incarnation, reason: &str) {
         }
         Ok(Err(error)) => tracing::error!(%error, "cannot store a new incarnation"),
         Err(error) => tracing::error!(%error, "cannot store a new incarnation"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_lost_its_disk_does_not_repeat_the_successor_of_its_earlier_process() {
+        let earlier = successor(50, 50);
+        assert_eq!(earlier, 51);
+        assert!(successor(40, 50) > earlier);
     }
 }
