@@ -235,9 +235,8 @@ impl Deliveries {
     ) -> Result<(), String> {
         for (message, client, what) in &self.overtaken {
             let receiver = &profiles[*client].id;
-            if !(self.refused.contains(message)
-                || (may_drop && self.is_dropped(*message, receiver)))
-            {
+            // With `reject`, a copy that is reported as dropped was refused.
+            if !(self.refused.contains(message) || self.is_dropped(*message, receiver)) {
                 return Err(format!("{receiver}: {what}"));
             }
         }
@@ -387,7 +386,7 @@ mod tests {
         first_copy(&mut deliveries, &profiles[0].id);
         is_accepted
             && deliveries
-                .at_rest(&messages, &profiles, &Expiries::default(), true)
+                .at_rest(&messages, &profiles, &Expiries::default(), false)
                 .is_ok()
     }
 
