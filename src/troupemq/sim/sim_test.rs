@@ -75,6 +75,35 @@ fn a_resumed_node_expires_no_message_early() {
     assert_eq!(run(10_472, &Options::default()).failure, None);
 }
 
+/// A node whose wall clock is 168 s ahead gets a message for a clean session in a snapshot.
+#[test]
+#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
+fn a_message_from_a_snapshot_does_not_expire_early() {
+    assert_eq!(run(11_207, &Options::default()).failure, None);
+}
+
+/// A node whose wall clock is 74 s behind loses its disk while it holds leases on a queue.
+#[test]
+#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
+fn the_leases_of_a_node_end_when_it_loses_its_disk() {
+    assert_eq!(run(11_244, &Options::default()).failure, None);
+}
+
+/// A known limit. A message expires while it is damaged on two nodes, and the third is away and
+/// then needs a snapshot. The report has the topic `troupemq-damaged`, which the watcher does not
+/// subscribe to. Any change to the runs can make this seed pass without a fix.
+#[test]
+#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
+fn seed_11028_still_reports_an_expired_message_without_its_topic() {
+    let failure = run(11_028, &Options::default()).failure;
+    assert!(
+        failure
+            .as_ref()
+            .is_some_and(|it| it.contains("m928") && it.contains("never delivered to sleeper-2")),
+        "{failure:?}"
+    );
+}
+
 /// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed
 /// does, so a change to the broker that alters the runs does not hide a fault.
 const AIMED_SEEDS: std::ops::Range<u64> = 1..6;
