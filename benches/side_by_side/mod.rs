@@ -59,13 +59,7 @@ pub const SUITE: Suite = Suite {
 fn run() -> Result<bool, Failure> {
     let settings = Settings::read()?;
     let parts = scene::select(&settings.parts)?;
-    let mut programs = BrokerProgram::find_all(settings.only)?;
-    // A build between releases reports the version of the last one.
-    if let Some(commit) = &settings.commit
-        && let Some(program) = programs.iter_mut().find(|program| program.is_under_test())
-    {
-        program.label = format!("{} {commit}", program.kind.name());
-    }
+    let programs = BrokerProgram::find_all(settings.only)?;
     for program in programs
         .iter()
         .filter(|program| Part::OneNode.includes(program))
