@@ -99,7 +99,9 @@ pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Fa
 
 fn figures(outcome: &Outcome) -> Vec<(Figure, f64)> {
     let latency = outcome.times("latency");
-    let others = outcome.times("others_acknowledged");
+    let others = outcome
+        .times("others_acknowledged")
+        .filter(|times| times.count > 0);
     let times = [
         (figure::ALL_BACK, outcome.figure("all_back_s")),
         (figure::P50, latency.map(|times| times.p50)),
