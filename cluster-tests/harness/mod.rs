@@ -11,6 +11,7 @@ pub mod jwt;
 pub mod kit;
 pub mod large;
 pub mod local_cluster;
+pub mod memory_limit;
 pub mod node;
 pub mod permit;
 pub mod ports;

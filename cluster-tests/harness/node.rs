@@ -10,7 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::config::Config;
+use super::memory_limit::MemoryLimit;
 use super::script::{Finished, run};
+use super::skipped::leave_out;
 use super::{http, program, wait};
 
 /// Timeout for a node to become ready on a busy machine.
@@ -58,6 +60,7 @@ pub struct Node {
     process: Option<Child>,
     addresses: Option<Addresses>,
     starts: usize,
+    memory_limit: Option<MemoryLimit>,
 }
 
 impl Node {
@@ -89,6 +92,7 @@ impl Node {
             process: None,
             addresses: None,
             starts: 0,
+            memory_limit: None,
         }
     }
 
@@ -97,6 +101,26 @@ impl Node {
         let mut node = Self::new(config);
         node.start();
         node
+    }
+
+    /// Puts all later starts under a memory limit that the kernel enforces. If this machine cannot
+    /// do that, records the test as skipped and returns false.
+    #[must_use]
+    pub fn limit_memory(&mut self, bytes: u64) -> bool {
+        assert!(self.memory_limit.is_none() && self.hosts.is_none());
+        match MemoryLimit::new(bytes) {
+            Ok(limit) => {
+                self.within.splice(..0, limit.wrapper());
+                self.memory_limit = Some(limit);
+            }
+            Err(error) => leave_out(&format!("cannot create a memory cgroup: {error}")),
+        }
+        self.memory_limit.is_some()
+    }
+
+    /// The cgroup that `limit_memory` created.
+    pub fn memory_limit(&self) -> &MemoryLimit {
+        self.memory_limit.as_ref().expect("a memory limit")
     }
 
     /// Starts the process and waits until the node is ready. Tries again if another process has
@@ -477,6 +501,9 @@ impl Drop for Node {
                 );
                 shown.iter().for_each(|line| eprintln!("{line}"));
             }
+        }
+        if let Some(limit) = &self.memory_limit {
+            eprintln!("---- {} OOM kills: {}", self.name, limit.oom_kills());
         }
     }
 }

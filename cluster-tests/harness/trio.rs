@@ -68,6 +68,20 @@ impl Trio {
         trio
     }
 
+    /// [`Node::limit_memory`] for each node.
+    #[must_use]
+    pub fn limit_memory(&mut self, bytes: u64) -> bool {
+        self.nodes.iter_mut().all(|node| node.limit_memory(bytes))
+    }
+
+    #[track_caller]
+    pub fn assert_no_oom_kills(&self) {
+        for node in &self.nodes {
+            let kills = node.memory_limit().oom_kills();
+            assert_eq!(kills, 0, "the kernel killed {} at its limit", node.name);
+        }
+    }
+
     pub fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::launch);
         self.wait_ready();

@@ -1,0 +1,105 @@
+//! A memory limit that the kernel enforces, as in a pod: a cgroup below the test's own.
+//!
+//! It needs root. With cgroup v2, the test's group must also pass the memory controller on to its
+//! children, which a group with processes can do only at the root of the hierarchy.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, io, process};
+
+pub const MIB: u64 = 1024 * 1024;
+
+/// The names that differ between the versions of cgroups.
+struct Version {
+    /// Precedes the group's path in `/proc/self/cgroup`.
+    marker: &'static str,
+    mount_point: &'static str,
+    limit: &'static str,
+    /// 0 in this file keeps the group out of swap.
+    swap: &'static str,
+    /// The file with the line `oom_kill`.
+    events: &'static str,
+    /// The line of `memory.stat` for anonymous memory.
+    anonymous: &'static str,
+}
+
+static VERSIONS: [Version; 2] = [
+    Version {
+        marker: ":memory:",
+        mount_point: "/sys/fs/cgroup/memory",
+        limit: "memory.limit_in_bytes",
+        swap: "memory.swappiness",
+        events: "memory.oom_control",
+        anonymous: "rss",
+    },
+    Version {
+        marker: "0::",
+        mount_point: "/sys/fs/cgroup",
+        limit: "memory.max",
+        swap: "memory.swap.max",
+        events: "memory.events",
+        anonymous: "anon",
+    },
+];
+
+/// The cgroup of one node, through all its starts. Drop it after the process has ended.
+pub struct MemoryLimit {
+    group: PathBuf,
+    version: &'static Version,
+}
+
+impl MemoryLimit {
+    pub(super) fn new(bytes: u64) -> io::Result<Self> {
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
+        let own_group = |version: &'static Version| {
+            let (_, path) = groups
+                .lines()
+                .find_map(|line| line.split_once(version.marker))?;
+            Some((version, format!("{}{path}", version.mount_point)))
+        };
+        let (version, parent) = VERSIONS
+            .iter()
+            .find_map(own_group)
+            .ok_or_else(|| io::Error::other("this process has no memory cgroup"))?;
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let group = PathBuf::from(parent).join(format!("troupemq-test-{}-{number}", process::id()));
+        fs::create_dir(&group)?;
+        let limit = Self { group, version };
+        // Only the kernel creates this file, so a plain directory fails here.
+        fs::read(limit.group.join(version.events))?;
+        fs::write(limit.group.join(version.limit), bytes.to_string())?;
+        // A kernel without swap lacks this file.
+        _ = fs::write(limit.group.join(version.swap), "0");
+        Ok(limit)
+    }
+
+    /// A command that joins the group and then execs its further arguments.
+    pub(super) fn wrapper(&self) -> [String; 4] {
+        let script = r#"echo $$ >"$0/cgroup.procs" && exec "$@""#;
+        ["sh", "-c", script, self.group.to_str().unwrap()].map(str::to_owned)
+    }
+
+    /// How many processes the kernel has killed at the limit.
+    pub fn oom_kills(&self) -> u64 {
+        self.figure(self.version.events, "oom_kill")
+    }
+
+    /// The group's heap and stacks, without its file cache and kernel memory.
+    pub fn anonymous_bytes(&self) -> u64 {
+        self.figure("memory.stat", self.version.anonymous)
+    }
+
+    fn figure(&self, file: &str, name: &str) -> u64 {
+        let text = fs::read_to_string(self.group.join(file)).unwrap();
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+            .unwrap_or_else(|| panic!("{file} has no line {name}: {text}"))
+    }
+}
+
+impl Drop for MemoryLimit {
+    fn drop(&mut self) {
+        _ = fs::remove_dir(&self.group);
+    }
+}
