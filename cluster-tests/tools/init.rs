@@ -270,6 +270,20 @@ fn the_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
     others[1].succeeds(&first.printed("mosquitto_pub"));
 }
 
+/// Starts node1 on this machine, and each other node on a machine that has only its own folder.
+fn start_secure_cluster(first: &mut Machine) -> (Running, [(Running, Machine); 2]) {
+    let port = reserve();
+    let node = first.start("conf/node1", port);
+    let others = ["conf/node2", "conf/node3"].map(|folder| {
+        let mut machine = Machine::new();
+        let own = first.home.path().join(folder);
+        machine.succeeds(&format!("mkdir conf; cp -r '{}' conf", own.display()));
+        machine.commands.push(first.commands.remove(0));
+        (machine.start(folder, port), machine)
+    });
+    (node, others)
+}
+
 #[test]
 fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
     if interop_skipped("mosquitto_pub") {
@@ -292,15 +306,7 @@ fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
     first.succeeds(
         "openssl verify -CAfile conf/ca.crt -verify_hostname mqtt.example -verify_ip 127.0.0.3 conf/node3/server.crt",
     );
-    let port = reserve();
-    let _node = first.start("conf/node1", port);
-    let _others = ["conf/node2", "conf/node3"].map(|folder| {
-        let mut machine = Machine::new();
-        let own = first.home.path().join(folder);
-        machine.succeeds(&format!("mkdir conf; cp -r '{}' conf", own.display()));
-        machine.commands.push(first.commands.remove(0));
-        (machine.start(folder, port), machine)
-    });
+    let _nodes = start_secure_cluster(&mut first);
     first.publish_as_device();
     for topic in ["$client-events/#", "$cluster-events/#"] {
         let check = format!(
@@ -313,6 +319,120 @@ fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
             "{topic} is off: {answer}"
         );
     }
+}
+
+/// Runs `init` with the clock set back.
+fn initialized_days_ago(days: u32, form: &str) -> Machine {
+    Machine::init(&format!(
+        "faketime -m --exclude-monotonic -f -{days}d troupemq init {form}"
+    ))
+}
+
+fn documented_block(page: &str, containing: &str) -> String {
+    let mut blocks = blocks_of(page).into_iter().map(|block| block.text);
+    blocks.find(|text| text.contains(containing)).unwrap()
+}
+
+#[test]
+fn renewal_replaces_only_the_certificates_and_the_old_cas_verify_them() {
+    if interop_skipped("faketime") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut first = initialized_days_ago(
+        740,
+        &format!("cluster --nodes {NODES} --secure --host mqtt.example"),
+    );
+    first.succeeds("mkdir keys; mv conf/*.key keys; chmod 640 conf/node1/node.crt; cp -a conf old");
+    let verify = "for node in node1 node2 node3; do
+        openssl verify -x509_strict -CAfile old/ca.crt -purpose sslserver \
+            -verify_hostname mqtt.example -verify_ip 127.0.0.3 conf/$node/server.crt
+        openssl verify -x509_strict -CAfile old/node1/node-ca.crt conf/$node/node.crt
+    done";
+    first.fails(verify, 2, "has expired");
+    first.succeeds(&documented_block("docs/tls.md", "init renew").replace("/media/", ""));
+    first.succeeds(verify);
+    first.succeeds("diff -r -x node.crt -x server.crt old conf");
+    assert_eq!(
+        first.succeeds("stat -c %a conf/node1/node.crt").stdout,
+        "640\n"
+    );
+    let serial = |folder| {
+        first
+            .succeeds(&format!(
+                "openssl x509 -noout -serial -in {folder}/node1/server.crt"
+            ))
+            .stdout
+    };
+    assert_ne!(serial("old"), serial("conf"));
+
+    let _nodes = start_secure_cluster(&mut first);
+    first.publish_as_device();
+}
+
+#[test]
+fn renewal_leaves_a_certificate_that_it_cannot_or_must_not_sign() {
+    if interop_skipped("openssl") {
+        return;
+    }
+    let renew = "troupemq init renew";
+    Machine::new().fails(renew, 1, "found no certificate");
+    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES} --secure"));
+    machine.succeeds("cp -a conf old; rm conf/ca.key");
+    machine.fails(renew, 1, "cannot read conf/ca.key");
+    machine.succeeds("cp conf/node-ca.key conf/ca.key");
+    machine.fails(renew, 1, "conf/ca.key is not the key of");
+    machine.fails(renew, 1, "3 of 6 certificates");
+    machine.succeeds("diff -r -x node.crt -x ca.key old conf");
+
+    machine.succeeds("openssl req -x509 -key conf/node1/server.key -subj /CN=own | tee own >conf/node1/server.crt");
+    let printed = machine.succeeds(&format!("{renew} --ca-keys old")).stdout;
+    assert!(
+        printed.contains("Skipped conf/node1/server.crt"),
+        "{printed}"
+    );
+    machine.succeeds("cmp own conf/node1/server.crt");
+}
+
+#[test]
+fn a_renewed_certificate_does_not_outlast_its_ca() {
+    if interop_skipped("faketime") {
+        return;
+    }
+    let machine = initialized_days_ago(3600, "secure --host localhost");
+    let printed = machine.succeeds("troupemq init renew").stdout;
+    assert!(printed.contains("when its CA expires"), "{printed}");
+    let end = |file| {
+        machine
+            .succeeds(&format!("openssl x509 -noout -enddate -in conf/{file}"))
+            .stdout
+    };
+    assert_eq!(end("server.crt"), end("ca.crt"));
+    machine.fails(
+        "faketime -m --exclude-monotonic -f +60d troupemq init renew",
+        1,
+        "is not valid now",
+    );
+}
+
+#[test]
+fn the_documented_commands_for_node_certificates_overwrite_nothing() {
+    if interop_skipped("openssl") {
+        return;
+    }
+    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES} --secure"));
+    let commands = format!(
+        "cd conf\n{}",
+        documented_block("docs/node-tls.md", "openssl req")
+    );
+    machine.succeeds("cp -a conf old");
+    machine.succeeds(&commands);
+    machine.succeeds(
+        "cd conf/node-tls; openssl verify -CAfile ca.pem -verify_hostname node3 node3.crt",
+    );
+    machine.succeeds("cp -a conf/node-tls old");
+    machine.fails(&commands, 1, "exists");
+    machine.succeeds("diff -r old conf");
 }
 
 #[test]

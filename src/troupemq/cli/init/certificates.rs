@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, SerialNumber,
 };
 
 use super::files::{
@@ -20,67 +20,110 @@ const SERVER_DAYS: u32 = 730;
 /// For the commands that run on the node's own machine.
 const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 
+/// The files and key usages of the certificates that one CA signs.
+pub(super) struct Profile {
+    /// The start of the CA's common name.
+    pub(super) ca_name: &'static str,
+    pub(super) ca_certificate: &'static str,
+    pub(super) ca_key: &'static str,
+    pub(super) certificate: &'static str,
+    pub(super) key: &'static str,
+    usages: &'static [ExtendedKeyUsagePurpose],
+}
+
+pub(super) const SERVER: Profile = Profile {
+    ca_name: "TroupeMQ CA",
+    ca_certificate: CA_CERTIFICATE,
+    ca_key: CA_KEY,
+    certificate: SERVER_CERTIFICATE,
+    key: SERVER_KEY,
+    usages: &[ExtendedKeyUsagePurpose::ServerAuth],
+};
+
+pub(super) const NODE: Profile = Profile {
+    ca_name: "TroupeMQ node CA",
+    ca_certificate: NODE_CA_CERTIFICATE,
+    ca_key: NODE_CA_KEY,
+    certificate: NODE_CERTIFICATE,
+    key: NODE_KEY,
+    usages: &[
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ],
+};
+
+impl Profile {
+    /// The content of a certificate that is issued now.
+    pub(super) fn subject(
+        &self,
+        common_name: &str,
+        names: Vec<String>,
+    ) -> Result<CertificateParams, rcgen::Error> {
+        let mut subject = parameters(common_name, names, SERVER_DAYS)?;
+        subject.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        subject.extended_key_usages = self.usages.to_vec();
+        subject.use_authority_key_identifier_extension = true;
+        // The default derives from the key, which a renewal keeps.
+        subject.serial_number = Some(SerialNumber::from_slice(&rand::random::<[u8; 16]>()));
+        Ok(subject)
+    }
+}
+
 /// The certificate and key of a new CA, and then those of the server that clients connect to.
 pub(super) fn for_clients(hosts: &[String]) -> Result<[NewFile; 4], rcgen::Error> {
-    let (issuer, [ca, ca_key]) = authority("TroupeMQ CA", [CA_CERTIFICATE, CA_KEY])?;
+    let (issuer, [ca, ca_key]) = authority(&SERVER)?;
     let others = hosts
         .iter()
         .map(String::as_str)
         .filter(|host| !LOOPBACK.contains(host));
-    let mut server = parameters(
-        "TroupeMQ",
-        others.chain(LOOPBACK).map(str::to_owned).collect(),
-        SERVER_DAYS,
-    )?;
-    server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let [certificate, key] = issue(server, &issuer, [SERVER_CERTIFICATE, SERVER_KEY])?;
+    let names = others.chain(LOOPBACK).map(str::to_owned).collect();
+    let [certificate, key] = issue(&SERVER, "TroupeMQ", names, &issuer)?;
     Ok([ca, ca_key, certificate, key])
 }
 
 /// The files for TLS between nodes, in a folder for each node. They have their own CA, so that no
 /// client's certificate can pass as a node's.
 pub(super) fn for_nodes(names: &[String]) -> Result<Vec<NewFile>, rcgen::Error> {
-    let (issuer, [ca, ca_key]) = authority("TroupeMQ node CA", [NODE_CA_CERTIFICATE, NODE_CA_KEY])?;
+    let (issuer, [ca, ca_key]) = authority(&NODE)?;
     let mut files = vec![ca_key];
     for name in names {
-        let mut node = parameters(name, vec![name.clone()], SERVER_DAYS)?;
-        node.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
-        let [certificate, key] = issue(node, &issuer, [NODE_CERTIFICATE, NODE_KEY])?;
+        let [certificate, key] = issue(&NODE, name, vec![name.clone()], &issuer)?;
         files.extend([ca.clone(), certificate, key].map(|file| file.within(name)));
     }
     Ok(files)
 }
 
-fn authority(
-    name: &str,
-    [certificate_file, key_file]: [&'static str; 2],
-) -> Result<(Issuer<'static, KeyPair>, [NewFile; 2]), rcgen::Error> {
-    // The random part distinguishes the CAs of several brokers in one trust store.
-    let mut ca = parameters(&format!("{name} {}", random_text(8)), Vec::new(), CA_DAYS)?;
+pub(super) fn ca_parameters(common_name: &str) -> Result<CertificateParams, rcgen::Error> {
+    let mut ca = parameters(common_name, Vec::new(), CA_DAYS)?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(ca)
+}
+
+fn authority(profile: &Profile) -> Result<(Issuer<'static, KeyPair>, [NewFile; 2]), rcgen::Error> {
+    // The random part distinguishes the CAs of several brokers in one trust store.
+    let ca = ca_parameters(&format!("{} {}", profile.ca_name, random_text(8)))?;
     let key = KeyPair::generate()?;
     let files = [
-        NewFile::public(certificate_file, ca.self_signed(&key)?.pem()),
-        NewFile::private(key_file, key.serialize_pem()),
+        NewFile::public(profile.ca_certificate, ca.self_signed(&key)?.pem()),
+        NewFile::private(profile.ca_key, key.serialize_pem()),
     ];
     Ok((Issuer::new(ca, key), files))
 }
 
 fn issue(
-    mut subject: CertificateParams,
+    profile: &Profile,
+    common_name: &str,
+    names: Vec<String>,
     issuer: &Issuer<'_, KeyPair>,
-    [certificate_file, key_file]: [&'static str; 2],
 ) -> Result<[NewFile; 2], rcgen::Error> {
-    subject.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    subject.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
+    let certificate = profile
+        .subject(common_name, names)?
+        .signed_by(&key, issuer)?;
     Ok([
-        NewFile::public(certificate_file, subject.signed_by(&key, issuer)?.pem()),
-        NewFile::private(key_file, key.serialize_pem()),
+        NewFile::public(profile.certificate, certificate.pem()),
+        NewFile::private(profile.key, key.serialize_pem()),
     ])
 }
 

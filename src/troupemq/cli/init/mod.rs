@@ -3,6 +3,7 @@
 
 mod certificates;
 mod files;
+mod renew;
 mod steps;
 mod xml;
 
@@ -32,7 +33,7 @@ const NODES_MIN: usize = 3;
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct InitArgs {
-    /// Folder for the new files; no file in it is overwritten
+    /// Folder for the files; only `init renew` replaces files in it
     #[arg(long, global = true, value_name = "DIR", default_value = "conf")]
     output: PathBuf,
 
@@ -82,6 +83,15 @@ enum Form {
         #[arg(long, value_name = "DIR", conflicts_with = "hosts")]
         keep_certificate: Option<PathBuf>,
     },
+    /// Renew the certificates in --output for two years, with the same CAs, names and keys
+    ///
+    /// It replaces server.crt and node.crt, also in the folders node1, node2 and so on. Running
+    /// nodes load them without a restart, and devices need no change.
+    Renew {
+        /// Folder with ca.key or node-ca.key, if they are not in --output; repeat it for several
+        #[arg(long, value_name = "DIR")]
+        ca_keys: Vec<PathBuf>,
+    },
 }
 
 const EXAMPLES: &str = "\
@@ -90,8 +100,9 @@ Examples:
   troupemq init secure --host mqtt.example.com
   troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --address 10.0.0.1
   troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --secure --host mqtt.example.com
+  troupemq init renew --output /etc/troupemq --ca-keys /media/keys
 
-Exit status: 0 success, 1 a file exists or cannot be written, 2 usage error.";
+Exit status: 0 success, 1 a file exists or cannot be written or renewed, 2 usage error.";
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
@@ -103,6 +114,10 @@ enum Error {
     Write { path: PathBuf, source: io::Error },
     #[error("cannot create the certificates: {0}")]
     Certificates(#[from] rcgen::Error),
+    #[error("found no certificate of `troupemq init` in {}; name their folder with --output", .0.display())]
+    NothingToRenew(PathBuf),
+    #[error("{failed} of {total} certificates were not renewed")]
+    NotRenewed { failed: usize, total: usize },
 }
 
 /// The files of one form, and the instructions to print.
@@ -134,6 +149,7 @@ fn init(InitArgs { output, form }: &InitArgs) -> Result<String, Error> {
             files: vec![NewFile::public(files::CONFIG, xml::local())],
             steps: steps::local(output),
         },
+        Some(Form::Renew { ca_keys }) => return renew::run(output, ca_keys),
         Some(Form::Secure { hosts }) => secure(output, hosts)?,
         Some(Form::Cluster {
             nodes,

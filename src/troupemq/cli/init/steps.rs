@@ -7,6 +7,7 @@ use super::files::{CA_CERTIFICATE, CA_KEY, CONFIG, PASSWORD};
 use super::{PASSWORD_LEN, SECRET_VARIABLE, random_text};
 
 const LOCAL_CONSOLE: &str = "The web console is at http://127.0.0.1:8888/console/.";
+const RENEWAL: &str = "Within two years, renew the certificates with `troupemq init renew`.";
 
 pub(super) fn local(folder: &Path) -> String {
     let config = quoted(&folder.join(CONFIG));
@@ -42,7 +43,8 @@ Then add a device and publish with its login:
 
 Devices connect to {host}:8883, and need a copy of {ca}.
 The web console is at https://{host}:8443/console/. Log in as admin.
-The node reads neither {password} nor {ca_key}, so move them to a safe place afterwards."
+The node reads neither {password} nor {ca_key}, so move them to a safe place afterwards.
+{RENEWAL}"
     )
 }
 
@@ -124,7 +126,8 @@ Then add a device and publish with its login:
 
 Devices connect to port 8883 of any node, and need a copy of {ca}.
 Each node has the web console, as at https://{host}:8443/console/. Log in as admin.
-A node needs only its own folder. Keep the other files in a safe place."
+A node needs only its own folder. Keep the other files in a safe place.
+{RENEWAL}"
     )
 }
 
