@@ -112,11 +112,23 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
             "monitoring: {serviceMonitor: {enabled: true}}\nprometheus: {enabled: false}",
             "set prometheus.enabled=true or monitoring.serviceMonitor.port=http",
         ),
+        (
+            "{memoryMark: 60%, extraConfig: '<resources><memory-mark>1GB</memory-mark></resources>'}",
+            "memoryMark and <resources><memory-mark> in extraConfig are mutually exclusive",
+        ),
         ("fullnameOverride: Broker", "at '/fullnameOverride'"),
         ("authentication: {user: 'a<b'}", "at '/authentication/user'"),
         (
             "declaredSharedSubscriptions: [{shareName: a/b, topicFilter: x}]",
             "at '/declaredSharedSubscriptions/0/shareName'",
+        ),
+        (
+            "tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: x}, internalNames: false}}",
+            "list the public names in tls.certManager.dnsNames",
+        ),
+        (
+            "tls: {enabled: true, secretName: x, clientCaSecret: ca}",
+            "set tls.clientAuthentication to OPTIONAL or REQUIRED",
         ),
         (
             "tls: {enabled: true}",

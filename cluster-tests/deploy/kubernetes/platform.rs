@@ -54,6 +54,29 @@ fn each_listener_gets_its_own_proxies_and_node_port() {
 }
 
 #[test]
+fn a_public_certificate_has_only_public_names_and_the_clients_ca_its_own_secret() {
+    let Some(tools) = tools("public certificate") else {
+        return;
+    };
+    let manifest = one(rendered(&tools), "public certificate");
+    assert_eq!(
+        manifest.get("Certificate", "troupemq")["spec"]["dnsNames"],
+        json!(["mqtt.example.com"])
+    );
+    assert_eq!(
+        element(manifest.config(), "truststore/path"),
+        "/etc/troupemq/client-ca/ca.crt"
+    );
+    let mut volumes = list(&manifest.pod()["spec"]["volumes"]).iter();
+    let secret = &volumes.find(|it| it["name"] == "client-ca").unwrap()["secret"];
+    assert_eq!(secret["secretName"], "devices-ca");
+    assert_eq!(
+        secret["items"],
+        json!([{"key": "ca.crt", "path": "ca.crt"}])
+    );
+}
+
+#[test]
 fn common_labels_reach_every_object_but_no_immutable_field() {
     let Some(tools) = tools("labels") else { return };
     let manifest = one(rendered(&tools), SET);

@@ -218,7 +218,9 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
             .map(|(name, content)| (name.to_owned(), content))
             .collect();
     }
-    if ["kafka-files", "postgresql-files", "oidc-files"].contains(&text(&volume["name"])) {
+    if ["kafka-files", "postgresql-files", "oidc-files", "client-ca"]
+        .contains(&text(&volume["name"]))
+    {
         return [("ca.crt".to_owned(), read(pki.path().join("ca.pem")))].into();
     }
     if volume["name"] == "bridge-config" {

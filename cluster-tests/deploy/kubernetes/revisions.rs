@@ -214,7 +214,7 @@ fn the_grace_period_joins_the_extra_configuration_unless_that_limits_the_queues(
 }
 
 #[test]
-fn the_threads_join_the_resources_of_the_extra_configuration() {
+fn the_threads_and_the_memory_mark_join_the_resources_of_the_extra_configuration() {
     let Some(tools) = tools("threads") else {
         return;
     };
@@ -225,7 +225,7 @@ fn the_threads_join_the_resources_of_the_extra_configuration() {
         "<resources/>",
         "<resources><disk-reserve>0</disk-reserve></resources>",
     ]
-    .map(|extra| format!("{{threads: 4, extraConfig: '{extra}'}}"));
+    .map(|extra| format!("{{threads: 4, memoryMark: 60%, extraConfig: '{extra}'}}"));
     let rendered = upgrades(
         &tools,
         &cases.each_ref().map(|values| (&[][..], values.as_str())),
@@ -233,7 +233,7 @@ fn the_threads_join_the_resources_of_the_extra_configuration() {
     for (values, manifest) in cases.iter().zip(&rendered) {
         let config = manifest.config();
         let counts = [
-            "<resources><threads>4</threads>",
+            "<resources><threads>4</threads><memory-mark>60%</memory-mark>",
             "</resources>",
             "<resources/>",
         ]

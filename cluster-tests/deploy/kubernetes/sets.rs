@@ -162,6 +162,7 @@ cluster: {tls: {enabled: true, secretName: node-tls, optional: true, hostnameVer
 ",
         )
     },
+    set("memory mark", "memoryMark: 60%"),
     set("monitoring", MONITORING),
     set("services", SERVICES),
     set("PostgreSQL, presence and Sparkplug", POSTGRESQL),
@@ -190,6 +191,17 @@ loadBalancer: {enabled: true, nodePorts: {wss: 31884}}
 commonLabels: {team: iot, tier: common}
 podLabels: {tier: pod}
 monitoring: {serviceMonitor: {enabled: true, labels: {tier: monitor}}, prometheusRule: {enabled: true}}
+",
+    ),
+    set(
+        "public certificate",
+        "
+tls:
+  enabled: true
+  clientAuthentication: REQUIRED
+  clientCaSecret: devices-ca
+  certManager: {enabled: true, issuerRef: {name: acme}, internalNames: false, dnsNames: [mqtt.example.com]}
+restApi: {enabled: true}
 ",
     ),
     set(

@@ -81,6 +81,9 @@ tls:
   secretName: ""
   # -- Client certificates: NONE, OPTIONAL or REQUIRED.
   clientAuthentication: NONE
+  # -- A Secret whose ca.crt has the CAs of client certificates. If empty, ca.crt comes from the
+  # Secret of the server's certificate.
+  clientCaSecret: ""
   certManager:
     # -- Issues and renews the certificate with cert-manager 1.5 or later.
     enabled: false
@@ -91,8 +94,10 @@ tls:
       kind: Issuer
       # -- API group of the issuer.
       group: cert-manager.io
-    # -- Extra DNS names for external clients. The Service names are always included.
+    # -- DNS names for external clients.
     dnsNames: []
+    # -- Adds the names of the Services and pods. A public CA such as Let's Encrypt refuses them.
+    internalNames: true
     # -- Certificate lifetime.
     duration: 2160h
     # -- How long before expiry to renew the certificate.
@@ -535,6 +540,9 @@ resources:
 # -- The threads that serve clients, up to 64. With 0, a node has one for each core of its machine,
 # as far as its memory limit allows: 8 with 1Gi. See docs/sizing.md.
 threads: 0
+# -- The memory at which the cluster refuses new sessions, retained topics and users: a size, or a
+# percentage of the memory limit, such as 60%. Empty means 50%. See docs/limits.md.
+memoryMark: ""
 
 podDisruptionBudget:
   # -- Stops evictions from removing more pods than the cluster can tolerate.

@@ -63,7 +63,7 @@ with your own users or authenticators, so those get the minimum.
     </keystore>
     {{- if ne .Values.tls.clientAuthentication "NONE" }}
     <truststore>
-        <path>/etc/troupemq/tls/ca.crt</path>
+        <path>/etc/troupemq/{{ if .Values.tls.clientCaSecret }}client-ca{{ else }}tls{{ end }}/ca.crt</path>
     </truststore>
     {{- end }}
     <client-authentication-mode>{{ .Values.tls.clientAuthentication }}</client-authentication-mode>
@@ -90,15 +90,19 @@ with your own users or authenticators, so those get the minimum.
 {{- regexReplaceAll `(?s)<!--.*?-->` (.Values.extraConfig | default "") "" -}}
 {{- end -}}
 
-{{/* A file can have only one <resources>. So that of extraConfig gets the threads. */}}
-{{- define "troupemq.extraWithThreads" -}}
+{{/* A file can have only one <resources>. So that of extraConfig gets the threads and the memory mark. */}}
+{{- define "troupemq.extraWithResources" -}}
 {{- $text := .Values.extraConfig | default "" -}}
 {{- $resources := regexFind `(?s)<resources\s*(/>|>.*?</resources)` (include "troupemq.extraElements" .) -}}
-{{- $start := printf "<resources><threads>%d</threads>" (int .Values.threads) -}}
-{{- if not .Values.threads -}}
+{{- $start := "<resources>" -}}
+{{- with .Values.threads }}{{ $start = printf "%s<threads>%d</threads>" $start (int .) }}{{ end -}}
+{{- with .Values.memoryMark }}{{ $start = printf "%s<memory-mark>%s</memory-mark>" $start . }}{{ end -}}
+{{- if not (or .Values.threads .Values.memoryMark) -}}
 {{- $text -}}
-{{- else if contains "<threads" $resources -}}
+{{- else if and .Values.threads (contains "<threads" $resources) -}}
 {{- fail "threads and <resources><threads> in extraConfig are mutually exclusive: set only one" -}}
+{{- else if and .Values.memoryMark (contains "<memory-mark" $resources) -}}
+{{- fail "memoryMark and <resources><memory-mark> in extraConfig are mutually exclusive: set only one" -}}
 {{- else if hasSuffix "</resources" $resources -}}
 {{- regexReplaceAll `<resources\s*>` $text $start -}}
 {{- else -}}
@@ -108,7 +112,7 @@ with your own users or authenticators, so those get the minimum.
 
 {{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one or a queue length. */}}
 {{- define "troupemq.extraConfig" -}}
-{{- $text := include "troupemq.extraWithThreads" . -}}
+{{- $text := include "troupemq.extraWithResources" . -}}
 {{- $queues := regexFind `(?s)<queued-messages\s*(/>|>.*?</queued-messages)` (include "troupemq.extraElements" .) -}}
 {{- $grace := "<grace-period>300</grace-period>" -}}
 {{- if regexMatch `<(grace-period|max-queue-size)\b` $queues -}}

@@ -178,6 +178,12 @@ all
 {{- if and .Values.tls.certManager.enabled (not .Values.tls.certManager.issuerRef.name) -}}
 {{- fail "tls.certManager.issuerRef.name is empty: name the Issuer or ClusterIssuer that signs the certificate" -}}
 {{- end -}}
+{{- if and .Values.tls.certManager.enabled (not (dig "internalNames" true .Values.tls.certManager)) (not .Values.tls.certManager.dnsNames) -}}
+{{- fail "tls.certManager.internalNames is false, so the certificate has no name: list the public names in tls.certManager.dnsNames" -}}
+{{- end -}}
+{{- if and .Values.tls.clientCaSecret (eq .Values.tls.clientAuthentication "NONE") -}}
+{{- fail "tls.clientCaSecret has no effect, because clients are not asked for a certificate: set tls.clientAuthentication to OPTIONAL or REQUIRED" -}}
+{{- end -}}
 {{- if and (ne .Values.tls.clientAuthentication "NONE") (not .Values.tls.enabled) -}}
 {{- fail "tls.clientAuthentication has no effect without tls.enabled: set tls.enabled=true" -}}
 {{- end -}}

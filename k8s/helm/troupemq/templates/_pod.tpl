@@ -135,6 +135,11 @@ roll back to it. Empty if the files come near the limit of 256 KiB for annotatio
   mountPath: /etc/troupemq/tls
   readOnly: true
 {{- end }}
+{{- if .Values.tls.clientCaSecret }}
+- name: client-ca
+  mountPath: /etc/troupemq/client-ca
+  readOnly: true
+{{- end }}
 {{- if .Values.cluster.tls.enabled }}
 - name: cluster-tls
   mountPath: /etc/troupemq/cluster-tls
@@ -171,6 +176,16 @@ roll back to it. Empty if the files come near the limit of 256 KiB for annotatio
   secret:
     secretName: {{ include "troupemq.tlsSecret" . }}
     defaultMode: 0440
+{{- end }}
+{{- with .Values.tls.clientCaSecret }}
+- name: client-ca
+  secret:
+    secretName: {{ quote . }}
+    defaultMode: 0440
+    {{- /* The Secret may also hold the CA's key. */}}
+    items:
+      - key: ca.crt
+        path: ca.crt
 {{- end }}
 {{- if .Values.cluster.tls.enabled }}
 - name: cluster-tls

@@ -21,6 +21,7 @@ spec:
     encoding: PKCS8
     rotationPolicy: Always
   dnsNames:
+    {{- if dig "internalNames" true .Values.tls.certManager }}
     - {{ $name }}
     - {{ $name }}.{{ $namespace }}
     - {{ $name }}.{{ $namespace }}.svc
@@ -35,6 +36,7 @@ spec:
     - "*.{{ $name }}-peers"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc"
     - "*.{{ $name }}-peers.{{ $namespace }}.svc.cluster.local"
+    {{- end }}
     {{- with .Values.tls.certManager.dnsNames }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
