@@ -186,6 +186,53 @@ async fn renewed_certificates_are_taken_up_without_a_restart() {
     assert!(alive(&trio.nodes[0]) == 3 && trio.nodes[0].is_up());
 }
 
+#[test]
+fn a_certificate_from_an_untrusted_ca_is_refused_and_all_nodes_warn() {
+    let pki = Pki::new();
+    let mut trio = trio(&pki);
+    trio.start_all();
+    let expiry = |node: &Node| {
+        let mut samples = node.metrics().into_iter();
+        let is_wanted =
+            |key: &str| key.contains("tls_expiry_timestamp") && key.contains("node1.crt");
+        samples.find(|(key, _)| is_wanted(key)).expect("a sample")
+    };
+    let before = expiry(&trio.nodes[0]);
+    let own = ["node1".to_owned()];
+    put(pki.path(), "node1", Pki::new().node_until(&own, 3000));
+    wait_log(
+        &trio.nodes[0],
+        &["keeping the previous", "node1.crt", "is not signed by a CA"],
+    );
+
+    // New links use the previous certificate.
+    trio.nodes[2].kill();
+    trio.nodes[2].launch();
+    trio.wait_ready_one(2);
+    let wait_for_warning = |is_expected: bool| {
+        for node in &trio.nodes {
+            wait::until("the warning is current", TAKEN_UP, || {
+                let warnings = node.status()?["warnings"].to_string();
+                let warns =
+                    warnings.contains("node1 refused to reload the TLS files for its peers");
+                (warns == is_expected).then_some(())
+            });
+        }
+        assert_eq!(
+            trio.nodes[0].metric("troupemq_refused_reloads") > 0.0,
+            is_expected
+        );
+    };
+    wait_for_warning(true);
+    assert_eq!(expiry(&trio.nodes[0]), before);
+
+    put(pki.path(), "node1", pki.node_until(&own, 3000));
+    wait_for_warning(false);
+    wait::until("the new expiry is reported", TAKEN_UP, || {
+        (expiry(&trio.nodes[0]) != before).then_some(())
+    });
+}
+
 /// The third node is misconfigured in one way after another, and finally configured correctly.
 #[tokio::test]
 async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {

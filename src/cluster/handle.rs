@@ -290,7 +290,7 @@ impl Cluster {
             .filter(|_| self.cluster_version() >= since::CONNECT_REPORTS)?;
         let has_all = |state: &State| {
             let session = state
-                .session(client)
+                .stored_session(client)
                 .filter(|session| session.connection == Some(connection))?;
             subscriptions
                 .iter()
@@ -826,6 +826,27 @@ impl Cluster {
     /// unencrypted links.
     pub fn warnings(&self) -> Vec<String> {
         node_info::warnings(&self.inner.node)
+    }
+
+    /// Sets the kinds of files whose last change this node refused, for all members' warnings.
+    #[doc(hidden)]
+    pub fn set_refused_reloads(&self, kinds: Vec<String>) {
+        *self.inner.node.operator.refused_reloads.lock() = kinds;
+    }
+
+    /// Whether this node refused the last change of its files for TLS between nodes.
+    #[doc(hidden)]
+    pub fn refuses_tls_files(&self) -> bool {
+        let transport = self.inner.node.transport.as_ref();
+        transport
+            .and_then(|it| it.tls())
+            .is_some_and(crate::transport::Tls::is_refusing)
+    }
+
+    /// When the certificates and lists in use for TLS between nodes expire.
+    #[doc(hidden)]
+    pub fn tls_expiries(&self) -> Option<Vec<crate::config::tls::Expiry>> {
+        Some(self.inner.node.transport.as_ref()?.tls()?.expiries())
     }
 
     /// Whether another member has one of these settings of `must_agree`, with a value that passes

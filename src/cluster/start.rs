@@ -40,6 +40,7 @@ use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::disk::Disk;
+use crate::shard::install_turns::InstallTurns;
 use crate::shard::meta::Meta;
 use crate::shard::submit::{Proposer, proposer};
 use crate::state::queries::propose_meta;
@@ -298,12 +299,15 @@ async fn load_shards(
     visibility: &Arc<Visibility>,
 ) -> Result<Vec<Arc<Shard>>, ClusterError> {
     let resident_bytes_max = QUEUE_MEMORY_BYTES / usize::from(settings.shards.max(1));
+    let install_turns = Arc::<InstallTurns>::default();
     let load = |number| {
+        let install_turns = Arc::clone(&install_turns);
         let storage = Arc::clone(storage);
         let hooks = Arc::clone(hooks);
         let visibility = Arc::clone(visibility);
         blocking(move || {
-            let disk = Disk::new(storage.state(number + 1)?, &storage, resident_bytes_max);
+            let disk = Disk::new(storage.state(number + 1)?, &storage, resident_bytes_max)
+                .with_install_turns(install_turns);
             Shard::load(
                 ShardId(number),
                 visibility.own,
@@ -422,10 +426,11 @@ async fn new_transport(
     settings: &ClusterSettings,
     identity: &Identity,
 ) -> Result<Arc<Transport>, ClusterError> {
+    let name = settings.node_name.clone();
     let tls = match settings.tls.clone() {
         // This reads files and derives keys from passwords, so it blocks.
         Some(tls) => Some(
-            tokio::task::spawn_blocking(|| Tls::load(tls))
+            tokio::task::spawn_blocking(move || Tls::load(tls, &name))
                 .await
                 .map_err(|_| ClusterError::Stopped)??,
         ),

@@ -27,6 +27,8 @@ pub mod internal_client;
 pub mod listener;
 #[doc(hidden)]
 pub mod presence;
+#[doc(hidden)]
+pub mod refused_reloads;
 pub mod reload;
 pub mod service;
 pub mod settings;

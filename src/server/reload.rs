@@ -1,6 +1,7 @@
 //! Polls files for changes, and lets SIGHUP end the wait between two checks. The signal belongs to
 //! the process, so this state does too.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -13,6 +14,8 @@ static REQUESTED: Notify = Notify::const_new();
 /// The number of requests so far, for threads, which must not miss one while they read files.
 static COUNT: Mutex<u64> = Mutex::new(0);
 static COUNTED: Condvar = Condvar::new();
+/// The kind of each [`ReloadStatus`] that is refused.
+static REFUSED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
 
 /// Makes all waiting tasks check their files now.
 pub fn request() {
@@ -48,6 +51,47 @@ pub async fn poll(period: Duration, mut check: impl FnMut() + Send + 'static) {
         let Ok(back) = checked.await else { return };
         check = back;
     }
+}
+
+/// Whether one reloader refused the last change of its files.
+#[doc(hidden)]
+pub struct ReloadStatus {
+    kind: &'static str,
+    is_refused: bool,
+}
+
+impl ReloadStatus {
+    /// `kind` completes the phrase "refused to reload".
+    pub fn new(kind: &'static str) -> Self {
+        Self {
+            kind,
+            is_refused: false,
+        }
+    }
+
+    pub fn set_refused(&mut self, is_refused: bool) {
+        if std::mem::replace(&mut self.is_refused, is_refused) == is_refused {
+            return;
+        }
+        let mut refused = REFUSED.lock();
+        if is_refused {
+            refused.push(self.kind);
+        } else if let Some(index) = refused.iter().position(|kind| *kind == self.kind) {
+            refused.swap_remove(index);
+        }
+    }
+}
+
+impl Drop for ReloadStatus {
+    fn drop(&mut self) {
+        self.set_refused(false);
+    }
+}
+
+/// The kinds of files whose last change was refused, in order and each once.
+pub(crate) fn refused_kinds() -> Vec<String> {
+    let kinds: BTreeSet<&str> = REFUSED.lock().iter().copied().collect();
+    kinds.into_iter().map(str::to_owned).collect()
 }
 
 /// File metadata that changes when the content or the permissions do. Symbolic links are followed,

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use troupemq_config::tls::{Expiry, Part, TlsBlock};
 
 use crate::actor::mailbox::clock;
+use crate::cluster::Cluster;
 use crate::reload::{self, FileState};
 use crate::service::{ServiceContext, StartError};
 
@@ -34,8 +35,22 @@ pub fn start(context: &ServiceContext) -> Result<watch::Receiver<Vec<String>>, S
         Ok::<_, StartError>(gauge)
     };
     let (warnings, receiver) = watch::channel(Vec::new());
+    let between_nodes = context
+        .config()
+        .loaded
+        .settings
+        .cluster
+        .tls
+        .as_ref()
+        .map(|tls| &tls.files);
     let blocks = context.config().tls_blocks().map(|block| Watched {
         block: block.clone(),
+        cluster: match block {
+            TlsBlock::Server(files) if Some(files) == between_nodes => {
+                context.node().cluster().cloned()
+            }
+            _ => None,
+        },
         seen: Vec::new(),
         expiries: Vec::new(),
     });
@@ -74,6 +89,8 @@ struct Watcher {
 
 struct Watched {
     block: TlsBlock,
+    /// Set for TLS between nodes, where the cluster may refuse files that are valid by themselves.
+    cluster: Option<Cluster>,
     seen: Vec<Option<FileState>>,
     expiries: Vec<Expiry>,
 }
@@ -141,6 +158,10 @@ fn set(gauge: &IntGaugeVec, file: &str, value: Option<i64>) {
 impl Watched {
     /// Reads changed files. Like a listener, it keeps the previous content while they are invalid.
     fn refresh(&mut self) {
+        if let Some(in_use) = self.cluster.as_ref().and_then(Cluster::tls_expiries) {
+            self.expiries = in_use;
+            return;
+        }
         let paths = self
             .block
             .files()

@@ -4,4 +4,5 @@ mod cluster_prometheus;
 mod event_log;
 mod health;
 pub mod metrics;
+mod refused_reloads;
 mod statistics;

@@ -1,5 +1,5 @@
-//! Exchanges `NodeInfo` with peers: the program version, the zone, and the settings that must be
-//! equal on all nodes.
+//! Exchanges `NodeInfo` with peers: the program version, the zone, refused reloads, and the
+//! settings that must be equal on all nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,16 +21,20 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Longer messages are ignored.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// Sends this node's info to each peer when its link comes up, and periodically.
+/// Sends this node's info to each peer when its link comes up, when the info changes, and
+/// periodically.
 pub async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
-    let Ok(info) = serde_json::to_string(&NodeInfo::of(&node)) else {
-        return;
-    };
+    let mut info = NodeInfo::of(&node);
     let mut sent: HashMap<NodeId, (u64, Instant)> = HashMap::new();
     loop {
+        let has_changed = *node.operator.refused_reloads.lock() != info.refused_reloads;
+        if has_changed {
+            info = NodeInfo::of(&node);
+            sent.clear();
+        }
         for peer in transport.peers() {
             let epoch = transport.link_epoch(peer.id);
             let known = sent
@@ -38,7 +42,8 @@ pub async fn run(node: Arc<ClusterState>) {
                 .is_some_and(|(at, when)| *at == epoch && when.elapsed() < RETRY_INTERVAL);
             if !known
                 && transport.version(peer.id) >= since::EXTENDED_CONTROL
-                && transport.send_control(peer.id, Control::About(info.clone()))
+                && let Ok(text) = serde_json::to_string(&info)
+                && transport.send_control(peer.id, Control::About(text))
             {
                 sent.insert(peer.id, (epoch, Instant::now()));
             }
@@ -47,7 +52,7 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-/// Stores a peer's info. Logs differing settings if the info has changed.
+/// Stores a peer's info. Logs differing settings if they have changed.
 pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     if text.len() > BYTES_MAX {
         return;
@@ -60,7 +65,7 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
         }
     };
     let known = node.operator.peer_info.lock().insert(from, info.clone());
-    if known.as_ref() == Some(&info) {
+    if known.is_some_and(|known| known.must_agree == info.must_agree) {
         return;
     }
     let name = node.name_of(from);
@@ -105,7 +110,7 @@ pub fn has_all(node: &ClusterState) -> bool {
 }
 
 /// Warnings for operators: damaged data, dead members, too few zones, settings that differ between
-/// members, and unencrypted links.
+/// members, refused reloads, and unencrypted links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
     let of_zones = zones::warning(node);
@@ -113,6 +118,12 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
     let of_members = peer_info
         .iter()
         .filter(|(id, _)| node.meta.member(**id).is_some());
+    let connected = of_members
+        .clone()
+        .filter(|(id, _)| node.is_connected_to(**id));
+    let refused = std::iter::once((node.settings.node_name.clone(), &own))
+        .chain(connected.map(|(id, info)| (node.name_of(*id), info)))
+        .filter_map(|(name, info)| refused_reloads(&name, info));
     let sent = of_members.flat_map(|(id, info)| {
         let name = node.name_of(*id);
         own.differences(info)
@@ -140,8 +151,15 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
         .chain(dead_members(node))
         .chain(of_zones)
         .chain(sent)
+        .chain(refused)
         .chain(plain)
         .collect()
+}
+
+fn refused_reloads(name: &str, info: &NodeInfo) -> Option<String> {
+    (!info.refused_reloads.is_empty()).then(|| {
+format!("{name} refused to reload {}: its log has the cause; correct it before that node restarts", info.refused_reloads.join(", "))
+})
 }
 
 fn dead_members(node: &ClusterState) -> Option<String> {

@@ -26,6 +26,8 @@ pub struct Operator {
     kept: Mutex<BTreeMap<u16, Instant>>,
     /// The info that each peer has sent.
     pub peer_info: Mutex<BTreeMap<NodeId, NodeInfo>>,
+    /// The kinds of files whose last change this node refused.
+    pub refused_reloads: Mutex<Vec<String>>,
     /// Groups in which an operator has accepted data loss.
     pub loss_accepted: Mutex<BTreeSet<u16>>,
     /// When an operator last approved a bootstrap.

@@ -27,6 +27,9 @@ pub struct NodeInfo {
     pub must_agree: Vec<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// The kinds of files whose last change the node refused.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refused_reloads: Vec<String>,
 }
 
 impl NodeInfo {
@@ -36,6 +39,7 @@ impl NodeInfo {
             protocol: (VERSION_MIN, VERSION_MAX),
             must_agree: node.settings.must_agree.clone(),
             zone: node.policy.zone.clone(),
+            refused_reloads: node.operator.refused_reloads.lock().clone(),
         }
     }
 

@@ -586,6 +586,10 @@ impl Transport {
             .all(|peer| peer.messages.is_direct() && peer.consensus.is_direct())
     }
 
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.tls.as_deref()
+    }
+
     /// Peers with an unencrypted link, although this node has TLS.
     pub fn plain_peers(&self) -> Vec<String> {
         let is_plain = |peer: &&Arc<Peer>| {

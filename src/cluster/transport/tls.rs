@@ -15,13 +15,13 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::{self, AlertDescription};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::settings::NodeTlsSettings;
-use crate::config::tls::{self, Fault, Files, NodeConfig, TlsError, names};
+use crate::config::tls::{Expiry, Fault, NodeConfig, NodeLoader, TlsError, names};
 use crate::env::socket::Stream;
 
 use super::handshake::{self, HandshakeError, Refusal};
@@ -44,9 +44,25 @@ const LINGER_BYTES_MAX: u64 = 64 * 1024;
 /// This node's TLS configuration, which is reloaded when its files change.
 pub struct Tls {
     settings: NodeTlsSettings,
-    current: RwLock<NodeConfig>,
-    /// A fingerprint of the files' content, or the error from reading them.
-    seen: Mutex<Result<u128, TlsError>>,
+    /// A copy, so that no handshake waits while the loader reads files.
+    current: RwLock<Current>,
+    loader: Mutex<NodeLoader>,
+}
+
+struct Current {
+    config: NodeConfig,
+    expiries: Vec<Expiry>,
+    is_refusing: bool,
+}
+
+impl Current {
+    fn of(loader: &NodeLoader) -> Self {
+        Self {
+            config: loader.config().clone(),
+            expiries: loader.expiries(),
+            is_refusing: loader.is_refusing(),
+        }
+    }
 }
 
 impl Tls {
@@ -55,28 +71,29 @@ impl Tls {
     /// # Errors
     ///
     /// Fails if the files are unreadable or unusable for TLS.
-    pub fn load(settings: NodeTlsSettings) -> Result<Self, TlsError> {
-        let files = Files::read(&settings.files)?;
+    pub fn load(settings: NodeTlsSettings, node_name: &str) -> Result<Self, TlsError> {
+        let loader = NodeLoader::start(&settings, node_name, UnixTime::now())?;
         Ok(Self {
-            current: RwLock::new(build(&settings, &files)?),
-            seen: Mutex::new(Ok(files.fingerprint())),
+            current: RwLock::new(Current::of(&loader)),
+            loader: Mutex::new(loader),
             settings,
         })
     }
 
-    /// Reloads the files if they have changed since the last call, and returns `None` otherwise.
-    /// Blocks.
+    /// Returns the result of [`NodeLoader::reload`]. Blocks.
     fn reload(&self) -> Option<Result<(), TlsError>> {
-        let files = Files::read(&self.settings.files);
-        let now = files.as_ref().map(Files::fingerprint).map_err(Clone::clone);
-        if std::mem::replace(&mut *self.seen.lock(), now.clone()) == now {
-            return None;
-        }
-        Some(
-            files
-                .and_then(|files| build(&self.settings, &files))
-                .map(|config| *self.current.write() = config),
-        )
+        let mut loader = self.loader.lock();
+        let result = loader.reload(UnixTime::now())?;
+        *self.current.write() = Current::of(&loader);
+        Some(result)
+    }
+
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.current.read().expiries.clone()
+    }
+
+    pub(crate) fn is_refusing(&self) -> bool {
+        self.current.read().is_refusing
     }
 
     pub(super) fn is_optional(&self) -> bool {
@@ -98,7 +115,7 @@ impl Tls {
 
     /// Runs the client side of the TLS handshake.
     pub(super) async fn dial(&self, stream: Stream) -> Result<Stream, HandshakeError> {
-        let config = Arc::clone(&self.current.read().client);
+        let config = Arc::clone(&self.current.read().config.client);
         // This name is neither sent nor checked. The peer states its name in the node handshake.
         let name = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
         match timeout(
@@ -115,7 +132,7 @@ impl Tls {
     }
 
     async fn accept_tls(&self, stream: Stream) -> Result<Stream, HandshakeError> {
-        let config = Arc::clone(&self.current.read().server);
+        let config = Arc::clone(&self.current.read().config.server);
         match TlsAcceptor::from(config)
             .accept(stream)
             .into_fallible()
@@ -132,10 +149,6 @@ impl Tls {
     fn limit(&self) -> Duration {
         Duration::from_millis(self.settings.files.handshake_timeout_ms)
     }
-}
-
-fn build(settings: &NodeTlsSettings, files: &Files) -> Result<NodeConfig, TlsError> {
-    tls::node_config(&settings.files, &files.parse(&settings.files)?)
 }
 
 /// Reloads changed files until the transport stops. Only new connections use them. An unusable file

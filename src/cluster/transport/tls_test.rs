@@ -47,7 +47,7 @@ impl Rig {
 }
 
 fn node(name: &str, tls: Option<NodeTlsSettings>) -> Arc<Transport> {
-    let tls = tls.map(|settings| Tls::load(settings).unwrap());
+    let tls = tls.map(|settings| Tls::load(settings, name).unwrap());
     Transport::new(
         name,
         &format!("{name}:7000"),
@@ -419,7 +419,7 @@ async fn a_silent_or_invalid_handshake_is_abandoned() {
     let rig = Rig::new();
     let mut settings = rig.settings("a", &rig.ca.node(&["a"], 1));
     settings.files.handshake_timeout_ms = 200;
-    let tls = Tls::load(settings).unwrap();
+    let tls = Tls::load(settings, "a").unwrap();
     let (listener, address) = listener().await;
     for (said, kind) in [
         (&b""[..], Some(io::ErrorKind::TimedOut)),

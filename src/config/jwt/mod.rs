@@ -121,6 +121,26 @@ pub struct Loaded {
     pub warnings: Vec<Finding>,
 }
 
+impl Loaded {
+    /// Returns the error if no key can verify a token with one of the accepted `algorithms`.
+    #[doc(hidden)]
+    pub fn algorithm_error(&self, algorithms: &[Algorithm]) -> Option<String> {
+        let has_key = |algorithm: &Algorithm| self.keys.iter().any(|key| key.serves(*algorithm));
+        if algorithms.is_empty() || algorithms.iter().any(has_key) {
+            return None;
+        }
+        let usable: Vec<_> = Algorithm::ALL
+            .into_iter()
+            .filter(has_key)
+            .map(Algorithm::name)
+            .collect();
+        Some(format!(
+            "no key supports this algorithm; allowed with these keys: {}; change the value or the keys",
+            usable.join(" or ")
+        ))
+    }
+}
+
 impl KeySources {
     pub fn is_empty(&self) -> bool {
         self.files().is_empty() && self.secret.is_none()

@@ -325,18 +325,8 @@ fn check_keys(jwt: &View<'_>, sources: &KeySources, algorithms: &[Algorithm]) {
                 .iter()
                 .map(locate)
                 .for_each(|(message, element)| element.warning(message));
-            let has_key =
-                |algorithm: &Algorithm| loaded.keys.iter().any(|key| key.serves(*algorithm));
-            if !has_url && !algorithms.is_empty() && !algorithms.iter().any(has_key) {
-                let usable: Vec<_> = Algorithm::ALL
-                    .into_iter()
-                    .filter(has_key)
-                    .map(Algorithm::name)
-                    .collect();
-                jwt.at("algorithm").error(format!(
-                    "no key supports this algorithm; allowed with these keys: {}; change the value or the keys",
-                    usable.join(" or ")
-                ));
+            if !has_url && let Some(error) = loaded.algorithm_error(algorithms) {
+                jwt.at("algorithm").error(error);
             }
         }
         Err(findings) => findings

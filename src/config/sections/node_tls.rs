@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use tokio_rustls::rustls::pki_types::UnixTime;
 
 use super::cluster::TRANSPORTS;
-use super::tls::{announce, block, common_rules, open, report};
+use super::tls::{announce, block, common_rules, report};
 use crate::schema::{Rule, Section, View};
 use crate::settings::{ClientAuthentication, ClusterSettings, TlsSettings};
-use crate::tls::{Fault, Material, names, node_config};
+use crate::tls::node_loader::{Loaded, rejection};
+use crate::tls::{Fault, NodeLoader};
 
 /// Mutual TLS between nodes.
 #[derive(Debug, Clone, PartialEq)]
@@ -109,18 +110,11 @@ pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsS
         domains: domains(cluster),
     };
     if tls.report().errors() == before {
-        match open(&settings.files)
-            .and_then(|material| node_config(&settings.files, &material).map(|_| material))
-        {
-            Ok(material) => {
-                check_certificate(
-                    &tls.at("keystore/path"),
-                    &settings,
-                    &cluster.node_name,
-                    &material,
-                );
+        match NodeLoader::start(&settings, &cluster.node_name, UnixTime::now()) {
+            Ok(loader) => {
+                report_rejections(&tls.at("keystore/path"), &loader.in_use);
                 if cluster.enabled {
-                    announce(tls, &settings.files, &material);
+                    announce(tls, &settings.files, &loader.in_use.material);
                 }
             }
             Err(error) => report(tls, &error),
@@ -135,34 +129,15 @@ pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsS
     Some(settings)
 }
 
-/// Predicts whether peers will accept this node's certificate. They use their own trust stores and
-/// clocks, so only a wrong key usage is an error.
-fn check_certificate(
-    path: &View<'_>,
-    settings: &NodeTlsSettings,
-    node_name: &str,
-    material: &Material,
-) {
-    if let Some(fault) = material.own_fault(&settings.files, UnixTime::now()) {
-        let message = format!(
-            "peers will reject this node: its certificate {fault}; {}",
-            fault.remedy()
-        );
-        if fault == Fault::Use {
-            path.error(message)
-        } else {
-            path.warning(message)
-        }
+/// Peers use their own trust stores and clocks, so only a wrong key usage is an error.
+fn report_rejections(path: &View<'_>, loaded: &Loaded) {
+    match &loaded.fault {
+        Some(fault @ Fault::Use) => path.error(rejection(fault)),
+        Some(fault) => path.warning(rejection(fault)),
+        None => {}
     }
-    let found = material.own_names();
-    let wanted = settings.names_of(node_name);
-    if settings.hostname_verification && !names::is_for(&found, &wanted) {
-        path.warning(format!(
-            "peers will reject this node: its certificate is for {}; allowed: the node name, {}; issue a certificate with that DNS name, or set \
-             <hostname-verification> to false on all nodes",
-            names::listed(&found),
-            wanted.join(" or ")
-        ));
+    if let Some(message) = loaded.wrong_name.clone() {
+        path.warning(message);
     }
 }
 

@@ -7,7 +7,7 @@ use x509_parser::prelude::{ASN1Time, X509Certificate, X509Name};
 
 use super::legacy::parse;
 use super::revocation::RevocationLists;
-use super::{ClientTls, Files, Part, TlsError};
+use super::{ClientTls, Files, Part, Resumption, TlsError, server_config};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
 /// Warnings begin this long before the end.
@@ -143,10 +143,14 @@ impl TlsBlock {
     /// Reads the files, with blocking I/O.
     ///
     /// # Errors
-    /// As for [`Files::read`] and [`Files::parse`].
+    /// As for [`Files::read`], [`Files::parse`] and [`server_config`].
     pub fn expiries(&self) -> Result<Vec<Expiry>, TlsError> {
         match self {
-            Self::Server(tls) => Ok(Files::read(tls)?.parse(tls)?.expiries()),
+            Self::Server(tls) => {
+                let material = Files::read(tls)?.parse(tls)?;
+                server_config(tls, &material, &Resumption::none())?;
+                Ok(material.expiries())
+            }
             Self::Client(tls) => Ok(tls.load()?.expiries()),
         }
     }

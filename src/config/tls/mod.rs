@@ -16,6 +16,7 @@ mod key_exchange;
 mod legacy;
 pub mod names;
 mod node;
+pub(crate) mod node_loader;
 #[doc(hidden)]
 pub mod pem;
 mod revocation;
@@ -41,6 +42,8 @@ pub use client_certificate::{ClientCertificate, signed_content, with_negated_sig
 #[doc(hidden)]
 pub use expiry::{Expiry, TlsBlock};
 pub use node::{Fault, NodeConfig};
+#[doc(hidden)]
+pub use node_loader::NodeLoader;
 pub use server::Resumption;
 pub use store::Material;
 

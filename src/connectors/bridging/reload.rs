@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use troupemq_config::{Diagnostic, ExtensionFile, ExtensionWatcher, Level, process_env};
+use troupemq_server::reload::ReloadStatus;
 use troupemq_server::service::{ServiceContext, StartError};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -48,6 +49,7 @@ pub(crate) fn start<B: Bridges>(
         bridges,
         watcher: config.watch_extension(),
         fingerprint,
+        status: ReloadStatus::new(B::Settings::FOLDER),
     };
     let context = context.clone();
     let mut reloads = context.reloads();
@@ -76,6 +78,7 @@ struct Reloader<B: Bridges> {
     bridges: B,
     watcher: ExtensionWatcher<B::Settings>,
     fingerprint: Arc<AtomicU64>,
+    status: ReloadStatus,
 }
 
 impl<B: Bridges> Reloader<B> {
@@ -118,6 +121,7 @@ impl<B: Bridges> Reloader<B> {
         match loaded {
             None => {}
             Some(Err(failure)) => {
+                self.status.set_refused(true);
                 for error in &failure.errors {
                     tracing::error!(
                         extension,
@@ -130,7 +134,9 @@ impl<B: Bridges> Reloader<B> {
                 let settings = loaded.settings.unwrap_or_default();
                 self.fingerprint
                     .store(B::fingerprint(&settings), Ordering::Relaxed);
-                match self.bridges.apply(&settings) {
+                let applied = self.bridges.apply(&settings);
+                self.status.set_refused(applied.is_err());
+                match applied {
                     Ok(()) => tracing::info!(extension, "reloaded the extension's file"),
                     Err(error) => {
                         tracing::error!(extension, "the file was reloaded only in part: {error}")

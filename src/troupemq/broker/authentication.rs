@@ -231,7 +231,7 @@ pub(super) fn build(
     Ok(Authentication {
         gate: Some(gate),
         watch,
-        keys,
+        keys: keys.map(|keys| keys.with_key_url(remotes.jwks.is_some())),
         remotes,
     })
 }

@@ -4,7 +4,7 @@ use std::sync::Weak;
 use std::time::Duration;
 use std::{io, thread};
 
-use troupemq_server::reload::{self, FileState};
+use troupemq_server::reload::{self, FileState, ReloadStatus};
 
 use crate::actor::auth::AuthService;
 use crate::auth::Authenticator;
@@ -112,6 +112,7 @@ struct Watched {
     policy: MosquittoPolicy,
     loaded: FileStates,
     polled: FileStates,
+    status: ReloadStatus,
 }
 
 impl Watched {
@@ -129,6 +130,7 @@ impl Watched {
             policy: MosquittoPolicy::new(policy.clone(), files),
             loaded: states,
             polled: states,
+            status: ReloadStatus::new("the password and ACL files"),
         }
     }
 
@@ -143,8 +145,10 @@ impl Watched {
         self.reload(service);
     }
 
-    fn reload(&self, service: &Weak<AuthService>) {
-        match self.policy.policy().load() {
+    fn reload(&mut self, service: &Weak<AuthService>) {
+        let loaded = self.policy.policy().load();
+        self.status.set_refused(loaded.is_err());
+        match loaded {
             Ok((files, warnings)) => {
                 warnings
                     .iter()

@@ -12,7 +12,7 @@ use super::AuthService;
 use crate::actor::mailbox::clock;
 use crate::auth::FileRbac;
 use crate::config::rbac::{self, Credentials};
-use crate::reload::{self, FileState};
+use crate::reload::{self, FileState, ReloadStatus};
 use crate::telemetry::utc::Utc;
 
 /// The archive folder, inside the extension's folder.
@@ -24,6 +24,7 @@ const ARCHIVED_MAX: usize = 100;
 pub struct CredentialsReloader {
     rbac: FileRbac,
     seen: Option<FileState>,
+    status: ReloadStatus,
     /// The content of the active file, to archive when it is replaced.
     in_force: Option<Vec<u8>>,
     /// Notifies the connected clients of a reload.
@@ -55,6 +56,7 @@ impl CredentialsReloader {
         Self {
             rbac: FileRbac::new(settings, credentials, secret),
             seen,
+            status: ReloadStatus::new("the credentials of File RBAC"),
             in_force,
             service: None,
         }
@@ -81,7 +83,9 @@ impl CredentialsReloader {
             return CheckResult::Same;
         }
         self.seen = seen;
-        match rbac::load(settings) {
+        let loaded = rbac::load(settings);
+        self.status.set_refused(loaded.is_err());
+        match loaded {
             Ok(loaded) if self.in_force.as_ref() == Some(&loaded.raw) => CheckResult::Touched,
             Ok(loaded) => {
                 for warning in &loaded.warnings {

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use crate::auth::{FileRbac, Jwt};
 use crate::config::jwt::{self, Finding, JwtSettings};
-use crate::reload::{self, FileState};
+use crate::reload::{self, FileState, ReloadStatus};
 
 /// The JWT authenticator, and the last seen state of its key files.
 pub struct JwtKeyReloader {
     jwt: Jwt,
     seen: Vec<Option<FileState>>,
+    status: ReloadStatus,
+    has_key_url: bool,
 }
 
 impl JwtKeyReloader {
@@ -18,7 +20,9 @@ impl JwtKeyReloader {
     pub fn start(settings: JwtSettings, rbac: Option<FileRbac>) -> Self {
         let seen = file_states(&settings);
         // The configuration check has just read the keys, and refuses to start if they are invalid.
-        let keys = jwt::load(&settings.sources).map(|loaded| loaded.keys);
+        let keys = jwt::load(&settings.sources)
+            .map_err(messages)
+            .map(|loaded| loaded.keys);
         if let Err(findings) = &keys {
             log_errors(
                 findings,
@@ -28,6 +32,18 @@ impl JwtKeyReloader {
         Self {
             jwt: Jwt::new(settings, keys.unwrap_or_default(), rbac),
             seen,
+            status: ReloadStatus::new("the JWT keys"),
+            has_key_url: false,
+        }
+    }
+
+    /// With further keys from a URL, the files need no key for the accepted algorithms.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_key_url(self, has_key_url: bool) -> Self {
+        Self {
+            has_key_url,
+            ..self
         }
     }
 
@@ -42,7 +58,16 @@ impl JwtKeyReloader {
         if seen == self.seen {
             return;
         }
-        match jwt::load(&settings.sources) {
+        let loaded = jwt::load(&settings.sources)
+            .map_err(messages)
+            .and_then(
+                |loaded| match loaded.algorithm_error(&settings.algorithms) {
+                    Some(error) if !self.has_key_url => Err(vec![format!("<algorithm>: {error}")]),
+                    _ => Ok(loaded),
+                },
+            );
+        self.status.set_refused(loaded.is_err());
+        match loaded {
             Ok(loaded) => {
                 for finding in &loaded.warnings {
                     tracing::warn!("JWT key: {}", finding.message);
@@ -73,9 +98,13 @@ fn file_states(settings: &JwtSettings) -> Vec<Option<FileState>> {
         .collect()
 }
 
-fn log_errors(findings: &[Finding], what: &str) {
+fn messages(findings: Vec<Finding>) -> Vec<String> {
+    findings.into_iter().map(|it| it.message).collect()
+}
+
+fn log_errors(findings: &[String], what: &str) {
     for finding in findings {
-        tracing::error!("{what}: {}", finding.message);
+        tracing::error!("{what}: {finding}");
     }
 }
 

@@ -10,6 +10,7 @@ use super::Acceptor;
 use super::resumption::{Sessions, TicketKeys};
 use crate::config::settings::{ListenerOptions, TlsSettings};
 use crate::config::tls::{self, Files, Material, Resumption, TlsError};
+use crate::reload::ReloadStatus;
 
 /// The interval between checks, as in HiveMQ.
 pub const PERIOD: Duration = Duration::from_secs(10);
@@ -23,6 +24,7 @@ pub struct Reloader {
     keys: Arc<TicketKeys>,
     /// The last fingerprint of their content, or the last read error.
     seen: Result<u128, TlsError>,
+    status: ReloadStatus,
 }
 
 impl Reloader {
@@ -49,6 +51,7 @@ impl Reloader {
             resumption: Resumption::new(),
             keys,
             seen: Ok(files.fingerprint()),
+            status: ReloadStatus::new("the TLS files of a listener"),
         };
         let config = reloader.config(&reloader.material)?;
         Ok((reloader, config))
@@ -69,7 +72,9 @@ impl Reloader {
             return None;
         }
         self.seen = seen;
-        Some(files.and_then(|files| self.build(&files)))
+        let config = files.and_then(|files| self.build(&files));
+        self.status.set_refused(config.is_err());
+        Some(config)
     }
 
     fn build(&mut self, files: &Files) -> Result<ServerConfig, TlsError> {

@@ -52,6 +52,7 @@ pub(super) async fn start(
     sys::start(context);
     client_rules::start(context);
     rate_limits::start(context)?;
+    troupemq_server::refused_reloads::start(context)?;
     let expiring = troupemq_server::tls_expiry::start(context)?;
     rest::start(context, parts, expiring).await
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use troupemq_server::reload::ReloadStatus;
 
 use crate::actor::ServerContext;
 use crate::config::settings::{OidcSettings, RestApiSettings};
@@ -28,6 +29,7 @@ pub(super) fn start(context: &ServiceContext, access: Arc<Access>) -> watch::Rec
     let (in_effect, receiver) = watch::channel(values(&running.render(), ""));
     let mut oidc = oidc_of(&running).cloned();
     let mut reloads = context.reloads();
+    let mut status = ReloadStatus::new("config.xml at the last SIGHUP");
     actix_rt::spawn(context.stopping().run_until_cancelled_owned(async move {
         while reloads.changed().await.is_ok() {
             tracing::info!(
@@ -43,7 +45,9 @@ pub(super) fn start(context: &ServiceContext, access: Arc<Access>) -> watch::Rec
                 let reloading = actix_rt::task::spawn_blocking(move || {
                     reload(&file, &running, &access, &node, &before, previous)
                 });
-                if let Ok(Some((now, applied))) = reloading.await {
+                let reloaded = reloading.await.ok().flatten();
+                status.set_refused(reloaded.is_none());
+                if let Some((now, applied)) = reloaded {
                     in_effect.send_replace(now);
                     oidc = applied;
                 }
