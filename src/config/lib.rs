@@ -66,6 +66,8 @@ pub use schema::{CustomSection, Rule, Schema, Section, View};
 pub use sections::listener_options::TopicGrammar;
 #[doc(hidden)]
 pub use sections::mqtt::Backpressure;
+#[doc(hidden)]
+pub use sections::resources::MemoryMark;
 pub use sections::resources::ResourceSettings;
 pub use settings::Settings;
 

@@ -498,6 +498,14 @@ impl Machine {
         });
     }
 
+    /// Sets whether acknowledgements with Quota exceeded name the cluster's memory as their cause.
+    #[doc(hidden)]
+    pub fn set_memory_full(&mut self, is_full: bool) {
+        if let State::Connected(connected) = &mut self.state {
+            connected.peer.is_memory_full = is_full;
+        }
+    }
+
     /// Answer to `Effect::Release`.
     pub fn handle_released(&mut self, ticket: Ticket, now: Now, out: &mut Vec<Effect>) {
         self.answer("PUBREL", now, out, |connected, out| {

@@ -53,6 +53,8 @@ pub use node_metrics::{DiskSample, PeerLinkSample};
 pub use packet_type::{IncomingPacket, OutgoingPacket};
 pub use rate_limited::RateLimited;
 pub use system::memory_limit_bytes;
+#[doc(hidden)]
+pub use system::{MemoryUse, memory_use};
 
 #[doc(hidden)]
 pub use compat::{Tally, own, tally, vitals};

@@ -1,6 +1,6 @@
-//! Gauges for the memory budget.
+//! Metrics of the memory budget and the memory mark.
 
-use prometheus::{IntGauge, Registry};
+use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
 use super::native_metrics::added;
 
@@ -13,6 +13,18 @@ pub struct MemoryMetrics {
     pub queues_max: IntGauge,
     pub hub_inboxes_used: IntGauge,
     pub storing_used: IntGauge,
+    #[doc(hidden)]
+    pub limit: IntGauge,
+    #[doc(hidden)]
+    pub mark: IntGauge,
+    #[doc(hidden)]
+    pub used: IntGauge,
+    #[doc(hidden)]
+    pub counted: IntGaugeVec,
+    #[doc(hidden)]
+    pub full: IntGauge,
+    #[doc(hidden)]
+    pub refusals_total: IntCounter,
 }
 
 impl MemoryMetrics {
@@ -35,6 +47,39 @@ impl MemoryMetrics {
             storing_used: gauge(
                 "troupemq_memory_storing_bytes",
                 "Payloads from the node's clients that are not stored yet.",
+            )?,
+            limit: gauge(
+                "troupemq_memory_limit_bytes",
+                "The memory that the process may use.",
+            )?,
+            mark: gauge(
+                "troupemq_memory_mark_bytes",
+                "The counted memory at which the cluster refuses new items.",
+            )?,
+            used: gauge(
+                "troupemq_memory_used_bytes",
+                "The measured use of memory, without the file cache.",
+            )?,
+            counted: added(
+                registry,
+                IntGaugeVec::new(
+                    Opts::new(
+                        "troupemq_memory_counted_bytes",
+                        "Stored data and connections, as they count towards the mark.",
+                    ),
+                    &["kind"],
+                )?,
+            )?,
+            full: gauge(
+                "troupemq_memory_full",
+                "1 while the cluster refuses new items because of this node's memory.",
+            )?,
+            refusals_total: added(
+                registry,
+                IntCounter::new(
+                    "troupemq_memory_refusals_total",
+                    "Requests that the node refused for lack of memory.",
+                )?,
             )?,
         })
     }

@@ -4,6 +4,8 @@
 
 #[cfg(target_os = "linux")]
 mod cgroup;
+#[cfg(target_os = "linux")]
+mod memory_use;
 
 use parking_lot::Mutex;
 use prometheus::{Gauge, IntGauge, Registry};
@@ -14,6 +16,24 @@ use super::naming::{self, Kind};
 /// `None` if neither is known.
 pub fn memory_limit_bytes() -> Option<u64> {
     Reading::current().usable_bytes()
+}
+
+/// The memory that the kernel cannot reclaim, and its limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemoryUse {
+    /// The limit of the control group, or else the machine's memory.
+    pub limit_bytes: u64,
+    /// The use of that group without its file cache, or else the process's anonymous memory.
+    pub used_bytes: u64,
+}
+
+/// `None` if the operating system does not report it.
+pub fn memory_use() -> Option<MemoryUse> {
+    #[cfg(target_os = "linux")]
+    return memory_use::measure();
+    #[cfg(not(target_os = "linux"))]
+    None
 }
 
 /// CPU and memory of the host, and the process's anonymous memory in place of HiveMQ's JVM heap.

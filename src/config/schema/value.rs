@@ -27,7 +27,7 @@ fn integer(text: &str) -> Option<i64> {
 }
 
 /// Parses a size in bytes, with an optional decimal or binary unit.
-fn bytes(text: &str) -> Option<u64> {
+pub(crate) fn bytes(text: &str) -> Option<u64> {
     // The parser saturates on overflow.
     text.parse::<ByteSize>()
         .ok()

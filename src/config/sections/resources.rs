@@ -1,4 +1,4 @@
-//! `<resources>`: the memory budget, the threads, the disk reserve and the byte limits of queues.
+//! `<resources>`: the limits of memory and disk, the threads, and the byte limits of queues.
 //!
 //! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
@@ -6,17 +6,69 @@ use super::mqtt::{
     BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, GRACE_PERIOD, MAX_IN_FLIGHT, MEMBER_WAIT,
     MEMBER_WAIT_DEFAULT_S, REJECT, STRATEGY,
 };
-use crate::schema::{CustomSection, Rule, Section, View};
+use crate::schema::{CustomSection, Rule, Section, View, value};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 const QUEUE_BYTES_DEFAULT: u64 = 1024 * MIB;
+
+const MARK_VALUES: &str = "a percentage from 1% to 100%, or a size of at least 64KiB";
+
+/// The counted memory at which a cluster refuses new items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemoryMark {
+    Percent(u8),
+    Bytes(u64),
+}
+
+impl MemoryMark {
+    const DEFAULT_PERCENT: u8 = 50;
+
+    /// The mark in bytes, for a process that may use `limit_bytes`.
+    pub fn of(self, limit_bytes: u64) -> u64 {
+        match self {
+            Self::Percent(percent) => limit_bytes.saturating_mul(percent.into()) / 100,
+            Self::Bytes(bytes) => bytes.min(limit_bytes),
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        match text.strip_suffix('%') {
+            Some(number) => {
+                let percent = number.trim_end().parse().ok()?;
+                (1..=100)
+                    .contains(&percent)
+                    .then_some(Self::Percent(percent))
+            }
+            None => value::bytes(text)
+                .filter(|bytes| *bytes >= 64 * KIB)
+                .map(Self::Bytes),
+        }
+    }
+
+    fn read(element: &View<'_>) -> Option<Self> {
+        let mark = Self::parse(&element.effective()?);
+        if mark.is_none() {
+            element.invalid(MARK_VALUES);
+        }
+        mark
+    }
+}
+
+impl Default for MemoryMark {
+    fn default() -> Self {
+        Self::Percent(Self::DEFAULT_PERCENT)
+    }
+}
 
 /// Limits in bytes. `None` means that the element is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResourceSettings {
     pub memory_budget: Option<u64>,
+    #[doc(hidden)]
+    pub memory_mark: MemoryMark,
     #[doc(hidden)]
     pub threads: Option<u16>,
     pub disk_reserve: Option<u64>,
@@ -63,6 +115,7 @@ impl Default for ResourceSettings {
     fn default() -> Self {
         Self {
             memory_budget: None,
+            memory_mark: MemoryMark::default(),
             threads: None,
             disk_reserve: None,
             queue_max_bytes: QUEUE_BYTES_DEFAULT,
@@ -83,10 +136,17 @@ impl CustomSection for ResourceSettings {
             Rule::bytes(
                 "memory-budget",
                 16 * MIB,
-                "The memory that the node plans with. Its other memory limits derive from it.",
+                "The memory from which the limits of messages in transit and of in-memory queues derive.",
             )
             .if_absent("three quarters of the cgroup limit, or of the machine's memory"),
-Rule::number("threads", 1..=i64::from(Self::THREADS_MAX), "The threads that serve clients. Replication, services and password checks each get about as many, or fewer.").if_absent("one for each core; beyond two, at most one for each 96 MiB of the memory budget"),
+            Rule::text(
+                "memory-mark",
+                "The memory that stored data and connections may take before the cluster refuses new persistent sessions, \
+                 retained topics, users and channels. A percentage refers to the cgroup limit, or to the machine's memory.",
+            )
+            .format(MARK_VALUES)
+            .default(format!("{}%", MemoryMark::DEFAULT_PERCENT)),
+            Rule::number("threads", 1..=i64::from(Self::THREADS_MAX), "The threads that serve clients. Replication, services and password checks each get about as many, or fewer.").if_absent("one for each core; beyond two, at most one for each 96 MiB of the memory budget"),
             Rule::bytes(
                 "disk-reserve",
                 0,
@@ -120,6 +180,7 @@ Rule::number("threads", 1..=i64::from(Self::THREADS_MAX), "The threads that serv
     fn read(resources: &View<'_>) -> Self {
         let settings = Self {
             memory_budget: resources.optional("memory-budget"),
+            memory_mark: MemoryMark::read(&resources.at("memory-mark")).unwrap_or_default(),
             threads: resources.optional("threads"),
             disk_reserve: resources.optional("disk-reserve"),
             queue_max_bytes: resources.get("queue-max-bytes"),
@@ -177,6 +238,23 @@ mod tests {
     #[test]
     fn an_empty_section_has_the_defaults() {
         assert_eq!(read(""), ResourceSettings::default());
+    }
+
+    #[test]
+    fn the_mark_is_a_percentage_or_a_size() {
+        let element = |text| format!("<memory-mark>{text}</memory-mark>");
+        for (text, mib) in [
+            ("75%", 750),
+            (" 75 % ", 750),
+            ("600Mi", 600),
+            ("2GiB", 1000),
+        ] {
+            assert_eq!(read(&element(text)).memory_mark.of(1000 * MIB), mib * MIB);
+        }
+        for text in ["75", "0.75", "0%", "101%", "half"] {
+            let errors = load(&element(text)).err().unwrap().to_string();
+            assert!(errors.contains(MARK_VALUES), "{errors}");
+        }
     }
 
     #[test]

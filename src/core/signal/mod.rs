@@ -6,6 +6,8 @@ pub mod presence_topic;
 #[doc(hidden)]
 pub mod removal;
 #[doc(hidden)]
+pub mod shortage;
+#[doc(hidden)]
 pub mod sparkplug;
 #[doc(hidden)]
 pub mod withheld;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::removal::RemovalReason;
+use super::shortage::Shortage;
 use super::{DropReason, Dropped};
 use crate::mqtt::Message;
 
@@ -18,24 +19,28 @@ pub(crate) const DROP_DETAIL: &str = "troupemq-drop-detail";
 const DETAIL: &str = "the receiver may not read this topic";
 
 /// The message to report for such a drop.
-pub fn marked(mut message: Arc<Message>) -> Arc<Message> {
+pub fn marked(message: Arc<Message>) -> Arc<Message> {
+    with_detail(message, DETAIL)
+}
+
+pub(super) fn with_detail(mut message: Arc<Message>, detail: &'static str) -> Arc<Message> {
     Arc::make_mut(&mut message).user_properties.push((
         ByteString::from_static(DROP_DETAIL),
-        ByteString::from_static(DETAIL),
+        ByteString::from_static(detail),
     ));
     message
+}
+
+pub(super) fn detail_of(message: &Message) -> Option<&str> {
+    let (name, text) = message.user_properties.last()?;
+    (name == DROP_DETAIL).then_some(&**text)
 }
 
 impl Dropped {
     /// Whether the receiver was not permitted to read the message.
     #[doc(hidden)]
     pub fn is_withheld(&self) -> bool {
-        self.reason == REASON
-            && self
-                .message
-                .user_properties
-                .last()
-                .is_some_and(|(name, text)| name == DROP_DETAIL && text == DETAIL)
+        self.reason == REASON && detail_of(&self.message) == Some(DETAIL)
     }
 
     /// The reason in reports and on `$dropped`.
@@ -44,7 +49,7 @@ impl Dropped {
         if self.is_withheld() {
             RemovalReason::PermissionWithdrawn.text()
         } else {
-            self.reason.text()
+            Shortage::of(self).map_or(self.reason.text(), Shortage::text)
         }
     }
 }

@@ -44,6 +44,18 @@ const READ_BYTES: usize = 512;
 /// `troupemq bench` recognises this refusal by the words "connect rate".
 const REASON: &str = "the listener's connect rate is exceeded, try again in a few seconds";
 
+/// Like `REFUSALS_MAX`, for a node that has no memory for connections.
+const MEMORY_REFUSALS_MAX: usize = 64;
+
+/// The code and the Reason String of a CONNACK.
+type Cause = (ReasonCode, &'static str);
+const RATE_EXCEEDED: Cause = (ReasonCode::ConnectionRateExceeded, REASON);
+const MEMORY_FULL: Cause = (
+    ReasonCode::QuotaExceeded,
+    "the node's memory is full, connect to another node or try again later",
+);
+
+static NO_MEMORY: RateLimited = RateLimited::new(Duration::from_secs(10));
 static OVER_RATE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// Limits the rate of new connections on one listener.
@@ -77,6 +89,7 @@ pub(super) struct Delayed {
 /// A permit to send a CONNACK to a refused connection.
 pub(super) struct Refusal {
     answers: Arc<Semaphore>,
+    cause: Cause,
     _permit: Permit,
 }
 
@@ -137,18 +150,30 @@ impl ConnectLimiter {
                     listener,
                     "closing connections above connect-overload-protection/connect-rate"
                 );
-                Admitted::Never(self.refusal(now))
+                Admitted::Never(self.refusal(now, RATE_EXCEEDED, REFUSALS_MAX))
             }
         }
     }
 
-    fn refusal(&self, now: Duration) -> Option<Refusal> {
-        let permit = Permit::take(&self.refusals, REFUSALS_MAX)?;
+    /// Refuses a connection that the node has no memory for.
+    pub(super) fn refuse_for_memory(&self) -> Admitted {
+        let listener = &self.listener;
+        crate::warn_limited!(
+            NO_MEMORY,
+            listener,
+            "refusing new connections: the memory is full; add nodes, or give them more memory"
+        );
+        Admitted::Never(self.refusal(self.started.elapsed(), MEMORY_FULL, MEMORY_REFUSALS_MAX))
+    }
+
+    fn refusal(&self, now: Duration, cause: Cause, open_max: usize) -> Option<Refusal> {
+        let permit = Permit::take(&self.refusals, open_max)?;
         if let Some(rate) = &self.refusal_rate {
             rate.reserve(now, Duration::ZERO)?;
         }
         Some(Refusal {
             answers: Arc::clone(&self.answers),
+            cause,
             _permit: permit,
         })
     }
@@ -165,7 +190,7 @@ impl Delayed {
 }
 
 impl Refusal {
-    /// Answers an MQTT 5 CONNECT with 0x9F. MQTT 3 has no such code. `open` performs the
+    /// Answers an MQTT 5 CONNECT with the cause. MQTT 3 has no such codes. `open` performs the
     /// handshakes.
     pub(super) async fn send(self, open: impl Future<Output = Option<Box<dyn Transport>>>) {
         let Ok(Ok(_turn)) = actix_rt::time::timeout(DELAY_MAX, self.answers.acquire()).await else {
@@ -173,7 +198,7 @@ impl Refusal {
         };
         let answered = async {
             let mut transport = open.await?;
-            let is_sent = answer(&mut *transport).await.ok()?;
+            let is_sent = answer(&mut *transport, self.cause).await.ok()?;
             is_sent.then_some(transport)
         };
         if let Ok(Some(mut transport)) = actix_rt::time::timeout(REFUSAL_TIMEOUT, answered).await {
@@ -195,13 +220,13 @@ async fn linger(transport: &mut dyn Transport) -> io::Result<()> {
 }
 
 /// Returns whether a CONNACK was sent.
-async fn answer(transport: &mut dyn Transport) -> io::Result<bool> {
+async fn answer(transport: &mut dyn Transport, (code, reason): Cause) -> io::Result<bool> {
     let mut bytes = BytesMut::new();
     let connect = read_connect(transport, &mut bytes).await;
     if codec::connect_version(&bytes) != Some(ProtocolVersion::V5) {
         return Ok(false);
     }
-    let mut out = encode_refusal(Some(REASON));
+    let mut out = encode_refusal(code, Some(reason));
     // [MQTT-3.2.2-19]
     if connect.is_none_or(|connect| {
         connect
@@ -209,7 +234,7 @@ async fn answer(transport: &mut dyn Transport) -> io::Result<bool> {
             .maximum_packet_size
             .is_some_and(|max| out.len() > max as usize)
     }) {
-        out = encode_refusal(None);
+        out = encode_refusal(code, None);
     }
     while !out.is_empty() {
         match poll_fn(|cx| transport.poll_write(cx, &out)).await? {
@@ -242,14 +267,14 @@ async fn read_connect(transport: &mut dyn Transport, bytes: &mut BytesMut) -> Op
     None
 }
 
-fn encode_refusal(reason: Option<&str>) -> BytesMut {
+fn encode_refusal(reason_code: ReasonCode, reason: Option<&str>) -> BytesMut {
     let properties = ConnackProperties {
         reason_string: reason.map(Into::into),
         ..ConnackProperties::default()
     };
     let connack = Connack {
         session_present: false,
-        reason_code: ReasonCode::ConnectionRateExceeded,
+        reason_code,
         properties,
     };
     let mut out = BytesMut::new();
@@ -451,6 +476,7 @@ mod tests {
             let server: Box<dyn Transport> = Box::new(StreamTransport::new(socket));
             let taken = Arc::default();
             let refusal = Refusal {
+                cause: RATE_EXCEEDED,
                 answers: Arc::new(Semaphore::new(1)),
                 _permit: Permit::take(&taken, 1).unwrap(),
             };

@@ -299,7 +299,12 @@ async fn accept(
         }
         let local = Rc::clone(&local);
         let listener = Arc::clone(&listener);
-        match admission.admit(&local.node().metrics.own) {
+        let admitted = if local.node().memory_room().admit_socket() {
+            admission.admit(&local.node().metrics.own)
+        } else {
+            admission.refuse_for_memory()
+        };
+        match admitted {
             Admitted::Now => open(local, listener, stream, peer),
             Admitted::Later(delayed) => {
                 let stop = stop.clone();
@@ -348,10 +353,13 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
             endpoint, options, ..
         } = &*listener;
         let handshake = pin!(endpoint.open_with(stream, peer, options));
+        let room = local.node().memory_room();
+        room.connection_opened(false);
         let outcome = match &mut ticket {
             Some(ticket) => ticket.pace(handshake).await,
             None => handshake.await,
         };
+        room.connection_closed(false);
         if ticket.is_some_and(|ticket| ticket.has_waited()) {
             local.node().metrics.own.connects_held_total.inc();
         }

@@ -24,6 +24,8 @@ pub(crate) struct Peer {
     pub(crate) kubemq: bool,
     /// See [`Connect::is_bridge`].
     pub(crate) bridge: bool,
+    /// See `Machine::set_memory_full`.
+    pub(crate) is_memory_full: bool,
 }
 
 impl Peer {
@@ -38,6 +40,7 @@ impl Peer {
                 && properties.request_problem_information.unwrap_or(true),
             kubemq: false,
             bridge: connect.is_bridge(),
+            is_memory_full: false,
         }
     }
 
@@ -49,6 +52,7 @@ impl Peer {
             problem_information: false,
             kubemq: false,
             bridge: false,
+            is_memory_full: false,
         }
     }
 
@@ -62,6 +66,12 @@ impl Peer {
             // [MQTT-3.1.2-29]
             *reason_string = None;
             user_properties.clear();
+        }
+        if self.is_memory_full
+            && let Some((Some(reason), _)) = explanation(&mut packet)
+            && &**reason == ReasonCode::QuotaExceeded.name()
+        {
+            *reason = ByteString::from_static("the cluster's memory is full");
         }
         let mut fits = self.fits(&packet);
         if !fits && let Some(reason_string) = any_reason_string(&mut packet) {

@@ -10,7 +10,16 @@ use procfs::{FromBufRead, ProcessCGroups};
 
 /// The lowest limit from the process's own group upwards. `None` if no group has one.
 pub(super) fn memory_limit_bytes() -> Option<u64> {
-    lowest_limit(|path| std::fs::read_to_string(path).ok())
+    lowest_limit(read_file).map(|(bytes, _)| bytes)
+}
+
+/// The file that has that limit.
+pub(super) fn limit_file() -> Option<PathBuf> {
+    lowest_limit(read_file).map(|(_, file)| file)
+}
+
+fn read_file(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
 }
 
 #[derive(Clone, Copy)]
@@ -54,7 +63,7 @@ impl Version {
     }
 }
 
-fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, PathBuf)> {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let groups =
         ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap_or(ProcessCGroups(Vec::new()));
@@ -79,9 +88,9 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     }
     // Without a limit, v2 has `max` in the file, and v1 a number larger than any machine's memory.
     files
-        .iter()
-        .filter_map(|file| read(file)?.trim().parse().ok())
-        .min()
+        .into_iter()
+        .filter_map(|file| Some((read(&file)?.trim().parse::<u64>().ok()?, file)))
+        .min_by_key(|(bytes, _)| *bytes)
 }
 
 /// The path of `group` relative to the root of a mount. It is empty if the mount does not contain
@@ -116,6 +125,7 @@ mod tests {
                 .find(|(name, _)| Path::new(name) == path)
                 .map(|(_, text)| (*text).into())
         })
+        .map(|(bytes, _)| bytes)
     }
 
     #[test]

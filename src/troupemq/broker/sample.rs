@@ -74,7 +74,10 @@ impl Sampler {
             .budget
             .set(gauge(self.node.resources().budget_share(1)));
         metrics.memory.queues_used.set(gauge(memory.queued_bytes()));
-        metrics.memory.queues_max.set(gauge(memory.limits.node));
+        metrics
+            .memory
+            .queues_max
+            .set(gauge(memory.fitted_limits().node));
         metrics
             .memory
             .hub_inboxes_used
@@ -132,10 +135,10 @@ impl Sums {
         self.retained_bytes += state.retained_bytes();
         self.subscriptions += state.subscription_count()
             - state
-                .internal_sessions()
+                .stored_internal_sessions()
                 .map(|own| own.subscriptions.len())
                 .sum::<usize>();
-        self.sessions += state.session_count() - state.internal_sessions().count();
+        self.sessions += state.session_count() - state.stored_internal_sessions().count();
         self.queue_memory += state.resident_bytes();
     }
 }

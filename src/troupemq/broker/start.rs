@@ -21,6 +21,7 @@ use crate::actor::ServerContext;
 use crate::actor::auth::{credentials_reload, jwt_reload};
 use crate::actor::context::resources::Resources;
 use crate::actor::control::cluster_events::NodeHooks;
+use crate::actor::control::memory_monitor;
 use crate::actor::control::overload;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ConsumerMailbox, HubMailbox};
@@ -98,6 +99,7 @@ impl<'a> Startup<'a> {
         let runtime = cluster_runtime(threads)?;
         let cluster = self.start_cluster(&node, &storage, &runtime).await?;
         let disk = start_disk_monitor(&node, &storage, &runtime).await;
+        drop(runtime.spawn(memory_monitor::start(Arc::clone(&node))));
         let health = Arc::new(NodeHealth::new(client.clone(), cluster.clone(), disk));
         let sampler = Arc::new(Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
         let (left_sender, left) = tokio::sync::watch::channel(false);

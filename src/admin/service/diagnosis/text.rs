@@ -459,6 +459,7 @@ fn refusal_remedy(cause: RefusalCause) -> &'static str {
             "Give the login a tenant and the listener a mount-point, or add the user to users-without-prefix."
         }
         RefusalCause::NodeFull => "Connect to another node, or raise restrictions/max-connections.",
+        RefusalCause::MemoryFull => "Run `troupemq cluster status` to see what fills the memory.",
         RefusalCause::Redirected => {
             "Connect to the server that the broker redirects its clients to."
         }

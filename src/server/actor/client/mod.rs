@@ -96,6 +96,8 @@ pub struct Client {
     writer: write::Writer,
     connecting: connect::Connecting,
     acceptance: connect::Acceptance,
+    /// The session existed before this connection.
+    is_resumed: bool,
     inbound: inbound::Inbound,
     outbound: outbound::Outbound,
     lifecycle: close::Lifecycle,
@@ -152,13 +154,18 @@ impl Client {
         let connection = self.connection.connection;
         let inbox = Arc::clone(&self.inbox);
         local.node().connections.fetch_add(1, Ordering::Relaxed);
+        local
+            .node()
+            .memory_room()
+            .connection_opened(self.accepted.secure);
         // `start` would also create an address, which nothing uses.
         actix_rt::spawn(Context::<Self>::new().into_future(self));
         local.insert(connection, Mailbox::new(inbox));
     }
 
-    fn new(local: &Rc<Local>, transport: Box<dyn Transport>, accepted: Accepted) -> Self {
+    fn new(local: &Rc<Local>, mut transport: Box<dyn Transport>, accepted: Accepted) -> Self {
         let node = Arc::clone(local.node());
+        transport.limit_buffers(&node.memory().buffers);
         let connection = node.new_connection(local.arbiter());
         let now = clock::now();
         let queue_len_max = u16::try_from(node.settings.queue.max_queue_size).unwrap_or(u16::MAX);
@@ -184,6 +191,7 @@ impl Client {
             writer: write::Writer::new(),
             connecting: connect::Connecting::default(),
             acceptance: connect::Acceptance::default(),
+            is_resumed: false,
             inbound: inbound::Inbound::default(),
             outbound: outbound::Outbound::default(),
             lifecycle: close::Lifecycle::new(),

@@ -9,12 +9,15 @@ use tokio::sync::Semaphore;
 use super::memory::Memory;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
+use crate::actor::flow::memory_room::MemoryRoom;
 use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::flow::tenant_pending::TenantPending;
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
+use crate::replica::footprint::ENTRY_BYTES;
 use crate::replica::session::Held;
+use crate::telemetry::Metrics;
 
 /// Reads pause when more items than this wait for one arbiter, or more than its share.
 pub(crate) const HUB_ITEMS_MAX: usize = 20_000;
@@ -28,6 +31,7 @@ const FETCHES_MAX: usize = 4;
 pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
+    memory_room: MemoryRoom,
     pub(crate) windows: ReceiverWindows,
     pub(crate) tenant_pending: TenantPending,
     pub(crate) hub_pressure: Arc<InboxPressure>,
@@ -36,10 +40,11 @@ pub(crate) struct NodeLimits {
 }
 
 impl NodeLimits {
-    pub(super) fn new(settings: &NodeSettings, resources: Resources) -> Self {
+    pub(super) fn new(settings: &NodeSettings, resources: Resources, metrics: &Metrics) -> Self {
         Self {
             resources,
             memory: Memory::new(settings, &resources),
+            memory_room: MemoryRoom::new(metrics.memory.refusals_total.clone()),
             windows: ReceiverWindows::default(),
             tenant_pending: TenantPending::default(),
             hub_pressure: Arc::new(InboxPressure::new(resources.arbiter_share(HUB_ITEMS_MAX))),
@@ -54,7 +59,7 @@ impl ServerContext {
     #[must_use]
     pub fn with_resources(mut self, resources: Resources) -> Self {
         self.signals.limit_bytes(resources.signals_bytes());
-        self.limits = NodeLimits::new(&self.settings, resources);
+        self.limits = NodeLimits::new(&self.settings, resources, &self.metrics);
         self
     }
 
@@ -64,6 +69,11 @@ impl ServerContext {
 
     pub fn memory(&self) -> &Memory {
         &self.limits.memory
+    }
+
+    #[doc(hidden)]
+    pub fn memory_room(&self) -> &MemoryRoom {
+        &self.limits.memory_room
     }
 
     /// Whether so much work waits for the hubs or the add-ons that reads must pause.
@@ -121,25 +131,19 @@ impl ServerContext {
     /// What stored queues can still take beyond their limits in messages, before the cluster would
     /// refuse messages or run short of memory. `None` until the disks have been sampled.
     pub(crate) fn free_space(&self) -> Option<Held> {
-        /// An entry takes about a quarter of this in memory.
-        const BUDGET_BYTES_PER_ENTRY: u64 = 192;
         let shards = self.cluster()?.local_shards();
         let resources = self.resources();
         let stored: u64 = shards.iter().map(|shard| shard.stored_bytes()).sum();
+        let in_memory = self.memory_room().queue_room_bytes();
         let on_disk = match self.disk.free_bytes()? {
-            u64::MAX => (resources.memory_budget_bytes / 2).saturating_sub(stored),
+            u64::MAX => in_memory,
             bytes => bytes,
         };
         let below_limit = resources
             .stored_max_bytes
             .map_or(u64::MAX, |max| max.saturating_sub(stored));
-        let excess = shards
-            .iter()
-            .filter_map(|shard| shard.read(|state| u64::from(state.excess().entries)));
-        let entries =
-            (resources.memory_budget_bytes / BUDGET_BYTES_PER_ENTRY).saturating_sub(excess.sum());
         Some(Held {
-            entries: u32::try_from(entries).unwrap_or(u32::MAX),
+            entries: u32::try_from(in_memory / ENTRY_BYTES).unwrap_or(u32::MAX),
             bytes: on_disk.min(below_limit),
         })
     }

@@ -182,7 +182,7 @@ impl ServerContext {
     pub fn new(settings: NodeSettings, metrics: Arc<Metrics>, renderer: Arc<dyn Renderer>) -> Self {
         let resources = Resources::default();
         Self {
-            limits: NodeLimits::new(&settings, resources),
+            limits: NodeLimits::new(&settings, resources, &metrics),
             signals: SignalBus::within(resources.signals_bytes(), Arc::clone(&metrics)),
             throttle: Throttle::new(settings.inbound_bytes_per_s),
             rate_limits: OnceLock::new(),

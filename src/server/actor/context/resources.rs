@@ -1,7 +1,7 @@
 //! The byte limits and threads of a node: `<resources>` with its defaults filled in, and the shares
 //! of the memory budget.
 
-use crate::config::{Backpressure, ResourceSettings};
+use crate::config::{Backpressure, MemoryMark, ResourceSettings};
 use crate::telemetry::memory_limit_bytes;
 
 const MIB: u64 = 1024 * 1024;
@@ -31,6 +31,7 @@ pub struct Resources {
     pub stored_max_bytes: Option<u64>,
     /// The limit of each in-memory queue, for QoS 1 and 2 messages that wait or are being sent.
     pub memory_queue_max_bytes: u64,
+    pub(crate) memory_mark: MemoryMark,
     pub(crate) backpressure: Backpressure,
     /// The in-flight window, if it is configured.
     pub(crate) max_in_flight: Option<u16>,
@@ -63,6 +64,7 @@ impl Resources {
             disk_reserve_bytes: settings.disk_reserve,
             queue_max_bytes: settings.queue_max_bytes,
             reject_when_full: settings.reject_when_full,
+            memory_mark: settings.memory_mark,
             backpressure: settings.backpressure,
             max_in_flight: settings.max_in_flight,
             member_wait_s: settings.member_wait_s,

@@ -39,7 +39,7 @@ impl Hooks for NodeHooks {
         waiting
             .iter()
             .for_each(|group| routing.set_waiting(group, shard.0, true));
-        for session in state.sessions() {
+        for session in state.stored_sessions() {
             for (filter, _, _) in routing.subscriptions_of(&session.client) {
                 if !session.subscriptions.contains_key(&filter) {
                     routing.unsubscribe(&session.client, &filter);
@@ -66,7 +66,7 @@ impl Hooks for NodeHooks {
             }
         }
         for client in routing.clients_of(shard.0) {
-            if state.session(&client).is_none() {
+            if state.stored_session(&client).is_none() {
                 routing.remove_client(&client);
             }
         }

@@ -4,5 +4,7 @@ pub mod cluster_events;
 pub mod drain;
 #[doc(hidden)]
 pub mod flush_times;
+#[doc(hidden)]
+pub mod memory_monitor;
 pub mod overload;
 mod skipped_events;

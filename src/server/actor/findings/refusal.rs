@@ -37,6 +37,7 @@ pub enum RefusalCause {
     MountPointsNeedUpgrade,
     PrefixRequired,
     NodeFull,
+    MemoryFull,
     Redirected,
     /// The broker could not serve the client.
     Unavailable,

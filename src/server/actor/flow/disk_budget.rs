@@ -1,24 +1,14 @@
 //! Admission control for messages that are written to disk.
-//!
-//! All nodes store the same messages, so the node with the least space decides. Each node reports
-//! an [`Allowance`], and may spend an equal share of the smallest one. A message is charged before
-//! it is proposed, and the charge stays until the samples of free space include it. So a burst
-//! between two samples cannot exceed the allowance.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::tenant_pending::TenantCharge;
+use super::cluster_budget::ClusterBudget;
 use crate::replica::NodeId;
 
-/// A peer's report is ignored after this long. Peers repeat it every second.
-const REPORT_LIFETIME_MS: u64 = 10_000;
-/// Samples for which a stored message stays charged, because followers write and report it later.
-const CHARGED_SAMPLES: usize = 2;
+pub use super::cluster_budget::Charge;
+
 const HEADROOM_BYTES_MAX: u64 = 1 << 30;
 
 /// The bytes that the whole cluster may still write to one node's disk.
@@ -58,68 +48,23 @@ pub struct Headroom {
 /// This node's share of the cluster's disk space.
 #[derive(Debug)]
 pub struct DiskBudget {
-    stored_share: AtomicU64,
-    transient_share: AtomicU64,
-    /// Bytes of admitted messages that the samples may not include yet.
-    charged: AtomicU64,
-    /// Bytes of the charges that were dropped since the last sample.
-    completed: Arc<AtomicU64>,
-    samples: Mutex<Samples>,
-    headroom: watch::Sender<Headroom>,
-}
-
-#[derive(Debug, Default)]
-struct Samples {
-    /// Each peer's last report, with the monotonic time of its arrival.
-    peers: BTreeMap<NodeId, (Allowance, u64)>,
-    /// `DiskBudget::completed` at the last samples, oldest first.
-    completed: [u64; CHARGED_SAMPLES],
-    full_nodes: Vec<NodeId>,
-    /// The smallest `Allowance::stored_bytes`.
-    smallest: Option<u64>,
+    budget: ClusterBudget<Allowance, 2>,
     /// The part of an allowance that is within the disk reserve.
-    reserved_bytes: u64,
-}
-
-/// The charge for an admitted message. Drop it when the message is stored.
-#[derive(Debug)]
-pub struct Charge {
-    bytes: u64,
-    completed: Arc<AtomicU64>,
-    /// Much of the share is in use, so the publisher should be slowed.
-    pub should_slow: bool,
-    pub(crate) tenant: Option<Box<TenantCharge>>,
-}
-
-impl Charge {
-    /// Ends the charge of a stored message. Delays the acknowledgement while space is used faster
-    /// than it is sampled, which keeps a fast publisher from being refused while there is space.
-    #[doc(hidden)]
-    pub async fn finish(self) {
-        let should_slow = self.should_slow;
-        drop(self);
-        if should_slow {
-            // Boxed, so that other messages do not carry a timer.
-            Box::pin(tokio::time::sleep(std::time::Duration::from_millis(100))).await;
-        }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.completed.fetch_add(self.bytes, Ordering::Relaxed);
-    }
+    reserved_bytes: AtomicU64,
+    is_absent: AtomicBool,
+    headroom: watch::Sender<Headroom>,
 }
 
 impl Default for DiskBudget {
     /// Admits everything until the first sample.
     fn default() -> Self {
         Self {
-            stored_share: AtomicU64::new(u64::MAX),
-            transient_share: AtomicU64::new(u64::MAX),
-            charged: AtomicU64::new(0),
-            completed: Arc::default(),
-            samples: Mutex::default(),
+            // In the order of the variants of `Retention`.
+            budget: ClusterBudget::new(|it: &Allowance| {
+                [it.stored_bytes, it.transient_bytes.max(it.stored_bytes)]
+            }),
+            reserved_bytes: AtomicU64::new(0),
+            is_absent: AtomicBool::new(false),
             headroom: watch::Sender::default(),
         }
     }
@@ -128,77 +73,40 @@ impl Default for DiskBudget {
 impl DiskBudget {
     /// Charges a message that will take `bytes` of disk. Returns `None` if it must be refused.
     pub fn admit(&self, retention: Retention, bytes: u64) -> Option<Charge> {
-        let share = match retention {
-            Retention::Stored => self.stored_share.load(Ordering::Relaxed),
-            Retention::Transient => self.transient_share.load(Ordering::Relaxed),
-        };
-        let add = |charged: u64| charged.checked_add(bytes).filter(|sum| *sum <= share);
-        let before = self
-            .charged
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
-            .ok()?;
-        Some(Charge {
-            bytes,
-            completed: Arc::clone(&self.completed),
-            should_slow: before > share / 4,
-            tenant: None,
-        })
+        self.budget.admit(retention as usize, bytes)
     }
 
     pub fn set_peer_allowance(&self, peer: NodeId, allowance: Allowance, mono_ms: u64) {
-        self.samples.lock().peers.insert(peer, (allowance, mono_ms));
+        self.budget.set_peer_report(peer, allowance, mono_ms);
     }
 
     /// Recomputes the share from a new sample of this node's disk. Only `live_peers` count.
     pub fn sample(&self, own: (NodeId, Allowance), live_peers: &[NodeId], mono_ms: u64) {
-        let mut samples = self.samples.lock();
-        samples
-            .peers
-            .retain(|_, (_, at_ms)| mono_ms.saturating_sub(*at_ms) < REPORT_LIFETIME_MS);
-        let reported = live_peers
-            .iter()
-            .filter_map(|peer| Some((*peer, samples.peers.get(peer)?.0)));
-        let all: Vec<(NodeId, Allowance)> = reported.chain([own]).collect();
-        let nodes = live_peers.len() as u64 + 1;
-        let share = |of: fn(&Allowance) -> u64| {
-            all.iter()
-                .map(|(_, allowance)| of(allowance))
-                .min()
-                .unwrap_or(0)
-                / nodes
-        };
-        self.stored_share
-            .store(share(|allowance| allowance.stored_bytes), Ordering::Relaxed);
-        self.transient_share.store(
-            share(|allowance| allowance.transient_bytes.max(allowance.stored_bytes)),
-            Ordering::Relaxed,
-        );
-        samples.smallest = all.iter().map(|(_, it)| it.stored_bytes).min();
-        samples.full_nodes = all
-            .iter()
-            .filter(|(_, allowance)| allowance.stored_bytes == 0)
-            .map(|(node, _)| *node)
-            .collect();
-        let oldest = std::mem::replace(
-            &mut samples.completed[0],
-            self.completed.swap(0, Ordering::Relaxed),
-        );
-        samples.completed.rotate_left(1);
-        self.charged.fetch_sub(oldest, Ordering::Relaxed);
+        self.is_absent
+            .store(own.1 == Allowance::UNLIMITED, Ordering::Relaxed);
+        self.budget.sample(own, live_peers, mono_ms);
+    }
+
+    /// Whether this node has no data volume, and so keeps stored payloads in memory.
+    #[doc(hidden)]
+    pub fn is_absent(&self) -> bool {
+        self.is_absent.load(Ordering::Relaxed)
     }
 
     /// Sets the part of an allowance that is within the disk reserve. Peers are taken to have the
     /// same.
     #[doc(hidden)]
     pub fn set_reserved_bytes(&self, bytes: u64) {
-        self.samples.lock().reserved_bytes = bytes;
+        self.reserved_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The bytes until the first node reaches its reserve, or `u64::MAX` without disks. `None`
     /// before the first sample.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        let samples = self.samples.lock();
-        Some(samples.smallest?.saturating_sub(samples.reserved_bytes))
+        let smallest = self
+            .budget
+            .with_reports(|all| all.iter().map(|(_, it)| it.stored_bytes).min())?;
+        Some(smallest.saturating_sub(self.reserved_bytes.load(Ordering::Relaxed)))
     }
 
     /// Recomputes the headroom from a new sample of this node's volume. `lacking_bytes` is what a
@@ -234,13 +142,17 @@ impl DiskBudget {
 
     /// The live nodes that were below their disk reserve at the last sample.
     pub fn full_nodes(&self) -> Vec<NodeId> {
-        self.samples.lock().full_nodes.clone()
+        self.budget.with_reports(|all| {
+            let full = all.iter().filter(|(_, it)| it.stored_bytes == 0);
+            full.map(|(node, _)| *node).collect()
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actor::flow::cluster_budget::{CHARGED_SAMPLES, REPORT_LIFETIME_MS};
 
     fn allowance(stored_bytes: u64) -> Allowance {
         Allowance {

@@ -1,12 +1,15 @@
 //! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and
 //! the read budget. Also the retained values that each subscriber was sent.
 
+mod cluster_budget;
 pub mod credits;
 pub mod disk_budget;
 #[doc(hidden)]
 pub mod flush_time;
 pub mod load;
 pub mod loop_lag;
+#[doc(hidden)]
+pub mod memory_room;
 pub(crate) mod payloads;
 pub(crate) mod peer_stream;
 pub mod rate_limit;

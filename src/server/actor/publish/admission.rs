@@ -10,11 +10,13 @@ use bytestring::ByteString;
 
 use super::backpressure::{self, Offer};
 use super::is_stored_for;
+use super::memory::{self, Owner};
 use super::overflowing::Overflowing;
 use super::retained_limits::{self, Capacity};
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
 use crate::actor::flow::disk_budget::{Charge, Retention};
+use crate::actor::flow::memory_room::Need;
 use crate::actor::flow::receiver_window::Wait;
 use crate::cluster::Cluster;
 use crate::mqtt::packet::PacketId;
@@ -22,6 +24,7 @@ use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{ShardId, State, consumer, since};
 use crate::routing::Matches;
+use crate::signal::shortage::Shortage;
 
 /// Until garbage is collected, a message is in the journal and in a table of both the log and the
 /// state.
@@ -51,6 +54,7 @@ pub(crate) struct Reservations<'a> {
     /// Routing uses this one, so no message is accepted before the node has a cluster.
     pub(super) cluster: &'a Cluster,
     outcome: Outcome,
+    /// It includes the charge for memory.
     pub(super) disk: Option<Charge>,
     /// Without it, the message is not retained.
     pub(super) retained: Option<Reserved>,
@@ -103,11 +107,27 @@ pub(crate) enum Refusal {
     QueueFull,
     DiskReserve,
     RetainedLimit,
+    /// The cluster has no memory for the queue entries.
+    QueueMemory,
+    /// The cluster has no memory to retain the message.
+    RetainedMemory,
     /// The node is starting, so nothing could store the message.
     NoCluster,
 }
 
 impl Refusal {
+    pub(crate) fn is_for_memory(self) -> bool {
+        self.shortage() == Some(Shortage::Memory)
+    }
+
+    fn shortage(self) -> Option<Shortage> {
+        match self {
+            Self::QueueMemory | Self::RetainedMemory => Some(Shortage::Memory),
+            Self::DiskReserve => Some(Shortage::Disk),
+            Self::StoredBytes | Self::QueueFull | Self::RetainedLimit | Self::NoCluster => None,
+        }
+    }
+
     pub(crate) fn code(self) -> ReasonCode {
         if self == Self::NoCluster {
             ReasonCode::UnspecifiedError
@@ -127,7 +147,7 @@ pub(crate) fn admit<'a>(
     let Some(cluster) = node.cluster() else {
         return Admission::Refuse(Refusal::NoCluster);
     };
-    let overflowing = match request
+    let mut overflowing = match request
         .offer
         .map(|offer| backpressure::check(offer, message, matches, request.exchange.is_some()))
     {
@@ -135,7 +155,10 @@ pub(crate) fn admit<'a>(
         Some(Ok(overflowing)) => overflowing,
         None => Overflowing::default(),
     };
-    match reserve(node, cluster, message, matches, request) {
+    if request.exchange.is_none() {
+        overflowing.add_full_offline(node, cluster, message, matches);
+    }
+    match reserve(node, cluster, message, matches, request, &overflowing) {
         Ok(reservations) => Admission::Accept(Reservations {
             overflowing,
             ..reservations
@@ -145,7 +168,8 @@ pub(crate) fn admit<'a>(
         }
         Err(limit) => match storage_to_omit(limit, message, request) {
             Some(Storage::Retention) => {
-                accept_without_retention(node, cluster, message, matches, request)
+                raise_not_retained(node, message, limit);
+                accept_without_retention(node, cluster, message, matches, request, overflowing)
             }
             Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches, limit),
             None => refuse(node, message, matches, request, limit),
@@ -159,7 +183,7 @@ fn is_resend(node: &ServerContext, cluster: &Cluster, request: Request<'_>) -> b
     };
     let has_id = |state: &State| {
         state
-            .session(client)
+            .stored_session(client)
             .is_some_and(|session| session.received.contains(&packet_id.get()))
     };
     cluster.read(node.shard_of(client), has_id) == Some(true)
@@ -168,8 +192,12 @@ fn is_resend(node: &ServerContext, cluster: &Cluster, request: Request<'_>) -> b
 /// What a message that exceeds a limit is accepted without, or `None` if it is refused.
 fn storage_to_omit(limit: Refusal, message: &Message, request: Request<'_>) -> Option<Storage> {
     match limit {
-        Refusal::RetainedLimit if !request.can_reject => Some(Storage::Retention),
-        Refusal::DiskReserve if message.qos == QoS::AtMostOnce || message.publisher().is_none() => {
+        Refusal::RetainedLimit | Refusal::RetainedMemory if !request.can_reject => {
+            Some(Storage::Retention)
+        }
+        Refusal::DiskReserve | Refusal::QueueMemory
+            if message.qos == QoS::AtMostOnce || message.publisher().is_none() =>
+        {
             Some(Storage::Queues)
         }
         Refusal::StoredBytes if message.publisher().is_none() => Some(Storage::Queues),
@@ -184,15 +212,16 @@ fn accept_without_retention<'a>(
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
+    overflowing: Overflowing,
 ) -> Admission<'a> {
-    retained_limits::raise_not_retained(node, message);
     let message = &Arc::new(Message {
         retain: false,
         ..Message::clone(message)
     });
-    match reserve(node, cluster, message, matches, request) {
+    match reserve(node, cluster, message, matches, request, &overflowing) {
         Ok(reserved) => Admission::Accept(Reservations {
             outcome: Outcome::AcceptWithout(Storage::Retention),
+            overflowing,
             ..reserved
         }),
         Err(limit) if storage_to_omit(limit, message, request) == Some(Storage::Queues) => {
@@ -214,12 +243,17 @@ fn accept_without_queues<'a>(
     if message.publisher().is_none() {
         node.metrics.own.addon_messages_not_stored_total.inc();
     } else if message.retain {
-        retained_limits::raise_not_retained(node, message);
+        raise_not_retained(node, message, limit);
     }
     Admission::Accept(Reservations::empty(
         cluster,
         Outcome::AcceptWithout(Storage::Queues),
     ))
+}
+
+fn raise_not_retained(node: &ServerContext, message: &Arc<Message>, limit: Refusal) {
+    let marked = limit.shortage().map(|shortage| shortage.mark(message));
+    retained_limits::raise_not_retained(node, marked.as_ref().unwrap_or(message));
 }
 
 fn refuse(
@@ -243,7 +277,10 @@ fn count_refusal(node: &ServerContext, refusal: Refusal) {
         Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
         Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
         Refusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
-        Refusal::RetainedLimit | Refusal::NoCluster => {}
+        Refusal::RetainedLimit
+        | Refusal::QueueMemory
+        | Refusal::RetainedMemory
+        | Refusal::NoCluster => {}
     }
 }
 
@@ -266,17 +303,18 @@ fn reserve<'a>(
     message: &Message,
     matches: &Matches,
     request: Request<'_>,
+    overflowing: &Overflowing,
 ) -> Result<Reservations<'a>, Refusal> {
-    let mut sessions = matches
-        .clients
-        .iter()
-        .filter(|found| is_stored_for(message, found))
-        .map(|found| &found.route);
-    let mut groups = matches
-        .groups
-        .iter()
-        .filter(|found| message.qos.min(found.qos) != QoS::AtMostOnce)
-        .map(|found| &found.group);
+    let sessions = (0..)
+        .zip(&matches.clients)
+        .filter(|(index, found)| is_stored_for(message, found) && !overflowing.has(*index))
+        .map(|(_, found)| &found.route);
+    let groups = (matches.clients.len()..)
+        .zip(&matches.groups)
+        .filter(|(index, found)| {
+            message.qos.min(found.qos) != QoS::AtMostOnce && !overflowing.has(*index)
+        })
+        .map(|(_, found)| &found.group);
     let queues = (sessions.clone().count() + groups.clone().count()) as u64;
     // An add-on message has no publisher to refuse, and is never retained.
     let is_from_client = message.publisher().is_some();
@@ -293,11 +331,11 @@ fn reserve<'a>(
     if is_from_client && node.resources().reject_when_full && (via_outbox || !request.can_reject) {
         let holds =
             |shard, is_full: &dyn Fn(&State) -> bool| cluster.read(shard, is_full) == Some(true);
-        if sessions.any(|route| {
+        if sessions.clone().any(|route| {
             holds(ShardId(route.shard), &|state| {
                 state.would_reject(&route.client, message)
             })
-        }) || groups.any(|group| {
+        }) || groups.clone().any(|group| {
             holds(node.shard_of_group(group), &|state| {
                 state.group_would_reject(group, message)
             })
@@ -336,11 +374,20 @@ fn reserve<'a>(
         } else {
             None
         };
-        let charge = node.disk.admit(retention, bytes);
-        reservations
+        let owners = sessions
+            .map(|route| Owner::Session(&route.client))
+            .chain(groups.map(Owner::Group));
+        let entries = (queues > 0 || via_outbox).then_some((queues, owners));
+        let in_memory = reserve_memory(node, cluster, message, is_retained, entries)?;
+        let mut charge = node
             .disk
-            .insert(charge.ok_or(Refusal::DiskReserve)?)
-            .tenant = tenant;
+            .admit(retention, bytes)
+            .ok_or(Refusal::DiskReserve)?;
+        charge.tenant = tenant;
+        for other in in_memory.into_iter().flatten() {
+            charge.include(other);
+        }
+        reservations.disk = Some(charge);
     }
     if is_retained {
         let Capacity::There(reserved) = retained_limits::reserve(node, cluster, message) else {
@@ -349,6 +396,31 @@ fn reserve<'a>(
         reservations.retained = Some(reserved);
     }
     Ok(reservations)
+}
+
+/// Charges the retained message and the queue entries. Deleting a retained message always passes.
+fn reserve_memory<'a>(
+    node: &ServerContext,
+    cluster: &Cluster,
+    message: &Message,
+    is_retained: bool,
+    entries: Option<(u64, impl Iterator<Item = Owner<'a>>)>,
+) -> Result<[Option<Charge>; 2], Refusal> {
+    let mut retained = None;
+    if is_retained {
+        let deletes = message.payload.is_empty()
+            && memory::retained_price(node, cluster, &message.topic).is_some();
+        if deletes {
+            return Ok([None, None]);
+        }
+        retained = memory::reserve_retained(node, cluster, message, Need::New)
+            .map_err(|_| Refusal::RetainedMemory)?;
+    }
+    let queued = entries
+        .map(|(count, owners)| memory::reserve_entries(node, cluster, message, count, owners))
+        .transpose()
+        .map_err(|_| Refusal::QueueMemory)?;
+    Ok([retained, queued])
 }
 
 #[cfg(test)]

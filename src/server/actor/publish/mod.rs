@@ -13,6 +13,7 @@
 pub(crate) mod admission;
 pub(crate) mod backpressure;
 pub(crate) mod forward;
+mod memory;
 mod monitor;
 pub mod outbox_consumer;
 mod overflowing;

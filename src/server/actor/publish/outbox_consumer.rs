@@ -21,6 +21,7 @@ use bytestring::ByteString;
 use tokio::time::Instant;
 
 use crate::actor::context::ServerContext;
+use crate::actor::context::signal_bus::BusItem;
 use crate::actor::context::state::Reserved;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
@@ -36,7 +37,8 @@ use crate::routing::{GroupMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
-use super::retained_limits::{self, Capacity};
+use super::memory;
+use super::retained_limits;
 
 /// The most events in one command.
 const TAKE_MAX: usize = 1024;
@@ -130,6 +132,8 @@ struct Scanned {
     direct: Vec<(Arc<Message>, GroupMatch)>,
     /// Messages that exceed the retained limits. They are signalled once the command is stored.
     not_retained: Vec<Arc<Message>>,
+    /// Likewise, the copies that queues have no memory for.
+    not_queued: Vec<Dropped>,
     /// Capacity reserved for the messages that are retained.
     reserved: Vec<Reserved>,
     /// Events to count once the position is stored.
@@ -163,6 +167,7 @@ impl Scanned {
             uncounted,
             refused,
             capacities,
+            not_queued: Vec::new(),
             bytes: 0,
             empty: true,
         }
@@ -324,7 +329,7 @@ impl OutboxConsumer {
                 break;
             }
             let enqueued = scanned.command.enqueue.len();
-            let refused = scanned.refused.len();
+            let refused = scanned.refused.len() + scanned.not_queued.len();
             self.consume_event(cluster, event, source, now_ms, &mut scanned);
             names += scanned
                 .command
@@ -340,7 +345,8 @@ impl OutboxConsumer {
             );
             scanned.command.to = *position;
             scanned.bytes += event.size_bytes();
-            bytes += (scanned.refused.len() - refused) * size_of::<Dropped>();
+            bytes +=
+                (scanned.refused.len() + scanned.not_queued.len() - refused) * size_of::<Dropped>();
         }
         let TakeCommand {
             enqueue,
@@ -352,6 +358,7 @@ impl OutboxConsumer {
         scanned.empty = stores_nothing
             && scanned.direct.is_empty()
             && scanned.not_retained.is_empty()
+            && scanned.not_queued.is_empty()
             && scanned.refused.is_empty();
         Some(scanned)
     }
@@ -457,6 +464,7 @@ impl OutboxConsumer {
             uncounted,
             refused,
             capacities,
+            not_queued,
             ..
         } = scanned;
         let rendered = match event {
@@ -516,11 +524,11 @@ impl OutboxConsumer {
             && self.node.shard_of(&message.topic) == self.shard
         {
             // A message whose publisher was already told that it is retained skips the limit check.
-            let capacity =
-                (!dead_known).then(|| retained_limits::reserve(&self.node, cluster, &message));
+            let capacity = (!dead_known)
+                .then(|| retained_limits::reserve_for_will(&self.node, cluster, &message));
             match capacity {
-                Some(Capacity::Full) => not_retained.push(Arc::clone(&message)),
-                Some(Capacity::There(capacity)) => {
+                Some(Err(reported)) => not_retained.push(reported),
+                Some(Ok(capacity)) => {
                     reserved.push(capacity);
                     command.retain.push(Arc::clone(&message));
                 }
@@ -530,6 +538,16 @@ impl OutboxConsumer {
         self.drop_excess(&message, &mut targets, now_ms);
         if is_in_namespace(&message.topic, Namespace::Dropped) {
             self.refuse(cluster, &message, &mut targets, capacities, refused, now_ms);
+        }
+        // A client's QoS 2 message was admitted when it arrived.
+        if event.is_will() || message.publisher().is_none() {
+            memory::remove_targets_without_room(
+                &self.node,
+                cluster,
+                &message,
+                &mut targets,
+                not_queued,
+            );
         }
         if !targets.is_empty() {
             let is_burst = event.is_will()
@@ -709,6 +727,7 @@ impl OutboxConsumer {
             not_retained,
             reserved,
             refused,
+            not_queued,
             ..
         } = scanned;
         let Some(cluster) = self.node.cluster() else {
@@ -757,6 +776,12 @@ impl OutboxConsumer {
                             .node
                             .renderer
                             .render(&Signal::Dropped(dropped), now_ms, true);
+                    }
+                    for dropped in not_queued {
+                        consumer
+                            .node
+                            .signals
+                            .post(BusItem::Local(Signal::Dropped(dropped)));
                     }
                     drop(reserved);
                     for message in &not_retained {

@@ -19,11 +19,13 @@ use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
 use crate::actor::context::tenant_shares::{self, pending_elsewhere};
 use crate::actor::context::unconsumed_retained::growth_by;
+use crate::actor::flow::memory_room::Need;
 use crate::actor::mailbox::clock;
 use crate::actor::publish;
 use crate::cluster::Cluster;
 use crate::mqtt::{Message, ProtocolVersion, PublishRefusal, QoS, SubscriptionIds};
 use crate::replica::ShardId;
+use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Receiver};
 use crate::telemetry::RateLimited;
 
@@ -52,6 +54,22 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
         return Capacity::There(reserved);
     }
     reserve_growth(node, cluster, growth_by(cluster, message))
+}
+
+/// Like `reserve`, with the check of the memory. The error is the message to report.
+pub(super) fn reserve_for_will(
+    node: &ServerContext,
+    cluster: &Cluster,
+    will: &Arc<Message>,
+) -> Result<Reserved, Arc<Message>> {
+    // The Will was counted with its session, so its topic is not refused at the mark. An outbox
+    // consumer has one small command at a time, so the charge need not last until that is stored.
+    publish::memory::reserve_retained(node, cluster, will, Need::Growth)
+        .map_err(|_| Shortage::Memory.mark(will))?;
+    match reserve(node, cluster, will) {
+        Capacity::There(reserved) => Ok(reserved),
+        Capacity::Full => Err(Arc::clone(will)),
+    }
 }
 
 fn reserve_for_tenant(
@@ -160,7 +178,13 @@ pub(crate) fn has_room(
 ) -> bool {
     let stored = node.cluster().map(stored).unwrap_or_default();
     let limits = node.settings.retained;
-    (messages == 0 || (stored.0 + messages) as u64 <= limits.messages_max)
+    let need = if messages == 0 {
+        Need::Growth
+    } else {
+        Need::New
+    };
+    node.memory_room().has_room(need)
+        && (messages == 0 || (stored.0 + messages) as u64 <= limits.messages_max)
         && (stored.1 + bytes) as u64 <= limits.bytes_max
         && node
             .cluster()

@@ -38,6 +38,8 @@ const ADVICE = {
     "The message is larger than the Maximum Packet Size that the receiver set in its CONNECT.",
   "Retained Message Limit Reached":
     "The message was not retained. Delete retained messages, or raise their limits.",
+  "Memory Full": "Delete abandoned sessions or retained messages, or give the nodes more memory.",
+  "Disk Full": "The message was not retained. Drain the queues, or enlarge the volumes.",
   "Shared Subscription Ended":
     "Its last member left. Use persistent sessions, or declare the shared subscription.",
   "Session Expired": "The client was offline for longer than its Session Expiry Interval.",

@@ -298,6 +298,10 @@ impl Client {
             .node()
             .connections
             .fetch_sub(1, Ordering::Relaxed);
+        self.local
+            .node()
+            .memory_room()
+            .connection_closed(self.accepted.secure);
         if self.acceptance.is_accepted() {
             self.local
                 .node()

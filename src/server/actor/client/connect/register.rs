@@ -46,6 +46,10 @@ impl Client {
             registration.username = None;
         }
         let identity = self.identity_of(&registration);
+        let Some(charge) = self.reserve_session(&registration, &identity) else {
+            return;
+        };
+        let node = self.local.node();
         let window = registration.send_window;
         let clean_start = registration.clean_start;
         let expiry_s = registration.session_expiry_interval_s;
@@ -67,7 +71,7 @@ impl Client {
         let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
         self.identity = Some(identity);
         self.defer(outcome, move |outcome, client, ctx| {
-            drop(admitted);
+            drop((admitted, charge));
             if let Ok(claim) = &outcome {
                 client.open_grammar(clean_start, window, claim.session_present());
             }
@@ -344,6 +348,7 @@ impl Client {
         if connected {
             self.outbound.set_window(window);
             self.acceptance.accept();
+            self.is_resumed = resumed;
             self.local.node().metrics.connection_opened();
             let grant = Grant {
                 facts: Arc::clone(&identity.facts),

@@ -137,6 +137,12 @@ impl Client {
             self.note_too_many_subscriptions();
             return Err(Refusal::TooManySubscriptions);
         }
+        let is_new = self
+            .grammar_state()
+            .is_some_and(|state| state.subscriptions.get(&subscribed.written).is_none());
+        if is_new && self.reserve_subscriptions([request], weight).is_none() {
+            return Err(Refusal::TooManySubscriptions);
+        }
         Ok(subscribed)
     }
 
@@ -239,7 +245,7 @@ impl Client {
             };
             Some(
                 state
-                    .session(identity.client())?
+                    .stored_session(identity.client())?
                     .subscriptions
                     .values()
                     .map(stored)

@@ -137,11 +137,15 @@ impl Client {
             (Admission::Wait(wait), _) => return Some(wait),
             (Admission::Refuse(refusal @ Refusal::RetainedLimit), _) => {
                 self.count_refusal(PublishRefusal::RetainedLimit);
+                self.machine.set_memory_full(false);
                 self.machine
                     .handle_published(ticket, refusal.code(), self.now, &mut self.effects);
                 return None;
             }
-            (Admission::Refuse(refusal), _) => Published::Done(refusal.code()),
+            (Admission::Refuse(refusal), _) => {
+                self.machine.set_memory_full(refusal.is_for_memory());
+                Published::Done(refusal.code())
+            }
         };
         if has_certificate {
             submit_run(&mut self.deferred, node);
@@ -231,7 +235,10 @@ impl Client {
             }
             Ok(ReasonCode::SessionTakenOver) => self.count_refusal(PublishRefusal::NotStored),
             Ok(code) if !code.is_error() => return self.answer_publish(storing.ticket, code),
-            Ok(code) => self.answer_publish(storing.ticket, code),
+            Ok(code) => {
+                self.machine.set_memory_full(false);
+                self.answer_publish(storing.ticket, code);
+            }
             Err(_) => {
                 self.not_stored();
                 // Earlier results are handled, and later ones must not overtake this one.
@@ -292,7 +299,7 @@ impl Client {
         };
         let is_gone = |state: &State| {
             state
-                .session(identity.client())
+                .stored_session(identity.client())
                 .is_none_or(|s| !s.received.contains(&packet_id.get()))
         };
         self.is_current()

@@ -1,19 +1,34 @@
-//! Enforces the limit on a client's subscriptions.
+//! Enforces the limit on a client's subscriptions, and charges their memory.
 
 use std::time::Duration;
 
 use crate::actor::client::Client;
+use crate::actor::findings::Kind;
+use crate::actor::flow::disk_budget::Charge;
+use crate::actor::flow::memory_room::Need;
 use crate::mqtt::ReasonCode;
 use crate::replica::State;
 use crate::replica::command::SubscriptionRecord;
+use crate::replica::footprint::subscription_bytes;
 use crate::routing::filter_weight;
 use crate::session::{Subscription, Ticket};
 use crate::telemetry::RateLimited;
 
 static AT_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(5));
 
+/// A device with a clean start must subscribe again after each connect. Up to this weight, it can
+/// do so when the cluster has no room for growth.
+const ORDINARY_WEIGHT: usize = 32;
+
+fn price<'a>(subscriptions: impl IntoIterator<Item = &'a Subscription>) -> u64 {
+    subscriptions
+        .into_iter()
+        .map(|it| subscription_bytes(&it.filter))
+        .sum()
+}
+
 impl Client {
-    /// Stores the subscriptions, unless the session would then have too many.
+    /// Stores the subscriptions, unless the session would then have too many or the memory is full.
     pub(in crate::actor::client) fn subscribe_within_limit(
         &mut self,
         ticket: Ticket,
@@ -27,8 +42,11 @@ impl Client {
         let (stored, _) = self.count_subscriptions(&[]);
         let count = stored + pending_at_most + subscriptions.len();
         let weight = self.weight_with(&subscriptions) + pending_bytes;
-        if self.rules().limits.allows_subscriptions(count, weight) {
-            return self.subscribe(ticket, subscriptions);
+        let room = self.local.node().memory_room();
+        if self.rules().limits.allows_subscriptions(count, weight)
+            && let Some(charge) = room.admit_if_ample(Need::Growth, price(&subscriptions))
+        {
+            return self.subscribe(ticket, subscriptions, Some(charge));
         }
         // No further packet is handled until then, so none overtakes this one.
         self.extras.get_mut().subscribe.counts_subscriptions = true;
@@ -37,21 +55,19 @@ impl Client {
             move |subscriptions, client, ctx| {
                 client.extras.get_mut().subscribe.counts_subscriptions = false;
                 let (stored, new) = client.count_subscriptions(&subscriptions);
-                let count = stored + new.len();
-                let weight = client.weight_with(new);
-                if count == stored || client.rules().limits.allows_subscriptions(count, weight) {
-                    return client.subscribe(ticket, subscriptions);
+                if new.is_empty() {
+                    return client.subscribe(ticket, subscriptions, None);
                 }
-                let client_id = client
-                    .identity
-                    .as_ref()
-                    .map(|it| crate::actor::auth::loggable_id(it.client()));
-                crate::warn_limited!(
-                    AT_LIMIT,
-                    ?client_id,
-                    "refused a SUBSCRIBE beyond restrictions/per-client/max-subscriptions"
-                );
-                client.note_too_many_subscriptions();
+                let weight = client.weight_with(new.iter().copied());
+                if !client
+                    .rules()
+                    .limits
+                    .allows_subscriptions(stored + new.len(), weight)
+                {
+                    client.report_too_many_subscriptions();
+                } else if let Some(charge) = client.reserve_subscriptions(new, weight) {
+                    return client.subscribe(ticket, subscriptions, Some(charge));
+                }
                 let codes = vec![ReasonCode::QuotaExceeded; subscriptions.len()];
                 client
                     .machine
@@ -59,6 +75,43 @@ impl Client {
                 client.run_effects(ctx);
             },
         );
+    }
+
+    fn report_too_many_subscriptions(&mut self) {
+        let client_id = self
+            .identity
+            .as_ref()
+            .map(|it| crate::actor::auth::loggable_id(it.client()));
+        crate::warn_limited!(
+            AT_LIMIT,
+            ?client_id,
+            "refused a SUBSCRIBE beyond restrictions/per-client/max-subscriptions"
+        );
+        self.note_too_many_subscriptions();
+        self.machine.set_memory_full(false);
+    }
+
+    /// Charges the memory of `new` subscriptions, with which the session has this `weight`. Records
+    /// a refusal.
+    pub(in crate::actor::client) fn reserve_subscriptions<'a>(
+        &mut self,
+        new: impl IntoIterator<Item = &'a Subscription>,
+        weight: usize,
+    ) -> Option<Charge> {
+        let need = if !self.is_resumed && weight <= ORDINARY_WEIGHT {
+            Need::Transient
+        } else {
+            Need::Growth
+        };
+        let charge = self.local.node().memory_room().admit(need, price(new));
+        if charge.is_none() {
+            self.note_own(
+                Kind::RefusedAtLimit,
+                "SUBSCRIBE: the cluster's memory is full",
+            );
+            self.machine.set_memory_full(true);
+        }
+        charge
     }
 
     /// The weight of the session's subscriptions and of `new` ones.
@@ -81,7 +134,7 @@ impl Client {
             return (0, Vec::new());
         };
         let count = |state: &State| {
-            let stored = &state.session(identity.client())?.subscriptions;
+            let stored = &state.stored_session(identity.client())?.subscriptions;
             Some((
                 stored.len(),
                 asked

@@ -7,6 +7,7 @@ use actix::Context;
 use bytestring::ByteString;
 
 use crate::actor::findings::Kind;
+use crate::actor::flow::disk_budget::Charge;
 use crate::cluster::SubmitError;
 use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::Command;
@@ -35,7 +36,12 @@ fn pending_bytes(filter: &SubscriptionFilter) -> usize {
 
 impl Client {
     /// A SUBSCRIBE that changes nothing needs no command. So a returning client costs one commit.
-    pub(super) fn subscribe(&mut self, ticket: Ticket, subscriptions: Vec<Subscription>) {
+    pub(super) fn subscribe(
+        &mut self,
+        ticket: Ticket,
+        subscriptions: Vec<Subscription>,
+        charge: Option<Charge>,
+    ) {
         let Some(identity) = self.identity.clone() else {
             return;
         };
@@ -62,6 +68,7 @@ impl Client {
         let answer = move |outcome: Result<Outcome, SubmitError>,
                            client: &mut Self,
                            ctx: &mut Context<Self>| {
+            drop(charge);
             client.inbound.remove_storing(bytes);
             match outcome {
                 Ok(Outcome::Subscribed(existed)) => {

@@ -25,7 +25,7 @@ impl Client {
     ) -> Watch {
         let next_seq = |state: &State| {
             state
-                .session(identity.client())
+                .stored_session(identity.client())
                 .map(|session| session.queue_head.next_seq)
         };
         let cluster = self.local.node().cluster().filter(|_| identity.persistent);

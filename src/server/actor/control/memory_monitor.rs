@@ -1,0 +1,146 @@
+//! Samples this node's memory, and turns the samples into admission limits, reports to peers,
+//! metrics and warnings.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::actor::context::ServerContext;
+use crate::actor::flow::memory_room::{Level, MemoryStatus};
+use crate::actor::mailbox::clock;
+use crate::cluster::Cluster;
+use crate::cluster::clock::sleep_aligned;
+use crate::replica::NodeId;
+use crate::replica::footprint::Footprint;
+use crate::telemetry::{MemoryUse, memory_use};
+
+/// A release without this service ignores its messages.
+const SERVICE: &str = "memory";
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between reports to peers, unless the room changes.
+const REPORT_INTERVAL_MS: u64 = 1_000;
+/// A lower level is logged once it has lasted this long, because each connection moves the count.
+const SETTLE_MS: u64 = 5_000;
+
+struct Monitor {
+    node: Arc<ServerContext>,
+    /// The last report, and its monotonic time.
+    reported: Option<(MemoryStatus, u64)>,
+    /// The level in the log, and when the node last had it.
+    logged: (Level, u64),
+}
+
+/// Takes the first sample at once. The result takes the others, until it is dropped.
+pub fn start(node: Arc<ServerContext>) -> impl Future<Output = ()> + Send {
+    let receiver = Arc::downgrade(&node);
+    node.serve_calls(SERVICE, move |from, body| {
+        if let (Some(node), Ok(status)) = (receiver.upgrade(), serde_json::from_slice(&body)) {
+            node.memory_room()
+                .set_peer_status(from, status, clock::now().mono_ms);
+        }
+        std::future::ready(Ok(Bytes::new()))
+    });
+    let mut monitor = Monitor {
+        node,
+        reported: None,
+        logged: (Level::Ok, 0),
+    };
+    monitor.sample();
+    async move {
+        loop {
+            sleep_aligned(SAMPLE_INTERVAL).await;
+            monitor.sample();
+        }
+    }
+}
+
+impl Monitor {
+    fn sample(&mut self) {
+        let node = &self.node;
+        let (Some(cluster), Some(measured)) = (node.cluster(), memory_use()) else {
+            return;
+        };
+        let mono_ms = clock::now().mono_ms;
+        let peers = cluster.peers();
+        let status = self.status(cluster, &peers, measured);
+        let room = node.memory_room();
+        room.sample((node.id(), status), &peers, mono_ms);
+        node.fit_buffers(room.spare_bytes());
+        self.set_gauges(&status);
+        self.log(&status, mono_ms);
+        self.report(&status, &peers, mono_ms);
+    }
+
+    fn status(&self, cluster: &Cluster, peers: &[NodeId], measured: MemoryUse) -> MemoryStatus {
+        let room = self.node.memory_room();
+        let (own_connection_bytes, socket_bytes) = room.connection_bytes();
+        let of_peers: u64 = peers
+            .iter()
+            .filter_map(|peer| Some(room.status_of(*peer)?.own_connection_bytes))
+            .sum();
+        // Dead members count, so that a failure does not change the result.
+        let survivors = (cluster.members().len() as u64).saturating_sub(1).max(1);
+        let after_failure = (own_connection_bytes + of_peers) / survivors;
+        let shards = cluster.local_shards();
+        let mut stored: Footprint = shards.iter().map(|shard| shard.footprint()).sum();
+        if self.node.disk.is_absent() {
+            // The payloads, and a record for each item, are in memory too.
+            stored = stored + stored;
+            stored.queues += shards.iter().map(|shard| shard.stored_bytes()).sum::<u64>();
+        }
+        MemoryStatus {
+            limit_bytes: measured.limit_bytes,
+            mark_bytes: self.node.resources().memory_mark.of(measured.limit_bytes),
+            used_bytes: measured.used_bytes + socket_bytes,
+            stored,
+            connection_bytes: after_failure.max(own_connection_bytes),
+            own_connection_bytes,
+            level: Level::Ok,
+        }
+        .with_level()
+    }
+
+    fn set_gauges(&self, status: &MemoryStatus) {
+        let gauges = &self.node.metrics.memory;
+        let gauge = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        gauges.limit.set(gauge(status.limit_bytes));
+        gauges.mark.set(gauge(status.mark_bytes));
+        gauges.used.set(gauge(status.used_bytes));
+        for (kind, bytes) in status.parts() {
+            gauges.counted.with_label_values(&[kind]).set(gauge(bytes));
+        }
+        gauges.full.set(i64::from(status.level == Level::Full));
+    }
+
+    fn log(&mut self, status: &MemoryStatus, mono_ms: u64) {
+        let (logged, at_ms) = self.logged;
+        if status.level < logged && mono_ms.saturating_sub(at_ms) < SETTLE_MS {
+            return;
+        }
+        self.logged = (status.level, mono_ms);
+        if status.level < logged {
+            let percent_of_mark = status.percent();
+            tracing::info!(percent_of_mark, "the memory has room again");
+        } else if status.level > logged
+            && let Some(warning) = status.warning()
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    fn report(&mut self, status: &MemoryStatus, peers: &[NodeId], mono_ms: u64) {
+        let is_due = self.reported.is_none_or(|(reported, at_ms)| {
+            mono_ms.saturating_sub(at_ms) >= REPORT_INTERVAL_MS || status.differs_from(&reported)
+        });
+        if !is_due || peers.is_empty() {
+            return;
+        }
+        self.reported = Some((*status, mono_ms));
+        let body = Bytes::from(serde_json::to_vec(status).unwrap_or_default());
+        for peer in peers {
+            // A peer that misses the report gets the next one.
+            let _ = self.node.notify(*peer, SERVICE, body.clone());
+        }
+    }
+}
