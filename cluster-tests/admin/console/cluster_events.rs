@@ -7,27 +7,34 @@ use serde_json::{Value, json};
 use troupemq_mqtt::QoS;
 
 use super::{add_api, get};
+use crate::admin::backup::api;
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::Files;
-use crate::harness::permit::Weight;
+use crate::harness::config::{Config, Files};
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, http, wait};
 use crate::integrations::webhook::receiver::Receiver;
 
 const ALL: &str = "$cluster-events/#";
 
-/// A ready cluster with the topic and the API on every node, and with more sections.
-fn start(more: &str) -> (Trio, Vec<SocketAddr>) {
+/// Later changes to the configuration have no effect.
+fn enable_topic(config: &mut Config) {
     let enabled =
         "<mqtt-addons><cluster-events-topic><enabled>true</enabled></cluster-events-topic>";
+    config.files = Some(Files {
+        config: config.xml().replace("<mqtt-addons>", enabled),
+        declared: config.declared_xml(),
+    });
+}
+
+/// A ready cluster with the topic and the API on every node, and with more sections.
+fn start(more: &str) -> (Trio, Vec<SocketAddr>) {
     let apis = Mutex::new(Vec::new());
     let trio = Trio::ready_with(Weight::Cluster, |config| {
         config.more += more;
         apis.lock().unwrap().push(add_api(config, ""));
-        config.files = Some(Files {
-            config: config.xml().replace("<mqtt-addons>", enabled),
-            declared: config.declared_xml(),
-        });
+        enable_topic(config);
     });
     (trio, apis.into_inner().unwrap())
 }
@@ -202,4 +209,27 @@ async fn a_subscriber_and_a_webhook_learn_of_a_drain_a_stop_an_outage_and_a_leav
         left = next(&mut watcher).await;
     }
     assert_eq!([&left["node"], &left["cause"]], ["node1", "STOPPED"]);
+}
+
+#[tokio::test]
+async fn a_restored_watcher_has_not_seen_the_numbers_of_the_new_cluster() {
+    let _permit = acquire(Weight::Cluster);
+    let options = Options::v5("watcher").persistent();
+    let sequence_after_restart = async |mut node: Node| {
+        node.stop();
+        node.start();
+        let mut watcher = Client::connect(node.mqtt(), &options).await;
+        next(&mut watcher).await["sequence"].as_u64().unwrap()
+    };
+    let old = api::lone_node(enable_topic);
+    let mut watcher = Client::connect(old.mqtt(), &options).await;
+    watcher.subscribe(ALL, QoS::AtLeastOnce).await;
+    watcher.disconnect().await;
+    let file = api::download(&old, &api::create(&old));
+    let seen = sequence_after_restart(old).await;
+
+    let new = api::lone_node(enable_topic);
+    api::restore(&new, &api::upload(&new, &file));
+    let first = sequence_after_restart(new).await;
+    assert!(first > seen, "{first} follows {seen}");
 }

@@ -427,13 +427,19 @@ impl Report<'_> {
 
     fn push(&mut self, kind: Kind, node: String, failover: Option<(u64, Cause)>) {
         let view = self.facts.view;
-        self.record.head.last_event += 1;
+        let wall_ms = view.now_ms.saturating_add_signed(-view.skew_ms);
+        // A watcher that is restored from another cluster's backup has seen that cluster's numbers,
+        // including those after the backup. They are all below the current time.
+        self.record.head.last_event = match self.record.head.last_event {
+            0 => wall_ms.max(1),
+            last => last + 1,
+        };
         self.events.push(Event {
             sequence: self.record.head.last_event,
             kind,
             node,
             failover,
-            wall_ms: view.now_ms.saturating_add_signed(-view.skew_ms),
+            wall_ms,
             tolerated_failures: self.tolerated_failures(),
         });
     }

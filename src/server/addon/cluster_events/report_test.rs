@@ -116,7 +116,8 @@ fn a_failover_with_a_missing_client_ends_after_a_minute_even_under_a_new_reporte
     let message = trio.last.take().unwrap().message(None).unwrap();
     assert_eq!(message.topic, "$cluster-events/failover-ended/n3");
     let expected = concat!(
-        r#"{"sequence":2,"type":"FAILOVER_ENDED","node":"n3","cause":"LOST","timestamp":162000,"#,
+        r#"{"sequence":102001,"type":"FAILOVER_ENDED","node":"n3","cause":"LOST","#,
+        r#""timestamp":162000,"#,
         r#""toleratedFailures":0,"failover":1,"summary":{"startedAt":101000,"clientsCutOff":3,"#,
         r#""clientsBack":2,"clientsMissing":1,"sessionsEnded":0,"medianReconnectMs":100,"#,
         r#""lastReconnectMs":500,"messagesDropped":12,"incomplete":false},"message":"The failover "#,
@@ -235,7 +236,7 @@ fn the_first_format_is_read() {
         "first_cut_off_ms":101100,"last_cut_off_ms":101900,"first_back_ms":101100,
         "median_back_ms":101100,"last_back_ms":101500,"is_incomplete":false},"dropped":{"2":12}}"#;
     assert_eq!(trio.record.failovers[&1], same_again(failover));
-    let head = r#"{"reporter":[1,100000],"last_event":1,"last_failover":1,"majority_ms":100100,
+    let head = r#"{"reporter":[1,100000],"last_event":102000,"last_failover":1,"majority_ms":100100,
         "members":{"3":{"name":"n3","incarnation":100000,"has_ended":true,"out":[1,"LOST"],
         "witnessed_ms":101000}}}"#;
     trio.record.head.members.retain(|node, _| *node == 3);
