@@ -33,7 +33,7 @@ pub enum Source {
     Local,
     /// The session's replicated queue, at this position. The Packet Identifier is a function of
     /// `seq`, so that no failover can change it: `1 + (seq - 1) mod 32,767`. Identifiers from
-    /// 32,768 on belong to the other sources.
+    /// 32,768 on belong to the other sources, and to a QoS 1 entry whose own is still in use.
     Queue { seq: u64 },
     /// The replicated queue of a shared subscription.
     Share { group: GroupId, seq: u64 },

@@ -82,6 +82,40 @@ async fn the_largest_window_never_runs_out_of_packet_identifiers() {
 }
 
 #[tokio::test]
+async fn a_skipped_puback_takes_one_place_in_the_window_also_after_a_reconnect() {
+    let node = Node::ready(queues("<max-queue-size>100000</max-queue-size>"));
+    let options = Options::v5("worker").persistent().manual_ack();
+    let mut worker = subscriber(node.mqtt(), &options.clone().receive_maximum(500), "t").await;
+    acknowledged(&mut burst(node.mqtt(), "t", 32_770).await).await;
+    // The positions of these two messages give the same Packet Identifier.
+    let mut skipped = Vec::new();
+    for number in 0..32_770 {
+        let message = worker.message().await;
+        assert_eq!(message.payload, number.to_string());
+        if number % 32_767 == 0 {
+            skipped.push((message.payload, message.packet_id, true));
+        } else {
+            worker.puback(&message).await;
+        }
+    }
+    assert_ne!(skipped[0].1, skipped[1].1);
+    worker.ping().await;
+    worker.disconnect().await;
+
+    let mut worker = Client::connect(node.mqtt(), &options.receive_maximum(3)).await;
+    for expected in skipped {
+        let message = worker.message().await;
+        assert_eq!((message.payload, message.packet_id, message.dup), expected);
+    }
+    acknowledged(&mut burst(node.mqtt(), "t", 10).await).await;
+    for number in 0..10 {
+        let message = worker.message().await;
+        assert_eq!(message.payload, number.to_string());
+        worker.puback(&message).await;
+    }
+}
+
+#[tokio::test]
 async fn a_large_window_is_resent_with_dup_after_its_node_dies() {
     let mut trio = Trio::ready(Weight::Cluster);
     let options = Options::v5("loader").persistent().receive_maximum(200);

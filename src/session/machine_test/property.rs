@@ -258,12 +258,16 @@ impl Observer {
                 && let Some(packet_id) = publish.packet_id
             {
                 let packet_id = packet_id.get();
+                let has_own_id = matches!(source, Source::Queue { seq } if {
+                    let own = u16::try_from(1 + (seq - 1) % 32_767).unwrap();
+                    publish.qos == QoS::ExactlyOnce || !self.in_flight.contains_key(&own)
+                });
                 assert!(
                     self.in_flight.insert(packet_id, source.clone()).is_none(),
                     "{packet_id} is in use"
                 );
                 assert!(self.in_flight.len() <= usize::from(WINDOW));
-                assert_eq!(matches!(source, Source::Queue { .. }), packet_id < 32_768);
+                assert_eq!(has_own_id, packet_id < 32_768);
             }
         }
     }

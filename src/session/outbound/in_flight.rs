@@ -40,6 +40,10 @@ impl<T> InFlightMap<T> {
         self.0.existing()?.get_mut(at).map(|(_, value)| value)
     }
 
+    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
+        self.0.iter().map(|(_, value)| value)
+    }
+
     /// Does nothing if the identifier is in use.
     pub(super) fn insert(&mut self, id: PacketId, value: T) {
         match self.search(id) {

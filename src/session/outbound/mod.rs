@@ -5,6 +5,9 @@
 //! Other messages get identifiers from the upper half of the range, round robin. No message is sent
 //! twice on one connection.
 //!
+//! If an unacknowledged entry still has that identifier, a QoS 1 entry takes a *substitute* from
+//! the upper half. A QoS 2 entry waits, because its receiver detects a resend by the identifier.
+//!
 //! An acknowledgement of the wrong kind for a message in flight is a protocol error. Ignoring it
 //! would leave the message in the send window for as long as the connection lasts.
 
@@ -43,6 +46,8 @@ pub(super) struct Outbound {
     in_flight: InFlightMap<InFlight>,
     /// The identifier last assigned to a message that is not from the session's queue.
     last_assigned: u16,
+    /// The entries in flight that have a substitute identifier.
+    substitutes: u16,
     aliases: SentAliases,
 }
 
@@ -69,6 +74,7 @@ impl Outbound {
             window,
             in_flight: InFlightMap::new(),
             last_assigned: u16::MAX,
+            substitutes: 0,
             aliases,
         }
     }
@@ -103,10 +109,12 @@ impl Outbound {
         }
         let packet_id = match delivery.qos {
             QoS::AtMostOnce => None,
-            QoS::AtLeastOnce | QoS::ExactlyOnce => match self.packet_id(&delivery.source) {
-                Some(id) if self.send_quota() > 0 => Some(id),
-                _ => return false,
-            },
+            QoS::AtLeastOnce | QoS::ExactlyOnce => {
+                match self.packet_id(&delivery.source, delivery.qos) {
+                    Some(id) if self.send_quota() > 0 => Some(id),
+                    _ => return false,
+                }
+            }
         };
         let mut publish = publish(&delivery, packet_id, peer, now);
         let mut own_topic = None;
@@ -166,10 +174,12 @@ impl Outbound {
             QoS::AtMostOnce if delivery.source == Source::Local => None,
             // The source must be told that it was sent.
             QoS::AtMostOnce => return false,
-            QoS::AtLeastOnce | QoS::ExactlyOnce => match self.packet_id(&delivery.source) {
-                Some(id) if self.send_quota() > 0 => Some(id),
-                _ => return false,
-            },
+            QoS::AtLeastOnce | QoS::ExactlyOnce => {
+                match self.packet_id(&delivery.source, delivery.qos) {
+                    Some(id) if self.send_quota() > 0 => Some(id),
+                    _ => return false,
+                }
+            }
         };
         let max_bytes = max_bytes.min(peer.max_packet_size_bytes());
         if !codec::encode_delivery_with_topic(
@@ -196,7 +206,7 @@ impl Outbound {
         } else {
             Step::AwaitPuback
         };
-        if packet_id.get() > QUEUE_ID_MAX {
+        if !matches!(source, Source::Queue { .. }) {
             self.last_assigned = packet_id.get();
         }
         self.begin(packet_id, InFlight { source, step });
@@ -248,11 +258,15 @@ impl Outbound {
             !self.in_flight.contains(packet_id),
             "a Packet Identifier has one message in flight"
         );
-        assert_eq!(
-            packet_id.get() <= QUEUE_ID_MAX,
-            matches!(message.source, Source::Queue { .. }),
-            "the lower half of the Packet Identifiers belongs to the session's queue"
+        assert!(
+            match message.source {
+                Source::Queue { .. } =>
+                    packet_id.get() <= QUEUE_ID_MAX || message.step == Step::AwaitPuback,
+                _ => packet_id.get() > QUEUE_ID_MAX,
+            },
+            "only the session's queue uses the lower Packet Identifiers, and at QoS 2 no others"
         );
+        self.substitutes += u16::from(is_substitute(packet_id, &message.source));
         self.in_flight.insert(packet_id, message);
     }
 
@@ -347,6 +361,7 @@ impl Outbound {
 
     fn complete(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {
         if let Some(InFlight { source, step }) = self.in_flight.remove(ack.packet_id) {
+            self.substitutes -= u16::from(is_substitute(ack.packet_id, &source));
             assert_ne!(
                 step,
                 Step::StoringPubrec,
@@ -360,22 +375,45 @@ impl Outbound {
     }
 
     /// A free identifier for the source [MQTT-2.2.1-4].
-    fn packet_id(&self, source: &Source) -> Option<PacketId> {
-        match source {
-            Source::Queue { seq } => {
-                Some(queue_packet_id(*seq)).filter(|id| !self.in_flight.contains(*id))
-            }
-            Source::Local | Source::Share { .. } | Source::Member { .. } => {
-                // At most `in_flight.len()` steps find a used one, and the window is smaller than
-                // the range.
-                let first = QUEUE_ID_MAX + 1;
-                let from = self.last_assigned.checked_add(1).unwrap_or(first);
-                let ids = (from..=u16::MAX).chain(first..from);
-                ids.filter_map(NonZeroU16::new)
-                    .find(|id| !self.in_flight.contains(*id))
-            }
+    fn packet_id(&self, source: &Source, qos: QoS) -> Option<PacketId> {
+        let Source::Queue { seq } = source else {
+            return self.free_upper_id(self.last_assigned.wrapping_add(1));
+        };
+        let own = queue_packet_id(*seq);
+        let is_free = !self.in_flight.contains(own);
+        if qos == QoS::ExactlyOnce {
+            (is_free && !self.has_substitute_for(own)).then_some(own)
+        } else if is_free {
+            Some(own)
+        } else {
+            // It follows from the position too, so that a resend behind the same entry keeps it.
+            // The other sources start at the opposite end.
+            self.free_upper_id(own.get().wrapping_neg())
         }
     }
+
+    /// The next free identifier of the upper half. At most `in_flight.len()` steps find a used one,
+    /// and the window is smaller than the range.
+    fn free_upper_id(&self, from: u16) -> Option<PacketId> {
+        let first = QUEUE_ID_MAX + 1;
+        let from = from.max(first);
+        let ids = (from..=u16::MAX).chain(first..from);
+        ids.filter_map(NonZeroU16::new)
+            .find(|id| !self.in_flight.contains(*id))
+    }
+
+    /// Whether an entry in flight would take this identifier on the next connection.
+    fn has_substitute_for(&self, id: PacketId) -> bool {
+        self.substitutes > 0
+            && self
+                .in_flight
+                .values()
+                .any(|it| matches!(it.source, Source::Queue { seq } if queue_packet_id(seq) == id))
+    }
+}
+
+fn is_substitute(id: PacketId, source: &Source) -> bool {
+    id.get() > QUEUE_ID_MAX && matches!(source, Source::Queue { .. })
 }
 
 /// The Packet Identifier of the session's queue entry `seq`: the same on every connection and every

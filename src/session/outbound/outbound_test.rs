@@ -166,12 +166,25 @@ fn identifiers_of_other_sources_wrap_in_the_upper_half() {
 }
 
 #[test]
-fn a_queue_entry_waits_while_its_identifier_is_in_use() {
+fn a_qos_2_entry_waits_while_an_earlier_entry_has_or_would_get_its_identifier() {
     let mut rig = Rig::of(V5);
     assert_eq!(sent_id(&mut rig, delivery(Q1, queue(1))), 1);
-    assert_eq!(rig.deliver(delivery(Q1, queue(32_768))), (false, vec![]));
-    assert_eq!(rig.packet(puback(1)), [completed(queue(1))]);
-    assert_eq!(sent_id(&mut rig, delivery(Q1, queue(32_768))), 1);
+    assert_eq!(sent_id(&mut rig, delivery(Q1, queue(32_768))), 65_535);
+    for (packet_id, seq) in [(1, 1), (65_535, 32_768)] {
+        assert_eq!(rig.deliver(delivery(Q2, queue(65_535))), (false, vec![]));
+        assert_eq!(rig.packet(puback(packet_id)), [completed(queue(seq))]);
+    }
+    assert_eq!(sent_id(&mut rig, delivery(Q2, queue(65_535))), 1);
+}
+
+#[test]
+fn a_qos_1_entry_takes_a_free_substitute_for_an_identifier_in_use() {
+    let mut rig = Rig::of(V5);
+    for (seq, want) in [(2, 2), (32_769, 65_534), (65_536, 65_535), (98_303, 32_768)] {
+        assert_eq!(sent_id(&mut rig, delivery(Q1, queue(seq))), want);
+    }
+    assert_eq!(sent_id(&mut rig, delivery(Q1, Source::Local)), 32_769);
+    assert_eq!(rig.machine.send_quota(), 45);
 }
 
 #[test]

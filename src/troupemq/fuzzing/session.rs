@@ -503,10 +503,19 @@ fn settings_of(draw: &mut Draw<'_>) -> SessionSettings {
 }
 
 /// Session queue entries get packet identifiers below 32,768, derived from their position.
-fn identifier_matches_source(delivery: &Delivery, packet_id: PacketId) -> bool {
+/// At QoS 1 they get a higher one if that `is_in_use`.
+fn identifier_matches_source(
+    delivery: &Delivery,
+    packet_id: PacketId,
+    is_in_use: impl Fn(u64) -> bool,
+) -> bool {
     match delivery.source {
-        Source::Queue { seq } => u64::from(packet_id.get()) == queue_packet_id(seq),
-        Source::Local | Source::Share { .. } | Source::Member { .. } => packet_id.get() >= 32_768,
+        Source::Queue { seq }
+            if delivery.qos == QoS::ExactlyOnce || !is_in_use(queue_packet_id(seq)) =>
+        {
+            u64::from(packet_id.get()) == queue_packet_id(seq)
+        }
+        _ => packet_id.get() >= 32_768,
     }
 }
 

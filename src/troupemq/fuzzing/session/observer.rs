@@ -278,7 +278,8 @@ impl Observer {
         let Some(packet_id) = publish.packet_id else {
             return;
         };
-        assert!(identifier_matches_source(delivery, packet_id));
+        let is_in_use = |id: u64| self.in_flight.keys().any(|it| u64::from(it.get()) == id);
+        assert!(identifier_matches_source(delivery, packet_id, is_in_use));
         let sent = InFlight {
             source: delivery.source.clone(),
             step: Step::Sent,
