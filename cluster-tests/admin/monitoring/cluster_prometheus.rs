@@ -121,6 +121,19 @@ fn promtool(arguments: &[&str], input: &str) -> String {
     said
 }
 
+#[test]
+fn the_memory_alerts_fire_early_and_at_the_mark() {
+    if interop_skipped("promtool") {
+        return;
+    }
+    let file = repository().join("cluster-tests/admin/monitoring/alerts_test.yml");
+    let finished = run(
+        Command::new("promtool").args(["test", "rules"]).arg(file),
+        SOON,
+    );
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+}
+
 /// Prometheus scrapes three nodes and detects that one is killed.
 #[tokio::test]
 async fn prometheus_watches_three_nodes_and_sees_one_fail() {

@@ -117,6 +117,19 @@ spec:
           annotations:
             summary: "{{ `{{ $labels.pod }}` }} has reached its disk reserve"
             description: "All nodes refuse new queued and retained messages with Quota exceeded (0x97). They resume once consumers have drained their queues or the volume is larger."
+        - alert: TroupeMQMemoryLow
+          expr: sum without (kind) (troupemq_memory_counted_bytes{{ $of }}) / troupemq_memory_mark_bytes{{ $of }} >= 0.8
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ `{{ $labels.pod }}` }} has reached 80 % of its memory mark"
+            description: "At the mark, the cluster refuses new sessions, retained topics and users. troupemq cluster status says what fills the memory. Delete unused sessions with troupemq client abandoned, or give the nodes more memory."
+        - alert: TroupeMQMemoryFull
+          expr: troupemq_memory_full{{ $of }} > 0
+          labels: {severity: critical}
+          annotations:
+            summary: "{{ `{{ $labels.pod }}` }} has no memory for new sessions, retained topics and users"
+            description: "All nodes refuse them with Quota exceeded (0x97) until there is room. troupemq cluster status says what fills the memory. Delete unused sessions with troupemq client abandoned, or give the nodes more memory."
         - alert: TroupeMQFlushSlow
           expr: rate(troupemq_storage_flush_seconds_total{{ $of }}[5m]) / rate(troupemq_storage_flushes_total{{ $of }}[5m]) > 0.05
           for: 5m
@@ -218,6 +231,13 @@ spec:
           annotations:
             summary: "{{ `{{ $labels.file }}` }} on {{ `{{ $labels.pod }}` }} is valid until {{ `{{ $value | humanizeTimestamp }}` }}"
             description: "Renew the certificate or revocation list. The log names it."
+        - alert: TroupeMQReloadRefused
+          expr: troupemq_refused_reloads{{ $of }} > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ `{{ $labels.pod }}` }} refused a changed file, and uses its previous content"
+            description: "Correct the file before the node restarts. troupemq cluster status says which, and the log has the cause."
         - alert: TroupeMQBackupOverdue
           expr: max(troupemq_backup_age_seconds{{ $of }} / troupemq_backup_interval_seconds{{ $of }}) > 1.5
           for: 5m
