@@ -1,9 +1,12 @@
 //! Lists and deletes the sessions that have been offline for a long time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytestring::ByteString;
 use futures_util::future::try_join_all;
+use tokio::time::Instant;
+use troupemq_cluster::SubmitError;
 use troupemq_core::replica::{Extension, Identity, State, Subject, since};
 use troupemq_core::signal::ConnectionFacts;
 
@@ -12,6 +15,15 @@ use super::clients::{disconnected_at, sessions};
 use super::scan::{PAGE_BYTES_MAX, Scan};
 use crate::rest::ApiError;
 use crate::rest::model::{AbandonedSession, AbandonedSessions, Timestamp};
+
+/// Limits on the deletions in flight. The commands of clients wait behind them, and a deletion
+/// takes time for each queued message and subscription.
+const BATCH_SESSIONS_MAX: usize = 256;
+const BATCH_ITEMS_MAX: usize = 4096;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long a deletion is repeated, which outlasts an election or a short overload.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AbandonedSearch<'a> {
@@ -26,6 +38,7 @@ struct Offline {
     facts: Arc<ConnectionFacts>,
     since: Option<Timestamp>,
     messages: usize,
+    subscriptions: usize,
 }
 
 impl Admin {
@@ -57,6 +70,7 @@ impl Admin {
                     facts: Arc::clone(&session.facts),
                     since,
                     messages: session.queue.entries.len(),
+                    subscriptions: session.subscriptions.len(),
                 })
             })
         };
@@ -74,13 +88,13 @@ impl Admin {
                 })
                 .count();
             if !dry_run {
-                let mut deleted = try_join_all(
-                    found
-                        .iter()
-                        .map(|(client, it)| self.delete_offline(client, it)),
-                )
-                .await?
-                .into_iter();
+                let deleted = self.delete_in_batches(&found).await.map_err(|error| {
+                    ApiError::unavailable(format_args!(
+                        "At least {} sessions were deleted, but then {error}",
+                        result.total
+                    ))
+                })?;
+                let mut deleted = deleted.into_iter();
                 result.reconnected += found
                     .extract_if(.., |_| deleted.next() == Some(false))
                     .count();
@@ -118,23 +132,65 @@ impl Admin {
         Ok(result)
     }
 
+    /// Returns for each session whether it is gone. Each batch is followed by an equally long pause,
+    /// which leaves half of the time to clients and lets followers keep up.
+    async fn delete_in_batches(
+        &self,
+        mut rest: &[(ByteString, Offline)],
+    ) -> Result<Vec<bool>, SubmitError> {
+        let mut deleted = Vec::with_capacity(rest.len());
+        while !rest.is_empty() {
+            let len = batch_len(rest.iter().map(|(_, it)| it.messages + it.subscriptions));
+            let (batch, later) = rest.split_at(len);
+            let started = Instant::now();
+            let deletions = batch
+                .iter()
+                .map(|(client, it)| self.delete_offline(client, it));
+            deleted.extend(try_join_all(deletions).await?);
+            tokio::time::sleep(started.elapsed().min(PAUSE_MAX)).await;
+            rest = later;
+        }
+        Ok(deleted)
+    }
+
     /// Returns whether the session is gone. The shard keeps it if its client has connected since it
-    /// was read.
+    /// was read, so the command can be repeated after an unknown outcome.
     async fn delete_offline(
         &self,
         client: &ByteString,
         session: &Offline,
-    ) -> Result<bool, ApiError> {
+    ) -> Result<bool, SubmitError> {
         let shard = self.node.shard_of(client);
         let remove = Extension::RemoveAbandoned {
             client: client.clone(),
             connected_at_ms: session.facts.connected_at_ms,
         };
+        let command = self.guard(&session.connection, remove);
+        let started = Instant::now();
+        while let Err(error) = self.cluster.submit(shard, command.clone()).await {
+            if started.elapsed() > RETRY_TIME {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
         self.cluster
-            .submit(shard, self.guard(&session.connection, remove))
-            .await?;
-        self.read(shard, |state| state.session(client).is_none())
+            .read(shard, |state| state.stored_session(client).is_none())
+            .ok_or(SubmitError::Unknown)
     }
+}
+
+/// How many sessions with these numbers of items form the next batch. It is at least one.
+fn batch_len(items: impl Iterator<Item = usize>) -> usize {
+    let mut sum = 0;
+    let fits = |count: &usize| {
+        sum += count;
+        sum <= BATCH_ITEMS_MAX
+    };
+    items
+        .take(BATCH_SESSIONS_MAX)
+        .take_while(fits)
+        .count()
+        .max(1)
 }
 
 /// Whether a pattern matches the whole text. `*` is any text, and `?` is one character.
@@ -166,7 +222,13 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::matches_pattern;
+    use super::{batch_len, matches_pattern};
+
+    #[test]
+    fn a_batch_is_limited_in_sessions_and_in_their_items() {
+        let lengths = [0, 1000, 1_000_000].map(|items| batch_len(std::iter::repeat(items)));
+        assert_eq!(lengths, [256, 4, 1]);
+    }
 
     #[test]
     fn a_pattern_must_match_the_whole_id() {
