@@ -15,5 +15,6 @@
 
 pub mod backup;
 mod data_volume;
+mod memory;
 pub mod rest;
 pub mod service;

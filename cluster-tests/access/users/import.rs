@@ -158,10 +158,10 @@ async fn a_csv_file_gives_the_right_logins_or_names_its_line() {
 }
 
 #[tokio::test]
-async fn a_file_beyond_the_memory_budget_is_refused_before_its_end() {
+async fn a_file_beyond_the_memory_mark_is_refused_before_its_end() {
     let _permit = acquire(Weight::Node);
     let (_node, api) =
-        node(|config| config.more += "<resources><memory-budget>16MiB</memory-budget></resources>");
+        node(|config| config.more += "<resources><memory-mark>7MiB</memory-mark></resources>");
     put_role(&api, "device", &["#"]).await;
     refused(
         import(&api, csv(17_000, "password", "pw") + "a mistake\r\n").await,

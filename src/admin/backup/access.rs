@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use bytestring::ByteString;
-use troupemq_core::replica::access::{self, AccessCommand};
+use troupemq_core::replica::access::{self, AccessCommand, AccessTable};
 use troupemq_core::replica::backup::{Item, Part};
 use troupemq_core::replica::{State, since};
 use troupemq_session::auth::built_in::{ROLE, USER};
@@ -165,6 +165,8 @@ async fn restore_records(
     let is_supported = job.cluster.cluster_version() >= since::ACCESS_TABLE;
     if is_supported && was_present.contains(&false) {
         let _charge = job.charge_disks(bytes).await?;
+        let memory_bytes = bytes + records.len() * AccessTable::bytes_of_record(0);
+        let _memory = job.charge_memory(memory_bytes as u64).await?;
         job.submit(
             access::SHARD,
             &AccessCommand::Insert(records.to_vec()).into(),

@@ -16,6 +16,7 @@ use troupemq_core::replica::channel::{
     BackupChannel, BackupMessage, ChannelCommand, ChannelKey, ChannelOutcome, Pattern, Refusal,
     Retention,
 };
+use troupemq_core::replica::footprint::CHANNEL_BYTES;
 use troupemq_core::replica::{Outcome, ShardId};
 
 use super::channel_index::ChannelIndex;
@@ -144,7 +145,15 @@ impl ChannelImport {
         if commands.is_empty() {
             return Ok(());
         }
-        let _charge = job.charge_disks(std::mem::take(&mut self.bytes)).await?;
+        let bytes = std::mem::take(&mut self.bytes);
+        let channels = items
+            .iter()
+            .filter(|(kind, ..)| *kind == ItemKind::Channel)
+            .count();
+        let _charge = job.charge_disks(bytes).await?;
+        let _memory = job
+            .charge_memory(bytes as u64 + channels as u64 * CHANNEL_BYTES)
+            .await?;
         // A message that overtook a failed one would stay ahead of it after a second restore.
         let sequence = Arc::new(PublishSequence::default());
         let submit = |(shard, command): (ShardId, ChannelCommand)| {

@@ -35,6 +35,8 @@ pub(super) enum BackupError {
         "the backup would take the disk space that messages need; free some space, or set HIVEMQ_BACKUP_FOLDER to a folder on another volume"
     )]
     NoSpace,
+    #[error("a node has reached its memory reserve; give the nodes more memory")]
+    MemoryFull,
     #[error("the node is stopping")]
     Stopping,
     #[error("{0}; nothing was changed")]

@@ -12,10 +12,12 @@ use troupemq_cluster::{Cluster, SubmitError};
 use troupemq_core::replica::{Command, Outcome, ShardId, State};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
+use troupemq_server::actor::flow::memory_room::Need;
 
 use super::error::BackupError;
 use super::model::{BackupPhase, ItemKind};
 use super::report::{Report, Verdict};
+use crate::memory;
 
 /// How long a job waits for a leader, for disk space or for the replicas.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -154,6 +156,14 @@ impl Job {
             }
             retries.pause(BackupError::DiskFull("a node")).await?;
         }
+    }
+
+    /// Like `charge_disks`, for memory. A restore may pass the mark, so that the backup of a full
+    /// cluster fits into an equal one.
+    pub(super) async fn charge_memory(&self, bytes: u64) -> Result<Charge, BackupError> {
+        memory::charge(&self.node, Need::Restore, bytes)
+            .await
+            .ok_or(BackupError::MemoryFull)
     }
 
     /// Runs a future, unless the node stops first.

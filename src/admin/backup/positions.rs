@@ -14,7 +14,7 @@ use troupemq_core::replica::backup::Item;
 use troupemq_core::replica::channel::{
     BackupPosition, ChannelId, ChannelKey, ChannelOutcome, Content, Pattern, Reader, Refusal,
 };
-use troupemq_core::replica::{Outcome, State, since};
+use troupemq_core::replica::{Outcome, State, footprint, since};
 
 use super::error::BackupError;
 use super::job::Job;
@@ -156,6 +156,7 @@ pub(super) async fn restore(
             Verdict::LeftOut(LeftOutReason::Superseded)
         });
     }
+    let _memory = job.charge_memory(footprint::CHANNEL_GROUP_BYTES).await?;
     let reason = match job.submit(shard, &command.into(), false).await? {
         Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound)) => {
             LeftOutReason::ChannelDeleted

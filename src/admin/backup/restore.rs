@@ -4,7 +4,7 @@
 //! Every item gets a `Verdict`. It is skipped only if it has expired or the cluster has that very
 //! item, so a restore that was interrupted can be run again.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -16,8 +16,8 @@ use troupemq_core::replica::backup::{
 };
 use troupemq_core::replica::channel::{BackupPosition, Reader};
 use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
-use troupemq_core::replica::session::{QueueEntry, Session};
-use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer, since};
+use troupemq_core::replica::session::{QueueEntry, StoredSession};
+use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer, footprint, since};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{GroupId, Message, ReasonCode};
 use troupemq_session::kubemq;
@@ -64,10 +64,7 @@ pub(super) async fn run(
         batches: (0..job.cluster.shards())
             .map(|_| Batch::default())
             .collect(),
-        created: HashSet::new(),
-        expiry_ms: HashMap::new(),
-        expired: HashSet::new(),
-        facts: HashMap::new(),
+        sessions: BTreeMap::new(),
         queue: None,
         channels: ChannelImport::default(),
         access: AccessImport::new(with_access),
@@ -100,16 +97,8 @@ struct Restorer<'a, S> {
     is_repeated: bool,
     /// The next command of each shard.
     batches: Vec<Batch>,
-    /// The clients whose sessions this restore has created, or an interrupted one before it.
-    created: HashSet<ByteString>,
-    /// When the sessions of the backup expire, on the wall clock.
-    expiry_ms: HashMap<ByteString, u64>,
-    /// The clients whose sessions had expired before the restore. A new session gets none of their
-    /// items.
-    expired: HashSet<ByteString>,
-    /// The facts of each session in the backup. A Will without a persistent session has no known
-    /// user.
-    facts: HashMap<ByteString, Arc<ConnectionFacts>>,
+    /// By client id. A hash table would need three times its size while it grows.
+    sessions: BTreeMap<Box<str>, SavedSession>,
     queue: Option<CurrentQueue>,
     channels: ChannelImport,
     access: AccessImport,
@@ -119,6 +108,19 @@ struct Restorer<'a, S> {
     /// The clients that were connected when they got a KubeMQ subscription, which only a CONNECT
     /// loads.
     outdated: BTreeSet<ByteString>,
+}
+
+/// What the later items need to know of a session in the backup. It is small, because it is in
+/// memory beside the restored session.
+struct SavedSession {
+    /// On the wall clock, or `u64::MAX` for never.
+    expires_at_ms: u64,
+    /// It had expired before the restore. A new session gets none of its items.
+    is_expired: bool,
+    /// This restore has created it, or an interrupted one before it.
+    is_created: bool,
+    /// Kept only for a mount point, or to check a Will against the built-in users.
+    facts: Option<Arc<ConnectionFacts>>,
 }
 
 #[derive(Default)]
@@ -190,7 +192,7 @@ impl<S: Source> Restorer<'_, S> {
                     }
                 };
                 if let Some(client) = client
-                    && (self.expired.contains(client)
+                    && (self.is_expired(client)
                         || self.read(client, |state| persistent(state, client).is_none())?)
                 {
                     job.record(ItemKind::StorePosition, &name, self.without_session(client));
@@ -314,13 +316,16 @@ impl<S: Source> Restorer<'_, S> {
         let expires_at_ms = session
             .expires_at_ms
             .or_else(|| (interval_s != u32::MAX).then_some(now_ms + u64::from(interval_s) * 1000));
-        self.facts
-            .insert(client.clone(), Arc::clone(&session.facts));
-        self.expiry_ms
-            .extend(expires_at_ms.map(|at_ms| (client.clone(), at_ms)));
         let expires_in_ms = expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms));
+        let needs_facts = session.facts.mount_point().is_some() || self.has_users();
+        let saved = SavedSession {
+            expires_at_ms: expires_at_ms.unwrap_or(u64::MAX),
+            is_expired: expires_in_ms == Some(0),
+            is_created: false,
+            facts: needs_facts.then(|| Arc::clone(&session.facts)),
+        };
+        self.sessions.insert(Box::from(&**client), saved);
         if expires_in_ms == Some(0) {
-            self.expired.insert(client.clone());
             return Ok(Plan::Decided(Verdict::Skipped));
         }
         if session.facts.mount_point().is_some()
@@ -341,11 +346,11 @@ impl<S: Source> Restorer<'_, S> {
             ..ConnectionFacts::clone(&session.facts)
         });
         let compare =
-            |present: &Session| (present.session_expiry_interval_s, present.facts == facts);
+            |present: &StoredSession| (present.session_expiry_interval_s, present.facts == facts);
         let Some((present_s, was_restored)) =
-            self.read(client, |state| state.session(client).map(compare))?
+            self.read(client, |state| state.stored_session(client).map(compare))?
         else {
-            self.created.insert(client.clone());
+            self.set_created(client);
             return Ok(Plan::Apply(Step::Session {
                 facts,
                 session_expiry_interval_s: interval_s,
@@ -353,7 +358,7 @@ impl<S: Source> Restorer<'_, S> {
             }));
         };
         if was_restored && !self.is_repeated {
-            self.created.insert(client.clone());
+            self.set_created(client);
         }
         Ok(Plan::Decided(match present_s {
             0 => self.without_session(client),
@@ -362,12 +367,31 @@ impl<S: Source> Restorer<'_, S> {
         }))
     }
 
+    fn set_created(&mut self, client: &str) {
+        if let Some(saved) = self.sessions.get_mut(client) {
+            saved.is_created = true;
+        }
+    }
+
+    fn is_created(&self, client: &str) -> bool {
+        self.sessions.get(client).is_some_and(|it| it.is_created)
+    }
+
+    fn is_expired(&self, client: &str) -> bool {
+        self.sessions.get(client).is_some_and(|it| it.is_expired)
+    }
+
+    fn has_users(&self) -> bool {
+        let service = self.job.node.auth_service();
+        service.is_some_and(|it| it.built_in().is_some())
+    }
+
     /// The verdict for an item of a client that has no persistent session.
     fn without_session(&self, client: &str) -> Verdict {
         let has_expired = self
-            .expiry_ms
+            .sessions
             .get(client)
-            .is_some_and(|at_ms| *at_ms <= wall_ms());
+            .is_some_and(|it| it.expires_at_ms <= wall_ms());
         if has_expired {
             Verdict::Skipped
         } else {
@@ -377,13 +401,14 @@ impl<S: Source> Restorer<'_, S> {
 
     /// Where tenants share client ids, another tenant may have taken the id since the backup.
     fn has_other_mount_point(&self, client: &str) -> Result<bool, BackupError> {
-        let Some(saved) = self.facts.get(client) else {
+        let Some(saved) = self.sessions.get(client) else {
             return Ok(false);
         };
+        let mount_point = saved.facts.as_ref().and_then(|it| it.mount_point());
         self.read(client, |state| {
             state
-                .session(client)
-                .is_some_and(|session| session.mount_point() != saved.mount_point())
+                .stored_session(client)
+                .is_some_and(|session| session.mount_point() != mount_point)
         })
     }
 
@@ -391,9 +416,9 @@ impl<S: Source> Restorer<'_, S> {
     fn in_session(
         &self,
         client: &str,
-        plan: impl FnOnce(&State, &Session) -> Plan,
+        plan: impl FnOnce(&State, &StoredSession) -> Plan,
     ) -> Result<Plan, BackupError> {
-        let is_current = !self.expired.contains(client);
+        let is_current = !self.is_expired(client);
         if is_current && self.has_other_mount_point(client)? {
             return Ok(Plan::Decided(SUPERSEDED));
         }
@@ -413,10 +438,8 @@ impl<S: Source> Restorer<'_, S> {
         })?;
         Ok(match is_present {
             Some(true) => Plan::Decided(Verdict::Skipped),
-            _ if self.expired.contains(&client) => Plan::Decided(Verdict::Skipped),
-            _ if self.created.contains(&client) => {
-                Plan::Apply(Step::Received { client, packet_id })
-            }
+            _ if self.is_expired(&client) => Plan::Decided(Verdict::Skipped),
+            _ if self.is_created(&client) => Plan::Apply(Step::Received { client, packet_id }),
             Some(false) => Plan::Decided(SUPERSEDED),
             None => Plan::Decided(self.without_session(&client)),
         })
@@ -449,7 +472,7 @@ impl<S: Source> Restorer<'_, S> {
                 .any(|(present, _)| *present == filter);
             match awaits {
                 true => Plan::Decided(Verdict::Skipped),
-                false if self.created.contains(&client) => {
+                false if self.is_created(&client) => {
                     Plan::Apply(Step::AwaitsRetained { client, filter })
                 }
                 false => Plan::Decided(SUPERSEDED),
@@ -516,7 +539,7 @@ impl<S: Source> Restorer<'_, S> {
         let bytes = message.as_ref().map_or(0, |message| message.size_bytes());
         let entry = QueueEntry {
             // Packet Identifiers follow from positions, so two queues' positions must not mix.
-            seq: if queue.before.is_empty() || self.created.contains(client) {
+            seq: if queue.before.is_empty() || self.is_created(client) {
                 item.seq
             } else {
                 0
@@ -617,24 +640,26 @@ impl<S: Source> Restorer<'_, S> {
             due_at_ms,
         }: WillItem,
     ) -> Result<Plan, BackupError> {
-        let compare = |session: &Session| {
+        let compare = |session: &StoredSession| {
             let is_restored = session.connection.is_none() && session.facts.listener_port.is_none();
             (has_will(session, &will), is_restored)
         };
         let node = &self.job.node;
-        let has_users = node
-            .auth_service()
-            .is_some_and(|service| service.built_in().is_some());
-        let facts = self.facts.get(&client).filter(|_| has_users);
+        // A Will without a persistent session has no known user.
+        let facts = self
+            .sessions
+            .get(&*client)
+            .and_then(|it| it.facts.as_ref())
+            .filter(|_| self.has_users());
         let is_allowed = facts.is_none_or(|facts| {
             node.allows_restored_will(facts, &will.message, &self.access.left_out_users)
         });
-        let is_published = self.is_repeated && !self.created.contains(&client);
+        let is_published = self.is_repeated && !self.is_created(&client);
         Ok(
-            match self.read(&client, |state| state.session(&client).map(compare))? {
+            match self.read(&client, |state| state.stored_session(&client).map(compare))? {
                 Some((true, _)) => Plan::Decided(Verdict::Skipped),
                 Some((false, true)) | None if is_published => Plan::Decided(Verdict::Skipped),
-                Some(_) if !self.created.contains(&client) => Plan::Decided(SUPERSEDED),
+                Some(_) if !self.is_created(&client) => Plan::Decided(SUPERSEDED),
                 _ if !is_allowed => Plan::Decided(SUPERSEDED),
                 Some(_) | None => {
                     let due_in_ms = due_at_ms
@@ -698,6 +723,9 @@ impl<S: Source> Restorer<'_, S> {
         let job = self.job;
         let limits = &self.job.node.settings.queue;
         let _charge = job.charge_disks(bytes).await?;
+        let _memory = job
+            .charge_memory(steps.iter().map(memory_bytes).sum())
+            .await?;
         let everywhere = steps
             .iter()
             .any(|step| matches!(step, Step::Subscription { .. } | Step::Retained(_)));
@@ -753,7 +781,7 @@ impl<S: Source> Restorer<'_, S> {
                 SUPERSEDED
             }
         };
-        let in_session = |client: &str, has_effect: &dyn Fn(&Session) -> bool| {
+        let in_session = |client: &str, has_effect: &dyn Fn(&StoredSession) -> bool| {
             persistent(state, client).map_or_else(
                 || self.without_session(client),
                 |session| restored_if(has_effect(session)),
@@ -783,7 +811,7 @@ impl<S: Source> Restorer<'_, S> {
                     .is_some_and(|present| has_same_content(&present, message)),
             ),
             Step::Will { client, will, .. } => {
-                restored_if(state.session(client).is_none_or(|session| {
+                restored_if(state.stored_session(client).is_none_or(|session| {
                     has_will(session, will)
                         || (session.connection.is_none() && session.will.is_none())
                 }))
@@ -792,9 +820,25 @@ impl<S: Source> Restorer<'_, S> {
     }
 }
 
-fn persistent<'a>(state: &'a State, client: &str) -> Option<&'a Session> {
+/// The memory that a step adds. A queued message counts whole, until it is written to disk.
+fn memory_bytes(step: &Step) -> u64 {
+    match step {
+        Step::Session { facts, .. } => footprint::session_bytes(facts),
+        Step::Subscription { subscription, .. } => {
+            footprint::subscription_bytes(&subscription.filter)
+        }
+        Step::Retained(message) => footprint::retained_bytes(message),
+        Step::Will { will, .. } => footprint::message_bytes(&will.message),
+        Step::Received { .. }
+        | Step::AwaitsRetained { .. }
+        | Step::Entry { .. }
+        | Step::GroupEntry { .. } => step.size_bytes() as u64,
+    }
+}
+
+fn persistent<'a>(state: &'a State, client: &str) -> Option<&'a StoredSession> {
     state
-        .session(client)
+        .stored_session(client)
         .filter(|session| session.is_persistent())
 }
 
@@ -815,7 +859,7 @@ fn retained(state: &State, topic: &str) -> Option<Arc<Message>> {
     state.retained_matching(topic, wall_ms()).pop()
 }
 
-fn has_will(session: &Session, will: &WillRecord) -> bool {
+fn has_will(session: &StoredSession, will: &WillRecord) -> bool {
     let is_same = |own: &WillRecord| {
         own.delay_interval_s == will.delay_interval_s
             && has_same_content(&own.message, &will.message)

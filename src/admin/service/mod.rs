@@ -46,6 +46,8 @@ use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, MemberStatus};
 use troupemq_core::replica::{Command, NodeId, ShardId, State, since};
 use troupemq_server::actor::context::ServerContext;
+use troupemq_server::actor::flow::disk_budget::Charge;
+use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
 use troupemq_server::internal_client::InternalClient;
 use troupemq_telemetry::event_log::{EventLogFiles, Files};
 
@@ -60,6 +62,7 @@ pub use files::replace as replace_file;
 pub use queues::QueueOwner;
 pub use scan::Listing;
 
+use crate::memory;
 use crate::rest::ApiError;
 use crate::rest::model::{Ban, Import, StatusReport};
 use records::Records;
@@ -260,6 +263,13 @@ impl Admin {
         } else {
             Ok(())
         }
+    }
+
+    /// Keep the charge until the item is stored.
+    async fn charge_memory(&self, need: Need, bytes: u64) -> Result<Charge, ApiError> {
+        memory::charge(&self.node, need, bytes)
+            .await
+            .ok_or_else(|| ApiError::conflict(format_args!("Nothing was stored: {REFUSAL}")))
     }
 
     /// Reads a local replica. `read` holds the shard's lock, so it must be short.

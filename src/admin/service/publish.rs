@@ -8,6 +8,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use troupemq_mqtt::{Message, QoS, topic_name};
 use troupemq_server::actor::context::bridged_topics::BridgedTopics;
+use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
 use troupemq_server::consumer::{self, PublishError};
 use troupemq_session::SessionSettings;
 
@@ -28,6 +29,7 @@ impl Admin {
             &self.node.bridged_topics,
         )?;
         self.check_current()?;
+        let refusal = |error| refusal(error, !self.node.memory_room().has_room(Need::New));
         let mut publisher = self.client.publisher();
         let sent = tokio::time::timeout(ROOM_TIMEOUT, publisher.send(message)).await;
         let receipt = sent.map_err(|_| {
@@ -41,11 +43,15 @@ impl Admin {
     }
 }
 
-fn refusal(error: PublishError) -> ApiError {
+/// `error` does not say which limit was reached.
+fn refusal(error: PublishError, is_memory_full: bool) -> ApiError {
     match error {
         PublishError::Invalid(why) => {
             ApiError::invalid(format_args!("The message is invalid: {why}"))
         }
+        PublishError::QuotaExceeded if is_memory_full => ApiError::conflict(format_args!(
+            "The message was refused at a storage limit, and {REFUSAL}"
+        )),
         PublishError::QuotaExceeded => {
             ApiError::conflict(format_args!("The message was refused: {error}"))
         }

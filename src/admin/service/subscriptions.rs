@@ -7,9 +7,10 @@ use std::cmp::Ordering;
 
 use bytestring::ByteString;
 use troupemq_core::replica::command::SubscriptionRecord;
-use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, since};
+use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, footprint, since};
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
+use troupemq_server::actor::flow::memory_room::Need;
 use troupemq_session::authorization::Decision;
 use troupemq_session::kubemq;
 
@@ -113,6 +114,17 @@ impl Admin {
                 "The client has no permission for this subscription; add one to {place}"
             )));
         }
+        let is_present = self.read(self.node.shard_of(id), |state| {
+            state
+                .stored_session(id)
+                .is_some_and(|it| it.subscriptions.contains_key(&filter))
+        })?;
+        let _charge = if is_present {
+            None
+        } else {
+            let bytes = footprint::subscription_bytes(&filter);
+            Some(self.charge_memory(Need::Growth, bytes).await?)
+        };
         let options = SubscriptionOptions {
             qos,
             no_local: false,
@@ -244,10 +256,11 @@ fn order(one: &str, other: &str) -> Ordering {
 /// A session without subscriptions counts as one item, so that the lock is never held for long.
 fn chunk(state: &State, after: Option<&str>, search: Option<&str>) -> Chunk<ClientSubscription> {
     let after = after.map(parts);
-    let begun = after
-        .and_then(|(client, position)| Some((state.session(client)?, position.saturating_add(1))));
+    let begun = after.and_then(|(client, position)| {
+        Some((state.stored_session(client)?, position.saturating_add(1)))
+    });
     let later = state
-        .sessions_after(after.map(|(client, _)| client))
+        .stored_sessions_after(after.map(|(client, _)| client))
         .map(|session| (session, 0));
     let mut found = Vec::new();
     let mut left = CHUNK_MAX;

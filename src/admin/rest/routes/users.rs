@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use actix_web::http::StatusCode;
 use actix_web::web::{Data, Json, Path, Payload};
-use actix_web::{HttpRequest, HttpResponse, delete, get, post, put};
+use actix_web::{HttpRequest, HttpResponse, ResponseError, delete, get, post, put};
 use aws_lc_rs::hmac;
 use serde::Deserialize;
 use troupemq_config::rbac::PasswordType;
@@ -317,7 +318,18 @@ async fn import_users(
         is_dry_run,
         users_max: None,
     };
-    let file = read_body(&request, body.into_inner(), FILE_BYTES_MAX, UPLOAD_TIMEOUT).await?;
+    let bytes_max = admin.import_file_bytes_max().min(FILE_BYTES_MAX);
+    let file = match read_body(&request, body.into_inner(), bytes_max, UPLOAD_TIMEOUT).await {
+        Err(error)
+            if bytes_max < FILE_BYTES_MAX
+                && error.status_code() == StatusCode::PAYLOAD_TOO_LARGE =>
+        {
+            return Err(ApiError::too_large(format_args!(
+                "The node has free memory for a file of {bytes_max} bytes; split the file, or give the nodes more memory"
+            )));
+        }
+        read => read?,
+    };
     let import = admin.into_inner().import_users(file, options).await?;
     let action = if is_dry_run { "checked" } else { "imported" };
     caller.note(format!(

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
 use troupemq_core::replica::{Outcome, State, since};
-use troupemq_session::auth::built_in::BuiltInUsers;
+use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER, UserRecord};
 
 pub(crate) use import::{FILE_BYTES_MAX, ImportOptions};
 pub(super) use offline::Passes;
@@ -36,6 +37,29 @@ fn check_name(name: &str) -> Result<(), &'static str> {
         }
         _ => Ok(()),
     }
+}
+
+/// The memory that a record's new text must be admitted with. Bans, revocations, new passwords and
+/// disabling a user need none, because a full cluster must still be able to lock a client out.
+fn growth(kind: &str, name: &str, present: Option<&str>, text: &str) -> Option<(Need, usize)> {
+    let size: fn(&str) -> usize = match kind {
+        USER => |text| {
+            let mut record = UserRecord::decode(text);
+            record.hashes = "";
+            record.is_enabled = true;
+            record.encode().len()
+        },
+        ROLE => str::len,
+        _ => return None,
+    };
+    let Some(present) = present else {
+        return Some((
+            Need::New,
+            AccessTable::bytes_of_record(name.len() + text.len()),
+        ));
+    };
+    let added = size(text).saturating_sub(size(present));
+    (added > 0).then_some((Need::Growth, added))
 }
 
 impl Admin {
@@ -129,9 +153,13 @@ impl Admin {
         for _ in 0..ATTEMPTS_MAX {
             let present = self.access_record(kind, name)?;
             let text = change(present.as_deref())?;
-            if let (None, Some(text)) = (&present, &text) {
-                self.check_access_room(AccessTable::bytes_of_record(name.len() + text.len()))?;
-            }
+            let _charge = match text
+                .as_deref()
+                .and_then(|text| growth(kind, name, present.as_deref(), text))
+            {
+                Some((need, bytes)) => Some(self.charge_memory(need, bytes as u64).await?),
+                None => None,
+            };
             let expected = present.as_deref().map(ByteString::from);
             let key = [kind, name].concat().into();
             let command = AccessCommand::Replace {
@@ -163,23 +191,5 @@ impl Admin {
         self.change_access_record(kind, name, remove)
             .await
             .map(drop)
-    }
-
-    /// Every node keeps the table in memory.
-    fn access_bytes_max(&self) -> usize {
-        self.node.resources().budget_share(2)
-    }
-
-    fn check_access_room(&self, added_bytes: usize) -> Result<(), ApiError> {
-        let bytes = self.read(SHARD, |state| state.access().bytes())? + added_bytes;
-        let bytes_max = self.access_bytes_max();
-        if bytes <= bytes_max {
-            return Ok(());
-        }
-        Err(ApiError::conflict(format_args!(
-            "The users would take {} MiB, which is more than half of <resources><memory-budget> ({} MiB); give the nodes more memory",
-            bytes >> 20,
-            bytes_max >> 19
-        )))
     }
 }

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::join;
 use troupemq_cluster::PublishSequence;
 use troupemq_core::replica::ShardId;
 use troupemq_core::replica::channel::{
     ChannelCommand, ChannelKey, ChannelOutcome, Content, Pattern,
 };
+use troupemq_core::replica::footprint::{CHANNEL_BYTES, CHANNEL_ENTRY_BYTES};
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
+use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
 
 use super::{ChannelError, Channels, MESSAGE_BYTES_CEILING, Result};
 
@@ -22,8 +25,6 @@ const OVERHEAD_BYTES: usize = 256;
 /// attributes, ids and up to three channel names. SDKs refuse a response above the limit, which
 /// would lose a message that is acknowledged on receipt.
 const ATTRIBUTE_PARTS: usize = 512;
-/// The indexes of stored messages may take one of this many parts of the memory budget.
-const INDEX_BUDGET_PARTS: u64 = 4;
 
 /// Counts one open receive or subscription until it is dropped.
 pub(in crate::patterns) struct Waiting(Channels);
@@ -61,12 +62,16 @@ impl Channels {
         }
     }
 
-    /// Returns the channel's shard, and the `channels_max` for a command that may create it.
-    pub(in crate::patterns) fn admit_channel(&self, key: &ChannelKey) -> Result<(ShardId, u32)> {
+    /// Returns the channel's shard, the `channels_max` for a command that may create it, and the
+    /// charge for a new channel.
+    pub(in crate::patterns) fn admit_channel(
+        &self,
+        key: &ChannelKey,
+    ) -> Result<(ShardId, u32, Option<Charge>)> {
         let shard = self.shard_of(key)?;
         let max = self.limits().channels_max;
         if self.read(shard, |state| state.channel_id(key).is_some())? {
-            return Ok((shard, max));
+            return Ok((shard, max, None));
         }
         let in_shard_max = self.channels_max_in(shard, key.pattern)?;
         if self.read(shard, |state| {
@@ -74,8 +79,8 @@ impl Channels {
         })? {
             return Err(ChannelError::TooManyChannels(max));
         }
-        self.check_index_memory()?;
-        Ok((shard, in_shard_max))
+        let charge = self.admit_memory(Need::New, CHANNEL_BYTES)?;
+        Ok((shard, in_shard_max, Some(charge)))
     }
 
     /// The limit on channels, less those of the other shards.
@@ -107,7 +112,8 @@ impl Channels {
         if bytes > max {
             return Err(ChannelError::MessageTooLarge { bytes, max });
         }
-        let (shard, channels_max) = self.admit_channel(key)?;
+        let (shard, channels_max, new_channel) = self.admit_channel(key)?;
+        let entry = self.admit_memory(Need::Backlog, CHANNEL_ENTRY_BYTES)?;
         let shard = via.unwrap_or(shard);
         let (storing, charge) = self.admit_bytes(bytes + OVERHEAD_BYTES)?;
         let submitted = self.submit(shard, command(Arc::new(content), channels_max), sequence);
@@ -117,15 +123,14 @@ impl Channels {
             };
             let at_ms =
                 at_ms.saturating_add_signed(storing.channels.skew_ms(shard).saturating_neg());
-            drop(storing);
-            charge.finish().await;
+            drop((storing, new_channel));
+            join(charge.finish(), entry.finish()).await;
             Ok((sequence, at_ms))
         })
     }
 
     fn admit_bytes(&self, bytes: usize) -> Result<(Storing, Charge)> {
         let node = &self.0.node;
-        self.check_index_memory()?;
         if node.exceeds_stored_bytes(bytes) {
             node.metrics.vitals.stored_limit_refusals_total.inc();
             return Err(ChannelError::StorageFull(
@@ -137,7 +142,7 @@ impl Channels {
             channels: self.clone(),
             bytes,
         };
-        if before > node.resources().storing_bytes() {
+        if before > node.memory().storing.max() {
             return Err(ChannelError::Overloaded);
         }
         let Some(charge) = node.disk.admit(Retention::Stored, bytes as u64 * WRITES) else {
@@ -149,22 +154,9 @@ impl Channels {
         Ok((storing, charge))
     }
 
-    pub(super) fn check_index_memory(&self) -> Result<()> {
-        if self.0.is_index_full.load(Ordering::Relaxed) {
-            return Err(ChannelError::StorageFull(
-                "the index of stored messages has used up its share of the memory budget",
-            ));
-        }
-        Ok(())
-    }
-
-    pub(super) fn sample_index_memory(&self) {
-        let Ok(cluster) = self.cluster() else { return };
-        let shards = (0..cluster.shards()).map(ShardId);
-        let bytes: u64 = shards
-            .filter_map(|shard| cluster.read(shard, |state| state.channel_memory_bytes()))
-            .sum();
-        let max = self.0.node.resources().memory_budget_bytes / INDEX_BUDGET_PARTS;
-        self.0.is_index_full.store(bytes >= max, Ordering::Relaxed);
+    /// Keep the charge until the item is stored.
+    pub(in crate::patterns) fn admit_memory(&self, need: Need, bytes: u64) -> Result<Charge> {
+        let charge = self.0.node.memory_room().admit(need, bytes);
+        charge.ok_or(ChannelError::StorageFull(REFUSAL))
     }
 }

@@ -12,7 +12,7 @@ mod replica;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -59,8 +59,6 @@ struct Shared {
     waiting: AtomicUsize,
     /// Bytes of the messages that are submitted and not yet stored.
     storing_bytes: AtomicUsize,
-    /// The indexes of stored messages have used up their share of the memory budget.
-    is_index_full: AtomicBool,
 }
 
 impl Channels {
@@ -75,7 +73,6 @@ impl Channels {
             reads: Semaphore::new(READS_MAX),
             waiting: AtomicUsize::new(0),
             storing_bytes: AtomicUsize::new(0),
-            is_index_full: AtomicBool::new(false),
         }))
     }
 
@@ -102,7 +99,6 @@ impl Channels {
         let ticks = async {
             loop {
                 tokio::time::sleep(TICK).await;
-                self.sample_index_memory();
                 self.submit_postponed();
                 Pattern::ALL
                     .into_iter()

@@ -9,6 +9,7 @@ use troupemq_core::replica::ShardId;
 use troupemq_core::replica::channel::{
     ChannelCommand, ChannelKey, ChannelSummary, Pattern, Traffic,
 };
+use troupemq_server::actor::flow::memory_room::Need;
 
 use super::{ChannelError, Channels, Result, name};
 
@@ -48,7 +49,7 @@ impl Channels {
     /// Creates a channel. It succeeds if the channel exists.
     pub async fn create(&self, pattern: Pattern, channel: &str) -> Result<()> {
         let key = name::key(pattern, channel)?;
-        let (shard, channels_max) = self.admit_channel(&key)?;
+        let (shard, channels_max, _charge) = self.admit_channel(&key)?;
         self.submit(shard, ChannelCommand::Create { key, channels_max }, None)
             .await
             .map(drop)
@@ -143,8 +144,8 @@ impl Channels {
     }
 
     /// Adds to the statistics of an events, commands or queries channel, which is registered at its
-    /// first use. Other nodes see this within a second. Beyond the limit on channels, a new channel
-    /// works but is not listed.
+    /// first use. Other nodes see this within a second. Beyond the limit on channels or the memory
+    /// mark, a new channel works but is not listed.
     pub fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
         let mut counted = self.0.traffic[pattern as usize].lock();
         if let Some(total) = counted.get_mut(channel) {
@@ -169,10 +170,11 @@ impl Channels {
                 .push((key.name, traffic));
         }
         for (shard, traffic) in by_shard {
-            let channels_max = self
-                .check_index_memory()
-                .and_then(|()| self.channels_max_in(shard, pattern))
-                .unwrap_or(0);
+            let channels_max = if self.0.node.memory_room().has_room(Need::New) {
+                self.channels_max_in(shard, pattern).unwrap_or(0)
+            } else {
+                0
+            };
             for chunk in traffic.chunks(CHUNK) {
                 drop(self.submit(
                     shard,

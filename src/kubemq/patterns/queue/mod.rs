@@ -97,11 +97,8 @@ impl Queues {
     /// on channels applies here.
     fn prepare_target(&self, channel: &str) -> Result<()> {
         let key = name::key(Pattern::Queues, channel)?;
-        let (shard, channels_max) = self.channels.admit_channel(&key)?;
-        if self
-            .channels
-            .read(shard, |state| state.channel_id(&key).is_none())?
-        {
+        let (shard, channels_max, new_channel) = self.channels.admit_channel(&key)?;
+        if new_channel.is_some() {
             drop(
                 self.channels
                     .submit(shard, ChannelCommand::Create { key, channels_max }, None),

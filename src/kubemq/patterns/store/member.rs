@@ -9,6 +9,8 @@ use troupemq_core::replica::channel::{
     ChannelCommand, ChannelMessage, ChannelOutcome, DurableCommand, GROUPS_MAX, GroupTurn,
     HolderId, Start,
 };
+use troupemq_core::replica::footprint::CHANNEL_GROUP_BYTES;
+use troupemq_server::actor::flow::memory_room::Need;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::confirmation::Confirmation;
@@ -104,7 +106,16 @@ impl Member {
         if let Some(stream) = &mut self.stream {
             stream.confirmation = Confirmation::default();
         }
-        let (_, channels_max) = self.channels.admit_channel(&cursor.key)?;
+        let (_, channels_max, _new_channel) = self.channels.admit_channel(&cursor.key)?;
+        let position = self.channels.read(self.shard, |state| {
+            state.group_position(&self.name, &self.group)
+        })?;
+        let _new_group = (self.is_durable && position.is_none())
+            .then(|| {
+                self.channels
+                    .admit_memory(Need::Growth, CHANNEL_GROUP_BYTES)
+            })
+            .transpose()?;
         let name = self.name.clone();
         let group = self.group.clone();
         let member = self.id;

@@ -12,6 +12,7 @@ mod file_test;
 pub mod fuzz;
 mod json;
 pub(crate) mod logins;
+mod room;
 
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU32;
@@ -26,6 +27,7 @@ use tokio::sync::oneshot;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
 use troupemq_core::replica::{Outcome, since};
 use troupemq_server::actor::flow::disk_budget::Retention;
+use troupemq_server::actor::flow::memory_room::Need;
 use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER};
 
 pub(crate) use file::ImportOptions;
@@ -33,6 +35,7 @@ use file::{Contents, Problems, Row};
 
 use super::ATTEMPTS_MAX;
 use super::user::Secret;
+use crate::memory;
 use crate::rest::ApiError;
 use crate::rest::model::{GeneratedLogin, Import, ImportState, Timestamp};
 use crate::service::Admin;
@@ -45,8 +48,6 @@ const COMMAND_BYTES_MAX: usize = 256 * 1024;
 /// The time to hash the users of one command. An import that sends no command for a minute counts
 /// as abandoned.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
-/// The approximate length of a user's text.
-const USER_BYTES: usize = 384;
 /// A record is written as staged and as merged, and is in the log.
 const DISK_WRITES: u64 = 4;
 
@@ -285,7 +286,7 @@ impl Admin {
                 .map_while(|(key, _)| is_role(key))
                 .collect()
         })?;
-        let users_max = self.access_bytes_max() / AccessTable::bytes_of_record(USER_BYTES);
+        let users_max = self.import_rows_max();
         options.users_max = Some(users_max);
         let users = Arc::clone(users);
         let node = Arc::clone(&self.node);
@@ -294,8 +295,8 @@ impl Admin {
             let contents = file::read(file, &options, &roles, &mut problems);
             if contents.has_too_many {
                 return Err(ApiError::conflict(format_args!(
-                    "Nothing was imported. The file has more than {users_max} users, which would take more than half of \
-                     <resources><memory-budget>; give the nodes more memory"
+                    "Nothing was imported. The file has more than {users_max} users, which do not fit into memory; \
+                     give the nodes more memory"
                 )));
             }
             let Contents {
@@ -371,16 +372,7 @@ impl Admin {
         plan.users
             .iter()
             .try_for_each(|user| self.check_change_is_supported(&user.row.change))?;
-        self.check_access_room(
-            plan.users
-                .iter()
-                .map(|it| {
-                    AccessTable::bytes_of_record(
-                        it.row.name.len() + it.row.change.attribute_bytes() + USER_BYTES,
-                    )
-                })
-                .sum(),
-        )?;
+        self.check_import_fits(&plan).await?;
         Ok(plan)
     }
 
@@ -497,6 +489,12 @@ impl Admin {
             let _charge = charge.ok_or_else(|| {
                 ApiError::conflict("Nothing was imported. A node has reached its disk reserve")
             })?;
+            // The whole import was checked against the mark. Until it is merged, a changed user
+            // is stored twice, which only the reserve limits.
+            let memory_bytes = bytes + records.len() * AccessTable::bytes_of_record(0);
+            let _memory = memory::charge(&self.node, Need::Restore, memory_bytes as u64)
+                .await
+                .ok_or_else(room::memory_full)?;
             let staged = self
                 .cluster
                 .submit(SHARD, AccessCommand::Stage { import, records }.into())
