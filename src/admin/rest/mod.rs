@@ -19,7 +19,7 @@ use utoipa::openapi::OpenApi;
 
 pub use access::{Access, Caller, Operator};
 #[doc(hidden)]
-pub use access::{IdentityProvider, StartProvider, may_view};
+pub use access::{AdminSocket, IdentityProvider, StartProvider, may_view};
 #[doc(hidden)]
 pub use api::Api;
 pub use error::ApiError;

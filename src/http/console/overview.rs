@@ -18,7 +18,7 @@ use super::record::timeline::{Failover, FailoverCause};
 use super::record::{Recorder, connections_by_node};
 use crate::admin::Admin;
 use crate::rest::ApiError;
-use crate::rest::model::Flushes;
+use crate::rest::model::{Flushes, MemoryReport};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -48,6 +48,8 @@ pub(super) struct OverviewResponse {
     cpu_percent: BTreeMap<String, u64>,
     /// The flush time of each node that reports it.
     flushes: BTreeMap<String, Flushes>,
+    /// The memory of each node that reports it.
+    memory: BTreeMap<String, MemoryReport>,
     /// Nodes that have not reported recently. Rates, in-memory queues and `attention` lack their part.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     missing_nodes: Vec<String>,
@@ -217,6 +219,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let nodes: Vec<OverviewNode> = members.iter().zip(connections).map(node).collect();
     drop(samples);
     warnings.extend(nodes.iter().flat_map(node_warnings));
+    warnings.extend(MemoryReport::warning(recorder.context.node()));
     warnings.extend(flush_times::warnings(recorder.context.node()));
     let (health, summary) = assess(
         &nodes,
@@ -242,6 +245,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
             .iter()
             .filter_map(|(name, it)| Some(((*name).to_owned(), it.cpu_percent?)))
             .collect(),
+        memory: MemoryReport::by_member(recorder.context.node()),
         flushes: Flushes::by_member(recorder.context.node()),
         missing_nodes: nodes
             .iter()
@@ -294,14 +298,14 @@ pub(crate) fn name_order(name: &str) -> (&str, usize, &str) {
 /// Leaves out the sessions of connectors and live subscribers, which are not clients.
 fn totals_of(state: &State) -> ClusterTotals {
     let internal_subscriptions: usize = state
-        .internal_sessions()
+        .stored_internal_sessions()
         .map(|session| session.subscriptions.len())
         .sum();
     ClusterTotals {
         connections: 0,
         sessions: state
             .session_count()
-            .saturating_sub(state.internal_sessions().count()) as u64,
+            .saturating_sub(state.stored_internal_sessions().count()) as u64,
         subscriptions: state
             .subscription_count()
             .saturating_sub(internal_subscriptions) as u64,

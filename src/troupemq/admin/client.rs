@@ -83,6 +83,7 @@ pub(crate) fn call_with_details(
             inner,
             zones,
             flushes,
+            memory,
         } = serde_json::from_slice(&line)
             .map_err(|error| CallError::Protocol(error.to_string()))?;
         match inner {
@@ -92,6 +93,7 @@ pub(crate) fn call_with_details(
                     inner: answer,
                     zones,
                     flushes,
+                    memory,
                 });
             }
             Line::Failed { error } => return Err(CallError::Failed(error)),
@@ -99,7 +101,7 @@ pub(crate) fn call_with_details(
     }
 }
 
-fn io_error(directory: &Path, path: &Path, source: io::Error) -> CallError {
+pub(crate) fn io_error(directory: &Path, path: &Path, source: io::Error) -> CallError {
     let kind = source.kind();
     // Without permission to enter the directory, it is unknown whether the socket exists.
     let there = std::fs::metadata(directory);

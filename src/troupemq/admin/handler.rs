@@ -9,7 +9,8 @@ use tokio::sync::mpsc;
 
 use super::protocol::{Answer, Command, TEXT_BYTES_MAX};
 use super::report::StatusReport;
-use crate::edge::rest::model::Flushes;
+use crate::edge::rest::LocalApi;
+use crate::edge::rest::model::{Flushes, MemoryReport};
 
 /// The result of a command: a message for the operator, or an error that says what to do.
 pub type Outcome = Result<String, String>;
@@ -27,6 +28,16 @@ pub trait Handler: Send + Sync + 'static {
     #[doc(hidden)]
     fn flushes(&self) -> BTreeMap<String, Flushes> {
         BTreeMap::new()
+    }
+    /// Likewise for the memory.
+    #[doc(hidden)]
+    fn memory(&self) -> BTreeMap<String, MemoryReport> {
+        BTreeMap::new()
+    }
+    /// Takes the connections that begin with an HTTP request. `None` while the node starts.
+    #[doc(hidden)]
+    fn api(&self) -> Option<&LocalApi> {
+        None
     }
     /// Resolves when the node has no clients and leads no group that another node could lead.
     fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome>;

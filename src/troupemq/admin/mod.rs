@@ -12,6 +12,8 @@
 //! Anyone who can open the socket can administer the node, so it has mode 0600. A connection
 //! carries one request. A command continues if its client disconnects, and can be repeated.
 //!
+//! A connection that begins with an HTTP request goes to the REST API instead, as an operator.
+//!
 //! Each command has a `Command` variant, a `Handler` method and an arm in `handler::run`.
 //! `broker::admin` implements the handler. The REST API runs its cluster commands, and it gets bans
 //! and queues from the REST API's admin service, so each has one implementation.

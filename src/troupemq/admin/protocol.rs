@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
-use crate::edge::rest::model::Flushes;
+use crate::edge::rest::model::{Flushes, MemoryReport};
 
 /// The protocol version. Client and node are usually the same binary, but may be different
 /// releases.
@@ -91,6 +91,9 @@ pub(crate) struct WithDetails<T> {
     /// Likewise for the flush times.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) flushes: BTreeMap<String, Flushes>,
+    /// Likewise for the memory.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) memory: BTreeMap<String, MemoryReport>,
 }
 
 impl<T> From<T> for WithDetails<T> {
@@ -99,6 +102,7 @@ impl<T> From<T> for WithDetails<T> {
             inner,
             zones: BTreeMap::new(),
             flushes: BTreeMap::new(),
+            memory: BTreeMap::new(),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The server side of the admin socket.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -96,14 +95,21 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
     let mut line = Vec::new();
     let mut read = BufReader::new(read).take(REQUEST_BYTES_MAX);
     timeout(CLIENT_TIMEOUT, read.read_until(b'\n', &mut line)).await??;
+    if line.ends_with(b" HTTP/1.1\r\n") {
+        if let Some(api) = handler.api() {
+            let read = io::Cursor::new(line).chain(read.into_inner());
+            api.serve(tokio::io::join(read, write));
+        }
+        return Ok(());
+    }
     let command = match parse_request(&line) {
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
-    let (zones, flushes) = if command == Command::Status {
-        (handler.zones(), handler.flushes())
+    let (zones, flushes, memory) = if command == Command::Status {
+        (handler.zones(), handler.flushes(), handler.memory())
     } else {
-        (BTreeMap::new(), BTreeMap::new())
+        Default::default()
     };
     let (progress, mut progress_lines) = Progress::new();
     // A separate task, so that a client disconnect does not cancel the command.
@@ -125,6 +131,7 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
             inner: last,
             zones,
             flushes,
+            memory,
         },
     )
     .await

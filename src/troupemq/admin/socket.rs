@@ -20,13 +20,13 @@ const BACKLOG: i32 = 16;
 
 /// The socket's address. If the path is too long, it goes through a descriptor of the directory,
 /// which must stay open while the address is in use.
-struct Address {
-    path: PathBuf,
+pub(crate) struct Address {
+    pub(crate) path: PathBuf,
     _directory: Option<File>,
 }
 
 impl Address {
-    fn within(directory: &Path) -> io::Result<Self> {
+    pub(crate) fn within(directory: &Path) -> io::Result<Self> {
         let path = directory.join(FILE_NAME);
         if path.as_os_str().as_bytes().len() <= PATH_BYTES_MAX {
             return Ok(Self {

@@ -18,7 +18,8 @@ use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
 use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
 use crate::edge::admin::{Admin, BanTarget};
-use crate::edge::rest::model::{Flushes, Timestamp};
+use crate::edge::rest::LocalApi;
+use crate::edge::rest::model::{Flushes, MemoryReport, Timestamp};
 
 use super::POLL;
 use super::health::NodeHealth;
@@ -38,6 +39,7 @@ pub(super) struct NodeAdmin {
     left: watch::Sender<bool>,
     /// Knows the bans and the queues.
     service: OnceLock<Weak<Admin>>,
+    api: OnceLock<LocalApi>,
 }
 
 impl NodeAdmin {
@@ -55,11 +57,16 @@ impl NodeAdmin {
             leaving: tokio::sync::Mutex::default(),
             left,
             service: OnceLock::new(),
+            api: OnceLock::new(),
         }
     }
 
     pub(super) fn connect_service(&self, service: &Arc<Admin>) {
         let _ = self.service.set(Arc::downgrade(service));
+    }
+
+    pub(super) fn connect_api(&self, api: LocalApi) {
+        let _ = self.api.set(api);
     }
 
     /// Whether clustering is off, so that the node listens for no peers.
@@ -145,6 +152,7 @@ impl Handler for NodeAdmin {
                 .warnings()
                 .into_iter()
                 .chain(flush_times::warnings(&self.node))
+                .chain(MemoryReport::warning(&self.node))
                 .collect(),
         }
     }
@@ -155,6 +163,14 @@ impl Handler for NodeAdmin {
 
     fn flushes(&self) -> BTreeMap<String, Flushes> {
         Flushes::by_member(&self.node)
+    }
+
+    fn memory(&self) -> BTreeMap<String, MemoryReport> {
+        MemoryReport::by_member(&self.node)
+    }
+
+    fn api(&self) -> Option<&LocalApi> {
+        self.api.get()
     }
 
     fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome> {

@@ -1,5 +1,6 @@
 //! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
@@ -7,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use indicatif::BinaryBytes;
 
 use crate::admin::client::call_with_details;
 use crate::admin::protocol::WithDetails;
@@ -33,7 +35,7 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum ClusterCommand {
-    /// Show members, Raft groups, quorum margin and readiness
+    /// Show members, Raft groups, quorum margin, memory and readiness
     ///
     /// The exit status is 0 if the node is ready for clients, 1 if it is not, and 2 if it does not
     /// respond.
@@ -182,8 +184,11 @@ pub(super) fn run_with_details(
             inner: Answer::Status(report),
             zones,
             flushes,
+            memory,
         }) => {
-            let status = ClusterWithZones::new(*report, zones).with_flushes(flushes);
+            let status = ClusterWithZones::new(*report, zones)
+                .with_flushes(flushes)
+                .with_memory(memory);
             let text = if json {
                 serde_json::to_string_pretty(&status).unwrap_or_default()
             } else {
@@ -247,7 +252,7 @@ fn confirm_leave() -> bool {
 fn table(status: &ClusterWithZones) -> String {
     let report = &status.cluster.report;
     let mut out = String::new();
-    write_summary(&mut out, report);
+    write_summary(&mut out, status);
     out.push('\n');
     write_members(&mut out, status);
     out.push('\n');
@@ -255,7 +260,8 @@ fn table(status: &ClusterWithZones) -> String {
     out
 }
 
-fn write_summary(out: &mut String, report: &StatusReport) {
+fn write_summary(out: &mut String, status: &ClusterWithZones) {
+    let report = &status.cluster.report;
     let id = report.cluster_id.as_deref().unwrap_or("none yet");
     _ = writeln!(
         out,
@@ -274,6 +280,7 @@ fn write_summary(out: &mut String, report: &StatusReport) {
         }
         None => out.push_str("ready    no\n"),
     }
+    write_memory(out, status);
     if let Some(Quorum {
         voters,
         reachable,
@@ -295,6 +302,38 @@ fn write_summary(out: &mut String, report: &StatusReport) {
         .warnings
         .iter()
         .for_each(|warning| _ = writeln!(out, "warning  {warning}"));
+}
+
+/// Describes the fullest member, because that one decides what the cluster refuses.
+fn write_memory(out: &mut String, status: &ClusterWithZones) {
+    let fullest = status
+        .memory
+        .iter()
+        .max_by_key(|(_, it)| (it.full, it.percent));
+    let Some((name, memory)) = fullest else {
+        return;
+    };
+    _ = writeln!(
+        out,
+        "memory   {} % of the mark of {}; {name} uses {} of {}",
+        memory.percent,
+        BinaryBytes(memory.mark),
+        BinaryBytes(memory.used),
+        BinaryBytes(memory.limit)
+    );
+    let mut parts: Vec<_> = memory
+        .parts
+        .iter()
+        .filter(|(_, bytes)| **bytes > 0)
+        .collect();
+    parts.sort_by_key(|(_, bytes)| Reverse(**bytes));
+    let parts: Vec<_> = parts
+        .into_iter()
+        .map(|(kind, bytes)| format!("{kind} {}", BinaryBytes(*bytes)))
+        .collect();
+    if !parts.is_empty() {
+        _ = writeln!(out, "counted  {}", parts.join(", "));
+    }
 }
 
 fn write_members(out: &mut String, status: &ClusterWithZones) {

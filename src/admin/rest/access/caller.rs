@@ -19,6 +19,8 @@ pub(super) enum Credential {
     None {
         is_local: bool,
     },
+    /// The permission to open the admin socket.
+    AdminSocket,
     /// An API token or a login's token.
     Token(String),
     /// `password` is the configured one that the caller's matched.

@@ -29,6 +29,10 @@ const LOGOUT: &str = "/api/v1/auth/logout";
 /// Longer paths and details are cut in the audit log.
 const AUDIT_TEXT_BYTES_MAX: usize = 1024;
 
+/// Marks the application that serves the admin socket. Only the node's user and root can open that.
+#[derive(Debug)]
+pub struct AdminSocket;
+
 pub(in crate::rest) async fn guard(
     access: Arc<Access>,
     request: ServiceRequest,
@@ -132,6 +136,11 @@ async fn admit(
 }
 
 async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller, ApiError> {
+    if request.app_data::<AdminSocket>().is_some()
+        && let Some(caller) = Caller::new(access, Credential::AdminSocket)
+    {
+        return Ok(caller);
+    }
     let headers = request.headers();
     let authentication = access.settings().authentication;
     if authentication {

@@ -23,7 +23,7 @@ use troupemq_session::auth::{jwt, password};
 
 pub use caller::{Caller, Operator};
 pub(super) use guard::guard;
-pub use guard::may_view;
+pub use guard::{AdminSocket, may_view};
 pub(super) use oidc::{AuthorizationResponse, LoginFlow};
 pub use oidc::{IdentityProvider, StartProvider};
 
@@ -122,6 +122,7 @@ impl Access {
         let user = |name: &str| settings.users.iter().find(|user| user.name == name);
         let of_provider = |Identity { person, role }: Identity| (person.name, role, person.sub);
         let (name, role) = match credential {
+            Credential::AdminSocket => ("(admin socket)", ApiRole::Operator),
             Credential::None { is_local: true } if !settings.authentication => {
                 ("anonymous", ApiRole::Operator)
             }

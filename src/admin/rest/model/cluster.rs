@@ -9,6 +9,8 @@ use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::control::flush_times;
 use utoipa::ToSchema;
 
+use super::MemoryReport;
+
 /// The cluster as one node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -146,7 +148,7 @@ pub struct NodeItem {
     pub leads: Vec<String>,
 }
 
-/// The cluster as one node sees it, with the members' zones and flush times.
+/// The cluster as one node sees it, with the members' zones, flush times and memory.
 #[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -159,6 +161,9 @@ pub struct ClusterWithZones {
     /// By the member's name. It lacks members that are unreachable, store nothing on disk or run an older release.
     #[serde(default)]
     pub flushes: BTreeMap<String, Flushes>,
+    /// By the member's name. It lacks members that are unreachable or run an older release.
+    #[serde(default)]
+    pub memory: BTreeMap<String, MemoryReport>,
 }
 
 impl ClusterWithZones {
@@ -167,12 +172,18 @@ impl ClusterWithZones {
             cluster: report.into(),
             zones,
             flushes: BTreeMap::new(),
+            memory: BTreeMap::new(),
         }
     }
 
     #[must_use]
     pub fn with_flushes(self, flushes: BTreeMap<String, Flushes>) -> Self {
         Self { flushes, ..self }
+    }
+
+    #[must_use]
+    pub fn with_memory(self, memory: BTreeMap<String, MemoryReport>) -> Self {
+        Self { memory, ..self }
     }
 }
 

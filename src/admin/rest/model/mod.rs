@@ -7,6 +7,7 @@ mod cluster;
 mod diagnosis;
 mod escape;
 mod management;
+mod memory;
 mod message;
 mod timestamp;
 mod trace;
@@ -22,6 +23,8 @@ pub use cluster::*;
 pub(crate) use diagnosis::*;
 pub use escape::*;
 pub use management::*;
+#[doc(hidden)]
+pub use memory::MemoryReport;
 pub use message::*;
 pub use timestamp::Timestamp;
 pub use trace::*;

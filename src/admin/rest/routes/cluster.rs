@@ -7,7 +7,9 @@ use serde::Deserialize;
 use utoipa::{IntoParams, IntoResponses};
 
 use super::{Answer, module};
-use crate::rest::model::{ClusterWithZones, CommandResponse, NodeItem, NodeWithZone, Page};
+use crate::rest::model::{
+    ClusterWithZones, CommandResponse, MemoryReport, NodeItem, NodeWithZone, Page,
+};
 use crate::rest::{ApiError, Module, Params};
 use crate::service::{Admin, ClusterCommand};
 
@@ -91,7 +93,8 @@ struct TransferQuery {
 async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<ClusterWithZones> {
     Ok(Json(
         ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())
-            .with_flushes(admin.flushes()),
+            .with_flushes(admin.flushes())
+            .with_memory(MemoryReport::by_member(admin.node())),
     ))
 }
 

@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import * as format from "./format.js";
 import { table } from "./table.js";
-import { badge, clientLink, code, dim, href, notice, size } from "./widgets.js";
+import { badge, card, clientLink, code, dim, facts, href, meter, notice, size } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Attention, ClusterNode, Overview } from "./model.js" */
@@ -113,6 +113,32 @@ export function flushTime({ flushes = {} }, node) {
     "data",
     { value: found.milliseconds, title: `Flushing ${found.utilization} % of the time` },
     found.saturated ? badge("warn", text) : text,
+  );
+}
+
+/**
+ * Describes the fullest node, because that one decides what the cluster refuses.
+ * @param {Overview} overview
+ */
+export function memoryCard({ memory = {} }) {
+  const [fullest] = Object.entries(memory).sort(
+    ([, a], [, b]) => Number(b.full) - Number(a.full) || b.percent - a.percent,
+  );
+  if (!fullest) return false;
+  const [name, { limit, used, mark, counted, percent, full, parts }] = fullest;
+  /** @type {[string, Child][]} */
+  const sizes = Object.entries(parts)
+    .filter(([, bytes]) => bytes > 0)
+    .sort(([, a], [, b]) => b - a)
+    .map(([kind, bytes]) => [format.words(kind), size(bytes)]);
+  return card(
+    "Memory",
+    facts([
+      ["Memory mark", [`${percent} % of `, size(mark), meter(counted, mark, "Memory mark")]],
+      [`Used on ${name}`, [size(used), " of ", size(limit), meter(used, limit, "Memory limit")]],
+      ...sizes,
+    ]),
+    full && badge("bad", "Full"),
   );
 }
 

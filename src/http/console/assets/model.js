@@ -6,6 +6,7 @@
  */
 /** @typedef {{name: string, role: "viewer" | "operator", anonymous: boolean, node: string}} Session */
 /** @typedef {Record<"messagesIn" | "messagesOut" | "bytesIn" | "bytesOut" | "dropped" | "expired" | "dead", number>} Rates */
+/** @typedef {Record<"limit" | "used" | "mark" | "counted" | "percent", number> & {full: boolean, parts: Record<string, number>}} Memory */
 /** @typedef {{kind: string, message: string, names: string[]}} Attention */
 /**
  * @typedef {object} Overview
@@ -18,6 +19,7 @@
  * @property {Record<"connections" | "sessions" | "subscriptions" | "retained" | "queued", number>} totals
  * @property {Record<string, number>} [cpuPercent]
  * @property {Record<string, {milliseconds: number, utilization: number, saturated: boolean}>} [flushes]
+ * @property {Record<string, Memory>} [memory]
  * @property {Rates} perSecond
  * @property {ClusterNode[]} nodes
  * @property {Group[]} groups

@@ -19,7 +19,7 @@ use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings
 use crate::config::{Config, Settings};
 use crate::edge::admin::{Admin, AdminSettings};
 use crate::edge::console::{self, Sources};
-use crate::edge::rest::{self, Access, ApiServer, Listener, Monitoring};
+use crate::edge::rest::{self, Access, Api, ApiServer, Listener, LocalApi, Monitoring};
 use crate::internal_client::InternalClient;
 use crate::service::{ServiceContext, StartError};
 
@@ -105,11 +105,19 @@ pub(super) async fn start(
             health: Some(parts.health.clone()),
         },
     );
-    let modules = vec![
+    let mut modules = vec![
         crate::edge::backup::start(context),
         rest::channel_routes(Arc::new(channels::KubeMq::new(context))),
-        console,
     ];
+    // Without a listener, the console records nothing that its routes could show.
+    modules.extend(is_listening.then_some(console));
+    let local = {
+        let (admin, access, modules) = (Arc::clone(&admin), Arc::clone(&access), modules.clone());
+        move || Api::new(admin, access, modules)
+    };
+    parts
+        .admin
+        .connect_api(LocalApi::start(local, context.stopping()));
     if !is_listening {
         return Ok(None);
     }

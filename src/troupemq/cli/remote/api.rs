@@ -2,21 +2,25 @@
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::blocking::{Client, RequestBuilder, Response};
+use reqwest::blocking::{Client, ClientBuilder, RequestBuilder, Response};
 use reqwest::{Certificate, Method, Url};
 use rustix::termios;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Error;
+use crate::admin::client::io_error;
+use crate::admin::socket;
 use crate::cli::{hide_typing, write_line};
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8888";
+const DEFAULT_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 8888);
+const DEFAULT_DATA: &str = "./data";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit for a response's headers, and for each read of its body.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -53,6 +57,22 @@ pub(in crate::cli) struct ApiArgs {
     ca_file: Option<PathBuf>,
 }
 
+impl ApiArgs {
+    /// Whether to use the node in `./data`: no option or variable refers to an API, and nothing
+    /// listens at the default URL.
+    fn falls_back_to_socket(&self) -> bool {
+        [
+            (&self.url, "TROUPEMQ_URL"),
+            (&self.token, "TROUPEMQ_TOKEN"),
+            (&self.user, "TROUPEMQ_USER"),
+        ]
+        .iter()
+        .all(|(option, name)| option.is_none() && variable(name).is_none())
+            && socket::connect(Path::new(DEFAULT_DATA)).is_ok()
+            && TcpStream::connect_timeout(&DEFAULT_ADDRESS.into(), CONNECT_TIMEOUT).is_err()
+    }
+}
+
 // The options of a command that prints text or JSON. No doc comment, as above.
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
@@ -61,6 +81,10 @@ pub(super) struct CommonArgs {
     #[arg(long, global = true)]
     json: bool,
 
+    /// Use the socket of the node with this data directory, which needs no REST API and no login
+    #[arg(long, global = true, value_name = "DIR")]
+    data: Option<PathBuf>,
+
     #[command(flatten)]
     api: ApiArgs,
 }
@@ -68,7 +92,15 @@ pub(super) struct CommonArgs {
 impl CommonArgs {
     /// Returns the client, and whether to print JSON.
     pub(super) fn connect(&self) -> Result<(Api, bool), Error> {
-        Ok((Api::connect(&self.api)?, self.json))
+        let api = match &self.data {
+            Some(_) if self.api.url.is_some() => Err(Error::Usage(
+                "--data and --url both select a node; give one of them".to_owned(),
+            )),
+            Some(data) => Api::through_socket(data),
+            None if self.api.falls_back_to_socket() => Api::through_socket(Path::new(DEFAULT_DATA)),
+            None => Api::connect(&self.api),
+        };
+        Ok((api?, self.json))
     }
 }
 
@@ -77,6 +109,8 @@ pub(super) struct Api {
     /// Without credentials, `/api/v1` and a trailing slash.
     base: String,
     token: Option<String>,
+    /// The admin socket that takes the requests instead of `base`.
+    socket: Option<socket::Address>,
 }
 
 impl Api {
@@ -103,6 +137,7 @@ impl Api {
             client: client(&url, ca_file.as_deref())?,
             base,
             token: None,
+            socket: None,
         };
         let token = arguments
             .token
@@ -137,6 +172,27 @@ impl Api {
             client: client(&parse_url(&base)?, None)?,
             base,
             token: None,
+            socket: None,
+        })
+    }
+
+    fn through_socket(data: &Path) -> Result<Self, Error> {
+        let address = socket::connect(data)
+            .and_then(|_| socket::Address::within(data))
+            .map_err(|error| {
+                Error::Unreachable(io_error(data, &data.join(socket::FILE_NAME), error).to_string())
+            })?;
+        let client = builder()
+            .no_proxy()
+            .tls_certs_only([])
+            .unix_socket(address.path.clone())
+            .build()
+            .map_err(|error| Error::Failed(format!("cannot set up HTTP: {error}")))?;
+        Ok(Self {
+            client,
+            base: "http://localhost".to_owned(),
+            token: None,
+            socket: Some(address),
         })
     }
 
@@ -269,6 +325,11 @@ impl Api {
             .last()
             .unwrap_or(error)
             .to_string();
+        if self.socket.is_some() {
+            return Error::Unreachable(format!(
+                "no answer on the node's socket: {cause}; check that the node has started, and is as new as this program"
+            ));
+        }
         let advice = if cause.contains("certificate") {
             "set --ca-file to the certificate of its issuer, and use a host name that the certificate has"
         } else {
@@ -353,14 +414,18 @@ fn parse_url(text: &str) -> Result<Url, Error> {
     Ok(url)
 }
 
-fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
+fn builder() -> ClientBuilder {
     let _already_installed =
         tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let mut builder = Client::builder()
+    Client::builder()
         .user_agent(concat!("troupemq/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
-        .timeout(SILENCE_MAX);
+        .timeout(SILENCE_MAX)
+}
+
+fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
+    let mut builder = builder();
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     if host == "localhost"
         || host

@@ -289,7 +289,11 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
 
 fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
     let path = format!("mqtt/clients/{}", segment(id)?);
-    let events = api.list(&format!("{path}/events"), &[], None)?["items"].take();
+    let events = match api.list(&format!("{path}/events"), &[], None) {
+        // A node without a listener of the API records none.
+        Err(Error::Refused { status: 404, .. }) => json!([]),
+        list => list?["items"].take(),
+    };
     let found = api
         .get(&path)
         .map_err(|error| no_session(error, id, events.get(0)))?;

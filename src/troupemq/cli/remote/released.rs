@@ -205,12 +205,14 @@ fn call_cluster(
                 cluster,
                 zones,
                 flushes,
+                memory,
                 ..
             } = parse(&report)?;
             return Ok(WithDetails {
                 inner: Answer::Status(Box::new(cluster.report)),
                 zones,
                 flushes,
+                memory,
             });
         }
         admin::Command::Drain => ("drain", Vec::new()),

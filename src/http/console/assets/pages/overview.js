@@ -5,7 +5,7 @@ import { chart } from "../chart.js";
 import { howToConnect } from "../connect.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
-import { banner, isSilent, nodeTable } from "../health.js";
+import { banner, isSilent, memoryCard, nodeTable } from "../health.js";
 import { card, heading, href, live, tiles } from "../widgets.js";
 
 /** @import { Failover, List, NodeDetails, Overview, Series } from "../model.js" */
@@ -38,7 +38,7 @@ export default function overview(context) {
     lines,
     ...chart(title, context.signal, unit),
   }));
-  const nodes = h("div");
+  const nodes = h("div", { class: "stack" });
   /** @type {Failover[]} */
   let failovers = [];
   let turn = 0;
@@ -91,7 +91,7 @@ export default function overview(context) {
           marks,
         });
       }
-      patch(nodes, card("Nodes", nodeTable(overview)));
+      patch(nodes, card("Nodes", nodeTable(overview)), memoryCard(overview));
       const { totals, perSecond, missingNodes = [], groups } = overview;
       const silent = overview.nodes.filter(isSilent).map((node) => node.name);
       /** @type {(label: string, value: string, lacking: string[], note?: string) => [string, string, string | undefined]} */

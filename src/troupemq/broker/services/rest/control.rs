@@ -101,7 +101,8 @@ impl NodeControl for Control {
     fn diagnostics(&self) -> Vec<(String, String)> {
         let status = serde_json::to_string_pretty(
             &ClusterWithZones::new(self.status(), self.admin.zones())
-                .with_flushes(self.admin.flushes()),
+                .with_flushes(self.admin.flushes())
+                .with_memory(self.admin.memory()),
         )
         .unwrap_or_default();
         let warnings: Vec<String> = self
