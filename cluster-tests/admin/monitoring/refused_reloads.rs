@@ -24,7 +24,11 @@ fn each_kind_of_refused_file_is_announced_until_it_is_corrected() {
     let write = |file: &str, content: &str| fs::write(pki.path().join(file), content).unwrap();
     let users = [User::password("ann", "secret", "all")];
     let roles: &[(&str, &[&str])] = &[("all", &["#"])];
-    let rbac = Rbac::new(&users, roles, "");
+    let rbac = Rbac::new(
+        &users,
+        roles,
+        "<listener-names><listener-name>tls</listener-name></listener-names>",
+    );
     let write_valid_files = || {
         pki.renew_server();
         rbac.write(&users, roles);
