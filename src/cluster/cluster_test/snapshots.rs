@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
@@ -89,8 +90,16 @@ impl Joining {
         )
         .await
         .unwrap();
-        let is_installing =
-            || loads.begun() == 2 * SHARDS && cluster.state().meta_group().view().caught_up;
+        // Each replica is paused once its snapshot has arrived, but only one of them loads it.
+        let is_installing = || {
+            let mut shards = cluster
+                .groups()
+                .iter()
+                .filter(|group| group.shard().is_some());
+            shards.all(|group| group.applied_state().pause(Duration::ZERO).is_none())
+                && loads.begun() == SHARDS + 1
+                && cluster.state().meta_group().view().caught_up
+        };
         wait_for("snapshots", is_installing, || {
             format!("{:?}", cluster.status())
         })
@@ -124,6 +133,7 @@ async fn acknowledgements_do_not_wait_for_a_node_that_installs_a_snapshot() {
     assert!(leader.cluster.peers().is_empty());
     assert_eq!(leader.cluster.excluded_total(), 0);
     assert!(!joiner.cluster.is_ready());
+    assert_eq!(joining.loads.begun(), SHARDS + 1, "one shard at a time");
 
     drop(blocked);
     joiner.ready().await;

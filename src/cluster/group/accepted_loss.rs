@@ -107,7 +107,7 @@ impl Group {
         )))
     }
 
-    pub(super) async fn last_log_id(&self) -> Option<LogId> {
+    pub(crate) async fn last_log_id(&self) -> Option<LogId> {
         let stored = self
             .log
             .clone()

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
+use super::install_turns::InstallTurns;
 use super::log_copies::AppliedEntries;
 use crate::replica::{ReadError, ShardId, State, StoredRecords, since};
 use crate::storage::repair::Scanned;
@@ -21,6 +22,7 @@ pub struct Disk {
     pub(super) cluster_version: Arc<VersionSource>,
     pub(super) resident_bytes_max: usize,
     pub(super) applied: Mutex<AppliedEntries>,
+    pub(super) install_turns: Arc<InstallTurns>,
 }
 
 impl Disk {
@@ -35,6 +37,15 @@ impl Disk {
             cluster_version: Arc::default(),
             resident_bytes_max,
             applied: Mutex::default(),
+            install_turns: Arc::default(),
+        }
+    }
+
+    /// Makes this shard take turns with the others when it installs a snapshot.
+    pub(crate) fn with_install_turns(self, install_turns: Arc<InstallTurns>) -> Self {
+        Self {
+            install_turns,
+            ..self
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod channel_watch;
 pub mod clock;
 pub mod disk;
+pub(crate) mod install_turns;
 mod log_copies;
 pub mod meta;
 mod retained_totals;
@@ -19,6 +20,7 @@ use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::event::{Applied, QueueEvent};
+use crate::replica::footprint::Footprint;
 use crate::replica::{
     Batch, Command, ConnectionRef, Incarnation, NodeId, Proposal, ShardId, State, StoredRecords,
     Unwritten,
@@ -68,6 +70,7 @@ pub struct Shard {
     stored_bytes: AtomicU64,
     excess_bytes: AtomicU64,
     outbox_bytes: AtomicUsize,
+    footprint: Mutex<Footprint>,
     retained: RetainedTotals,
     /// See [`Self::last_connect_index`]. 0 stands for `None`.
     connect_index: AtomicU64,
@@ -137,6 +140,7 @@ impl Shard {
             stored_bytes: state.stored_bytes().into(),
             excess_bytes: state.excess().bytes.into(),
             outbox_bytes: state.outbox_bytes().into(),
+            footprint: Mutex::new(state.footprint()),
             retained: RetainedTotals::of(&state),
             connect_index: AtomicU64::new(0),
             state: RwLock::new(state),
@@ -208,6 +212,12 @@ impl Shard {
         self.excess_bytes.load(Ordering::Relaxed)
     }
 
+    /// See `State::footprint`.
+    #[doc(hidden)]
+    pub fn footprint(&self) -> Footprint {
+        *self.footprint.lock()
+    }
+
     /// See `State::outbox_bytes`.
     pub fn outbox_bytes(&self) -> usize {
         self.outbox_bytes.load(Ordering::Relaxed)
@@ -259,6 +269,7 @@ impl Shard {
             .store(state.excess().bytes, Ordering::Relaxed);
         self.outbox_bytes
             .store(state.outbox_bytes(), Ordering::Relaxed);
+        *self.footprint.lock() = state.footprint();
         self.retained.copy(state);
     }
 
@@ -412,6 +423,7 @@ impl Machine for Shard {
     }
 
     fn install(&self, incoming: &mut dyn Incoming, applied: Vec<u8>) -> io::Result<()> {
+        let turn = self.disk.install_turns.wait();
         let records = self.disk.records(Some(incoming.reads()));
         let mut state = State::with_disk(
             self.id,
@@ -444,10 +456,13 @@ impl Machine for Shard {
         self.hooks.shard_loaded(self.id, &present);
         self.hooks.shard_replaced(self.id, &previous, &present);
         drop(present);
+        let freed_bytes = previous.footprint().total();
         // Freeing every session takes long, so it must not happen under the lock.
         drop(previous);
         self.channel_watchers.wake_all();
-        self.publish()
+        self.publish()?;
+        turn.end(freed_bytes);
+        Ok(())
     }
 }
 

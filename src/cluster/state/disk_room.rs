@@ -1,4 +1,5 @@
 //! Finds disk space for what a replica needs in order to catch up, and reports how much is missing.
+//! A replica also drops its copy if the memory does not hold that beside a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +16,7 @@ use crate::raft::rpc::{Request, Response};
 use crate::raft::transfers::{LOG_INTERVAL, Shortage};
 use crate::raft::type_config::{Entry, LogId};
 use crate::replica::{NodeId, since};
+use crate::shard::install_turns::fits_beside_snapshot;
 
 use super::{ClusterState, is_behind};
 
@@ -51,6 +53,11 @@ impl ClusterState {
                 return Response::Refused("this replica does not follow the caller".to_owned());
             }
             Request::SnapshotOffer { bytes, last_log_id } => {
+                if !Box::pin(self.free_memory(group, *last_log_id)).await {
+                    return Response::Refused(
+                        "this node needs the memory of a copy that still serves clients".to_owned(),
+                    );
+                }
                 Box::pin(self.make_room(group, from, *bytes, *last_log_id)).await
             }
             Request::Append(append) if !self.is_ready() => self.has_room_for(group, append),
@@ -70,6 +77,27 @@ impl ClusterState {
             Box::pin(node.report_shortage()).await;
         }
         response
+    }
+
+    /// Drops a copy that does not fit in memory beside a snapshot that ends with the entry `last`.
+    /// Returns false while clients depend on that copy.
+    async fn free_memory(self: &Arc<Self>, group: &Group, last: Option<LogId>) -> bool {
+        let shard = group.shard().and_then(|shard| self.shard(shard));
+        let Some((shard, committed)) = shard.zip(last) else {
+            return true;
+        };
+        if fits_beside_snapshot(shard.footprint().total())
+            || group.last_log_id().await >= Some(committed)
+        {
+            return true;
+        }
+        let was_unused = self.is_unused();
+        self.drop_copy(group, committed).await;
+        was_unused
+    }
+
+    fn is_unused(&self) -> bool {
+        !self.accepts_clients() && !self.track(|tracker| tracker.is_serving())
     }
 
     /// Missed entries of one group can arrive before another group has freed the space of its old
@@ -155,8 +183,7 @@ impl ClusterState {
     /// Drops a group's copy if no client depends on it. A node that lags stops serving soon.
     async fn drop_copy(self: &Arc<Self>, group: &Group, committed: LogId) {
         let node = Arc::clone(self);
-        let is_unused =
-            move || !node.accepts_clients() && !node.track(|tracker| tracker.is_serving());
+        let is_unused = move || node.is_unused();
         if self.cluster_version() < since::SNAPSHOT_OFFERS || !is_unused() {
             return;
         }
