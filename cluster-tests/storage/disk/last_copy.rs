@@ -98,10 +98,14 @@ async fn a_refill_does_not_wait_for_a_message_without_a_good_copy() {
 async fn two_running_nodes_replace_their_damaged_journals_before_a_start_needs_them() {
     let mut trio = filled_trio().await;
     for node in &mut trio.nodes[1..] {
-        // The first pass of the background check comes soon after a start.
+        // The background check begins soon after the data is open, even if the node is not ready.
         assert!(node.stop().success());
-        node.start();
+        node.launch();
+        wait::until("the node has loaded its groups", SOON, || {
+            node.status()?["groups"].get(0).map(drop)
+        });
         Fault::ZeroedSector.apply_to_bytes(&node.data().join("state"), IN_JOURNAL);
+        node.wait_ready();
     }
     for node in &trio.nodes[1..] {
         wait::until("the journal is replaced", 5 * SOON, || {

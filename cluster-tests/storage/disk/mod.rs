@@ -7,6 +7,7 @@ mod every_file;
 mod faults;
 mod flush_time;
 mod headroom;
+mod idle;
 mod last_copy;
 mod lost_tail;
 mod refill;

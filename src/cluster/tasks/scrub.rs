@@ -14,19 +14,19 @@ use crate::storage::{StateStore, StorageError};
 /// One step per interval, which is 4 MiB a second.
 const STEP_BYTES: u64 = 1024 * 1024;
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
-/// The pauses before the first pass, and between two, in steps.
+/// The pause before the first pass, and the shortest between two, in steps.
 const FIRST_PAUSE_STEPS: u32 = 20;
-const PAUSE_STEPS: u32 = 240;
+const MINUTE_STEPS: u32 = 240;
+/// The pause between two passes while the disk shows no damage.
+const PAUSE_MINUTES: u32 = 24 * 60;
 
 pub async fn run(node: Arc<ClusterState>) {
     if !node.storage.is_on_disk() {
         return;
     }
-    let mut pause = FIRST_PAUSE_STEPS;
+    pause(FIRST_PAUSE_STEPS).await;
     loop {
-        for _ in 0..std::mem::replace(&mut pause, PAUSE_STEPS) {
-            sleep_aligned(STEP_INTERVAL).await;
-        }
+        let handled = handled_damage(&node);
         // The files come first, because the records are read through the page cache.
         let mut damaged_states = check_files(&node).await;
         for group in &node.groups {
@@ -38,6 +38,24 @@ pub async fn run(node: Arc<ClusterState>) {
             .damaged_states
             .store(damaged_states, Ordering::Relaxed);
         node.damage.passes.fetch_add(1, Ordering::Relaxed);
+        for _ in 0..PAUSE_MINUTES {
+            pause(MINUTE_STEPS).await;
+            // A disk with some damage is likely to have more.
+            if damaged_states > 0 || handled_damage(&node) != handled {
+                break;
+            }
+        }
+    }
+}
+
+/// The damaged places that were repaired or given up, whichever read found them.
+fn handled_damage(node: &ClusterState) -> u64 {
+    node.damage.repaired.load(Ordering::Relaxed) + node.damage.lost.load(Ordering::Relaxed)
+}
+
+async fn pause(steps: u32) {
+    for _ in 0..steps {
+        sleep_aligned(STEP_INTERVAL).await;
     }
 }
 

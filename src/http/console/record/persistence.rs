@@ -16,9 +16,14 @@ use super::undelivered::Undelivered;
 const READY_POLL: Duration = Duration::from_millis(50);
 /// A changed timeline is saved within this time.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The interval at which changed counts are saved, or else the file is touched.
-const SAVE_EVERY: Duration = Duration::from_secs(5);
-const SAVE_CHARTS_EVERY: Duration = Duration::from_secs(300);
+/// The shortest interval of other writes. The file's time dates an outage, so the file is touched
+/// this often while clients send packets, and otherwise every `SAVE_EVERY`.
+const TOUCH_EVERY: Duration = Duration::from_secs(5);
+/// The interval at which the charts are saved, and counts that keep changing.
+const SAVE_SECONDS: u16 = 300;
+const SAVE_EVERY: Duration = Duration::from_secs(SAVE_SECONDS as u64);
+/// After a quiet time, this many changes of the counts are saved without that delay.
+const SAVES_BURST: u32 = 24;
 
 static CANNOT_SAVE: RateLimited = RateLimited::new(Duration::from_secs(600));
 
@@ -88,6 +93,8 @@ pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) 
     let mut saved = None::<History>;
     let mut written_at = None::<Instant>;
     let mut has_failed = false;
+    let saves = RateLimited::with_burst(SAVE_EVERY, SAVES_BURST);
+    let mut read_bytes_at_write = 0;
     loop {
         let history = History {
             has_stopped: stopping.is_cancelled(),
@@ -97,13 +104,22 @@ pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) 
             && saved
                 .as_ref()
                 .is_none_or(|saved| saved.failovers != history.failovers);
-        if history.has_stopped
-            || is_urgent
-            || written_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY)
+        let is_due = |interval| written_at.is_none_or(|at| at.elapsed() >= interval);
+        let saves_counts = || {
+            saved.as_ref() != Some(&history)
+                && (has_failed || saves.admit(Instant::now()).is_some())
+        };
+        let should_save =
+            history.has_stopped || is_urgent || (is_due(TOUCH_EVERY) && saves_counts());
+        let (read_bytes, _) = recorder.context.node().metrics.transferred_bytes();
+        if should_save
+            || is_due(SAVE_EVERY)
+            || (read_bytes != read_bytes_at_write && is_due(TOUCH_EVERY))
         {
-            let changed = (saved.as_ref() != Some(&history)).then(|| history.clone());
-            has_failed = !write(file.clone(), changed).await;
-            saved = (!has_failed).then(|| history.clone());
+            let changed = should_save.then(|| history.clone());
+            has_failed = !write(file.clone(), changed.clone()).await;
+            saved = changed.or(saved).filter(|_| !has_failed);
+            read_bytes_at_write = read_bytes;
             written_at = Some(Instant::now());
         }
         if history.has_stopped {
@@ -128,8 +144,16 @@ pub(super) async fn keep_charts(recorder: Arc<Recorder>) {
     };
     while !stopping.is_cancelled() {
         stopping
-            .run_until_cancelled(tokio::time::sleep(SAVE_CHARTS_EVERY))
+            .run_until_cancelled(tokio::time::sleep(SAVE_EVERY))
             .await;
+        if !stopping.is_cancelled()
+            && !recorder
+                .samples
+                .lock()
+                .has_recent_messages(SAVE_SECONDS.into())
+        {
+            continue;
+        }
         let file = file.clone();
         let week = recorder.samples.lock().week();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || file.save(&week)).await {

@@ -264,6 +264,12 @@ impl Samples {
         }
     }
 
+    /// Whether a message was published or delivered in the last `seconds`, at most an hour.
+    pub(super) fn has_recent_messages(&self, seconds: usize) -> bool {
+        let mut recent = self.history.iter().rev().take(seconds);
+        recent.any(|sample| sample.rates.messages_in + sample.rates.messages_out > 0.0)
+    }
+
     pub fn history(&self) -> &VecDeque<Sample> {
         &self.history
     }
